@@ -127,8 +127,8 @@ class ScanDisplay:
                 self._set_activity(f"Trying {site_label(event.site)}: {checks or 'outage'}")
             case progress.FindingConfirmed(finding):
                 self._print_finding(finding)
-            case progress.ServiceRestarting(request, recovery):
-                reason = describe_damage(request, recovery)
+            case progress.ServiceRestarting(restart):
+                reason = describe_damage(restart)
                 if self._findings.verbose or reason not in self._restart_reasons:
                     self._restart_reasons.add(reason)
                     self.print_line(one_line(f"Restarting the service, because {reason}."))

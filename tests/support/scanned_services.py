@@ -16,6 +16,7 @@ from typing import Any
 import aiohttp
 from msgspec.structs import replace
 
+from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.experiments.validation.trial_faults import parse_trial_fault
 from raftchaos.proxy.control.scan_messages import ScanCommand
 from raftchaos.proxy.runtime.data_plane import DataPlane
@@ -54,7 +55,8 @@ class Dependencies:
 
     async def add(self, name: str, upstream: str) -> str:
         """Add a dependency, and return the address of its proxy."""
-        listener = socket.create_server(("127.0.0.1", 0))
+        # A socket that is bound to port 0 loses its port when the proxy refuses connections.
+        listener = socket.create_server(("127.0.0.1", free_port()))
         listener.setblocking(False)
         self._addresses[name] = await self._plane.add_proxy(ProxySpec(name, "127.0.0.1:0", upstream), listener)
         self._plane.inject(FaultSpec(f"{RUN}@{name}", "scan", name, {}, 1, self._plane.clock.boot() + 1000))
@@ -85,6 +87,13 @@ class Dependencies:
             await asyncio.wait([call], timeout=timeout)
             call.cancel()
         return not call.cancelled() and call.result()
+
+    async def connect(self, name: str) -> bool:
+        """Call a dependency on a new connection, as a service does at its start. Return whether that succeeded."""
+        with contextlib.suppress(aiohttp.ClientError):
+            async with aiohttp.request("GET", f"http://{self._addresses[name]}/setup") as response:
+                return response.ok
+        return False
 
     async def _post(self, url: str) -> bool:
         with contextlib.suppress(aiohttp.ClientError):

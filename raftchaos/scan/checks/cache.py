@@ -3,7 +3,7 @@
 A cache has three kinds of calls, and each can fail:
 
 - *The lookup.* A request that works after a miss must also work while Redis is down. Redis counts as a cache only by
-  evidence: after a forged miss, the request reads from another dependency, stores each missed value again, and gives
+  evidence: after a forced miss, the request reads from another dependency, stores each missed value again, and gives
   its usual response. Sessions, limits and locks do not behave like that.
 - *The invalidation.* Once a write has been confirmed, responses must show it. The cache is *stale* if a value that
   follows each normal write does not follow this one. That shows only if one request writes a `${unique}` value, and
@@ -28,7 +28,6 @@ from raftchaos.common.records.record import Finite, Text, Texts
 from raftchaos.common.text import format_names
 from raftchaos.experiments.report.text import format_duration
 from raftchaos.proxy.results.calls import CallKind, CallOutcome, CallProtocol
-from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.checks.framework.check import (
     SERVICE_EXITED,
     Check,
@@ -37,6 +36,8 @@ from raftchaos.scan.checks.framework.check import (
     Plan,
     Weakness,
 )
+from raftchaos.scan.checks.framework.lasting_change import LastingChange, describe_lasting_change
+from raftchaos.scan.history.aftermath import Deviations, WrongResponse
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import may_write
 from raftchaos.scan.model import harms
@@ -46,6 +47,7 @@ from raftchaos.scan.model.profiles import DistinctCall, Occurrence, RequestProfi
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.trials import Procedure, Stage, Trial
 from raftchaos.scan.planning import faults, interruptions
+from raftchaos.scan.planning.irregular_calls import forced_misses
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
 from raftchaos.scan.wording.sentences import describe_outcome, request_label, without_backticks
@@ -80,13 +82,6 @@ class OldValueServed(Evidence, frozen=True, tag="old_value_served"):
     outcome: Outcome
 
 
-class FailureCached(Evidence, frozen=True, tag="failure_cached"):
-    """Responses stayed wrong after the fault, because of a cache."""
-
-    waited_seconds: Finite
-    outcome: Outcome
-
-
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge, left_out: Collection[str] = ()) -> Plan:
     """Return the trials for each role that a call may have. Only a call that is not regular can have two.
 
@@ -96,8 +91,8 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge, left
     items: list[Trial | Exemption] = []
     if "poisoned" not in left_out and not call.is_regular and (call.kind is CallKind.READ or may_write(call.example)):
         items += _plan_source(profile, call)
-    if "no_fallback" not in left_out and _is_lookup(call):
-        items += _plan_lookup(profile, call)
+    if _is_lookup(call):
+        items += _plan_lookup(profile, call, knowledge, left_out)
     if "stale" not in left_out and profile.writes and may_write(call.example):
         items += _plan_invalidation(profile, call, knowledge)
     return items or [_NO_CALL_OF_CACHE]
@@ -107,20 +102,13 @@ def _is_lookup(call: DistinctCall) -> bool:
     return call.protocol is CallProtocol.REDIS and call.kind is CallKind.READ
 
 
-def _forged_miss(cache: str) -> TrialFault:
-    return TrialFault("redis_error", cache, "redis_error", {"error": "miss"})
-
-
-def _plan_lookup(profile: RequestProfile, call: DistinctCall) -> Plan:
-    """Yield an outage of Redis, and then the forged miss that tells whether the request could do without it."""
-    if not call.is_regular:
-        yield Gap.COLD_CALL
-    elif any(may_write(other.example) for other in profile.calls_to(call.dependency)):
-        yield MAY_NEED_WRITES
-    else:
-        yield faults.outage(profile, [call.dependency])
-        miss = _forged_miss(call.dependency)
-        yield Trial(profile.name, call.dependency, (miss,), Stage.LASTING_FAILURE, only_for=_NAME)
+def _plan_lookup(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge, left_out: Collection[str]) -> Plan:
+    """Yield an outage of Redis, and then the forced miss, which also reveals the calls to the source."""
+    if "no_fallback" not in left_out:
+        yield faults.outage(profile, [call.dependency]) if call.is_regular else Gap.COLD_CALL
+    miss = faults.forced_miss(profile, call.dependency)
+    if call.is_regular and not {"no_fallback", "poisoned"}.issubset(left_out):
+        yield miss if miss in forced_misses(profile, has_invariant=knowledge.has_invariant) else MAY_NEED_WRITES
 
 
 def _plan_invalidation(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
@@ -151,7 +139,7 @@ def _plan_invalidation(profile: RequestProfile, call: DistinctCall, knowledge: K
 
 def _plan_source(profile: RequestProfile, call: DistinctCall) -> Plan:
     """Yield the failures of a call that the request makes only after a start, or when Redis has no value for it."""
-    cache = call.fallback_for if call.occurrence is Occurrence.AS_FALLBACK else None
+    cache = call.fallback_for
     if not profile.is_concurrent:
         yield Gap.NOT_CONCURRENT
     elif call.occurrence is Occurrence.AFTER_START:
@@ -160,8 +148,8 @@ def _plan_source(profile: RequestProfile, call: DistinctCall) -> Plan:
         yield Gap.COLD_CALL
     else:
         for failure in faults.lasting_failures(profile, call):
-            refill = replace(failure, stage=Stage.SLOW, procedure=Procedure.REFILL, context=(_forged_miss(cache),))
-            yield replace(refill, needs_outcome=True, only_for=_NAME)
+            refill = replace(failure, stage=Stage.SLOW, procedure=Procedure.REFILL, needs_outcome=True, only_for=_NAME)
+            yield replace(refill, context=faults.forced_miss(profile, cache).faults)
 
 
 def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
@@ -172,15 +160,17 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     if trial.procedure is Procedure.REFILL:
         return _judge_refill(history, profile, knowledge)
     if trial.only_for == _NAME:
-        return _judge_forged_miss(history, profile, knowledge)
+        return _judge_forced_miss(history, profile, knowledge)
     if not history.has_response:
         return Gap.NO_OUTCOME
     return _judge_read_back(history, profile, knowledge) if trial.procedure is Procedure.READ_BACK else None
 
 
-def _judge_forged_miss(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
+def _judge_forced_miss(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
     """Compare a miss with the earlier outage of the same dependency."""
     cache = history.trial.dependency
+    if any(may_write(call.example) for call in profile.calls_to(cache)):
+        return MAY_NEED_WRITES
     outage = knowledge.past.get(faults.outage(profile, [cache]).key)
     if outage is None or outage.outcome.kind is OutcomeKind.NO_RESPONSE:
         return Gap.NO_OUTCOME
@@ -218,7 +208,7 @@ def _judge_refill(history: History, profile: RequestProfile, knowledge: Knowledg
         return NOT_COMPARABLE
     if not history.wrong_responses:
         return None if history.has_response else Gap.NO_OUTCOME
-    return _poisoned(profile, FailureCached(knowledge.settings.recovery_seconds, history.wrong_responses[0].outcome))
+    return _poisoned(history, Deviations(knowledge.settings.recovery_seconds, wrong_responses=history.wrong_responses))
 
 
 def _judge_first_send(history: History, profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Judgment:
@@ -228,20 +218,28 @@ def _judge_first_send(history: History, profile: RequestProfile, call: DistinctC
         return None
     if not history.recovery.is_complete:
         return NOT_COMPARABLE
-    if profile.content.missing_from(history.recovery.content):
+    if paths := profile.content.missing_from(history.recovery.content):
         seconds = knowledge.settings.recovery_seconds
-        return _poisoned(profile, FailureCached(seconds, profile.outcome), grace_seconds=seconds)
+        wrong = WrongResponse(profile.name, profile.outcome, paths)
+        return _poisoned(history, Deviations(seconds, wrong_responses=(wrong,)), grace_seconds=seconds)
     return NOT_COMPARABLE if profile.content.changed_in(history.recovery.content) else None
 
 
-def _poisoned(profile: RequestProfile, evidence: FailureCached, grace_seconds: float = 0.0) -> Weakness:
-    return Weakness(harms.STAYS_DOWN, evidence, f"{profile.name}:poisoned", grace_seconds)
+def _poisoned(history: History, deviations: Deviations, grace_seconds: float = 0.0) -> Weakness:
+    evidence = LastingChange(deviations, history.trial.faults[0].type)
+    return Weakness(harms.STAYS_DOWN, evidence, f"{history.trial.request}:poisoned", grace_seconds)
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
     request = request_label(finding.site.request)
     name = without_backticks(dependency.name)
-    evidence: CacheRequired | OldValueServed | FailureCached = finding.evidence
+    evidence: CacheRequired | OldValueServed | LastingChange = finding.evidence
+    if isinstance(evidence, LastingChange):
+        return Description(
+            title=f"Poisoned cache when {name} fails: {without_backticks(finding.site.request)}",
+            text=f"{finding.site.call} failed during a cache miss. {describe_lasting_change(finding)}",
+            fix="Write to the cache only after the call has succeeded.",
+        )
     outcome = describe_outcome(evidence.outcome)
     if isinstance(evidence, CacheRequired):
         source = without_backticks(evidence.source)
@@ -252,21 +250,13 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
             fix=f"Treat an error of {name} as a miss, and ignore a failure to store the value, provided that {source} "
             "can bear the load.",
         )
-    afterwards = f"{format_duration(evidence.waited_seconds)} after {name} was back"
-    if isinstance(evidence, OldValueServed):
-        readers = format_names([request_label(reader) for reader in evidence.readers])
-        return Description(
-            title=f"Stale cache in {name}: {without_backticks(finding.site.request)}",
-            text=f"When {finding.site.call} failed, {request} {outcome}, but {readers} still returned the old value "
-            f"{afterwards}.",
-            fix="Let the request fail if the entry cannot be updated, or let entries expire soon.",
-            problem=Problem.STALE_CACHE,
-        )
-    result = "returned wrong content" if evidence.outcome.is_good else outcome
+    readers = format_names([request_label(reader) for reader in evidence.readers])
     return Description(
-        title=f"Poisoned cache when {name} fails: {without_backticks(finding.site.request)}",
-        text=f"When {finding.site.call} failed during a cache miss, {request} still {result} {afterwards}.",
-        fix="Write to the cache only after the call has succeeded.",
+        title=f"Stale cache in {name}: {without_backticks(finding.site.request)}",
+        text=f"When {finding.site.call} failed, {request} {outcome}, but {readers} still returned the old value "
+        f"{format_duration(evidence.waited_seconds)} after {name} was back.",
+        fix="Let the request fail if the entry cannot be updated, or let entries expire soon.",
+        problem=Problem.STALE_CACHE,
     )
 
 

@@ -1,27 +1,35 @@
 """The recovery check: once a fault has ended, the service or the worker must work again.
 
 It is a weakness if a service exits, keeps failing, keeps skipping its work, never reconnects, or keeps using silent
-connections. For a worker, it is one if the process exits, or keeps running without taking new jobs.
+connections. So is a job, or other work after a response, that does not run again until the service is restarted. For a
+worker, it is one if the process exits, or keeps running without taking new jobs.
 
 A service may need a moment, because of a reconnect backoff or an open circuit breaker. Such a service recovers with
 time, whereas a pool of broken connections recovers only by failing one request for each of them. The reproduction tells
 the two apart: it waits for longer than the recovery took, and only then sends the next request.
 
-Not a finding: a backoff or a circuit breaker that ends by itself, one or two later failures, and background work that
-has not resumed yet.
+Not a finding: a backoff or a circuit breaker that ends by itself, one or two later failures, and work after a
+response that a restart does not bring back either.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
+from msgspec.structs import replace
+
 from raftchaos.common.records.record import Count, Finite, Integer, Text
-from raftchaos.common.text import format_names
 from raftchaos.experiments.report import fixes
 from raftchaos.experiments.report.text import count_of, format_duration
 from raftchaos.proxy.results.calls import CallKind, CallOutcome
 from raftchaos.scan.checks.framework.check import Check, Evidence, JobCheck, Judgment, Plan, Weakness
-from raftchaos.scan.history.aftermath import SkippedWork
+from raftchaos.scan.checks.framework.lasting_change import (
+    LastingChange,
+    describe_lasting_change,
+    describe_past_fault,
+    judge_deviations,
+)
+from raftchaos.scan.history.aftermath import CallOrigin, Deviations
 from raftchaos.scan.history.jobs import WorkerFault, WorkerState, WorkerTrialResult
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model import harms
@@ -49,10 +57,6 @@ _GRACE_MARGIN_SECONDS: Final = 0.5
 _NOT_CALLED_AGAIN: Final = NotTested(
     "not_called_again", "the request succeeded after the fault, but without calling the dependency. Raise `--timeout`"
 )
-_LATER_WORK_STOPPED: Final = NotTested(
-    "later_work_stopped",
-    "after a fault, the request's background work did not resume in time. Check whether a worker has exited",
-)
 STILL_RECONNECTING: Final = NotTested(
     "still_reconnecting",
     "requests were still failing when the time was up, while the service replaced its silent connections",
@@ -62,18 +66,10 @@ _CAUSES: Final = {
     "never_reconnected": "no new connection",
     "never_recovered": "requests keep failing",
     "work_skipped": "requests skip their work",
+    "work_stopped": "background work never runs again",
     "half_open": "silent connections stay in use",
     "later_requests_failed": "later requests fail",
 }
-_PAST_FAULTS: Final = {
-    "reset_peer": "a connection to {} was reset",
-    "lose_reply": "a reply from {} was lost",
-    "http_modify": "a reply from {} was cut short",
-    "half_open": "the open connections to {} went silent",
-    "latency": "a call to {} was delayed",
-    "blackhole": "{} hung for a while",
-}
-"""For each type of fault, a clause that says what happened to a dependency."""
 
 
 class _Aftermath(Evidence, frozen=True, kw_only=True):
@@ -90,10 +86,7 @@ class LaterRequestsFailed(_Aftermath, frozen=True, tag="later_requests_failed"):
 
 
 class NeverRecovered(_Aftermath, frozen=True, tag="never_recovered"):
-    """The request still failed when the scan stopped waiting.
-
-    If the outcome is good, the request succeeded without the dependency, to which the service never reconnected.
-    """
+    """The request still failed when the scan stopped waiting."""
 
     failed_requests: Count
     waited_seconds: Finite
@@ -102,19 +95,6 @@ class NeverRecovered(_Aftermath, frozen=True, tag="never_recovered"):
     """The request, if it may differ from that of the trial."""
     waits_in_process: bool = False
     """Whether the request got no response, although it neither called the dependency nor connected to it."""
-
-
-class WorkSkipped(_Aftermath, frozen=True, tag="work_skipped"):
-    """The request succeeded, but with an unusual status and without its usual calls, until the scan stopped waiting."""
-
-    waited_seconds: Finite
-    outcome: Outcome
-    usual_outcome: Outcome
-    missing_calls: tuple[tuple[Text, Text], ...]
-    """The dependency and the name of each."""
-    lock_dependency: Text | None = None
-    """The dependency that seems to hold a lock."""
-    damaged_request: Text = ""
 
 
 class ServiceExited(_Aftermath, frozen=True, tag="service_exited"):
@@ -159,13 +139,8 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     if not recovery.is_complete:
         if recovery.seconds < knowledge.settings.recovery_seconds:
             return Gap.SIMILAR_FINDING  # The scan waits less once it knows that the service does not recover.
-        if recovery.skipped_work is not None:
-            return _judge_skipped_work(history, recovery.skipped_work, knowledge)
         if recovery.succeeds or recovery.last_failure is None:
-            evidence = NeverRecovered(
-                0, recovery.seconds, profile.outcome, recovery.damaged_request, fault_type=fault_type
-            )
-            return Weakness(harms.STAYS_DEGRADED, evidence, "never_reconnected")
+            return _judge_missing_calls(history)
         is_waiting = recovery.last_failure.kind is OutcomeKind.NO_RESPONSE
         evidence = NeverRecovered(
             failed_requests=recovery.failed_requests,
@@ -177,9 +152,9 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
             survives_restart=recovery.survives_restart,
         )
         return Weakness(harms.STAYS_DOWN, evidence, "never_recovered")
+    if recovery.deviations.lacks(CallOrigin.LATER_WORK):
+        return judge_deviations(history, knowledge.settings, "work_stopped")
     judgment: Judgment = _NOT_CALLED_AGAIN if recovery.skips_dependency else None
-    if recovery.lacks_later_work:  # This is no finding, since background work may rightly back off for minutes.
-        judgment = _LATER_WORK_STOPPED
     if history.trial.has_fault("half_open") and not history.outcome.is_good:
         # A service that closes or opens connections is working its way through a pool of silent ones.
         calls = [call for call in history.calls if call.proxy == history.trial.dependency]
@@ -199,62 +174,57 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     return judgment
 
 
-def _judge_skipped_work(history: History, skipped: SkippedWork, knowledge: Knowledge) -> Judgment:
-    """Judge a request that has kept succeeding with another status, and without some of its usual calls."""
-    recovery = history.recovery
-    # Such damage cannot be reproduced, so it must at least be new. The scan may have emptied a queue before the trial.
-    if recovery.survives_restart and history.outcome.status == skipped.outcome.status:
-        return Gap.STORED_DAMAGE
-    evidence = WorkSkipped(
-        waited_seconds=recovery.seconds,
-        outcome=skipped.outcome,
-        usual_outcome=knowledge.profiles[recovery.damaged_request or history.trial.request].outcome,
-        missing_calls=skipped.missing_calls,
-        lock_dependency=skipped.lock_dependency,
-        damaged_request=recovery.damaged_request,
-        fault_type=history.trial.faults[0].type,
-        survives_restart=recovery.survives_restart,
-    )
-    return Weakness(harms.STAYS_DEGRADED, evidence, "work_skipped")
+def _judge_missing_calls(history: History) -> Judgment:
+    """Judge a request that has kept succeeding without a dependency, or with another status and fewer calls."""
+    deviations = history.recovery.deviations
+    if history.recovery.survives_restart:
+        # Such damage cannot be reproduced, so it must at least be new. The scan may have emptied a queue earlier.
+        if any(history.outcome.status == each.outcome.status for each in deviations.wrong_responses):
+            return Gap.STORED_DAMAGE
+        deviations = replace(deviations, is_cured_by_restart=False)
+    cause = "work_skipped" if deviations.wrong_responses else "never_reconnected"
+    return Weakness(harms.STAYS_DEGRADED, LastingChange(deviations, history.trial.faults[0].type), cause)
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
-    request = request_label(finding.site.request) if finding.site.request else "a pause between requests"
     name = without_backticks(dependency.name)
-    evidence: LaterRequestsFailed | NeverRecovered | WorkSkipped | ServiceExited = finding.evidence
-    fault = _PAST_FAULTS.get(evidence.fault_type, "{} failed for a while").format(name)
-    if evidence.fault_type == "reset_peer" and not finding.site.call:
-        fault = f"a short outage of {name}"
+    evidence: LaterRequestsFailed | NeverRecovered | LastingChange | ServiceExited = finding.evidence
+    fault = describe_past_fault(evidence.fault_type, finding.site)
     if isinstance(evidence, ServiceExited):
         lacks_listener = finding.details.has_unhandled_error_event
         return Description(
             title=f"The service exits after a fault at {name}",
-            text=f"After {fault} during {request}, the service {describe_exit(evidence.exit_code)}.",
+            text=f"After {fault}, the service {describe_exit(evidence.exit_code)}.",
             fix="Add a listener for the `error` event that ended the process."
             if lacks_listener
             else fixes.keep_running(name),
             problem=Problem.UNHANDLED_ERROR_EVENT if lacks_listener else None,
         )
-    if isinstance(evidence, NeverRecovered | WorkSkipped) and evidence.damaged_request:
-        fault += f" during {request}"
-        request = request_label(evidence.damaged_request)
-    text = f"After {fault}, {_symptom(evidence, request, name)}."
+    title = f"Poor recovery from a fault at {name}: {_CAUSES[finding.cause]}"
+    if isinstance(evidence, LastingChange):
+        return Description(title, describe_lasting_change(finding), _fix_of_missing_calls(evidence.deviations, name))
+    text = f"After {fault}, {_symptom(evidence, finding.site.request)}."
     if evidence.survives_restart:
         text += " A restart of the service did not help."
-    return Description(
-        title=f"Poor recovery from a fault at {name}: {_CAUSES[finding.cause]}",
-        text=text,
-        fix=_fix(evidence, name),
+    return Description(title, text, _fix(evidence, name))
+
+
+def _fix_of_missing_calls(deviations: Deviations, dependency: str) -> str:
+    if deviations.lacks(CallOrigin.CONNECTION):
+        return fixes.reconnect(dependency)
+    if deviations.lock_dependency is not None:
+        return (
+            f"Look for a lock in {without_backticks(deviations.lock_dependency)} that the failed request has left "
+            "behind. Release it on every path, even if the call that takes it fails, since that may have taken effect. "
+            "Remove the lock before you scan again."
+        )
+    return (
+        "Look for a lock or a flag that the failure has left set. Reset it on every path, and retry that if it fails. "
+        "In a worker, catch the error of each job, and discard the connection or the session that has failed."
     )
 
 
-def _fix(evidence: LaterRequestsFailed | NeverRecovered | WorkSkipped, dependency: str) -> str:
-    if isinstance(evidence, WorkSkipped) and evidence.lock_dependency is not None:
-        store = without_backticks(evidence.lock_dependency)
-        return (
-            f"Look for a lock in {store} that the failed request has left behind. Release it on every path, even if "
-            "the call that takes it fails, since that may have taken effect. Remove the lock before you scan again."
-        )
+def _fix(evidence: LaterRequestsFailed | NeverRecovered, dependency: str) -> str:
     if evidence.survives_restart:
         return (
             "Look for what the failed request has stored, such as a lock or an incomplete record, and undo that on "
@@ -262,10 +232,6 @@ def _fix(evidence: LaterRequestsFailed | NeverRecovered | WorkSkipped, dependenc
         )
     if evidence.fault_type == "half_open":  # Only a timeout reveals that a connection has gone silent.
         return f"Close a connection to {dependency} when a call on it times out, and open a new one."
-    if isinstance(evidence, WorkSkipped):
-        return (
-            "Look for a lock or a flag that the failed request has left set. Reset it on every path, as with `finally`."
-        )
     if isinstance(evidence, NeverRecovered) and evidence.waits_in_process:
         return (
             f"The request waits without calling {dependency}, so look for a lock in the process, or a slot of a pool, "
@@ -274,22 +240,16 @@ def _fix(evidence: LaterRequestsFailed | NeverRecovered | WorkSkipped, dependenc
     return fixes.reconnect(dependency)
 
 
-def _symptom(evidence: LaterRequestsFailed | NeverRecovered | WorkSkipped, request: str, dependency: str) -> str:
-    failure = f"{request} {describe_outcome(evidence.outcome)}"
+def _symptom(evidence: LaterRequestsFailed | NeverRecovered, trial_request: str) -> str:
     if isinstance(evidence, LaterRequestsFailed):
         return (
-            f"{count_of(evidence.failed_requests, 'later request')} failed: {failure}. "
-            f"It worked again after {precise_duration(evidence.recovery_seconds)}"
+            f"{count_of(evidence.failed_requests, 'later request')} failed: {request_label(trial_request)} "
+            f"{describe_outcome(evidence.outcome)}. It worked again after {precise_duration(evidence.recovery_seconds)}"
         )
+    request = request_label(evidence.damaged_request or trial_request)
     waited = format_duration(evidence.waited_seconds)
-    if isinstance(evidence, WorkSkipped):
-        calls = without_backticks(format_names([f"{name} at {proxy}" for proxy, name in evidence.missing_calls]))
-        statuses = f"{evidence.outcome.status} instead of {evidence.usual_outcome.status}"
-        return f"the service did not recover within {waited}: {request} kept returning {statuses}, and left out {calls}"
-    if evidence.outcome.is_good:
-        return f"the service did not reconnect within {waited}: {request} still succeeded, but without {dependency}"
-    failures = count_of(evidence.failed_requests, "failure")
-    return f"the service did not recover within {waited}: {failure} ({failures} in a row)"
+    failures = f"{count_of(evidence.failed_requests, 'failure')} in a row"
+    return f"the service did not recover within {waited}: {request} {describe_outcome(evidence.outcome)} ({failures})"
 
 
 CHECK = Check(
@@ -299,6 +259,7 @@ CHECK = Check(
     judge=judge,
     describe=describe,
     judges_aftermath=True,
+    explains_restarts=True,
     compares_requests=True,
     needs_service=True,
 )
@@ -362,4 +323,5 @@ WORKER_CHECK = JobCheck(
     summary="The worker keeps running through a fault, and then does new jobs.",
     judge=judge_worker,
     describe=describe_worker,
+    explains_restarts=True,
 )

@@ -1,7 +1,7 @@
 """The startup check: a start during an outage does no lasting harm.
 
-It is a weakness if a response stays wrong after the outage, although a normal start brings the earlier one back, or if
-the service never connects. So is a start that fails without a dependency which no request needs.
+It is a weakness if a response stays wrong after the outage, or if a connection, a periodic call, a subscription or a
+job stays away, although a normal start cures that. So is a failed start without a dependency which no request needs.
 
 Not a finding: waiting for a required dependency, or exiting so that a supervisor tries again. Neither is a value that
 any start changes, that keeps changing, or that is refreshed within six times `--timeout`.
@@ -9,24 +9,33 @@ any start changes, that keeps changing, or that is refreshed within six times `-
 
 from __future__ import annotations
 
-from raftchaos.common.text import format_names
+from typing import Final
+
 from raftchaos.experiments.report.text import format_duration
 from raftchaos.experiments.results.scan_report import Criticality
 from raftchaos.scan.checks.framework.check import DeploymentCheck, Judgment, Weakness
+from raftchaos.scan.history.aftermath import CallOrigin
 from raftchaos.scan.history.deployments import DeploymentEvent, StartHistory
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning.deployments import SWEEP_FACTOR
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding
-from raftchaos.scan.wording.sentences import describe_exit, describe_outcome, request_label, without_backticks
+from raftchaos.scan.wording.sentences import describe_deviations, describe_exit, without_backticks
+
+_TITLES: Final = {
+    "never_connects": "No connection to {} after a start without it",
+    "wrong_state": "Wrong responses after a start without {}",
+    "work_stopped": "No background work after a start without {}",
+}
 
 
 def judge(history: StartHistory, settings: ScanSettings) -> Judgment:
     grace_seconds = SWEEP_FACTOR * settings.recovery_seconds
-    if history.wrong_responses:
-        return Weakness(harms.STAYS_DOWN, history, "wrong_state", grace_seconds)
-    if history.is_disconnected:
+    if history.deviations.lacks(CallOrigin.CONNECTION):
         return Weakness(harms.STAYS_DEGRADED, history, "never_connects", grace_seconds)
+    if history.deviations:
+        cause = "wrong_state" if history.deviations.wrong_responses else "work_stopped"
+        return Weakness(harms.STAYS_DOWN, history, cause, grace_seconds)
     if not history.came_up and history.trial.criticality is Criticality.OPTIONAL:
         # Requests that were not scanned may need the dependency.
         return Weakness(harms.PASSING_ERROR, history, "needs_optional", settings.recovery_seconds)
@@ -46,19 +55,10 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
             f"requests work without {name}.",
             fix=f"Connect to {name} at its first use, or in the background. If other requests need it, scan them too.",
         )
-    title = f"No connection to {name} after a start without it"
-    symptom = "the service had still not connected to it"
-    if history.wrong_responses:
-        response = history.wrong_responses[0]
-        title = f"Wrong responses after a start without {name}"
-        difference = describe_outcome(response.outcome)
-        if response.paths:
-            difference = f"had other content ({without_backticks(format_names(response.paths))})"
-        symptom = f"{request_label(response.request)} still {difference}. A normal start cured that"
     return Description(
-        title=title,
+        title=_TITLES[finding.cause].format(name),
         text=f"The service was started while {name} was down. {format_duration(history.waited_seconds)} after {name} "
-        f"was back, {symptom}.",
+        f"was back, {describe_deviations(history.deviations)}. A normal start cured that.",
         fix=f"If a call to {name} fails during the start, repeat it until it succeeds, or exit so that a supervisor "
         "starts the service again.",
     )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from typing import Any
@@ -23,6 +24,7 @@ class Agenda:
     def __init__(self, workload: Workload[Any, Any, Any], checks: Sequence[BaseCheck], coverage: Coverage) -> None:
         self._workload = workload
         self._checks = checks
+        self._planning_checks = [check for check in checks if not check.is_observer]
         self._coverage = coverage
         self._planners: defaultdict[bytes, dict[str, None]] = defaultdict(dict)
         self._finished: set[bytes] = set()
@@ -35,7 +37,7 @@ class Agenda:
         self._coverage.forget_unplanned()
         for site in self._workload.sites():
             await asyncio.sleep(0)  # The same event loop renews the lease, which a large API would outlast.
-            for check in self._checks:
+            for check in self._planning_checks:
                 if self._workload.owns_case(check, site):
                     self._open_case(check, site, self._ask(check, site))
                 elif (check.name, site) not in self._delegated and _trials_among(self._ask(check, site)):
@@ -94,12 +96,12 @@ class ReplayAgenda(Agenda):
         self, workload: Workload[Any, Any, Any], checks: Sequence[BaseCheck], coverage: Coverage, replay: Replay
     ) -> None:
         super().__init__(workload, checks, coverage)
-        workload.note_replay()
         self._replay = replay
         self._has_found_trial = False
         self._site_of_notes: Site | None = None
         """The site of a case that only lists what the check cannot see in the request, as a whole scan would."""
         (self._check,) = (check for check in checks if check.name == replay.check)
+        workload.note_replay(self._check)
 
     async def plan(self) -> None:
         replay = self._replay
@@ -109,7 +111,8 @@ class ReplayAgenda(Agenda):
         exploratory = [
             trial for trial in self._workload.exploratory_trials() if replay.selects_request(trial.site.request)
         ]
-        nearby = _trials_among(item for site in sites for check in self._checks for item in self._ask(check, site))
+        plans = (self._ask(check, site) for site in sites for check in self._planning_checks)
+        nearby = _trials_among(itertools.chain.from_iterable(plans))
         conditional = [trial for site in sites for trial in self._workload.conditional_trials(site)]
         own_items = [item for site in sites for item in self._ask(self._check, site)]
         own_trials = _trials_among(own_items)

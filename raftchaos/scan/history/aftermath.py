@@ -1,43 +1,61 @@
-"""The records of the trials that compare a service after a fault with the same service before it."""
+"""The ways in which a service differs from a normal run after the faults of a trial have ended."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
+from enum import StrEnum
 
+from raftchaos.common.records.record import Finite, Record, Text, Texts
 from raftchaos.scan.model.outcomes import Outcome
 
 
-@dataclass(frozen=True)
-class ChangedResponse:
-    """A request that no longer gets the response that it got before a fault."""
+class CallOrigin(StrEnum):
+    """The reason why a service makes a call in a normal run."""
 
-    request: str
+    REQUEST = "request"
+    CONNECTION = "connection"
+    """A request succeeds without a dependency, to which the service does not even connect."""
+    LATER_WORK = "later_work"
+    PERIODIC = "periodic"
+    SUBSCRIPTION = "subscription"
+
+
+class MissingCall(Record, frozen=True):
+    """A call of a normal run that the service no longer makes."""
+
+    origin: CallOrigin
+    dependency: Text
+    name: Text
+    request: Text | None = None
+    """The request that normally causes the call, or None if the idle service makes it."""
+
+
+class WrongResponse(Record, frozen=True):
+    """A response that has stayed different from the normal ones."""
+
+    request: Text
     outcome: Outcome
-    changed_values: int
+    paths: Texts = ()
+    """The paths of the values that differ, if the outcome is good."""
 
 
-@dataclass(frozen=True)
-class SkippedWork:
-    """A send that succeeded, but with another status than usual and without some of its usual calls."""
+class Deviations(Record, frozen=True):
+    """The differences that remained when the scan stopped waiting. It is false if there are none."""
 
-    outcome: Outcome
-    missing_calls: tuple[tuple[str, str], ...]
-    """The dependency and the name of each."""
-    lock_dependency: str | None = None
-    """The dependency at which it made only some of its writes to one place, as if it could not take a lock there."""
+    waited_seconds: Finite = 0.0
+    missing_calls: tuple[MissingCall, ...] = ()
+    wrong_responses: tuple[WrongResponse, ...] = ()
+    lock_dependency: Text | None = None
+    """The dependency at which a request made only some of its writes to one place, as if it could not take a lock."""
+    is_cured_by_restart: bool | None = None
+    """Whether a normal start has ended the differences, or None if that is not known."""
 
+    def __bool__(self) -> bool:
+        return bool(self.missing_calls or self.wrong_responses)
 
-@dataclass(frozen=True)
-class IdleAftermath:
-    """The differences that remained when the scan stopped waiting after a fault of the idle service."""
-
-    lost_subscriptions: tuple[str, ...] = ()
-    stopped_calls: tuple[str, ...] = ()
-    changed_responses: tuple[ChangedResponse, ...] = ()
-
-    @property
-    def is_as_before(self) -> bool:
-        return self == IdleAftermath()
+    def lacks(self, *origins: CallOrigin) -> bool:
+        """Return whether a call with one of these origins is missing."""
+        return any(call.origin in origins for call in self.missing_calls)
 
 
 @dataclass(frozen=True)

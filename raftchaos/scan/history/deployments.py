@@ -5,8 +5,9 @@ from __future__ import annotations
 from enum import StrEnum
 from http import HTTPStatus
 
-from raftchaos.common.records.record import Finite, Integer, Record, Text, Texts, pack
+from raftchaos.common.records.record import Finite, Integer, Record, Text, pack
 from raftchaos.experiments.results.scan_report import Criticality
+from raftchaos.scan.history.aftermath import Deviations
 from raftchaos.scan.history.verification import Verification
 from raftchaos.scan.model.cases import Gap, Site
 from raftchaos.scan.model.outcomes import Outcome
@@ -73,15 +74,6 @@ class ReadinessHistory(DeploymentHistory, frozen=True, kw_only=True):
     waited_seconds: Finite
 
 
-class WrongResponse(Record, frozen=True):
-    """A response that stayed different from those before and after a normal start."""
-
-    request: Text
-    outcome: Outcome
-    paths: Texts = ()
-    """The paths of the values that differ, if the outcome is good."""
-
-
 class StartHistory(DeploymentHistory, frozen=True, kw_only=True):
     """The course of a start during an outage, and the state after the outage."""
 
@@ -89,9 +81,7 @@ class StartHistory(DeploymentHistory, frozen=True, kw_only=True):
     """Whether the service responded during the outage."""
     exit_code: Integer | None = None
     outage_seconds: Finite
-    wrong_responses: tuple[WrongResponse, ...] = ()
-    is_disconnected: bool = False
-    """Whether the requests kept doing without the dependency, to which the service did not even connect."""
+    deviations: Deviations = Deviations()
     waited_seconds: Finite = 0.0
 
 

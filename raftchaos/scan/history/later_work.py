@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import itertools
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 from raftchaos.proxy.results.calls import Call, CallKind
@@ -79,6 +79,8 @@ class ExpectedWork:
         self._responses: list[Response] = []
         self._batched_series: Counter[CallKey] = Counter()
         """For each write, how often in a row it has served several sends at once, even those of different requests."""
+        self.overdue: set[str] = set()
+        """The requests whose later work was not even attempted, the last time that the scan waited for it."""
 
     def expect(self, response: Response) -> None:
         """Take a response into account."""
@@ -89,8 +91,12 @@ class ExpectedWork:
         """Expect nothing further of the responses so far."""
         self._responses.clear()
 
-    def close(self, calls: Iterable[Call]) -> None:
-        """Learn from the calls since the responses whether their work was batched, and then `clear` them."""
+    def close(self, calls: Sequence[Call]) -> None:
+        """Learn from the calls since the responses whether their work came, and was batched. Then `clear` them."""
+        for name, sent_at in {response.request: response.sent_at for response in self._responses}.items():
+            self.overdue.discard(name)
+            if not self.usual[name].is_attempted_in(call for call in calls if call.started_at >= sent_at):
+                self.overdue.add(name)
         writes = stored_writes(calls)
         for key, (total_count, latest) in self._owed_writes().items():
             latest_count = self.usual[latest.request].writes[key]

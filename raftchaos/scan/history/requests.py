@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from http import HTTPStatus
 
 from raftchaos.proxy.results.calls import Call
-from raftchaos.scan.history.aftermath import IdleAftermath, RepeatedFailures, SkippedWork
+from raftchaos.scan.history.aftermath import CallOrigin, Deviations, RepeatedFailures, WrongResponse
 from raftchaos.scan.history.copies import Hold
 from raftchaos.scan.history.verification import Verification
 from raftchaos.scan.model.cases import Gap
@@ -38,8 +38,6 @@ class Recovery:
     last_failure: Outcome | None = None
     succeeds: bool = True
     """Whether the request succeeded in the end."""
-    is_disconnected: bool = False
-    """Whether the request succeeded only without a dependency, to which the service no longer even connected."""
     exit_code: int | None = None
     is_late: bool = False
     """Whether the damage was noticed only after the service had seemed to recover."""
@@ -49,10 +47,8 @@ class Recovery:
     """The content of the last response."""
     skips_dependency: bool = False
     """Whether the request has not called a disturbed dependency again."""
-    skipped_work: SkippedWork | None = None
-    """The last success, if none had the usual status or all usual calls."""
-    lacks_later_work: bool = False
-    """Whether the request has recovered, but a usual write after its job or its response was not even attempted."""
+    deviations: Deviations = field(default_factory=Deviations)
+    """What still differed from a normal run, although the request succeeded."""
     called_dependencies: frozenset[str] = frozenset()
     """The dependencies that the request has called or connected to, in any of these sends."""
     survives_restart: bool = False
@@ -65,7 +61,13 @@ class Recovery:
 
     @property
     def is_complete(self) -> bool:
-        return self.succeeds and not self.is_disconnected and self.skipped_work is None and self.exit_code is None
+        """Whether the request itself works as before. Work in the background may still have stopped."""
+        lacks_calls = self.deviations.lacks(CallOrigin.REQUEST, CallOrigin.CONNECTION)
+        return self.succeeds and not lacks_calls and self.exit_code is None
+
+    @property
+    def needs_restart(self) -> bool:
+        return not self.is_complete or bool(self.deviations)
 
 
 @dataclass(frozen=True)
@@ -104,7 +106,7 @@ class History:
     """The calls that the report shows if `calls` is empty. They are not attributed well enough for a judgment."""
 
     # ---- Of `Procedure.READ_BACK` and `Procedure.REFILL`
-    wrong_responses: tuple[Response, ...] | None = None
+    wrong_responses: tuple[WrongResponse, ...] | None = None
     """The responses that were still wrong after the time to recover, or None if none could be compared."""
 
     # ---- Of `Procedure.HOLD`, in which a call gets no reply
@@ -129,10 +131,6 @@ class History:
     keeps_old_connection: bool = False
     """Whether the last sends succeeded, although a connection that the fault affects was still open."""
     repeated_failures: RepeatedFailures | None = None
-
-    # ---- Of `Procedure.IDLE`
-    idle_aftermath: IdleAftermath | None = None
-    """What still differed from the normal state after the faults had been reverted."""
 
     # ---- Of the procedures that repeat a request
     copies: tuple[Response, ...] = ()

@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from raftchaos.proxy.catalog.http_modify import FRAMING_HEADERS
@@ -83,6 +83,21 @@ class StableContent:
         filled_paths = known_paths.intersection(*samples)
         stable_paths = (path for path in filled_paths if len({sample[path] for sample in samples}) == 1)
         return cls({path: samples[0][path] for path in stable_paths}, filled_paths, known_paths, header_names)
+
+    def shared_with(self, other: StableContent) -> StableContent:
+        """Return this content without the paths that are not stable, or not always filled, in another one."""
+        hashes = {path: value for path, value in self.hashes.items() if path in other.hashes}
+        return replace(self, hashes=hashes, filled_paths=self.filled_paths & other.filled_paths)
+
+    def without_values(self, paths: Iterable[str]) -> StableContent:
+        """Return this content, with any value allowed at some paths. They must still have one."""
+        paths = set(paths)
+        return replace(self, hashes={path: value for path, value in self.hashes.items() if path not in paths})
+
+    def without(self, paths: Iterable[str]) -> StableContent:
+        """Return this content without any expectation at some paths."""
+        paths = set(paths)
+        return replace(self.without_values(paths), filled_paths=self.filled_paths - paths)
 
     def changed_in(self, content: Content) -> tuple[str, ...]:
         """Return the paths at which a stable value has been replaced by another."""

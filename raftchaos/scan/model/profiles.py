@@ -96,6 +96,8 @@ class Occurrence(Enum):
     """The call sets up a connection that later sends use again."""
     AS_FALLBACK = auto()
     """The request makes the call while another dependency, such as a cache, is down."""
+    AFTER_MISS = auto()
+    """The request makes the call after a miss in a cache, but does not survive the outage of that cache."""
     AFTER_START = auto()
     """The first send after each start of the service makes the call."""
     SOMETIMES = auto()
@@ -119,7 +121,7 @@ class DistinctCall:
     """The digests of the contents that every send has."""
     occurrence: Occurrence = Occurrence.ALWAYS
     fallback_for: str | None = None
-    """The dependency during whose outage the request makes the call."""
+    """The dependency during whose outage, or after whose miss, the request makes the call."""
 
     @property
     def key(self) -> CallKey:

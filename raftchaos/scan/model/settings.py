@@ -10,6 +10,8 @@ from raftchaos.scan.model.roles import NO_OVERRIDES, TableOverrides
 
 MIN_COVERAGE_PERCENT: Final = 50
 """A scan that has left out most of what applies says too little to pass."""
+CIRCUIT_BREAKER_FACTOR: Final = 6.5
+"""How much longer recovery may take after many failures, which can open a circuit breaker for as long as 60 s."""
 
 
 @dataclass(frozen=True)

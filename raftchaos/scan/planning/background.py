@@ -22,6 +22,10 @@ _POLLING_KINDS: Final = frozenset({CallKind.READ, CallKind.WRITE, CallKind.UNKNO
 """A ping is no background work, because it rightly ends with the pooled connection that it keeps alive."""
 _MAX_EARLY_CALLS: Final = 10_000
 """The number of calls that are kept from the start of the service, whose migrations may make many more."""
+_MIN_CYCLE_SECONDS: Final = 0.5
+"""This outlasts an immediate retry or reconnection."""
+PERIOD_MARGIN: Final = 1.5
+"""The multiple of its period within which a poller is expected, which allows for jitter."""
 
 
 @dataclass(frozen=True)
@@ -75,6 +79,20 @@ class BackgroundLog:
         """Return the number of connections with a subscription. Blocked calls come and go, so they count as one."""
         calls = (call for call in self._subscriptions.values() if call_key(call) == key)
         return len({call.name if call.outcome is CallOutcome.PENDING else call.connection for call in calls})
+
+    def absent(self, usual_calls: Iterable[BackgroundCall], recent_calls: Iterable[Call]) -> list[BackgroundCall]:
+        """Return the usual calls that are neither in force as subscriptions, nor repeated by a recent call."""
+        polls = list(filter(may_poll, recent_calls))
+        return [
+            usual
+            for usual in usual_calls
+            if self.count_subscribers(usual.key) < usual.subscribers and not any(map(usual.is_repeated_by, polls))
+        ]
+
+
+def cycle_seconds(calls: Iterable[BackgroundCall]) -> float:
+    """Return the time within which each of these calls is made."""
+    return _MIN_CYCLE_SECONDS + PERIOD_MARGIN * max((call.period_seconds or 0.0 for call in calls), default=0.0)
 
 
 def _waits_for_messages(call: Call) -> bool:

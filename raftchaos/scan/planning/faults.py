@@ -136,6 +136,18 @@ def outage(profile: RequestProfile, dependencies: Sequence[str]) -> Trial:
     return Trial(profile.name, dependencies[-1], faults, Stage.OUTAGE)
 
 
+def idle_outage(profile: RequestProfile, dependency: str) -> Trial:
+    """Return the trial in which a dependency is down between requests. `profile` may be that of any request."""
+    trial = outage(profile, [dependency])
+    return dataclasses.replace(trial, stage=Stage.SLOW, procedure=Procedure.IDLE, only_for="background")
+
+
+def forced_miss(profile: RequestProfile, cache: str) -> Trial:
+    """Return the trial in which each lookup in Redis finds nothing."""
+    fault = TrialFault("redis_error", cache, "redis_error", {"error": "miss"})
+    return Trial(profile.name, cache, (fault,), Stage.LASTING_FAILURE, only_for="cache")
+
+
 def half_open(profile: RequestProfile, dependency: str) -> Trial:
     """Return the trial in which the open connections to a dependency go silent, while new ones work."""
     fault = TrialFault("half_open", dependency, "half_open")

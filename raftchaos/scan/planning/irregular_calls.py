@@ -6,10 +6,12 @@ A warm service hides them, yet they are what it depends on after an outage. Each
 |-------------------|--------------------------------------------------|--------------------------------------------|
 | on new connection | the handshakes of the request's connections      | The open connections are reset.            |
 | as fallback       | the calls during an outage that it survives      | That outage is the trial's `context`.      |
+| after miss        | the calls during a forced miss in a cache        | That miss is the trial's `context`.        |
 | after start       | the very first send, and the first after a start | The service is restarted.                  |
 | any other         | any other call during a send                     | It does not, so the case is not tested.    |
 
-The checks for writes, isolation and latency test only regular calls.
+The checks for writes, isolation and latency test only regular calls. Only the cache check tests those after a miss,
+since it alone removes what a failure leaves in the cache.
 """
 
 from __future__ import annotations
@@ -20,6 +22,7 @@ from dataclasses import replace
 
 from raftchaos.proxy.results.calls import CONNECT_CALL, Call, CallKind, CallProtocol
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.transactions import may_write
 from raftchaos.scan.model.profiles import (
     SETUP_KINDS,
     WARM_SENDS,
@@ -32,6 +35,8 @@ from raftchaos.scan.model.profiles import (
     call_key,
     calls_in_flight,
 )
+from raftchaos.scan.model.trials import Stage, Trial
+from raftchaos.scan.planning.faults import forced_miss
 
 
 def with_irregular_calls(
@@ -75,21 +80,38 @@ def with_cold_start(profile: RequestProfile, startup_calls: Sequence[Call], samp
     return replace(profile, other_calls=tuple(calls))
 
 
-def with_fallback_calls(profile: RequestProfile, outage: History) -> RequestProfile:
-    """Return a profile with the further calls by which the request has survived the outage of one dependency."""
-    dependency = outage.trial.dependency
-    responded_at = outage.sent_at + outage.seconds
+def forced_misses(profile: RequestProfile, *, has_invariant: bool) -> list[Trial]:
+    """Return a forced miss for each Redis from which a request always reads, unless that could damage data.
+
+    Redis may hold the only copy of a value, which a request that misses it would overwrite. That is harmless only if
+    the request is meant to read, so that it writes no more than a counter or a session.
+    """
+    redis_calls = [call for call in profile.calls if call.protocol is CallProtocol.REDIS]
+    names = dict.fromkeys(call.dependency for call in redis_calls if call.kind is CallKind.READ)
+    written = {call.dependency for call in redis_calls if may_write(call.example)}
+    is_harmless = profile.is_concurrent and not profile.writes and not has_invariant
+    return [forced_miss(profile, name) for name in names if is_harmless or name not in written]
+
+
+def with_fallback_calls(profile: RequestProfile, history: History) -> RequestProfile:
+    """Return a profile with the further calls by which the request has survived an outage or a forced miss."""
+    trial = history.trial
+    is_outage = trial.stage is Stage.OUTAGE and len(trial.faults) == 1
+    if not history.outcome.is_good or not (is_outage or trial == forced_miss(profile, trial.dependency)):
+        return profile
     seen = [
         call
-        for call in outage.calls
-        if call.proxy != dependency and call.kind not in SETUP_KINDS and call.started_at <= responded_at
+        for call in history.calls
+        if call.proxy != trial.dependency and call.kind not in SETUP_KINDS and call.started_at <= history.responded_at
     ]
-    # Damage by the outage itself would be blamed on the faults at these calls.
-    is_harmless = outage.recovery.is_complete and not outage.recovery.failed_requests
+    # Damage by the trial itself would be blamed on the faults at these calls.
+    is_harmless = not (history.recovery.needs_restart or history.recovery.failed_requests)
+    occurrence = Occurrence.AS_FALLBACK if is_outage else Occurrence.AFTER_MISS
     calls = {call.key: call for call in profile.other_calls}
     for call in _distinct(seen, Occurrence.SOMETIMES):
-        if profile.all_calls.get(call.key, call).occurrence is Occurrence.SOMETIMES:
-            fallback = replace(call, occurrence=Occurrence.AS_FALLBACK, fallback_for=dependency)
+        # All checks can test a call that an outage brings about, so that way is preferred.
+        if profile.all_calls.get(call.key, call).occurrence in (Occurrence.SOMETIMES, Occurrence.AFTER_MISS):
+            fallback = replace(call, occurrence=occurrence, fallback_for=trial.dependency)
             calls[call.key] = fallback if is_harmless else call
     return replace(profile, other_calls=tuple(calls.values()))
 

@@ -26,7 +26,7 @@ from raftchaos.scan.model.profiles import (
 )
 from raftchaos.scan.model.roles import TableOverrides
 from raftchaos.scan.model.settings import ScanSettings
-from raftchaos.scan.model.trials import Procedure, Stage, Trial
+from raftchaos.scan.model.trials import Procedure, Trial
 from raftchaos.scan.planning.background import BackgroundCall
 from raftchaos.scan.planning.destinations import Destinations
 from raftchaos.scan.planning.irregular_calls import with_cold_start, with_fallback_calls, with_irregular_calls
@@ -177,11 +177,11 @@ class Knowledge:
     def remember(self, history: History) -> None:
         """Add a trial that has taken effect, and the calls that it has revealed."""
         trial = history.trial
-        if trial.stage is Stage.OUTAGE and len(trial.faults) == 1 and history.outcome.is_good:
-            self.set_profile(with_fallback_calls(self.profiles[trial.request], history))
+        profile = with_fallback_calls(self.profiles[trial.request], history)
+        if profile is not self.profiles[trial.request]:
+            self.set_profile(profile)
         # A connection alone proves little, since pools open them on their own.
         reached = frozenset(call.proxy for call in history.calls if call.kind not in SETUP_KINDS)
-        profile = self.profiles[trial.request]
         past = PastTrial(
             trial=history.trial,
             outcome=history.outcome,

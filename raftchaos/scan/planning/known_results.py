@@ -35,7 +35,7 @@ class KnownResults:
         """Keep a history if its trace is complete, and if the service has recovered at once."""
         key = _key_without_position(history.trial)
         is_complete = history.gap is None and history.has_response
-        has_recovered = history.recovery.is_complete and not history.recovery.failed_requests
+        has_recovered = not (history.recovery.needs_restart or history.recovery.failed_requests)
         if key is not None and is_complete and has_recovered and self._call_count < _MAX_CALLS:
             self._histories[key].append(history)
             self._call_count += len(history.trace) + len(history.later_calls)

@@ -2,19 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
 from typing import Final
 
+from raftchaos.scan.history.aftermath import WrongResponse
 from raftchaos.scan.history.requests import History, Response
 from raftchaos.scan.model.content import StableContent
 from raftchaos.scan.model.trials import Procedure, Trial
 from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.procedures.aftermath import RESEND_PAUSE_SECONDS, Aftermath
 from raftchaos.scan.procedures.in_flight import send_once
 from raftchaos.scan.procedures.request import ScanRequest
 from raftchaos.scan.proxies.tracer import Tracer, now
 
-_POLL_SECONDS: Final = 0.25
 _CONTROL_WRITES: Final = 2
 """The writes without faults that must each change a value. The first may do so even if it always writes the same."""
 
@@ -24,7 +25,10 @@ _SendUnderFaults = Callable[[], Awaitable[History]]
 class CachedResponses:
     """Surrounds the send of a trial with reads, and fills `History.wrong_responses`."""
 
-    def __init__(self, requests: Mapping[str, ScanRequest], tracer: Tracer, knowledge: Knowledge) -> None:
+    def __init__(
+        self, requests: Mapping[str, ScanRequest], tracer: Tracer, knowledge: Knowledge, aftermath: Aftermath
+    ) -> None:
+        self._aftermath = aftermath
         self._requests = requests
         self._tracer = tracer
         self._knowledge = knowledge
@@ -40,9 +44,7 @@ class CachedResponses:
         history = await send_under_faults()
         if not old_values or not history.outcome.is_good:
             return history
-        responses = await self._wait_until_right(
-            old_values, lambda response: bool(old_values[response.request].changed_in(response.outcome.content))
-        )
+        responses = await self._wait_for_new_values(old_values)
         if not all(response.outcome.is_good for response in responses):
             return history
         return replace(history, wrong_responses=responses)
@@ -64,36 +66,32 @@ class CachedResponses:
         await self._send_past_cache(trial)
         refilled = (await self._send(trial.request)).outcome.content
         # A value that changes with each refill, such as its time, says nothing.
-        volatile_paths = set(usual.differences(refilled))
-
-        def is_right(response: Response) -> bool:
-            return response.outcome.is_good and volatile_paths.issuperset(usual.differences(response.outcome.content))
-
+        normal = {trial.request: usual.without(usual.differences(refilled))}
         history = await send_under_faults()
-        responses = await self._wait_until_right([trial.request], is_right)
-        if responses:
+        deviations = await self._aftermath.compare_responses(normal, self._knowledge.settings.recovery_seconds)
+        if deviations:
             await self._send_past_cache(trial)
-            if not is_right(await self._send(trial.request)):
+            if await self._aftermath.compare_responses(normal, 0.0):
                 return history
-        return replace(history, wrong_responses=responses) if responses or usual.filled_paths else history
+        is_comparable = deviations or usual.filled_paths
+        return replace(history, wrong_responses=deviations.wrong_responses) if is_comparable else history
 
     async def _send_past_cache(self, trial: Trial) -> None:
         await self._tracer.inject(trial.context)
         await self._send(trial.request)
         await self._tracer.revert_all()
 
-    async def _wait_until_right(
-        self, names: Iterable[str], is_right: Callable[[Response], bool]
-    ) -> tuple[Response, ...]:
-        """Send requests until their responses are right, and return those that are not when the time is up."""
+    async def _wait_for_new_values(self, old_values: Mapping[str, StableContent]) -> tuple[WrongResponse, ...]:
+        """Send requests until their values change, and return the responses that still have the old ones in the end."""
         deadline = now() + self._knowledge.settings.recovery_seconds
+        names = list(old_values)
         while True:
             responses = [await self._send(name) for name in names]
-            wrong_responses = tuple(response for response in responses if not is_right(response))
-            if not wrong_responses or now() >= deadline:
-                return wrong_responses
-            names = [response.request for response in wrong_responses]
-            await self._tracer.watch(_POLL_SECONDS)
+            stale = [each for each in responses if not old_values[each.request].changed_in(each.outcome.content)]
+            if not stale or now() >= deadline:
+                return tuple(WrongResponse(response.request, response.outcome) for response in stale)
+            names = [response.request for response in stale]
+            await self._tracer.watch(RESEND_PAUSE_SECONDS)
 
     async def _stable_content(self, name: str) -> StableContent:
         responses = [await self._send(name), await self._send(name)]

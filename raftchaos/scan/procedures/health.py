@@ -2,7 +2,7 @@
 
 After each trial, its request is sent until it succeeds and calls the dependency again. Other requests are checked
 before their next trial and at the end. Their damage is charged to the latest trial whose faults have affected anything.
-A service that does not recover is restarted.
+A service that does not recover is restarted, and the reason is kept for the report.
 
 A success is no recovery if it has another status than usual *and* lacks usual calls. Either alone is normal, as with a
 cache. If a restart does not help, the cause is stored, and the weakness cannot be reproduced. An empty queue looks the
@@ -14,14 +14,15 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
+from msgspec import structs
+
 from raftchaos.common.system.clock import Backoff
-from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome
-from raftchaos.scan.history.aftermath import SkippedWork
-from raftchaos.scan.history.later_work import LaterWork
+from raftchaos.proxy.results.calls import CONNECT_CALL, Call, CallKind, CallOutcome
+from raftchaos.scan.history.aftermath import CallOrigin, Deviations, MissingCall, WrongResponse
 from raftchaos.scan.history.requests import Recovery
 from raftchaos.scan.history.transactions import may_write
 from raftchaos.scan.history.writes import resource_of
@@ -30,12 +31,15 @@ from raftchaos.scan.model.content import Content
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import RequestKind, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
+from raftchaos.scan.model.settings import CIRCUIT_BREAKER_FACTOR
 from raftchaos.scan.model.trials import Stage, Trial
 from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.procedures.aftermath import Aftermath, background_keys, requests_without_later_work
 from raftchaos.scan.procedures.in_flight import send_once
 from raftchaos.scan.procedures.request import ScanRequest
 from raftchaos.scan.proxies.tracer import Tracer, now
 from raftchaos.scan.results.progress import ScanEvent, ServiceRestarting
+from raftchaos.scan.results.scan_result import NeededRestart
 from raftchaos.scan.targets.base import ServiceTarget, Target
 
 _MAX_RESTARTS: Final = 100
@@ -46,8 +50,8 @@ _MAX_PAUSE_SECONDS: Final = 0.25
 _GOOD_RESPONSES_AFTER_FAILURE: Final = 3
 """One good response proves little if the service has several workers, of which only some have recovered."""
 _GOOD_RESPONSES_AFTER_FAULT: Final = 2
-CIRCUIT_BREAKER_FACTOR: Final = 6.5
-"""How much longer recovery may take after many failures, which can open a circuit breaker for as long as 60 s."""
+_WORKER_START_FACTOR: Final = 2.0
+"""The multiple of the time until a restarted service listens that its workers may take in addition."""
 _KNOWN_DAMAGE_FACTOR: Final = 0.1
 """The share of the usual time that is spent on a dependency from whose faults the service is known not to recover."""
 _FAILURES_BEFORE_LOGIN: Final = frozenset({4, 16, 64})
@@ -78,12 +82,14 @@ class Health:
         """The requests that skip work for a reason that no fault need have caused, such as an empty queue."""
         self._without_later_work: set[str] = set()
         """The requests whose later work has stopped, and that no restart can help."""
-        self._pending_restart: ServiceRestarting | None = None
-        """The restart that stopped later work needs. It waits until the damage to other requests is known."""
+        self.stopped_work = Deviations()
+        """The later work for which a restart is due. That waits until the damage to other requests is known."""
+        self.aftermath = Aftermath(requests, tracer, knowledge, self.exit_code)
+        self.needed_restarts: list[NeededRestart] = []
+        self._workers_ready_at = 0.0
         self._last_sent_at = 0.0
         self._may_have_opened_breaker = False
         self._is_broken = False
-        self._restarts = 0
         self.has_restarted = False
         self._is_batch_job = any(request.kind is RequestKind.BATCH_JOB for request in requests.values())
         self._last_request = ""
@@ -106,6 +112,19 @@ class Health:
         """Record that a request needs no proof of its recovery."""
         self._disturbances.pop(name, None)
 
+    def note_overdue_work(self) -> list[str]:
+        """Return the requests whose later work has not come, and have them probed as if they had met a fault."""
+        overdue = self._tracer.expected_work.overdue
+        names = sorted(filter(self.has_later_work, overdue))
+        overdue.clear()
+        for name in names:
+            self._disturbances.setdefault(name, set())
+        return names
+
+    def has_later_work(self, name: str) -> bool:
+        """Return whether a request is still expected to cause its usual later work, if it has any."""
+        return name not in self._without_later_work and name not in self._changed_requests
+
     def exit_code(self) -> int | None:
         return None if self._service is None else self._service.exit_code()
 
@@ -122,19 +141,13 @@ class Health:
         return is_slow and is_excused and not may_be_long_flow and not recovery.is_rate_limited
 
     async def find_damage(self, names: Iterable[str]) -> tuple[str, Recovery] | None:
-        """Return the first of these requests that the faults of other requests have left broken, if any.
-
-        If none is broken, one whose later work has just stopped takes its place.
-        """
-        had_pending_restart = self.has_pending_restart
+        """Return the first of these requests that the faults of other requests have left broken, if any."""
         for name in names:
             if not self._is_broken and (name in self._disturbances or self.exit_code() is not None):
                 recovery = await self._probe(name, self._recovery_seconds(name), 1)
                 if not recovery.is_complete:
                     return name, recovery
-        if had_pending_restart or self._pending_restart is None:
-            return None
-        return self._pending_restart.request, self._pending_restart.recovery
+        return None
 
     async def ensure(self, names: Iterable[str], *, needs_later_work: bool = True) -> None:
         """Make sure that these requests work, by a restart if necessary. Raise `ScanStopped` if that fails.
@@ -145,18 +158,45 @@ class Health:
         names = list(names)
         await self.find_damage(names)
         if self._is_broken:
-            event = ServiceRestarting(self._last_request, self._last_recovery)
-        elif needs_later_work and self._pending_restart is not None:
-            event = self._pending_restart
-            names = list(dict.fromkeys([event.request, *names]))
-        else:
-            return
-        if self._service is None or self._restarts >= _MAX_RESTARTS:
+            await self._restart_because(_as_reason(self._last_request, self._last_recovery), names)
+        elif needs_later_work and self.stopped_work:
+            await self._restart_because(NeededRestart(deviations=self.stopped_work), names)
+
+    async def await_work(self, earlier: Deviations, seconds: float) -> Deviations:
+        """Wait for the work that was missing earlier, and return what still is. If nothing is, no restart is due."""
+        deviations = await self.aftermath.compare_work_again(earlier, seconds)
+        if not deviations:
+            self.stopped_work = Deviations()
+            self._without_later_work.difference_update(requests_without_later_work(earlier))
+        return deviations
+
+    async def try_restart(self, deviations: Deviations) -> Deviations:
+        """Restart a service that has not returned to normal, if that is possible, and see which calls come back.
+
+        Returns:
+            The deviations with only those calls, marked as cured. If there are none, they are returned unchanged.
+        """
+        if not self._may_restart:
+            self.aftermath.finished_calls.update(background_keys(deviations))
+            return deviations
+        reason = NeededRestart(deviations=deviations)
+        names = requests_without_later_work(deviations)
+        await self._restart_because(reason, names or [profile.name for profile in self.aftermath.simple_requests()])
+        lasting = await self.await_work(deviations, self.work_seconds)
+        self.aftermath.finished_calls.update(background_keys(lasting))
+        if cured := tuple(call for call in deviations.missing_calls if call not in lasting.missing_calls):
+            return structs.replace(deviations, missing_calls=cured, is_cured_by_restart=True)
+        if not names and not deviations.wrong_responses:  # The calls had come to their own end, as a migration does.
+            self.needed_restarts.remove(reason)
+        return deviations
+
+    async def _restart_because(self, reason: NeededRestart, names: Sequence[str]) -> None:
+        if not self._may_restart:
             raise ScanStopped(self._why_broken())
-        self._restarts += 1
-        self._on_event(event)
+        self.needed_restarts.append(reason)
+        self._on_event(ServiceRestarting(reason))
         await self.restart()
-        await self.wait_for_start(names)
+        await self.wait_for_start(dict.fromkeys([*requests_without_later_work(reason.deviations), *names]))
 
     @property
     def can_restart(self) -> bool:
@@ -164,9 +204,18 @@ class Health:
         return self._service is not None
 
     @property
-    def has_pending_restart(self) -> bool:
-        """Whether later work has stopped, so that the next trial begins with a restart."""
-        return self._pending_restart is not None
+    def _may_restart(self) -> bool:
+        return self.can_restart and len(self.needed_restarts) < _MAX_RESTARTS
+
+    @property
+    def is_broken(self) -> bool:
+        """Whether the service has exited, or a request has not recovered, and no restart has followed yet."""
+        return self._is_broken
+
+    @property
+    def work_seconds(self) -> float:
+        """How long work in the background may take to resume. That is longer right after a restart."""
+        return self._knowledge.settings.recovery_seconds + max(0.0, self._workers_ready_at - now())
 
     @property
     def can_kill(self) -> bool:
@@ -181,10 +230,12 @@ class Health:
     async def restart(self) -> None:
         """Restart the service, and send it no request."""
         assert self._service is not None, "the scan has started the service"
+        started_at = now()
         await self._service.restart()
+        self._workers_ready_at = now() + _WORKER_START_FACTOR * (now() - started_at)
         self._is_broken = False
         self._may_have_opened_breaker = False
-        self._pending_restart = None
+        self.stopped_work = Deviations()
         self._bypassed.clear()
         self.has_restarted = True
         self._disturbances = {profile.name: set() for profile in self._knowledge.working_profiles}
@@ -194,12 +245,12 @@ class Health:
         for name in names:
             await self._requests[name].prepare()
             recovery = await self._probe(name, self._knowledge.settings.startup_seconds, 1)
-            if recovery.skipped_work is not None and recovery.skipped_work.lock_dependency is None:
+            if recovery.deviations.lacks(CallOrigin.REQUEST) and recovery.deviations.lock_dependency is None:
                 self._changed_requests.add(name)
                 self._is_broken = False
-            elif recovery.lacks_later_work:
+            elif recovery.deviations.lacks(CallOrigin.LATER_WORK):
                 self._without_later_work.add(name)
-                self._pending_restart = None
+                self.stopped_work = Deviations()
             elif not recovery.is_complete:
                 reason = self._why_broken()
                 self.has_stored_damage = reason is Gap.STORED_DAMAGE
@@ -214,7 +265,7 @@ class Health:
         # An expired token, or a stock that the scan has used up, looks the same as damage.
         if keeps_failing and recovery.last_failure is not None and recovery.last_failure.blames_client:
             return Gap.REQUEST_REJECTED
-        is_new_process = self.can_restart and self._restarts < _MAX_RESTARTS and recovery.exit_code is None
+        is_new_process = self._may_restart and recovery.exit_code is None
         # A new process whose calls all get replies is held up by what is stored, and not by a server that is down.
         calls = self._tracer.calls_since(now() - recovery.seconds)
         outcomes = {call.outcome for call in calls if call.kind is not CallKind.CONNECT}
@@ -232,10 +283,16 @@ class Health:
         """Measure how a request and its later work recover, and remember whether the service needs a restart."""
         recovery = await self._send_until_recovered(name, limit, good_responses)
         if recovery.is_complete and name not in self._changed_requests:
-            has_resumed = await self._resumes_later_work(self._knowledge.profiles[name])
-            if not has_resumed:
-                exit_code = self.exit_code()
-                recovery = replace(recovery, exit_code=exit_code, lacks_later_work=exit_code is None)
+            is_known_to_have_stopped = name in self._without_later_work or bool(self.stopped_work)
+            seconds = 0.0 if is_known_to_have_stopped else self.work_seconds
+            deviations = await self.aftermath.compare_later_work(name, seconds, self._last_sent_at)
+            self._tracer.expected_work.overdue.discard(name)
+            if not deviations:
+                self._without_later_work.discard(name)
+            elif (exit_code := self.exit_code()) is not None:
+                recovery = replace(recovery, exit_code=exit_code)
+            else:
+                recovery = replace(recovery, deviations=deviations)
         self._note_recovery(name, recovery)
         return recovery
 
@@ -247,37 +304,35 @@ class Health:
         must_do_work = name not in self._changed_requests
         if not must_do_work:
             unused.clear()
-        skipped_work: SkippedWork | None = None
+        skipped_work = Deviations()
         pauses = Backoff(_FIRST_PAUSE_SECONDS, _MAX_PAUSE_SECONDS)
         started_at = now()
         failures = 0
         last_failure: Outcome | None = None
         streak = 0
         content = Content()
-        lacks_content = False
+        deviations = Deviations()
         while (exit_code := self.exit_code()) is None:
             sent_at = now()
             outcome = await self._send(profile, max(started_at + limit - now(), profile.response_timeout_seconds))
             content = outcome.content
-            lacks_content = outcome.lacks_content
             if outcome.is_good:
                 streak += 1
                 unused = await self._still_unused(profile, unused, started_at)
                 if must_do_work:  # One usual send is enough, since a status may rightly vary.
                     skipped_work = await self._skipped_work(profile, outcome, sent_at)
-                    must_do_work = skipped_work is not None
+                    must_do_work = bool(skipped_work)
             else:
                 streak = 0
                 failures += 1
                 last_failure = outcome
                 good_responses = _GOOD_RESPONSES_AFTER_FAILURE
             is_expensive = self._is_batch_job or (not profile.is_concurrent and not failures)
-            is_unusual = not streak or bool(unused) or skipped_work is not None
+            is_unusual = not streak or bool(unused or skipped_work)
             has_recovered = streak >= (1 if is_expensive else good_responses) and not is_unusual
             # Only an outcome that would be a finding is worth the long wait for a circuit breaker.
-            is_damaged = not streak or skipped_work is not None
-            is_damaged = is_damaged or self._is_disconnected(profile, unused, started_at, lacks_content)
-            wait = limit if is_damaged else min(limit, self._knowledge.settings.recovery_seconds)
+            deviations = skipped_work or self._missing_connections(profile, unused, started_at, outcome)
+            wait = limit if deviations or not streak else min(limit, self._knowledge.settings.recovery_seconds)
             if has_recovered or (now() - started_at >= wait and is_unusual):
                 break
             if not streak and failures in _FAILURES_BEFORE_LOGIN:
@@ -285,55 +340,38 @@ class Health:
             if is_unusual:
                 await asyncio.sleep(pauses.next())
 
-        is_disconnected = streak > 0 and self._is_disconnected(profile, unused, started_at, lacks_content)
         if not streak:
             await self._tracer.refresh()
+        is_changed = deviations and streak and exit_code is None
         calls = profile.own_calls(self._tracer.calls_since(started_at), self._knowledge.background)
         recovery = Recovery(
             seconds=now() - started_at,
             failed_requests=failures,
             last_failure=last_failure,
             succeeds=streak > 0,
-            is_disconnected=is_disconnected,
             exit_code=exit_code,
             content=content,
             skips_dependency=bool(unused),
-            skipped_work=skipped_work if streak and exit_code is None else None,
+            deviations=structs.replace(deviations, waited_seconds=now() - started_at) if is_changed else Deviations(),
             called_dependencies=frozenset(call.proxy for call in calls),
         )
         self._bypassed.update((name, dependency) for dependency in unused)
         return recovery
-
-    async def _resumes_later_work(self, profile: RequestProfile) -> bool:
-        """Wait for the writes that follow a job or a response, since a worker can stop while requests succeed."""
-        work = LaterWork.with_quick_jobs(profile)
-
-        def has_resumed() -> bool:
-            return not work.writes or work.is_attempted_in(self._tracer.calls_since(self._last_sent_at))
-
-        is_known_to_have_stopped = profile.name in self._without_later_work or self.has_pending_restart
-        deadline = now() + self._knowledge.settings.recovery_seconds
-        while not await self._tracer.wait_until(has_resumed, work.timeout_seconds):
-            if is_known_to_have_stopped or self.exit_code() is not None or now() >= deadline:
-                self._tracer.expected_work.clear()  # The next trial need not wait for the same work.
-                return False
-            await self._send(profile, profile.response_timeout_seconds)  # A broken connection may have cost one job.
-        self._without_later_work.discard(profile.name)
-        return True
 
     def _note_recovery(self, name: str, recovery: Recovery) -> None:
         self._last_request = name
         self._last_recovery = recovery
         if not (self._is_batch_job or recovery.is_rate_limited):
             self.was_ever_down |= not recovery.succeeds or recovery.exit_code is not None
-        if recovery.skipped_work is not None and self._service is None:
+        if recovery.deviations.lacks(CallOrigin.REQUEST) and self._service is None:
             self._changed_requests.add(name)
         # Without a restart, a service that merely does without an optional dependency can still be scanned.
         self._is_broken = not recovery.is_complete and (self._service is not None or not recovery.succeeds)
-        if recovery.lacks_later_work and (not self.can_restart or self._restarts >= _MAX_RESTARTS):
-            self._without_later_work.add(name)
-        if recovery.lacks_later_work and name not in self._without_later_work:
-            self._pending_restart = ServiceRestarting(name, recovery)
+        if recovery.deviations.lacks(CallOrigin.LATER_WORK):
+            if not self._may_restart:
+                self._without_later_work.add(name)
+            elif name not in self._without_later_work and not self.stopped_work:
+                self.stopped_work = recovery.deviations
         if not self._is_broken:
             self.note_success(name)
 
@@ -342,17 +380,17 @@ class Health:
         self._last_sent_at = response.sent_at
         return response.outcome
 
-    async def _skipped_work(self, profile: RequestProfile, outcome: Outcome, sent_at: float) -> SkippedWork | None:
+    async def _skipped_work(self, profile: RequestProfile, outcome: Outcome, sent_at: float) -> Deviations:
         """Return what a good send has left out, if its status is unusual too. A cache saves calls, but keeps that."""
         if outcome.status == profile.outcome.status:
-            return None
+            return Deviations()
 
-        def skipped_work() -> SkippedWork | None:
+        def skipped_work() -> Deviations:
             calls = profile.own_calls(self._tracer.calls_since(sent_at), self._knowledge.background)
             return _compare_calls(profile, outcome, calls)
 
         await self._tracer.refresh()
-        await self._tracer.wait_until(lambda: skipped_work() is None, 2 * profile.linger_seconds)
+        await self._tracer.wait_until(lambda: not skipped_work(), 2 * profile.linger_seconds)
         return skipped_work()
 
     async def _still_unused(self, profile: RequestProfile, dependencies: set[str], since: float) -> set[str]:
@@ -370,28 +408,35 @@ class Health:
             await self._tracer.wait_until(lambda: not unused(), profile.linger_seconds)
         return unused()
 
-    def _is_disconnected(
-        self, profile: RequestProfile, dependencies: set[str], since: float, lacks_content: bool
-    ) -> bool:
-        """Return whether one of the dependencies has had no traffic at all.
+    def _missing_connections(
+        self, profile: RequestProfile, dependencies: set[str], since: float, outcome: Outcome
+    ) -> Deviations:
+        """Return a missing connection for each of the dependencies that has had no traffic at all.
 
         For HTTP, a cache may explain that, unless the response has lost its content too.
         """
-        http_dependencies = {call.dependency for call in profile.calls if traits_of(call.protocol).is_http}
-        silent_dependencies = dependencies - {call.proxy for call in self._tracer.calls_since(since)}
-        return bool(silent_dependencies if lacks_content else silent_dependencies - http_dependencies)
+        silent = dependencies - {call.proxy for call in self._tracer.calls_since(since)}
+        if not outcome.lacks_content:
+            silent -= {call.dependency for call in profile.calls if traits_of(call.protocol).is_http}
+        calls = (MissingCall(CallOrigin.CONNECTION, name, CONNECT_CALL, profile.name) for name in sorted(silent))
+        return Deviations(missing_calls=tuple(calls))
 
 
-def _compare_calls(profile: RequestProfile, outcome: Outcome, calls: Iterable[Call]) -> SkippedWork | None:
-    """Return the usual calls that a send has not made, or None if it has made them all."""
+def _as_reason(request: str, recovery: Recovery) -> NeededRestart:
+    failure = None if recovery.succeeds else recovery.last_failure
+    return NeededRestart(exit_code=recovery.exit_code, deviations=recovery.deviations, request=request, failure=failure)
+
+
+def _compare_calls(profile: RequestProfile, outcome: Outcome, calls: Iterable[Call]) -> Deviations:
+    """Return the usual calls that a send has not made, together with its response. If it made all, return nothing."""
     counts = Counter(map(call_key, calls))
     missing = [call.example for call in profile.calls if counts[call.key] < call.count]
     if not missing:
-        return None
+        return Deviations()
     written = {resource_of(call.example) for call in profile.calls if counts[call.key] and may_write(call.example)}
-    return SkippedWork(
-        outcome=outcome,
-        missing_calls=tuple(map(call_key, missing)),
+    return Deviations(
+        missing_calls=tuple(MissingCall(CallOrigin.REQUEST, *call_key(call), profile.name) for call in missing),
+        wrong_responses=(WrongResponse(profile.name, outcome),),
         lock_dependency=next(
             (call.proxy for call in missing if may_write(call) and resource_of(call) in written), None
         ),

@@ -3,51 +3,43 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import Final
 
+from msgspec import structs
+
 from raftchaos.proxy.results.calls import Call
-from raftchaos.scan.history.aftermath import ChangedResponse, IdleAftermath
-from raftchaos.scan.history.requests import History, Recovery
-from raftchaos.scan.model.content import WHOLE_BODY
+from raftchaos.scan.history.aftermath import Deviations
+from raftchaos.scan.history.requests import History, Recovery, Response
+from raftchaos.scan.model.content import WHOLE_BODY, StableContent
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import CallKey, RequestProfile, call_key
+from raftchaos.scan.model.settings import CIRCUIT_BREAKER_FACTOR
 from raftchaos.scan.model.trials import Trial
-from raftchaos.scan.planning.background import BackgroundCall, may_poll, periodic_calls
+from raftchaos.scan.planning.background import PERIOD_MARGIN, BackgroundCall, cycle_seconds, may_poll, periodic_calls
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.observations import BackgroundWork
-from raftchaos.scan.procedures.health import CIRCUIT_BREAKER_FACTOR, Health
-from raftchaos.scan.procedures.in_flight import send_once, tear_down_flows
+from raftchaos.scan.procedures.health import Health
 from raftchaos.scan.procedures.learn import WarmUp
-from raftchaos.scan.procedures.request import ScanRequest
 from raftchaos.scan.proxies.tracer import Tracer, now
 
 _WATCH_SECONDS: Final = 3.0
 """How long the idle service is watched if it has made calls outside of requests."""
-_MIN_FAULT_SECONDS: Final = 0.5
-"""A fault outlasts an immediate retry or reconnection."""
-_PERIOD_MARGIN: Final = 1.5
-"""The multiple of its period within which a poller is expected, which allows for jitter."""
 _POLLER_FAULT_SHARE: Final = 0.75
 """The share of the timeout for which pollers fail. By default, it covers any period that `_WATCH_SECONDS` can show."""
-_MAX_COMPARED_REQUESTS: Final = 10
 
 
 class IdleService:
     """Carries out the trials of background work."""
 
-    def __init__(
-        self, requests: Mapping[str, ScanRequest], tracer: Tracer, health: Health, knowledge: Knowledge
-    ) -> None:
-        self._requests = requests
+    def __init__(self, tracer: Tracer, health: Health, knowledge: Knowledge) -> None:
+        self._aftermath = health.aftermath
         self._tracer = tracer
         self._health = health
         self._knowledge = knowledge
         self._unrepeated_calls: set[CallKey] = set()
         """The calls to dependencies that no request uses. They belong either to the start or to a slow poller."""
-        self._finished_calls: set[CallKey] = set()
-        """The calls that not even a restart has brought back, such as those of a migration."""
 
     # ---- Learning
 
@@ -76,7 +68,7 @@ class IdleService:
             )
         calls = periodic_calls(self._tracer.calls_since(started_at), unexplained, now())
         # A longer period was not watched in full. It may merely be the time since a similar call of the start.
-        max_period = _PERIOD_MARGIN * (now() - started_at)
+        max_period = PERIOD_MARGIN * (now() - started_at)
         calls = [
             replace(call, period_seconds=math.inf)
             if call.example.proxy in used and (call.period_seconds or 0.0) > max_period
@@ -102,21 +94,16 @@ class IdleService:
 
     async def run(self, trial: Trial) -> History:
         """Inject a trial's faults while no request is in progress. The outcome is good if nothing has changed."""
+        aftermath = self._aftermath
         planned_work = self._knowledge.background_work(trial.dependency)
-        work = [call for call in planned_work if call.key not in self._finished_calls]
-        profiles = self._compared_profiles()
-        names = [profile.name for profile in profiles]
-        await self._health.ensure(names)
+        profiles = aftermath.simple_requests()
+        await self._health.ensure(profile.name for profile in profiles)
         self._tracer.forget()
-        before = await self._send(profiles)
-        absent = await self._await_work(work)
-        if absent and self._health.can_restart:  # An earlier trial may have ended it.
-            await self._health.restart()
-            await self._health.wait_for_start(names)
-            absent = await self._await_work(work, self._knowledge.settings.recovery_seconds)
-            before = await self._send(profiles)
-        self._finished_calls.update(call.key for call in absent)
-        work = [call for call in work if call not in absent]
+        before = await aftermath.send_each(profiles)
+        if absent := await aftermath.compare_background_calls(self._unfinished(trial), self._health.work_seconds):
+            await self._health.try_restart(absent)  # An earlier trial has ended the work.
+            before = await aftermath.send_each(profiles)
+        work = self._unfinished(trial)
         if not work:
             return History(trial, Outcome(OutcomeKind.NO_RESPONSE), 0.0, took_effect=False)
 
@@ -126,86 +113,40 @@ class IdleService:
         await self._tracer.revert_all()
         took_effect = all(map(self._tracer.has_had_effect, faults))
         reverted_at = now()
-        aftermath = await self._await_previous_state(trial, work, before)
-        outcome = Outcome(OutcomeKind.GOOD if aftermath.is_as_before else OutcomeKind.BAD_CONTENT)
-        history = History(trial, outcome, now() - reverted_at, took_effect, idle_aftermath=aftermath)
+        deviations = await self._compare(trial, work, before)
+        outcome = Outcome(OutcomeKind.BAD_CONTENT if deviations else OutcomeKind.GOOD)
+        history = History(trial, outcome, now() - reverted_at, took_effect)
         if (exit_code := self._health.exit_code()) is not None:
             return replace(history, recovery=Recovery(exit_code=exit_code))
-        if aftermath.is_as_before:
+        if not deviations:
             return replace(history, took_effect=took_effect and work == planned_work)
-        if self._health.can_restart:
-            await self._health.restart()
-            await self._health.wait_for_start(names)
-            # Work that a restart does not bring back has come to its own end.
-            if finished := await self._await_work(work, self._knowledge.settings.recovery_seconds):
-                self._finished_calls.update(call.key for call in finished)
-                return replace(history, took_effect=False)
-        return history
+        return replace(history, recovery=Recovery(deviations=await self._health.try_restart(deviations)))
 
-    def _compared_profiles(self) -> list[RequestProfile]:
-        """Return the requests with the fewest calls, since those are most likely to be answered from memory."""
-        profiles = sorted(self._knowledge.working_profiles, key=lambda profile: (profile.writes, len(profile.calls)))
-        # A step costs a run of its flow, and its responses show other data each time.
-        profiles = [profile for profile in profiles if profile.is_concurrent] or profiles[:1]
-        return profiles[:_MAX_COMPARED_REQUESTS]
+    def _unfinished(self, trial: Trial) -> list[BackgroundCall]:
+        work = self._knowledge.background_work(trial.dependency)
+        return [call for call in work if call.key not in self._aftermath.finished_calls]
 
-    async def _send(self, profiles: Iterable[RequestProfile]) -> dict[str, Outcome]:
-        outcomes = {}
-        for profile in profiles:
-            response = await send_once(self._tracer, self._requests[profile.name], profile.response_timeout_seconds)
-            outcomes[profile.name] = response.outcome
-        await tear_down_flows(self._requests.values(), self._tracer)
-        return outcomes
-
-    async def _await_work(self, work: Sequence[BackgroundCall], extra_seconds: float = 0.0) -> list[BackgroundCall]:
-        """Wait for each background call, and return those that have not come."""
-        started_at = now()
-
-        def absent() -> list[BackgroundCall]:
-            calls = list(filter(may_poll, self._tracer.calls_since(started_at)))
-            return [
-                usual
-                for usual in work
-                if self._tracer.background.count_subscribers(usual.key) < usual.subscribers
-                and not any(map(usual.is_repeated_by, calls))
-            ]
-
-        await self._tracer.refresh()
-        await self._tracer.wait_until(lambda: not absent(), _cycle_seconds(work) + extra_seconds)
-        return absent()
-
-    async def _await_previous_state(
-        self, trial: Trial, work: Sequence[BackgroundCall], before: Mapping[str, Outcome]
-    ) -> IdleAftermath:
-        """Wait for the background work and the responses. Requests are sent meanwhile, as they may revive the work."""
-        recovery_seconds = self._knowledge.settings.recovery_seconds + _cycle_seconds(work)
-        deadline = now() + CIRCUIT_BREAKER_FACTOR * self._knowledge.settings.recovery_seconds + _cycle_seconds(work)
-        profiles = [self._knowledge.profiles[name] for name, outcome in before.items() if outcome.is_good]
-        while True:
-            work = await self._await_work(work)
-            if not work:  # No backoff is left that would explain a long wait.
-                deadline = min(deadline, now() + recovery_seconds)
-            after = await self._send(profiles)
-            changes = [
-                change
-                for profile in profiles
-                if (change := _compare(profile, before[profile.name], after[profile.name]))
-                and (not profile.may_use(trial.dependency) or _has_lost_content(before[profile.name], change.outcome))
-            ]
-            aftermath = IdleAftermath(
-                tuple(call.example.name for call in work if call.period_seconds is None),
-                tuple(call.example.name for call in work if call.period_seconds is not None),
-                tuple(changes),
-            )
-            if aftermath.is_as_before or now() >= deadline or self._health.exit_code() is not None:
-                return aftermath
-            if not work:
-                await self._tracer.watch(_MIN_FAULT_SECONDS)
-
-
-def _cycle_seconds(work: Iterable[BackgroundCall]) -> float:
-    """Return the time within which each of these calls is made."""
-    return _MIN_FAULT_SECONDS + _PERIOD_MARGIN * max((call.period_seconds or 0.0 for call in work), default=0.0)
+    async def _compare(self, trial: Trial, work: Sequence[BackgroundCall], before: Iterable[Response]) -> Deviations:
+        """Wait for the background work, and then for the responses, for which no backoff is left as an excuse."""
+        recovery_seconds = self._knowledge.settings.recovery_seconds
+        profiles = self._knowledge.profiles
+        deviations = await self._aftermath.compare_background_calls(work, CIRCUIT_BREAKER_FACTOR * recovery_seconds)
+        if deviations:
+            return deviations
+        normal = {
+            response.request: _normal_content(profiles[response.request], response.outcome, trial.dependency)
+            for response in before
+            if response.outcome.is_good
+        }
+        deviations = await self._aftermath.compare_responses(normal, recovery_seconds + cycle_seconds(work))
+        await self._aftermath.finish_flows()
+        # The failures of a request that calls the dependency itself are a matter of its recovery.
+        wrong = tuple(
+            response
+            for response in deviations.wrong_responses
+            if response.outcome.is_good or not profiles[response.request].may_use(trial.dependency)
+        )
+        return structs.replace(deviations, wrong_responses=wrong)
 
 
 def fault_seconds(work: Sequence[BackgroundCall], timeout_seconds: float) -> float:
@@ -214,18 +155,13 @@ def fault_seconds(work: Sequence[BackgroundCall], timeout_seconds: float) -> flo
     A poller may give up after several failures. Its measured period varies, so that must not decide how many it meets.
     """
     has_poller = any(call.period_seconds is not None for call in work)
-    return max(_cycle_seconds(work), _POLLER_FAULT_SHARE * timeout_seconds if has_poller else 0.0)
+    return max(cycle_seconds(work), _POLLER_FAULT_SHARE * timeout_seconds if has_poller else 0.0)
 
 
-def _has_lost_content(before: Outcome, after: Outcome) -> bool:
-    """Judge a request that calls the dependency itself. Its values may change, and another check sees its failures."""
-    return after.is_good and after.lacks_content and not before.lacks_content
-
-
-def _compare(profile: RequestProfile, before: Outcome, after: Outcome) -> ChangedResponse | None:
-    """Compare the values that had been stable from learning until the fault."""
+def _normal_content(profile: RequestProfile, before: Outcome, dependency: str) -> StableContent:
+    """Return the content that had been stable from learning until the fault, and that the fault must not change."""
+    normal = profile.content.without(profile.content.differences(before.content))
+    if profile.may_use(dependency):  # The request shows data that the background work may rightly change.
+        return normal.without_values(normal.hashes)
     # A number or a page of metrics may count the errors that the fault has caused.
-    changed = set(profile.content.changed_in(after.content)) - after.content.number_paths - {WHOLE_BODY}
-    changed.update(profile.content.missing_from(after.content))
-    changed.difference_update(profile.content.differences(before.content))
-    return ChangedResponse(profile.name, after, len(changed)) if changed or not after.is_good else None
+    return normal.without_values([*before.content.number_paths, WHOLE_BODY])

@@ -18,6 +18,7 @@ from msgspec import structs
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome
 from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.history.effects import Effects
+from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.requests import History, Recovery, Response
 from raftchaos.scan.history.transactions import may_write
 from raftchaos.scan.model.cases import Gap, ScanStopped
@@ -69,7 +70,7 @@ class TrialRunner:
         self._knowledge = knowledge
         self._warm_up = warm_up
         self._saturation = Saturation(tracer, knowledge)
-        self.idle_service = IdleService(requests, tracer, health, knowledge)
+        self.idle_service = IdleService(tracer, health, knowledge)
         self._filled_pools: set[str] = set()
         """The dependencies that have had an outage while their connection pools were full."""
         self.recovered_step: str | None = None
@@ -96,7 +97,7 @@ class TrialRunner:
         elif trial.procedure is Procedure.FAIL_REPEATEDLY:
             history = await fail_repeatedly(trial, self._requests[trial.request], self._tracer, self._knowledge)
         elif trial.procedure in (Procedure.READ_BACK, Procedure.REFILL):
-            reads = CachedResponses(self._requests, self._tracer, self._knowledge)
+            reads = CachedResponses(self._requests, self._tracer, self._knowledge, self._health.aftermath)
             history = await reads.run(trial, lambda: self._send_once(trial, grace_seconds))
         elif trial.procedure is Procedure.KEEP_SENDING:
             history = await self._keep_sending(trial)
@@ -175,12 +176,19 @@ class TrialRunner:
         may_have_left_damage = trial.procedure in (Procedure.RETRY, Procedure.CRASH) and (
             len(history.copies) == 1 or history.copies[-1].outcome.status != self._usual_status(trial)
         )
+        may_have_left_damage = may_have_left_damage or self._may_have_stopped_work(history)
         if has_recovered and flow_failure is None and not (trial.faults and may_have_left_damage):
             self._health.note_success(trial.request)
             return history
         history = replace(history, recovery=await self._health.recover(trial.request))
         await self.finish_flows()
         return history
+
+    def _may_have_stopped_work(self, history: History) -> bool:
+        """Return whether the later work needs a look. For a step, that costs a run, so the trace must give a reason."""
+        profile = self._knowledge.profiles[history.trial.request]
+        work = LaterWork.with_quick_jobs(profile)
+        return bool(work.writes) and (profile.is_concurrent or not work.is_attempted_in(history.trace))
 
     def _usual_status(self, trial: Trial) -> int | None:
         return self._knowledge.profiles[trial.request].outcome.status

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from raftchaos.scan.history.requests import Recovery
 from raftchaos.scan.model.cases import Site
-from raftchaos.scan.results.scan_result import Dependency, Finding, ScannedRequest
+from raftchaos.scan.results.scan_result import Dependency, Finding, NeededRestart, ScannedRequest
 
 
 @dataclass(frozen=True)
@@ -47,9 +46,7 @@ class FindingConfirmed:
 class ServiceRestarting:
     """The service has exited or has not recovered, and the scan restarts it."""
 
-    request: str
-    recovery: Recovery
-    """How that request fared, which is the reason for the restart."""
+    reason: NeededRestart
 
 
 @dataclass(frozen=True)

@@ -5,10 +5,11 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import Any
 
-from raftchaos.common.records.record import Count, Finite, Record, Text, Texts
+from raftchaos.common.records.record import Count, Finite, Integer, Record, Text, Texts
 from raftchaos.experiments.results.finding_details import FindingDetails
 from raftchaos.experiments.results.scan_report import AcceptedFinding, CaseStatus, Criticality, ScanReport, Severity
 from raftchaos.proxy.results.calls import CallKind
+from raftchaos.scan.history.aftermath import Deviations
 from raftchaos.scan.history.jobs import ScannedWorker
 from raftchaos.scan.model.cases import Case, Gap, Site
 from raftchaos.scan.model.outcomes import Outcome
@@ -194,6 +195,16 @@ class LeftOutService(Record, frozen=True):
     """Whether the name is that of a Compose service, as opposed to a process of this machine."""
 
 
+class NeededRestart(Record, frozen=True, kw_only=True):
+    """The damage because of which the scan has restarted the service. A restart that is part of a trial has none."""
+
+    exit_code: Integer | None = None
+    deviations: Deviations = Deviations()
+    request: Text | None = None
+    failure: Outcome | None = None
+    """The request that kept failing, and its last outcome."""
+
+
 class Subject(StrEnum):
     """The subject of a group of cases. The first two are the checks of those names."""
 
@@ -253,6 +264,8 @@ class ScanResult(Record, frozen=True):
     """The dependencies in use at which no fault took effect."""
     untouched_destinations: tuple[UntouchedDestination, ...] = ()
     left_out_services: tuple[LeftOutService, ...] = ()
+    restarts: tuple[NeededRestart, ...] = ()
+    """The restarts that the scan needed in order to go on, whether or not a finding explains them."""
     trials: Count = 0
     duration_seconds: Finite = 0.0
     stopped_by: Gap | None = None

@@ -5,10 +5,12 @@ from __future__ import annotations
 import re
 from typing import Final, assert_never
 
+from raftchaos.common.text import format_names
 from raftchaos.experiments.report.text import format_duration, format_latency
-from raftchaos.scan.history.requests import Recovery
+from raftchaos.scan.history.aftermath import CallOrigin, Deviations, WrongResponse
 from raftchaos.scan.model.cases import Site
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.results.scan_result import NeededRestart
 
 _METHOD_AND_PATH: Final = re.compile("[A-Z]+ /")
 
@@ -78,15 +80,37 @@ def site_label(site: Site) -> str:
     return " at ".join(filter(None, (site.request or site.event, site.dependency))) or "all requests"
 
 
-def describe_damage(request: str, recovery: Recovery) -> str:
+def describe_damage(restart: NeededRestart) -> str:
     """Return a clause that says how a service has failed to recover, such as "it exited with code 1"."""
-    if recovery.exit_code is not None:
-        return f"it {describe_exit(recovery.exit_code)}"
-    label = request_label(request)
-    if recovery.skipped_work is not None:
-        return f"{label} kept returning {recovery.skipped_work.outcome.status} without its usual calls"
-    if recovery.lacks_later_work:
-        return f"the background work of {label} had stopped"
-    if recovery.succeeds or recovery.last_failure is None:
-        return f"{label} no longer called one of its dependencies"
-    return f"{label} still {describe_outcome(recovery.last_failure)} after the fault had ended"
+    if restart.exit_code is not None:
+        return f"it {describe_exit(restart.exit_code)}"
+    if restart.request is None or restart.failure is None:
+        return describe_deviations(restart.deviations)
+    return f"{request_label(restart.request)} still {describe_outcome(restart.failure)} after the fault had ended"
+
+
+def describe_deviations(deviations: Deviations) -> str:
+    """Return a clause that says how a service differed from a normal run. It names only the first wrong response."""
+    clauses = list(map(_describe_wrong_response, deviations.wrong_responses[:1]))
+    for origin, request in dict.fromkeys((call.origin, call.request) for call in deviations.missing_calls):
+        calls = (call for call in deviations.missing_calls if (call.origin, call.request) == (origin, request))
+        names = without_backticks(format_names([f"{call.name} at {call.dependency}" for call in calls]))
+        if request is None:
+            work = "subscription" if origin is CallOrigin.SUBSCRIPTION else "periodic call"
+            clauses.append(f"its {work} ({names}) was missing")
+        elif origin is CallOrigin.CONNECTION:
+            clauses.append(f"{request_label(request)} still succeeded without a new connection ({names})")
+        elif origin is CallOrigin.LATER_WORK:
+            clauses.append(f"the work that follows {request_label(request)} ({names}) did not run again")
+        else:
+            clauses.append(f"{request_label(request)} left out {names}")
+    return ", and ".join(clauses)
+
+
+def _describe_wrong_response(response: WrongResponse) -> str:
+    difference = describe_outcome(response.outcome)
+    if response.paths:
+        difference = f"had other content ({without_backticks(format_names(response.paths))})"
+    elif response.outcome.is_good:
+        difference += ", which is not its usual status"
+    return f"{request_label(response.request)} still {difference}"

@@ -24,7 +24,7 @@ from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.model.settings import MIN_COVERAGE_PERCENT
 from raftchaos.scan.model.untouched import OVERRIDABLE_REASONS
 from raftchaos.scan.results.merge import merge_results
-from raftchaos.scan.results.scan_result import Finding, ReportWithResult, ScanResult
+from raftchaos.scan.results.scan_result import Finding, NeededRestart, ReportWithResult, ScanResult
 from raftchaos.scan.wording.coverage import (
     call_rows,
     check_outcomes,
@@ -33,9 +33,11 @@ from raftchaos.scan.wording.coverage import (
     describe_gaps,
     describe_left_out_services,
 )
-from raftchaos.scan.wording.sentences import request_label
+from raftchaos.scan.wording.sentences import describe_damage, format_times, paragraph, request_label
 from raftchaos.scan.wording.workers import trial_table
 
+_MAX_LISTED_RESTART_REASONS: Final = 2
+"""The progress and the JSON report have all of them."""
 _EARLY_ENDINGS: Final = {
     Gap.CHECK_FAILED: "is incomplete, because a check raised an exception",
     Gap.SIDECAR_FAILED: "ended early, because its own sidecar failed",
@@ -80,7 +82,7 @@ def build_scan_report(
     found_fingerprints = {finding.fingerprint for finding in findings}
     tolerated_severities = () if result.is_replay else list(Severity)[list(Severity).index(fail_on) + 1 :]
     counts = _count_results(result, findings, tolerated_severities)
-    summary = _summary(result, findings)
+    summary = paragraph(_summary(result, findings), _describe_restarts(result.restarts))
     is_selective = result.is_replay or bool(result.selected_trials) or result.shard is not None
     if counts.verdict is Verdict.PASSED and not is_selective and result.coverage_percent < min_coverage:
         percent = result.distinct_coverage_percent
@@ -212,6 +214,18 @@ def _summary(result: ScanResult, findings: Sequence[ReportedFinding]) -> str:
     if result.skipped_checks:
         sentences.append(f"Checks left out: {format_names(result.skipped_checks)}.")
     return " ".join(sentences)
+
+
+def _describe_restarts(restarts: Sequence[NeededRestart]) -> str:
+    """Return a sentence with the distinct reasons for restarts, or an empty string if none was needed."""
+    reasons = list(dict.fromkeys(map(describe_damage, restarts)))
+    if not reasons:
+        return ""
+    times = "once" if len(restarts) == 1 else format_times(len(restarts))
+    further_count = len(reasons) - _MAX_LISTED_RESTART_REASONS
+    further = f", and for {count_of(further_count, 'other reason')}" if further_count > 0 else ""
+    listed = ", and because ".join(reasons[:_MAX_LISTED_RESTART_REASONS])
+    return f"The scan had to restart the service {times}, because {listed}{further}."
 
 
 def _count_findings(findings: Sequence[ReportedFinding]) -> str:

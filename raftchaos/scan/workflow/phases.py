@@ -91,6 +91,7 @@ def _join(first: ScanResult, second: ScanResult) -> ScanResult:
         delegated_cases=(*first.delegated_cases, *second.delegated_cases),
         is_replay=second.is_replay,
         has_replayed_finding=second.has_replayed_finding,
+        restarts=second.restarts,
         trials=first.trials + second.trials,
         duration_seconds=first.duration_seconds + second.duration_seconds,
         stopped_by=first.stopped_by or (None if is_mere_gap else second.stopped_by),

@@ -127,7 +127,8 @@ class Scan:
         request_kinds = (Check, DeploymentCheck) if plan.has_requests else Check
         check_kind = request_kinds if plan.worker is None else JobCheck
         self._selection = select_checks(check_kind, plan.extra_checks, plan.only_checks, plan.skipped_checks)
-        if self._replay and not any(check.name == self._replay.check for check in self._selection.checks):
+        self._checks = (*self._selection.checks, *self._selection.observers)
+        if self._replay and not any(check.name == self._replay.check for check in self._checks):
             raise UsageError(
                 f"the replay needs the check {self._replay.check}, which this scan does not run",
                 hint="pass the same options as in the scan that reported the finding",
@@ -247,7 +248,7 @@ class Scan:
                 self._start_recording(plan.settings, stack)
                 engine = Engine(
                     workload,
-                    self._selection.checks,
+                    self._checks,
                     plan.settings.budget_seconds,
                     on_event,
                     self._replay,
@@ -336,9 +337,7 @@ class Scan:
         """Leave out the requests that a replay does not need."""
         requests = service.requests
         replay = self._replay
-        if replay and not any(
-            check.compares_requests for check in self._selection.checks if check.name == replay.check
-        ):
+        if replay and not any(check.compares_requests for check in self._checks if check.name == replay.check):
             selected = [request for request in requests if replay.selects_request(request.name)]
             # The other steps are sent in any case, and their later work must be known.
             is_step = any(request.kind is RequestKind.STEP for request in selected)
@@ -348,7 +347,7 @@ class Scan:
         )
 
     def _service_phases(self, workload: RequestWorkload, on_event: Callable[[ScanEvent], None]) -> ServicePhases:
-        checks = self._selection.checks
+        checks = self._checks
         if self._batch_job is not None and self._replay is None:  # A batch job is not deployed.
             checks = tuple(check for check in checks if isinstance(check, Check))
         return ServicePhases(

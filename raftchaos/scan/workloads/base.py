@@ -72,7 +72,7 @@ class Workload(ABC, Generic[CheckT, TrialT, HistoryT]):
         """Return the trials that checks plan only if measurements give a reason. A replay needs no such reason."""
         return ()
 
-    def note_replay(self) -> None:
+    def note_replay(self, check: CheckT) -> None:
         """Take into account that only one finding is tested, so that its trial need not leave time for others."""
 
     def next_batch(self, pending: dict[bytes, TrialT]) -> Sequence[TrialT]:

@@ -25,6 +25,7 @@ from raftchaos.scan.procedures.deployment.readiness import ask_during_outage
 from raftchaos.scan.procedures.deployment.service import DeployedService
 from raftchaos.scan.procedures.deployment.start import StartProcedure
 from raftchaos.scan.procedures.deployment.stop import StopProcedure
+from raftchaos.scan.results.scan_result import ScanResult
 from raftchaos.scan.targets.base import ServiceTarget, Target
 from raftchaos.scan.workloads.base import Workload
 from raftchaos.scan.workloads.judging import judge_deployment, why_not_applicable
@@ -127,6 +128,10 @@ class DeploymentWorkload(Workload[DeploymentCheck, DeploymentTrial, DeploymentHi
         revisions = self._revisions
         self._revisions = []
         return revisions
+
+    def complete(self, result: ScanResult) -> ScanResult:
+        """Add the restarts of both phases."""
+        return replace(result, restarts=tuple(self._service.health.needed_restarts))
 
     def timelines(self, history: DeploymentHistory) -> tuple[Sequence[TimelineEvent], Sequence[TimelineEvent]]:
         trial = history.trial

@@ -21,9 +21,9 @@ _OTHER_EVENT: Final = NotApplicable("other_event", "the check tests another part
 
 def judge_request(check: Check, history: History, knowledge: Knowledge) -> Judgment:
     """Return a check's judgment of a request's trial. It sees no weakness in a trial that is only for another check."""
-    has_other_damage = history.recovery.exit_code is not None or bool(history.recovery.damaged_request)
-    has_other_damage |= check.judges_verification
-    has_other_damage |= history.trial.is_repetition and not history.recovery.is_complete
+    if check.is_observer and not (history.recovery.needs_restart or knowledge.is_replay):
+        return None
+    has_other_damage = check.judges_verification or _has_damage_for_other_checks(history)
     if history.trial.only_for != check.name and not history.trial.faults and not check.judges_verification:
         return None
     may_judge = check.judges_all_trials or (check.judges_aftermath and has_other_damage)
@@ -31,6 +31,13 @@ def judge_request(check: Check, history: History, knowledge: Knowledge) -> Judgm
         return None
     profile = knowledge.profiles[history.trial.request]
     return check.judge(knowledge.attributed(history), profile, knowledge) if check.applies_to(profile) else None
+
+
+def _has_damage_for_other_checks(history: History) -> bool:
+    """Return whether a trial has made a restart necessary, unless that is the very thing that a leak's trial tests."""
+    recovery = history.recovery
+    is_exhausted = not recovery.is_complete and recovery.exit_code is None and not recovery.damaged_request
+    return recovery.needs_restart and not (history.repeated_failures is not None and is_exhausted)
 
 
 def judge_deployment(check: DeploymentCheck, history: DeploymentHistory, knowledge: Knowledge) -> Judgment:

@@ -18,6 +18,7 @@ from raftchaos.scan.checks.framework.check import Check, Judgment, Plan, Weaknes
 from raftchaos.scan.evidence.copies_timeline import copies_timeline
 from raftchaos.scan.evidence.stacks import Stack
 from raftchaos.scan.evidence.timeline import normal_timeline, trial_timeline
+from raftchaos.scan.history.aftermath import Deviations
 from raftchaos.scan.history.effects import Effects
 from raftchaos.scan.history.requests import History, Recovery
 from raftchaos.scan.model.cases import Exemption, Gap, NotApplicable, NotTested, ScanStopped, Site
@@ -26,6 +27,7 @@ from raftchaos.scan.model.profiles import Occurrence, RequestProfile
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.model.trials import Preparation, Procedure, Stage, Trial
 from raftchaos.scan.planning import deployments, faults, interruptions, matrix
+from raftchaos.scan.planning.irregular_calls import forced_misses
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.known_results import KnownResults
 from raftchaos.scan.planning.observations import ControlSend, Observation
@@ -55,6 +57,7 @@ from raftchaos.scan.results.scan_result import (
 )
 from raftchaos.scan.source_lines.inspector import Inspector
 from raftchaos.scan.targets.base import Target
+from raftchaos.scan.workloads.background_watch import BackgroundWatch
 from raftchaos.scan.workloads.base import Workload
 from raftchaos.scan.workloads.deployment import DeploymentWorkload
 from raftchaos.scan.workloads.judging import judge_request
@@ -74,7 +77,11 @@ _REPLAYED_OUTAGES_SECONDS: Final = 10.0
 _BACKGROUND_CALL: Final = NotApplicable("background_call", "the check tests the calls of requests")
 _NOT_A_SERVICE: Final = NotApplicable("not_a_service", "a batch job has no response, and serves no other requests")
 _MAX_LISTED_CALLS: Final = 50
-_UNREACHABLE_CALLS: Final = {Occurrence.SOMETIMES: Gap.COLD_CALL, Occurrence.UNCERTAIN: Gap.UNATTRIBUTED_CALL}
+_UNREACHABLE_CALLS: Final = {
+    Occurrence.SOMETIMES: Gap.COLD_CALL,
+    Occurrence.AFTER_MISS: Gap.COLD_CALL,
+    Occurrence.UNCERTAIN: Gap.UNATTRIBUTED_CALL,
+}
 _MAKES_NO_CALL: Final = NotApplicable("makes_no_call", "the request made no call, even right after a start")
 _MAY_SHARE_CACHE: Final = NotTested(
     "may_share_cache", "it made no call, perhaps because an earlier request had filled a cache. Name it first"
@@ -113,6 +120,21 @@ def _needs_independent_sends(item: Trial | Exemption) -> bool:
     )
 
 
+def _needs_no_usual_call(item: Trial | Exemption) -> bool:
+    """Return whether an item of a plan holds even if an ordinary trial cannot reach its call."""
+    return isinstance(item, NotApplicable) or (isinstance(item, Trial) and item.procedure is Procedure.REFILL)
+
+
+def _has_stopped_work(history: History) -> bool:
+    """Return whether background work has stopped after a trial that does not wait for such work by itself."""
+    recovery = history.recovery
+    return recovery.is_complete and bool(recovery.deviations) and history.trial.procedure is not Procedure.IDLE
+
+
+def _may_restart_service(trial: Trial) -> bool:
+    return trial.preparation is Preparation.RESTART or trial.procedure in (Procedure.CRASH, Procedure.IDLE)
+
+
 class RequestWorkload(Workload[Check, Trial, History]):
     """The requests of a service. Each distinct call of each request is a site."""
 
@@ -133,6 +155,8 @@ class RequestWorkload(Workload[Check, Trial, History]):
         self._health = Health(self._requests, service.target, self.tracer, self._knowledge, on_event)
         self._runner = TrialRunner(self._requests, self.tracer, self._health, self._knowledge, service.warm_up)
         self._repetitions = RepetitionTrials(self._runner, self._health, self._knowledge)
+        self._background = BackgroundWatch(self._runner, self._health, self.tracer, self._knowledge)
+        self._watches_background = self._health.can_restart
         self._schedule = Schedule(self._knowledge, can_restart=self._health.can_restart)
         self._known_results = KnownResults()
         self._gaps = {Site(skipped.request): skipped.reason for skipped in service.skipped_requests}
@@ -142,6 +166,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
         self._last_history: History | None = None
         """The latest trial whose faults have affected anything. Damage that is noticed later is charged to it."""
         self._revisions: list[History] = []
+        self._replayed_check: str | None = None
         self._shard = shard
         self.assignment = self._assign_cases()
         """The cases of this shard. It is final once the requests have been learned."""
@@ -205,7 +230,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
         if not profile.is_concurrent:
             # A second send would run the earlier steps of a flow, or a whole batch job, under the faults.
             items = [Gap.NOT_CONCURRENT if _needs_independent_sends(item) else item for item in items]
-        return [item if gap is None or isinstance(item, NotApplicable) else gap for item in items]
+        return [item if gap is None or _needs_no_usual_call(item) else gap for item in items]
 
     def _why_without_calls(self, site: Site) -> Exemption:
         if site in self._gaps:
@@ -229,6 +254,9 @@ class RequestWorkload(Workload[Check, Trial, History]):
         for profile in knowledge.working_profiles:
             if self.assignment.owns_request(profile.name):
                 yield from matrix.plan(profile, knowledge)
+            if knowledge.is_replay:  # It asks its check about one call only, which a miss may have to reveal first.
+                misses = forced_misses(profile, has_invariant=knowledge.has_invariant)
+                yield from (miss for miss in misses if miss.only_for == self._replayed_check)
         for trial in interruptions.relay_outages(knowledge):
             if self.assignment.owns_dependency(Subject.BACKGROUND, trial.dependency):
                 yield trial
@@ -241,8 +269,10 @@ class RequestWorkload(Workload[Check, Trial, History]):
         at_call = interruptions.conditional_trials(profile, (site.dependency, site.call), self._knowledge)
         return [*at_call, faults.hang(profile, site.dependency), faults.half_open(profile, site.dependency)]
 
-    def note_replay(self) -> None:
+    def note_replay(self, check: Check) -> None:
         self._knowledge.is_replay = True
+        self._replayed_check = check.name
+        self._watches_background &= check.plan_background is not None
 
     def next_batch(self, pending: dict[bytes, Trial]) -> Sequence[Trial]:
         batch = self._schedule.next_batch(pending)
@@ -302,13 +332,15 @@ class RequestWorkload(Workload[Check, Trial, History]):
                 if not history.recovery.is_complete:
                     self._blame_last_trial(history.trial.request, history.recovery)
             return await self._verified([replace(history, recovery=Recovery()) for history in histories])
+        if self._watches_background:
+            self._background.note_trials(batch)
         histories = await self._verified(histories)
         for history in histories:
             if history.took_effect and not history.trial.is_repetition:
                 self._knowledge.observe(history)
                 self._known_results.remember(history)
-        self._last_history = min(
-            histories, key=lambda history: history.recovery.is_complete, default=self._last_history
+        self._last_history = max(
+            histories, key=lambda history: history.recovery.needs_restart, default=self._last_history
         )
         return histories
 
@@ -378,21 +410,43 @@ class RequestWorkload(Workload[Check, Trial, History]):
         """Send the requests of the next trials, and blame any damage on the last trial, which had seemed harmless."""
         last = self._last_history
         recovered_step = self._runner.recovered_step
-        if last is None or (upcoming and await self._runner.try_recover_during_set_up(upcoming[0])):
+        if last is None:
+            return
+        has_recovered = bool(upcoming) and await self._runner.try_recover_during_set_up(upcoming[0])
+        await self.tracer.wait_for_later_work()
+        overdue_names = self._health.note_overdue_work()
+        if has_recovered and not overdue_names:
             return
         if not upcoming and self._health.can_restart:
             await self.tracer.wait_until(lambda: self._health.exit_code() is not None, _LATE_EXIT_SECONDS)
-        names = [name for trial in upcoming or [last.trial] for name in trial.requests]
+        all_names = [profile.name for profile in self._knowledge.working_profiles]
+        names = [*overdue_names, *(name for trial in upcoming or [last.trial] for name in trial.requests)]
         if recovered_step is not None:  # The steps before it have not been sent since the faults.
             names.insert(0, recovered_step)
-        if not upcoming or self._health.has_pending_restart:  # A restart would hide any other damage.
-            names += [profile.name for profile in self._knowledge.working_profiles]
+        if not upcoming:
+            names += all_names
         elif self._schedule.is_first_of_dependency(last.trial):  # Otherwise a milder trial would get the blame.
             names += [profile.name for profile in self._knowledge.working_profiles if profile.is_concurrent]
         damage = await self._health.find_damage(names)
+        if damage is None and self._health.stopped_work:  # The restart for that work would hide any other damage.
+            damage = await self._health.find_damage(all_names)
         await self._runner.finish_flows()
         if damage is not None:
             self._blame_last_trial(*damage)
+        elif not self._health.is_broken:
+            await self._look_for_stopped_work(last, upcoming)
+
+    async def _look_for_stopped_work(self, last: History, upcoming: Sequence[Trial]) -> None:
+        """Restart the service if background work has stopped, and have the trial that is to blame judged again."""
+        if stopped_work := self._health.stopped_work:
+            self._known_results.forget(last.trial)
+            deviations = await self._health.try_restart(stopped_work)
+            self._last_history = replace(last, recovery=replace(last.recovery, deviations=deviations))
+            self._revisions.append(self._last_history)
+        elif not upcoming or any(map(_may_restart_service, upcoming)):
+            await self._background.await_calls()
+        if not upcoming:
+            self._revisions += await self._background.find_causes()
 
     def _blame_last_trial(self, name: str, recovery: Recovery) -> None:
         """Charge the damage that a request shows to the last trial whose faults had an effect, if there is one."""
@@ -412,6 +466,18 @@ class RequestWorkload(Workload[Check, Trial, History]):
         name = history.recovery.damaged_request
         damage = await self._health.find_damage([name]) if name else None
         return None if damage is None else replace(damage[1], damaged_request=name)
+
+    async def _probe_stopped_work(self, history: History, grace_seconds: float = 0.0) -> Deviations:
+        """Wait for the work that had stopped after a trial. If it stays away again, see whether a restart helps."""
+        if not _has_stopped_work(history) or self._health.is_broken:
+            return Deviations()
+        deviations = await self._health.await_work(
+            history.recovery.deviations, self._health.work_seconds + grace_seconds
+        )
+        await self._runner.finish_flows()
+        if not deviations or self._health.exit_code() is not None:
+            return Deviations()
+        return await self._health.try_restart(deviations)
 
     @contextlib.contextmanager
     def _blaming_last_trial(self) -> Iterator[None]:
@@ -439,9 +505,9 @@ class RequestWorkload(Workload[Check, Trial, History]):
         with self._blaming_last_trial():
             if history.trial.is_repetition:
                 is_good = await self._repetitions.passes_control(history.trial)
-                return is_good and await self._probe_damaged_request(history) is None
+                return is_good and not await self._shows_same_damage(history)
             control = await self._runner.run(replace(history.trial, faults=()))
-        if await self._probe_damaged_request(history) is not None:
+        if await self._shows_same_damage(history):
             return False
         profile = self._knowledge.profiles[history.trial.request]
         if control.trace and not history.trial.context:
@@ -457,18 +523,24 @@ class RequestWorkload(Workload[Check, Trial, History]):
             return False
         return control.outcome.is_good and all(response.outcome.is_good for response in control.bystanders)
 
+    async def _shows_same_damage(self, history: History) -> bool:
+        return await self._probe_damaged_request(history) is not None or bool(await self._probe_stopped_work(history))
+
     async def repeat(self, history: History, grace_seconds: float) -> History:
         if history.recovery.is_late:
             grace_seconds = max(grace_seconds, _LATE_EXIT_SECONDS)
+        awaits_work = _has_stopped_work(history)
         with self._blaming_last_trial():
             for _ in range(_MAX_ATTEMPTS):
                 dropped_calls = self.tracer.dropped_calls
-                repetition = await self._runner.run(history.trial, grace_seconds)
+                repetition = await self._runner.run(history.trial, 0.0 if awaits_work else grace_seconds)
                 if repetition.took_effect or not repetition.recovery.is_complete:
                     break
         recovery = Recovery()
         if self._has_had_effect([repetition]):
             recovery = await self._probe_damaged_request(history) or repetition.recovery
+            if awaits_work and recovery.is_complete:
+                recovery = replace(recovery, deviations=await self._probe_stopped_work(history, grace_seconds))
         if history.verification is not None and history.verification.after.is_good:
             (verified,) = await self._verified([history])
             if verified.verification != history.verification:  # Otherwise the next trial would get the blame.
@@ -484,9 +556,11 @@ class RequestWorkload(Workload[Check, Trial, History]):
     def note_finding(self, check: Check, history: History, weakness: Weakness) -> None:
         if history.trial.is_repetition and history.trial.only_for == check.name:
             self._repetitions.note_finding(history.trial, weakness.severity)
-        if check.judges_aftermath and not history.recovery.is_complete:
+        if check.explains_restarts:
+            self._background.note_finding(history.recovery.deviations)
+        if check.judges_aftermath and (not history.recovery.is_complete or _has_stopped_work(history)):
             self._schedule.postpone_similar(history.trial)
-            if history.recovery.exit_code is None:
+            if history.recovery.exit_code is None and not history.recovery.is_complete:
                 self._health.fatal_dependencies.add(history.trial.dependency)
 
     # ---- The result
@@ -539,7 +613,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
 
     def complete(self, result: ScanResult) -> ScanResult:
         requests = (request for request in self._scanned_requests() if self.assignment.owns_request(request.name))
-        return msgspec.structs.replace(result, requests=tuple(requests))
+        return msgspec.structs.replace(result, requests=tuple(requests), restarts=tuple(self._health.needed_restarts))
 
     def _leftover(self, request: str) -> Leftover | None:
         trials = [past for past in self._knowledge.past_of_request(request) if past.left_behind]

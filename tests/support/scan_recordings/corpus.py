@@ -19,7 +19,10 @@ PLANTED_CHECKS = {
     "shops/python-weak": ("timeout", "recovery", "isolation"),
     "aftermath/leaked_connection-weak": ("leak",),
     "aftermath/listen-weak": ("background",),
+    "aftermath/receipt-weak": ("recovery",),
+    "aftermath/reindex-weak": ("recovery",),
     "aftermath/redis_write-weak": ("failover",),
+    "deployments/counter-gives-up-weak": ("startup",),
     "deployments/never-ends-weak": ("shutdown",),
     "samples/failed-lookup-weak": ("fail_open",),
 }

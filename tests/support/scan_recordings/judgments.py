@@ -68,7 +68,7 @@ class JudgedScan:
             key = (each.check.name, each.trial.key)
             is_own = key in self.planned_trials or self.knowledge.is_replay or not isinstance(each.check, Check)
             is_revised = each.occasion is Occasion.REVISION and each.judgment is not None
-            if is_own and (each.occasion is Occasion.TRIAL or is_revised):
+            if is_own and not each.check.is_observer and (each.occasion is Occasion.TRIAL or is_revised):
                 results[key] = each
         return list(results.values())
 
@@ -78,7 +78,8 @@ def judge_recording(entries: Iterable[Entry], *, with_all_checks: bool = False) 
     (options, _), *later_entries = entries
     kind = (Check, DeploymentCheck) if options.worker_settings is None else JobCheck
     selection = {} if with_all_checks else {"only": options.only_checks, "skip": options.skipped_checks}
-    checks = select_checks(kind, **selection).checks
+    selected = select_checks(kind, **selection)
+    checks = (*selected.checks, *selected.observers)
     knowledge = Knowledge(options.settings, is_replay=options.is_replay, has_invariant=options.has_invariant)
     scan = JudgedScan(knowledge)
     for value, occasion in later_entries:
@@ -111,7 +112,10 @@ def _judge(
 
 def _plan(checks: Sequence[BaseCheck], scan: JudgedScan) -> None:
     scan.plans = [
-        (check.name, item) for check in checks if isinstance(check, Check) for item in _plans_of(check, scan.knowledge)
+        (check.name, item)
+        for check in checks
+        if isinstance(check, Check) and not check.is_observer
+        for item in _plans_of(check, scan.knowledge)
     ]
     scan.planned_trials |= {(name, item.key) for name, item in scan.plans if isinstance(item, Trial)}
 

@@ -100,20 +100,13 @@ def _has_crashed_or_hung(history: History) -> bool:
     outcomes += [response.outcome for response in (*history.bystanders, *(history.wrong_responses or ()))]
     outcomes += [] if recovery.last_failure is None else [recovery.last_failure]
     outcomes += [] if history.verification is None else [history.verification.after]
-    return (
-        _lacks_response(outcomes)
-        or not recovery.is_complete
-        or recovery.lacks_later_work
-        or history.has_pending_call
-        or (history.idle_aftermath is not None and not history.idle_aftermath.is_as_before)
-    )
+    return _lacks_response(outcomes) or recovery.needs_restart or history.has_pending_call
 
 
 def _has_failed_deployment(history: DeploymentHistory) -> bool:
     match history:
         case StartHistory():
-            has_stayed_broken = bool(history.wrong_responses) or history.is_disconnected
-            return not history.came_up or history.exit_code is not None or has_stayed_broken
+            return not history.came_up or history.exit_code is not None or bool(history.deviations)
         case StopHistory():
             return not history.has_ended or _lacks_response([history.outcome])
         case ReadinessHistory():

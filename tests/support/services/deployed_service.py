@@ -2,7 +2,7 @@
 
     python deployed_service.py PORT REDIS_PORT MODE
 
-The mode `sound` has none. `strict` and `patient` have none either: they exit or wait if Redis is down at their start.
+The modes `sound` and `counter` have none. Nor do `strict` and `patient`, which exit or wait if Redis is down at first.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ _IDLE_SECONDS = 0.45
 _WORK_SECONDS = 1.0
 _RETRY_SECONDS = 0.2
 _HEARTBEAT_SECONDS = 5.0
+_COUNT_SECONDS = 0.5
 
 
 class Service:
@@ -107,6 +108,21 @@ class Service:
                 await self.redis.hset("instances", "web", "alive")
             await asyncio.sleep(_HEARTBEAT_SECONDS)
 
+    async def count_stock(self) -> None:
+        """Create a counter at the start, and then keep updating it."""
+        while True:
+            try:
+                await self.redis.setnx("stock counts", 0)
+                break
+            except RedisError:
+                if self.mode == "counter-gives-up":
+                    return
+            await asyncio.sleep(_RETRY_SECONDS)
+        while True:
+            with contextlib.suppress(RedisError):
+                await self.redis.incr("stock counts")
+            await asyncio.sleep(_COUNT_SECONDS)
+
     async def finished(self) -> object:
         if await self.redis.scard("running"):
             raise web.HTTPConflict
@@ -125,6 +141,7 @@ async def main(port: int, redis_port: int, mode: str) -> None:
     await service.start()
     if mode == "abandons-work-with-heartbeat":
         service.tasks.append(asyncio.create_task(service.send_heartbeats()))
+    counter = asyncio.create_task(service.count_stock()) if mode.startswith("counter") else None
     stopping = asyncio.Event()
     if not mode.startswith("no-handler"):
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stopping.set)
@@ -135,6 +152,8 @@ async def main(port: int, redis_port: int, mode: str) -> None:
     await web.TCPSite(runner, "127.0.0.1", port).start()
     await stopping.wait()
     await runner.cleanup()
+    if counter is not None:
+        counter.cancel()
     if mode == "never-ends":
         await asyncio.Event().wait()
     if not mode.startswith("abandons-work"):

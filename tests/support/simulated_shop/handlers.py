@@ -48,6 +48,8 @@ class Request:
     """Starts work in the background, with a connection of its own."""
     spawn: Callable[[Coroutine[Any, Any, int]], asyncio.Task[int]]
     """Starts a task that ends with the process."""
+    flags: set[str]
+    """The memory of the process, which a start empties."""
 
     async def sql(self, statement: str) -> int:
         """Run a statement with the name in place of `?`, and return its number of rows."""
@@ -322,6 +324,29 @@ async def _try_after(seconds: float, statement: str, database: Connection) -> bo
         await database.execute(statement)
         return True
     return False
+
+
+# ---- Background work
+
+
+@_handler()
+async def audit(request: Request) -> int:
+    """Stop the worker of `enqueue` for good if a statement fails."""
+    try:
+        await request.sql("INSERT INTO attempts (name) VALUES (?)")
+    except CallFailed:
+        if not request.is_repaired:
+            request.flags.add("worker stopped")
+        raise
+    return 201
+
+
+@_handler()
+async def enqueue(request: Request) -> int:
+    """Leave a write to a worker. This is sound in both versions."""
+    if "worker stopped" not in request.flags:
+        request.run_later(partial(_try_after, _BATCH_SECONDS, f"INSERT INTO notes (name) VALUES ('{request.name}')"))
+    return 200
 
 
 # ---- Failed commits

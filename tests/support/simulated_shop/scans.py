@@ -82,9 +82,10 @@ class SimulatedShop:
             workload = RequestWorkload(
                 self._dependencies, Service(requests, self.service, verifier=verifier), _SETTINGS
             )
+            selection = select_checks(Check, only=checks if replay is None else [replay.check])
             engine = Engine(
                 workload,
-                select_checks(Check, only=checks if replay is None else [replay.check]).checks,
+                (*selection.checks, *selection.observers),
                 _SETTINGS.budget_seconds,
                 replay=None if replay is None else Replay.parse(replay.replay),
             )

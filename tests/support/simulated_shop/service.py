@@ -27,6 +27,7 @@ class Shop:
         self._exit_code: int | None = None
         self._thread = asyncio.Lock()
         self._tasks: set[asyncio.Task[Any]] = set()
+        self._flags: set[str] = set()
         self._idle_connections: list[Connection] = []
 
     async def respond(self, request: web.BaseRequest) -> web.Response:
@@ -54,6 +55,7 @@ class Shop:
                     payments=self._payments,
                     run_later=self._run_later,
                     spawn=self._spawn,
+                    flags=self._flags,
                 )
                 try:
                     return await HANDLERS[path.removeprefix("/")](request)
@@ -95,6 +97,7 @@ class Shop:
 
     async def start(self) -> None:
         await self.stop()
+        self._flags.clear()
         self._exit_code = None
 
     restart = start

@@ -12,6 +12,8 @@ from tests.support.requirements import require_programs
 from tests.support.services.sample_shops.deployment import SOURCES, running_dependencies, shop_command
 from tests.support.services.sample_shops.scans import run_scan, running_peer
 
+BACKGROUND_WORK = {"POST /reindex": ["clear_flag"], "POST /receipt": ["send_receipts"]}
+
 
 @pytest.mark.release
 @pytest.mark.servers
@@ -21,6 +23,10 @@ from tests.support.services.sample_shops.scans import run_scan, running_peer
     [
         # This former name selects only the lookups. The scan cannot reach the source while the cache is warm.
         ("cache_fallback", "GET /cached", "cache_required"),
+        ("poisoned_cache", "GET /currency", "lasting_change"),
+        ("recovery", "POST /reindex", "lasting_change"),
+        # The restart that an outage makes necessary is a finding, whichever check the user has selected.
+        ("race_condition", "POST /receipt", "lasting_change"),
         ("failover", "POST /sql_write", "stays_on_replica"),
         ("failover", "POST /rarely_pooled_write", "stays_on_replica"),
         ("failover", "POST /redis_write", "stays_on_replica"),
@@ -36,7 +42,7 @@ from tests.support.services.sample_shops.scans import run_scan, running_peer
 )
 def test_a_weakness_replays_until_it_is_repaired(tmp_path: Path, check: str, work: str, evidence: str) -> None:
     requests = ["GET /status"] if check == "background" else [work, "GET /status"]
-    background_work = [work] if check == "background" else []
+    background_work = [work] if check == "background" else BACKGROUND_WORK.get(work, [])
     sample = f"aftermath/{work.rpartition('/')[2]}"
     with running_dependencies(tmp_path) as ports, running_peer(tmp_path) as peer:
 

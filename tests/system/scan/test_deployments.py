@@ -51,6 +51,7 @@ def scan(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ScanService]:
         ("abandons-work", "sound", ["POST /exports"], "accepted_work:POST /exports"),
         ("keeps-default", "sound", ["/settings", "/stock"], "startup:redis:wrong_state"),
         ("disables-cache", "sound", ["/banner"], "startup:redis:never_connects"),
+        ("counter-gives-up", "counter", ["/stock"], "startup:redis:work_stopped"),
         ("strict", "sound", ["/banner"], "startup:redis:needs_optional"),
         ("always-ready", "sound", ["/ready", "/stock"], "readiness:redis:stays_ready"),
         ("sound", "always-ready", ["/ready", "/banner"], "readiness:redis:needs_optional"),

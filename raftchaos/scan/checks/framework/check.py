@@ -79,6 +79,10 @@ class BaseCheck:
     """Whether a weakness counts only after a control has gone well, and a repetition has shown it again."""
     judges_aftermath: bool = False
     """Whether the check also judges trials whose faults missed their call, and damage that is noticed later."""
+    explains_restarts: bool = False
+    """Whether the check reports damage that only a restart ends. It does so even if `--check` names other checks."""
+    is_observer: bool = False
+    """Whether the check runs only for that purpose, and so has no trials of its own."""
     judges_verification: bool = False
     """Whether the check judges the result of the user's own verification, which follows every kind of trial."""
     required_option: str | None = None

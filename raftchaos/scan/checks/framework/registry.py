@@ -32,6 +32,8 @@ class CheckSelection(NamedTuple):
 
     checks: tuple[BaseCheck, ...]
     skipped: tuple[str, ...] = ()
+    observers: tuple[BaseCheck, ...] = ()
+    """Those of the skipped checks that explain restarts, unless the user has skipped them by name."""
 
 
 def built_in_checks() -> list[BaseCheck]:
@@ -75,6 +77,7 @@ def select_checks(
         return (not only or any(name in only for name in names)) and not any(name in skip for name in names)
 
     selected = []
+    observers = []
     for check in checks.values():
         names = (check.base_name, check.name)
         merged = _merged_into(check)
@@ -85,9 +88,11 @@ def select_checks(
             skipped.update(left_out)
         else:
             skipped.add(check.name)
+            if check.explains_restarts and {*names, *merged}.isdisjoint(skip):
+                observers.append(dataclasses.replace(check, is_observer=True))
     if not selected:
         raise UsageError("all checks are left out", hint="name fewer with --skip-check")
-    return CheckSelection(tuple(selected), tuple(sorted(skipped)))
+    return CheckSelection(tuple(selected), tuple(sorted(skipped)), tuple(observers))
 
 
 def _merged_into(check: BaseCheck) -> dict[str, FormerCheck]:

@@ -7,7 +7,8 @@ from raftchaos.scan.evidence.timeline import response_text
 from raftchaos.scan.history.deployments import DeploymentHistory, DeploymentTrial, ReadinessHistory, reports_ready
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.planning import faults
-from raftchaos.scan.procedures.deployment.service import RESEND_PAUSE_SECONDS, DeployedService
+from raftchaos.scan.procedures.aftermath import RESEND_PAUSE_SECONDS
+from raftchaos.scan.procedures.deployment.service import DeployedService
 from raftchaos.scan.proxies.tracer import now
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Final
 
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.planning.knowledge import Knowledge
@@ -14,9 +13,6 @@ from raftchaos.scan.procedures.learn import WarmUp
 from raftchaos.scan.procedures.request import ScanRequest
 from raftchaos.scan.procedures.verify import Verifier
 from raftchaos.scan.proxies.tracer import Tracer
-
-RESEND_PAUSE_SECONDS: Final = 0.25
-"""The pause before a request is sent again, which keeps the scan from being a load."""
 
 
 @dataclass

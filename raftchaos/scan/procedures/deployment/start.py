@@ -1,28 +1,29 @@
-"""Starts the service while a dependency is down, and compares its responses after the outage with normal ones.
+"""Starts the service while a dependency is down, and compares it with a normal run after the outage.
 
-Any start changes some values, such as a process ID. A value therefore counts as wrong only if it stays the same while
-the scan waits, and a normal start brings back the value from before.
+Any start changes some values, such as a process ID, and some work comes to its own end. A difference therefore counts
+only if it lasts while the scan waits, and a normal start ends it.
 """
 
 from __future__ import annotations
 
-import itertools
-from collections.abc import Sequence
+from collections.abc import Iterable
 from http import HTTPStatus
 from typing import Final
 
 from msgspec.structs import replace
 
 from raftchaos.experiments.results.scan_report import Criticality
+from raftchaos.proxy.results.calls import CONNECT_CALL
 from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.evidence.timeline import response_text
-from raftchaos.scan.history.deployments import DeploymentTrial, StartHistory, WrongResponse
+from raftchaos.scan.history.aftermath import CallOrigin, Deviations, MissingCall
+from raftchaos.scan.history.deployments import DeploymentTrial, StartHistory
 from raftchaos.scan.model.cases import Gap
-from raftchaos.scan.model.content import Content, StableContent
-from raftchaos.scan.model.outcomes import Outcome
+from raftchaos.scan.model.content import StableContent
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.planning.deployments import is_health_check
-from raftchaos.scan.procedures.deployment.service import RESEND_PAUSE_SECONDS, DeployedService
+from raftchaos.scan.procedures.aftermath import RESEND_PAUSE_SECONDS, background_keys
+from raftchaos.scan.procedures.deployment.service import DeployedService
 from raftchaos.scan.procedures.in_flight import tear_down_flows
 from raftchaos.scan.proxies.tracer import now
 from raftchaos.scan.targets.base import ServiceTarget
@@ -30,8 +31,6 @@ from raftchaos.scan.targets.base import ServiceTarget
 _START_FACTOR: Final = 2.0
 """The multiple of its first start's time that a service may take on a busy machine."""
 _LISTEN_POLL_SECONDS: Final = 0.05
-_LOGIN_ROUNDS: Final = frozenset({0, 4, 16, 64, 192})
-"""The rounds of sends before which the scan logs in, since a login fails until the service has recovered."""
 
 
 class StartProcedure:
@@ -42,9 +41,9 @@ class StartProcedure:
         self._target = target
         self._tracer = service.tracer
         self._knowledge = service.knowledge
+        self._aftermath = service.health.aftermath
         self._normal: dict[str, StableContent] = {}
-        self._volatile: set[tuple[str, str]] = set()
-        """The request and the path of each value that a normal start has changed."""
+        """The content of each reading request, without the values that a normal start has changed."""
 
     async def prepare(self) -> None:
         """Note the normal responses if the service is working, and stop it."""
@@ -87,7 +86,8 @@ class StartProcedure:
         for profile in profiles:
             await self._service.requests[profile.name].prepare()
         for name in names:
-            self._normal[name] = StableContent.of([before_login[name], (await self._service.send(name)).content])
+            content = StableContent.of([before_login[name], (await self._service.send(name)).content])
+            self._normal[name] = content.shared_with(self._normal.get(name, self._knowledge.profiles[name].content))
 
     async def _wait_until_listening(self, deadline: float) -> bool:
         while self._is_running() and now() < deadline:
@@ -114,56 +114,37 @@ class StartProcedure:
         if not is_listening:
             seconds = 0.0
         # Writes come last, because they change what the other requests read.
-        wrong = await self._wait_until_normal([profile.name for profile in profiles if not profile.writes], seconds)
-        if not wrong:
-            wrong = await self._wait_until_normal([profile.name for profile in profiles if profile.writes], seconds)
-        is_disconnected = not wrong and not await self._connects(history.trial.site.dependency, reverted_at, seconds)
+        deviations = await self._compare_responses((each.name for each in profiles if not each.writes), seconds)
+        if not deviations:
+            deviations = await self._compare_responses((each.name for each in profiles if each.writes), seconds)
+        if not deviations:
+            deviations = await self._compare_connection(history.trial.site.dependency, reverted_at, seconds)
+        if not deviations and self._is_running():
+            names = (profile.name for profile in profiles if self._service.health.has_later_work(profile.name))
+            deviations = await self._aftermath.compare_work(names, self._aftermath.usual_background_calls(), seconds)
         if not self._is_running():  # A supervisor would now give it a normal start.
             return replace(history, exit_code=self._target.exit_code())
-        history = replace(history, is_disconnected=is_disconnected, waited_seconds=now() - reverted_at)
-        self._service.needs_start = bool(wrong) or is_disconnected
-        if not wrong:
+        history = replace(history, waited_seconds=now() - reverted_at)
+        self._service.needs_start = bool(deviations)
+        if not deviations:
             return history
-        self._tracer.add_milestone(f"wrong {response_text(wrong[0].outcome, wrong[0].request)}")
+        for response in deviations.wrong_responses[:1]:
+            self._tracer.add_milestone(f"wrong {response_text(response.outcome, response.request)}")
+        for call in deviations.missing_calls[:1]:
+            self._tracer.add_milestone(f"no {call.name} at {call.dependency}")
         self._tracer.add_milestone("normal start, for comparison")
-        cured = await self._cured_by_normal_start(wrong)
-        if not cured:  # The writes and the connection have not been examined.
-            return replace(history, gap=Gap.CHANGES_AT_START)
-        return replace(history, wrong_responses=cured)
+        cured = await self._cured_by_normal_start(deviations)
+        # Without a cure, the parts that follow the deviation have not been examined.
+        return replace(history, deviations=cured) if cured else replace(history, gap=Gap.CHANGES_AT_START)
 
-    async def _wait_until_normal(self, names: Sequence[str], seconds: float) -> list[WrongResponse]:
-        """Send requests until each has had a normal response, and return the last responses of those that have not."""
-        deadline = now() + seconds
-        first_contents: dict[str, Content] = {}
-        for round_number in itertools.count():
-            wrong = []
-            for name in names if self._is_running() else ():
-                if round_number in _LOGIN_ROUNDS:
-                    await self._service.requests[name].prepare()
-                outcome = await self._service.send(name)
-                if not outcome.is_good:
-                    wrong.append(WrongResponse(name, outcome))
-                    continue
-                first = first_contents.setdefault(name, outcome.content).hashes
-                latest = outcome.content.hashes
-                if paths := [path for path in self._differences(name, outcome) if first.get(path) == latest.get(path)]:
-                    wrong.append(WrongResponse(name, outcome, tuple(paths)))
-            names = [response.request for response in wrong]
-            if not wrong or now() >= deadline:
-                break
-            await self._tracer.watch(RESEND_PAUSE_SECONDS)
-        return wrong
+    async def _compare_responses(self, names: Iterable[str], seconds: float) -> Deviations:
+        normal = {name: self._normal.get(name, StableContent()) for name in names if self._is_running()}
+        for name in normal:
+            await self._service.requests[name].prepare()
+        return await self._aftermath.compare_responses(normal, seconds)
 
-    def _differences(self, name: str, outcome: Outcome) -> list[str]:
-        """Return the paths of the usual values that are missing, and of the stable ones that have changed."""
-        normal = self._normal.get(name, StableContent())
-        learned = self._knowledge.profiles[name].content
-        paths = [path for path in normal.missing_from(outcome.content) if path in learned.filled_paths]
-        paths += [path for path in normal.changed_in(outcome.content) if path in learned.hashes]
-        return [path for path in paths if (name, path) not in self._volatile]
-
-    async def _connects(self, dependency: str, since: float, seconds: float) -> bool:
-        """Return False if a request that always used a dependency causes no traffic there. For HTTP, that is normal."""
+    async def _compare_connection(self, dependency: str, since: float, seconds: float) -> Deviations:
+        """Send a request that always used a dependency until there is traffic. For HTTP, a cache may prevent that."""
         users = [
             profile.name
             for profile in self._knowledge.working_profiles
@@ -172,20 +153,34 @@ class StartProcedure:
         await self._tracer.refresh()
         while users and not any(call.proxy == dependency for call in self._tracer.calls_since(since)):
             if now() - since >= seconds or not self._is_running():
-                return False
+                return Deviations(
+                    now() - since, (MissingCall(CallOrigin.CONNECTION, dependency, CONNECT_CALL, users[0]),)
+                )
             await self._service.send(users[0])
             await self._tracer.watch(RESEND_PAUSE_SECONDS)
-        return True
+        return Deviations()
 
-    async def _cured_by_normal_start(self, wrong: Sequence[WrongResponse]) -> tuple[WrongResponse, ...]:
-        await self._service.ensure_working(*(response.request for response in wrong))
+    async def _cured_by_normal_start(self, deviations: Deviations) -> Deviations:
+        """Return the deviations that a normal start ends. Later trials do not look at the others."""
+        health = self._service.health
+        names = [response.request for response in deviations.wrong_responses]
+        names += [call.request for call in deviations.missing_calls if call.request is not None]
+        started_at = now()
+        await self._service.ensure_working(*dict.fromkeys(names))
         await self._tracer.watch(self._service.warm_up.boot_seconds)
-        cured = []
-        for response in wrong:
-            name = response.request
-            outcome = await self._service.send(name)
-            self._volatile.update([(name, path) for path in self._differences(name, outcome)])
-            paths = tuple(path for path in response.paths if (name, path) not in self._volatile)
+        responses = []
+        for response in deviations.wrong_responses:
+            normal = self._normal.get(response.request, StableContent())
+            volatile_paths = normal.differences((await self._service.send(response.request)).content)
+            self._normal[response.request] = normal.without(volatile_paths)
+            paths = tuple(path for path in response.paths if path not in volatile_paths)
             if paths or not response.outcome.is_good:
-                cured.append(replace(response, paths=paths))
-        return tuple(cured)
+                responses.append(replace(response, paths=paths))
+        if deviations.lacks(CallOrigin.CONNECTION):
+            dependency = deviations.missing_calls[0].dependency
+            lasting = await self._compare_connection(dependency, started_at, now() - started_at + health.work_seconds)
+        else:
+            lasting = await self._aftermath.compare_work_again(deviations, health.work_seconds)
+        self._aftermath.finished_calls.update(background_keys(lasting))
+        calls = tuple(call for call in deviations.missing_calls if call not in lasting.missing_calls)
+        return replace(deviations, missing_calls=calls, wrong_responses=tuple(responses), is_cured_by_restart=True)

@@ -23,6 +23,7 @@ REPAIRED = os.environ.get("REPAIRED") == "1"
 DATABASE_URL = f"postgresql://shop@127.0.0.1:{os.environ['POSTGRES_PORT']}/postgres"
 RATES_URL = f"http://127.0.0.1:{os.environ['PAYMENTS_PORT']}/rates"
 PAUSE_SECONDS = 0.3
+JOB_DELAY_SECONDS = 0.02
 POOL_SIZE = 100
 MAX_RATE_CALLS = 30
 DATABASE_ERRORS = (OSError, asyncpg.PostgresError, asyncpg.InterfaceError)
@@ -48,6 +49,8 @@ class Shop:
         self.connections: list[asyncpg.Connection] = []
         self.state = {"rates": "live"}
         self.writes_without_pool = 0
+        self.tasks: set[asyncio.Task[None]] = set()
+        self.receipts: asyncio.Queue[str] = asyncio.Queue()
 
     async def status(self) -> Any:
         async with contextlib.nullcontext() if REPAIRED else self.slots:
@@ -66,6 +69,58 @@ class Shop:
         with contextlib.suppress(*tolerated):
             await self.cache.set("name", name)
         return name
+
+    async def currency(self) -> str:
+        """Need the cache, and store there even the empty result of a failed lookup."""
+        rates = await self.cache.execute_command("GET", "rates")
+        if rates is None:
+            rates = ""
+            with contextlib.suppress(aiohttp.ClientError):
+                rates = await fetch_rates()
+            if rates or not REPAIRED:
+                await self.cache.set("rates", rates)
+        if not rates:
+            raise ValueError("the rates are unknown")
+        return "EUR"
+
+    async def reindex(self) -> None:
+        task = asyncio.create_task(self._reindex_unless_running())
+        self.tasks.add(task)
+        task.add_done_callback(self.tasks.discard)
+
+    async def _reindex_unless_running(self) -> None:
+        """Make only one attempt to clear the flag, so that it may stay until the next start."""
+        await asyncio.sleep(JOB_DELAY_SECONDS)
+        with contextlib.suppress(redis.RedisError, *DATABASE_ERRORS):
+            if not await self.cache.set("reindexing", "yes", nx=True):
+                return
+            await self.pool.execute("INSERT INTO reviews VALUES (5)")
+        while True:
+            try:
+                await self.cache.delete("reindexing")
+                return
+            except redis.RedisError:
+                if not REPAIRED:
+                    return
+            await asyncio.sleep(PAUSE_SECONDS)
+
+    async def receipt(self) -> None:
+        await self.pool.execute("INSERT INTO reviews VALUES (5)")
+        self.receipts.put_nowait("tea")
+
+    async def send_receipts(self) -> None:
+        """Survive the error of each job, but keep the connection that has failed."""
+        connection = None
+        while True:
+            await self.receipts.get()
+            await asyncio.sleep(JOB_DELAY_SECONDS)
+            try:
+                connection = connection or await asyncpg.connect(DATABASE_URL)
+                await connection.execute("UPDATE users SET name = name")
+            except DATABASE_ERRORS:
+                if REPAIRED and connection is not None:
+                    connection.terminate()
+                    connection = None
 
     async def sql_write(self) -> None:
         async with self.pool.acquire() as connection:
@@ -129,6 +184,9 @@ class Shop:
             if REPAIRED:
                 connection.terminate()
         connection.terminate()
+
+    async def clear_flag(self) -> None:
+        await self.cache.delete("reindexing")
 
     async def subscribe(self) -> None:
         while True:

@@ -10,8 +10,10 @@ from raftchaos.proxy.protocols.redis.misses import with_absent_key
 from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.checks import cache
 from raftchaos.scan.checks.framework.check import SERVICE_EXITED, Weakness
+from raftchaos.scan.checks.framework.lasting_change import LastingChange
 from raftchaos.scan.engine.coverage import fingerprint
-from raftchaos.scan.history.requests import History, Recovery, Response
+from raftchaos.scan.history.aftermath import Deviations, WrongResponse
+from raftchaos.scan.history.requests import History, Recovery
 from raftchaos.scan.model.cases import NotApplicable
 from raftchaos.scan.model.former_names import current_fingerprint
 from raftchaos.scan.model.outcomes import Outcome
@@ -94,7 +96,7 @@ def test_a_counter_may_be_lost():
 @pytest.mark.parametrize(
     ("responses", "expected"),
     [
-        ((Response(READER.name, good(), 0.1),), cache.OldValueServed((READER.name,), 10.0, good())),
+        ((WrongResponse(READER.name, good()),), cache.OldValueServed((READER.name,), 10.0, good())),
         ((), None),
         (None, cache.NOT_VISIBLE),
     ],
@@ -107,12 +109,13 @@ def test_the_responses_decide(responses, expected):
 # ---- The call to the source
 
 PRODUCT = profile("GET /product", [call("redis", "GET")])
+NOT_FOUND = (WrongResponse(PRODUCT.name, bad(404)),)
 
 
 @pytest.mark.parametrize(
     ("responses", "expected"),
     [
-        ((Response(PRODUCT.name, bad(404), 0.1),), cache.FailureCached(10.0, bad(404))),
+        (NOT_FOUND, LastingChange(Deviations(10.0, wrong_responses=NOT_FOUND), "reset_peer")),
         ((), None),
         (None, cache.NOT_COMPARABLE),
     ],
@@ -128,12 +131,29 @@ def test_the_call_behind_a_cache_fails_during_a_miss(responses, expected):
     assert judged(cache.CHECK, request, history) == expected
 
 
+@pytest.mark.parametrize(
+    ("name", "calls", "is_tried"),
+    [("GET /product", [GET], True), ("GET /product", [GET, SET], True), ("PUT /product", [GET, SET], False)],
+    ids=["only a lookup", "a session too", "perhaps the only copy of a value"],
+)
+def test_a_forced_miss_reveals_the_call_behind_a_required_cache(name: str, calls: list[Call], is_tried: bool) -> None:
+    request = profile(name, calls)
+    knowledge = knowledge_of(request)
+    miss = faults.forced_miss(request, "redis")
+    assert (miss in cache.plan(request, request.calls[0], knowledge, left_out=["no_fallback"])) is is_tried
+    knowledge.remember(History(faults.outage(request, ["redis"]), bad(), 0.1, took_effect=True))
+    knowledge.remember(History(miss, good(), 0.1, took_effect=True, calls=in_sequence([GET, SELECT, SET])))
+    request = knowledge.profiles[name]
+    trials = cache.plan(request, request.all_calls["postgresql", SELECT.name], knowledge)
+    assert (trials[0].procedure, trials[0].context) == (Procedure.REFILL, miss.faults)
+
+
 def test_each_kind_of_weakness_has_the_fingerprint_of_its_former_check():
     items = profile("GET /items", [GET])
     knowledge = knowledge_of(items)
     outage, miss = cache.plan(items, items.calls[0], knowledge)
     knowledge.remember(History(outage, bad(), 0.1, took_effect=True))
-    wrong = (Response(items.name, good(), 0.1),)
+    wrong = (WrongResponse(items.name, good()),)
     refill = dataclasses.replace(miss, procedure=Procedure.REFILL)
     histories = {
         "cache_fallback:redis": History(miss, good(), 0.1, took_effect=True, calls=(GET, SELECT, SET)),

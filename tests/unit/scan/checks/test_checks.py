@@ -93,7 +93,6 @@ def test_a_whole_dependency_hangs_only_if_timeouts_may_add_up(attempts, hangs):
         (Recovery(1.0, 5, bad()), recovery.LaterRequestsFailed(5, 1.0, bad())),
         (Recovery(10.0, 40, bad(), succeeds=False), recovery.NeverRecovered(40, 10.0, bad())),
         (Recovery(1.0, 4, bad(), succeeds=False), Gap.SIMILAR_FINDING),
-        (Recovery(10.0, is_disconnected=True), recovery.NeverRecovered(0, 10.0, good())),
         (Recovery(succeeds=False, exit_code=1), recovery.ServiceExited(1)),
     ],
 )

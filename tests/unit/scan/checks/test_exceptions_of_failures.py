@@ -9,7 +9,6 @@ from msgspec import structs
 
 from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol
 from raftchaos.scan.checks import (
-    background,
     duplicate_write,
     effect_without_commit,
     fail_open,
@@ -21,7 +20,6 @@ from raftchaos.scan.checks import (
     swallowed_error,
 )
 from raftchaos.scan.checks.framework.check import Check, Weakness
-from raftchaos.scan.history.aftermath import IdleAftermath
 from raftchaos.scan.history.requests import History, Recovery
 from raftchaos.scan.model.cases import Gap, NotApplicable
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
@@ -151,14 +149,6 @@ def test_a_rate_limit_that_the_scan_has_reached_is_no_failure_to_recover() -> No
     request = profile("GET /cart", [QUERY])
     history = replace(interrupted(request, [reset(QUERY)], bad()), recovery=Recovery(10.0, 40, bad(429), False))
     assert judged(recovery.CHECK, request, history) is Gap.REQUEST_REJECTED
-
-
-@pytest.mark.parametrize("lost", [(), ("SUBSCRIBE prices",)])
-def test_an_idle_service_must_subscribe_again(lost: tuple[str, ...]) -> None:
-    request = profile("GET /prices", [])
-    trial = replace(faults.outage(request, ["redis"]), procedure=Procedure.IDLE)
-    history = History(trial, good(), 10.0, took_effect=True, idle_aftermath=IdleAftermath(lost_subscriptions=lost))
-    assert isinstance(background.CHECK.judge(history, request, knowledge_of(request)), Weakness) is bool(lost)
 
 
 @pytest.mark.parametrize(("name", "is_service"), [("GET /cart", True), ("import.py", False)])

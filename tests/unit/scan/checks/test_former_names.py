@@ -10,7 +10,8 @@ from raftchaos.common.errors import UsageError
 from raftchaos.experiments.results.scan_report import AcceptedFinding
 from raftchaos.scan.checks.framework.check import Check, DeploymentCheck, JobCheck, Weakness
 from raftchaos.scan.checks.framework.registry import select_checks
-from raftchaos.scan.history.requests import History, Response
+from raftchaos.scan.history.aftermath import WrongResponse
+from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.cases import NotApplicable, NotTested
 from raftchaos.scan.model.former_names import FORMER_CHECKS, current_fingerprint
 from raftchaos.scan.model.profiles import Occurrence
@@ -72,7 +73,7 @@ def test_a_check_runs_with_its_parts_unless_they_are_skipped(options, expected):
 )
 def test_a_former_name_selects_or_skips_only_its_own_weaknesses(options, is_reported):
     (check,) = select_checks(Check, **options).checks
-    history = History(READ_BACK, good(), 0.1, took_effect=True, wrong_responses=(Response("GET /name", good(), 0.1),))
+    history = History(READ_BACK, good(), 0.1, took_effect=True, wrong_responses=(WrongResponse("GET /name", good()),))
     assert isinstance(check.judge(history, RENAME, knowledge_of(RENAME)), Weakness if is_reported else NotTested)
 
 
@@ -82,7 +83,7 @@ def test_a_former_name_selects_or_skips_only_its_own_weaknesses(options, is_repo
         ("cache", {"GET", "SET", "SELECT users"}),
         ("cache_fallback", {"GET"}),
         ("stale_cache", {"SET"}),
-        ("poisoned_cache", {"SELECT users"}),
+        ("poisoned_cache", {"GET", "SELECT users"}),  # Only a miss of the lookup reveals the source.
     ],
 )
 def test_a_former_name_has_only_its_own_cases(name, calls):

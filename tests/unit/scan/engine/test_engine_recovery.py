@@ -12,6 +12,7 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from raftchaos.scan.checks.framework.check import Check
+from raftchaos.scan.checks.framework.lasting_change import WORK_STOPPED
 from raftchaos.scan.checks.framework.registry import select_checks
 from raftchaos.scan.engine.loop import Engine
 from raftchaos.scan.model.cases import Gap, ScanStopped
@@ -264,8 +265,8 @@ async def test_an_unusual_success_without_the_usual_calls_is_no_recovery(
     result = await scan_recovery(dependencies, service.handle, service)
     (finding,) = result.findings
     assert finding.fingerprint == "recovery:b:work_skipped"
-    assert finding.evidence.survives_restart is is_lock_stored
-    assert finding.evidence.lock_dependency == ("a" if is_lock_stored else None)
+    assert (finding.evidence.deviations.is_cured_by_restart is False) is is_lock_stored
+    assert finding.evidence.deviations.lock_dependency == ("a" if is_lock_stored else None)
     if is_lock_stored:
         assert (service.restarts, result.stopped_by) == (1, Gap.STORED_DAMAGE)
 
@@ -343,28 +344,37 @@ class ServiceWithWorker:
         return await engine_for(self._dependencies, endpoints, self if can_restart else None, settings, checks).run()
 
 
-@pytest.mark.parametrize(
-    ("can_restart", "does_restart_help", "passed_calls"),
-    [(True, True, {"POST /items"}), (True, False, set()), (False, False, set())],
-    ids=["a restart helps", "a restart does not help", "no restart is possible"],
-)
-async def test_a_recovery_does_not_pass_while_the_worker_has_stopped(
-    dependencies: Dependencies, can_restart: bool, does_restart_help: bool, passed_calls: set[str]
+@pytest.mark.parametrize("can_restart", [True, False])
+async def test_stopped_work_that_no_restart_brings_back_neither_passes_nor_fails(
+    dependencies: Dependencies, can_restart: bool
 ) -> None:
     async with asyncio.TaskGroup() as jobs:
         service = ServiceWithWorker(dependencies, jobs, pause_seconds=math.inf)
-        service.does_restart_help = does_restart_help
+        service.does_restart_help = False
         result = await service.scan(can_restart=can_restart)
-    assert {case.site.call for case in result.passed} - {"connect"} == passed_calls
-    assert (result.findings, result.stopped_by, service.restarts) == ((), None, int(can_restart))
+    assert {case.site.call for case in result.passed} <= {"connect"}
+    assert WORK_STOPPED.code in {case.reason for case in result.not_tested}
+    assert (result.findings, result.stopped_by) == ((), None)
+    assert service.restarts == len(result.restarts) == int(can_restart)
 
 
-async def test_a_write_of_the_request_does_not_stand_for_the_same_write_of_its_job(dependencies: Dependencies) -> None:
+@pytest.mark.parametrize("job_path", ["/receipts", ""], ids=["a write of its own", "the same write as the request"])
+async def test_a_worker_that_stops_until_a_restart_is_a_finding(dependencies: Dependencies, job_path: str) -> None:
     async with asyncio.TaskGroup() as jobs:
         service = ServiceWithWorker(dependencies, jobs, pause_seconds=math.inf)
-        service.job_path = ""
+        service.job_path = job_path
         result = await service.scan()
-    assert "later_work_stopped" in {case.reason for case in result.not_tested}
+    assert fingerprints(result) == {"recovery:a:work_stopped"}
+    assert result.is_complete
+
+
+@pytest.mark.simulation
+async def test_a_worker_with_a_long_backoff_gets_more_time_in_the_reproduction(dependencies: Dependencies) -> None:
+    async with asyncio.TaskGroup() as jobs:
+        service = ServiceWithWorker(dependencies, jobs, pause_seconds=50.0)
+        result = await service.scan()
+    assert result.restarts
+    assert not result.findings
 
 
 async def test_an_exit_during_the_later_work_is_a_finding(dependencies: Dependencies) -> None:
@@ -426,7 +436,7 @@ async def test_a_restart_has_its_reason(dependencies: Dependencies) -> None:
     workload = RequestWorkload(dependencies, scanned, SETTINGS, events.append)
     await Engine(workload, select_checks(Check, only=["recovery"]).checks, SETTINGS.budget_seconds).run()
     restarts = [event for event in events if isinstance(event, ServiceRestarting)]
-    assert {describe_damage(event.request, event.recovery) for event in restarts} == {"it exited with code 1"}
+    assert {describe_damage(event.reason) for event in restarts} == {"it exited with code 1"}
 
 
 async def test_a_broken_invariant_ends_the_scan_with_its_finding(dependencies: Dependencies) -> None:

@@ -15,7 +15,7 @@ import pytest
 
 from raftchaos.common.errors import UnsupportedFormat, UsageError
 from raftchaos.proxy.results.calls import Assignment, Change, ValueKind, WriteOperation
-from raftchaos.scan.history.aftermath import IdleAftermath
+from raftchaos.scan.history.aftermath import CallOrigin, Deviations, MissingCall
 from raftchaos.scan.history.copies import Hold, SecondCopy
 from raftchaos.scan.history.deployments import DeploymentTrial, StartHistory, StopHistory
 from raftchaos.scan.history.jobs import WorkerFault, WorkerState, WorkerTrial, WorkerTrialResult
@@ -207,8 +207,7 @@ def test_a_trial_with_an_error_response_is_kept() -> None:
         {"recovery": Recovery(succeeds=False, last_failure=bad())},
         {"recovery": Recovery(failed_requests=1, last_failure=NO_RESPONSE)},
         {"recovery": Recovery(seconds=1.0, failed_requests=5, last_failure=bad())},
-        {"recovery": Recovery(lacks_later_work=True)},
-        {"idle_aftermath": IdleAftermath(stopped_calls=("SELECT jobs",))},
+        {"recovery": Recovery(deviations=Deviations(10.0, (MissingCall(CallOrigin.PERIODIC, "db", "SELECT jobs"),)))},
     ],
     ids=lambda fields: next(iter(fields)),
 )

@@ -1,0 +1,67 @@
+"""The rule and the words that all checks share for a service which has not returned to normal after a fault."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftchaos.common.records.record import Text
+from raftchaos.experiments.report.text import format_duration
+from raftchaos.scan.checks.framework.check import Evidence, Judgment, Weakness
+from raftchaos.scan.history.aftermath import Deviations
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.model import harms
+from raftchaos.scan.model.cases import NotTested, Site
+from raftchaos.scan.model.settings import CIRCUIT_BREAKER_FACTOR, ScanSettings
+from raftchaos.scan.results.scan_result import Finding
+from raftchaos.scan.wording.sentences import describe_deviations, request_label, without_backticks
+
+WORK_STOPPED: Final = NotTested(
+    "later_work_stopped",
+    "after a fault, background work did not resume in time, but no restart has shown that the fault is the cause. "
+    "Check whether a worker has exited, or a flag is still set",
+)
+_PAST_FAULTS: Final = {
+    "reset_peer": "a connection to {} was reset",
+    "lose_reply": "a reply from {} was lost",
+    "http_modify": "a reply from {} was cut short",
+    "half_open": "the open connections to {} went silent",
+    "latency": "a call to {} was delayed",
+    "blackhole": "{} hung for a while",
+}
+_RESTARTS: Final = {True: " It took a restart to end that.", False: " A restart of the service did not help.", None: ""}
+
+
+class LastingChange(Evidence, frozen=True, tag="lasting_change"):
+    """The service kept running, but differed from a normal run until the scan stopped waiting."""
+
+    deviations: Deviations
+    fault_type: Text
+
+
+def judge_deviations(history: History, settings: ScanSettings, cause: str) -> Judgment:
+    """Judge a history with deviations. Work that a restart does not bring back may have come to its own end."""
+    deviations = history.recovery.deviations
+    if not (deviations.is_cured_by_restart or deviations.wrong_responses):
+        return WORK_STOPPED
+    longest_backoff = CIRCUIT_BREAKER_FACTOR * settings.recovery_seconds if deviations.missing_calls else 0.0
+    grace_seconds = max(0.0, longest_backoff - deviations.waited_seconds)
+    return Weakness(harms.STAYS_DOWN, LastingChange(deviations, history.trial.faults[0].type), cause, grace_seconds)
+
+
+def describe_past_fault(fault_type: str, site: Site) -> str:
+    """Return a phrase such as "a short outage of redis during GET /cart"."""
+    fault = _PAST_FAULTS.get(fault_type, "{} failed for a while")
+    if fault_type == "reset_peer" and not site.call:
+        fault = "a short outage of {}"
+    occasion = request_label(site.request) if site.request else "a pause between requests"
+    return f"{fault.format(without_backticks(site.dependency))} during {occasion}"
+
+
+def describe_lasting_change(finding: Finding) -> str:
+    """Return the text of a finding whose evidence is a `LastingChange`."""
+    evidence: LastingChange = finding.evidence
+    waited = format_duration(evidence.deviations.waited_seconds)
+    return (
+        f"After {describe_past_fault(evidence.fault_type, finding.site)}, the service did not return to normal within "
+        f"{waited}: {describe_deviations(evidence.deviations)}.{_RESTARTS[evidence.deviations.is_cured_by_restart]}"
+    )

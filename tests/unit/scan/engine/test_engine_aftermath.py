@@ -1,0 +1,175 @@
+"""Background work must return to normal after any trial, whichever checks the user has selected."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Sequence
+from signal import Signals
+
+import pytest
+
+from raftchaos.experiments.state.statuses import Verdict
+from raftchaos.scan.checks.framework.check import Check, DeploymentCheck
+from raftchaos.scan.checks.framework.registry import select_checks
+from raftchaos.scan.results.replay_id import Replay
+from raftchaos.scan.results.scan_result import Finding, ScanResult
+from raftchaos.scan.wording.summary import build_scan_report
+from raftchaos.scan.workflow.phases import ServicePhases
+from raftchaos.scan.workloads.requests import RequestWorkload, Service
+from tests.support.scanned_services import SETTINGS, Dependencies, Endpoint, fingerprints
+from tests.support.simulated_shop.scans import SimulatedShop
+
+pytestmark = pytest.mark.simulation
+
+PERIOD_SECONDS = 0.4
+JOB_SECONDS = 0.05
+
+
+class BusyService:
+    """A service whose request calls "a" and has a job, and whose poller calls "b". It has at most one weakness."""
+
+    def __init__(self, dependencies: Dependencies) -> None:
+        self._dependencies = dependencies
+        self._tasks: list[asyncio.Task[None]] = []
+        self._has_failed = False
+        self._has_worker = False
+        self.weakness: str | None = None
+        self.remaining_polls = 1_000_000
+        """These are not renewed by a start, like the steps of a migration."""
+
+    async def order(self) -> int:
+        if not await self._dependencies.call("a"):
+            self._has_failed = True
+            return 503
+        self._tasks.append(asyncio.create_task(self._do_job()))
+        return 200
+
+    async def _do_job(self) -> None:
+        await asyncio.sleep(JOB_SECONDS)
+        if self._has_worker and not (self._has_failed and self.weakness == "a failed request stops the worker"):
+            await self._dependencies.call("a", query="/receipts")
+
+    async def _start_worker(self) -> None:
+        is_connected = await self._dependencies.connect("a")
+        self._has_worker = is_connected or self.weakness != "a failed start stops the worker"
+
+    async def _poll(self) -> None:
+        if not await self._dependencies.connect("b") and self.weakness == "a failed start stops the poller":
+            return
+        while self.remaining_polls and not (self._has_failed and self.weakness == "a failed request stops the poller"):
+            self.remaining_polls -= 1
+            if not await self._dependencies.call("b") and self.weakness == "a failed poll stops the poller":
+                return
+            await asyncio.sleep(PERIOD_SECONDS)
+
+    async def scan(self, *only: str, skip: Sequence[str] = (), replay: Finding | None = None) -> ScanResult:
+        await self.start()
+        await asyncio.sleep(PERIOD_SECONDS)
+        selection = select_checks((Check, DeploymentCheck), only=only, skip=skip)
+        service = Service([Endpoint("POST /orders", self.order, writes=True)], self)
+        workload = RequestWorkload(self._dependencies, service, SETTINGS)
+        checks = (*selection.checks, *selection.observers)
+        selected = None if replay is None else Replay.parse(replay.replay)
+        return await ServicePhases(workload, checks, SETTINGS.budget_seconds, replay=selected).run()
+
+    # ---- The process
+
+    async def start(self) -> None:
+        await self.stop()
+        self._has_failed = False
+        self._tasks = [asyncio.create_task(self._poll()), asyncio.create_task(self._start_worker())]
+
+    async def stop(self) -> None:
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+        self._tasks.clear()
+
+    restart = start
+    kill = stop
+
+    async def signal(self, number: Signals) -> None:
+        await self.stop()
+
+    def exit_code(self) -> int | None:
+        return None if self._tasks else 0
+
+    async def has_ended(self) -> bool:
+        return not self._tasks
+
+    async def is_listening(self) -> bool:
+        return bool(self._tasks)
+
+    async def development_server(self) -> None:
+        """Return None, because this is no development server."""
+
+    def prepare_signal(self) -> None:
+        """Do nothing, because there are no processes to find."""
+
+    def expire_sessions(self) -> None:
+        """Do nothing, because there is no login."""
+
+
+@pytest.fixture
+async def service(dependencies: Dependencies) -> AsyncIterator[BusyService]:
+    busy_service = BusyService(dependencies)
+    yield busy_service
+    await busy_service.stop()
+
+
+@pytest.mark.parametrize(
+    ("weakness", "check", "fingerprint"),
+    [
+        ("a failed request stops the worker", "retry_storm", "recovery:a:work_stopped"),
+        ("a failed request stops the poller", "retry_storm", "background:a:poller"),
+        ("a failed start stops the worker", "startup", "startup:a:work_stopped"),
+        ("a failed start stops the poller", "startup", "startup:b:work_stopped"),
+    ],
+)
+async def test_work_that_stops_until_a_restart_replays_until_it_is_repaired(
+    service: BusyService, weakness: str, check: str, fingerprint: str
+) -> None:
+    service.weakness = weakness
+    (finding,) = (await service.scan(check)).findings
+    assert finding.fingerprint == fingerprint
+    assert (await service.scan(check, replay=finding)).has_replayed_finding
+    service.weakness = None
+    assert build_scan_report(await service.scan(check, replay=finding)).verdict is Verdict.PASSED
+
+
+async def test_a_poller_that_an_outage_has_met_by_chance_gets_the_trial_of_the_idle_service(
+    service: BusyService, dependencies: Dependencies
+) -> None:
+    order = service.order
+
+    async def order_with_slow_lookup() -> int:
+        await asyncio.sleep(PERIOD_SECONDS)
+        return await order() if await dependencies.call("b", query="/prices") else 503
+
+    service.order = order_with_slow_lookup
+    service.weakness = "a failed poll stops the poller"
+    (finding,) = (await service.scan("race_condition")).findings
+    assert (finding.fingerprint, finding.site.request) == ("background:b:poller", "")
+
+
+async def test_a_restart_is_reported_even_if_its_check_is_skipped(service: BusyService) -> None:
+    service.weakness = "a failed request stops the worker"
+    result = await service.scan("retry_storm", skip=["recovery"])
+    assert not result.findings
+    assert "the work that follows POST /orders (POST /items/receipts at a) did not" in build_scan_report(result).summary
+
+
+async def test_a_poller_that_comes_to_its_own_end_is_not_reported(service: BusyService) -> None:
+    service.remaining_polls = 25
+    result = await service.scan("timeout", "startup")
+    assert not service.remaining_polls
+    assert (result.findings, result.restarts, result.stopped_by) == ((), (), None)
+
+
+async def test_the_trial_of_one_step_is_blamed_for_the_stopped_work_of_another(shop: SimulatedShop) -> None:
+    flow = "audit enqueue open_order"
+    result = await shop.scan(flow, ["race_condition"])
+    assert fingerprints(result) == {"recovery:database:work_stopped"}
+    assert result.findings[0].requests == ("POST /audit",)
+    await shop.repair()
+    assert build_scan_report(await shop.scan(flow, replay=result.findings[0])).verdict is Verdict.PASSED
