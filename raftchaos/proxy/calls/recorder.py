@@ -10,7 +10,7 @@ from raftchaos.proxy.calls.call import ActiveCall
 from raftchaos.proxy.calls.destinations import destination_digest, destination_key
 from raftchaos.proxy.calls.sql_literals import without_literals
 from raftchaos.proxy.calls.value_search import ValueSearch
-from raftchaos.proxy.calls.writes import Write
+from raftchaos.proxy.calls.writes import STEP_OF_ONE, Write
 from raftchaos.proxy.engine.toxic import ClientInfo, Toxic, TrafficFault
 from raftchaos.proxy.results.calls import Assignment, Call, CallKind, CallProtocol, Change, ProxyClient, RecordedCalls
 from raftchaos.proxy.spec.fault_parameters import ProxyParameters
@@ -166,7 +166,8 @@ class CallRecorder(TrafficFault):
             table=write.table,
             row_digest=self._digest(write.row_fingerprint),
             assignments=tuple(
-                Assignment(column, value.kind, self._digest(value.fingerprint)) for column, value in write.assignments
+                Assignment(column, value.kind, self._digest(value.fingerprint), is_step_of_one=value == STEP_OF_ONE)
+                for column, value in write.assignments
             ),
             ttl_seconds=write.ttl_seconds,
         )

@@ -112,6 +112,9 @@ def increment(amount: Value, sign: int = 1) -> Value:
     return Value(kind, number_value(abs(amount.number)).fingerprint)
 
 
+STEP_OF_ONE: Final = increment(number_value(1))
+
+
 def public_name(name: str) -> str:
     """Return the name of a field or a key if it consists of words, and otherwise `HIDDEN_NAME`."""
     return name if len(name) <= _MAX_SCALAR_BYTES and _WORDS.fullmatch(name) else HIDDEN_NAME

@@ -111,13 +111,15 @@ class ValueKind(StrEnum):
     """The server computes the value in another way, as with `now()`, DEFAULT or a subquery."""
 
 
-class Assignment(Record, frozen=True, array_like=True):
+class Assignment(Record, frozen=True, array_like=True, omit_defaults=True):
     """A value that a write gives to a column or a field. The value itself stays in the proxy."""
 
     column: Text
     kind: ValueKind
     digest: Text
     """A keyed hash of the value, or of the amount of an increment. It is "" for a computed value."""
+    is_step_of_one: bool = False
+    """Whether it is an increment by the number 1."""
 
 
 class Change(Record, frozen=True, omit_defaults=True):

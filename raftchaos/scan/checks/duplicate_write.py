@@ -2,14 +2,15 @@
 
 After any trial, the writes of the request and its jobs are compared with those of a normal run. Two kinds count:
 
-- *A write without a reply.* The dependency has carried it out, but the reply is lost, or comes after the timeout.
+- *A write without a reply.* The dependency has carried it out, but the reply is lost, or comes after the timeout. No
+  sender of a mail or a job can avoid that, so its severity is low, unless a worker then stores something twice.
 - *An acknowledged outside write*, such as a mail or a charge. Another call fails, and the work starts over. An outbox
   delivers at least once by design, so its severity is low. The scan waits about two seconds for the retry of a job.
 
 Not a finding: a write that its protocol makes idempotent, the same idempotency key, a repetition that the dependency
 rejects or that changes nothing, a first attempt that was never committed, and a job that its worker queues again. A
-call that may only read, such as a POST whose name suggests a query, is not tested. Neither is a second call with other
-content, which may report the failure, unless the failed call follows it again.
+call that may only read, such as a POST whose name suggests a query, is not tested. Neither is a skipped number, nor a
+second call with other content, which may report the failure, unless the failed call follows it again.
 """
 
 from __future__ import annotations
@@ -21,9 +22,11 @@ from raftchaos.common.records.record import Count, Text
 from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol
 from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.effect_comparison import EffectComparison
-from raftchaos.scan.history.effects import normal_transactions
-from raftchaos.scan.history.essential_writes import is_live_notification
+from raftchaos.scan.history.effects import count_calls, normal_transactions
+from raftchaos.scan.history.essential_writes import essential_writes, is_live_notification
+from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.sequences import only_takes_number
 from raftchaos.scan.history.transactions import DATA_KINDS
 from raftchaos.scan.history.writes import commit_points, is_job, is_outside_write, resource_of, surely_writes
 from raftchaos.scan.model import harms
@@ -53,6 +56,10 @@ class WriteRepeated(Evidence, frozen=True, tag="write_repeated"):
     """Whether the write is part of a transaction after WATCH."""
     acknowledged_write: Text | None = None
     """The name of the write, if it was not its own reply that was lost."""
+    is_delivery: bool = False
+    """Whether the write without a reply is a message, or comes from an outbox."""
+    doubled_write: Text | None = None
+    """The name of the write by which a worker has then stored something twice."""
 
 
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
@@ -117,7 +124,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         return None
     judgment: Judgment = None if history.has_response else Gap.NO_OUTCOME
     # An acknowledged write is also repeated after a reset, so a lost reply must show its own damage.
-    repetitions = sorted(comparison.repetitions(), key=lambda repetition: repetition.is_acknowledged)
+    repetitions = sorted(comparison.repetitions(), key=lambda each: (each.is_acknowledged, each.write.is_message))
     for write, times_sent, is_acknowledged, is_certain in repetitions:
         if _is_idempotent(write, profile):
             continue
@@ -125,15 +132,20 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         may_notify = is_live_notification(write) and (write.in_transaction or is_acknowledged)
         may_query = is_acknowledged or (traits_of(write.protocol).is_http and not write.idempotency_key_digest)
         is_minor = may_notify or (may_query and knowledge.classifier.classify(write, profile).role.may_be_lost)
-        if is_minor or not is_certain or not surely_writes(write, profile):
+        if is_minor or only_takes_number(write, profile) or not is_certain or not surely_writes(write, profile):
             judgment = MAY_BE_REPEATABLE
             continue
         # What a reading request writes is usually a counter or a log.
         severity = harms.DATA_DOUBLED if profile.writes else harms.RECORD_WRONG
         has_key = bool(write.idempotency_key_digest)
+        is_relayed = _comes_from_outbox(write, comparison, knowledge)
+        if not is_acknowledged and (write.is_message or is_relayed):
+            doubled = _stored_twice(comparison, write, knowledge)
+            evidence = WriteRepeated(times_sent, has_key, is_delivery=True, doubled_write=doubled)
+            return Weakness(severity if doubled else harms.UNAVOIDABLE_DUPLICATE, evidence, write.name)
         if not is_acknowledged:
             return Weakness(severity, WriteRepeated(times_sent, has_key, _is_guarded(write, profile)), write.name)
-        if _comes_from_outbox(write, comparison, knowledge):
+        if is_relayed:
             severity = harms.UNAVOIDABLE_DUPLICATE
         elif write.is_message:
             severity = harms.SIDE_EFFECT_WRONG
@@ -149,15 +161,31 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
 
 
 def _comes_from_outbox(write: Call, comparison: EffectComparison, knowledge: Knowledge) -> bool:
-    """Return whether the call that has failed was to mark a stored row as delivered.
+    """Return whether a failure has kept a stored row from being marked as delivered.
 
     The pending record of a charge looks the same. So unless the write is a message, that row must be deleted or polled.
     """
     polled = {resource_of(call) for call in knowledge.background.calls}
-    marks = [call for call in comparison.profile.last_calls if comparison.has_failed(call)]
+    profile = comparison.profile
+    marks = [call for call in profile.last_calls if comparison.has_failed(call)]
+    if write.fault_ids:  # Without a reply, a relay does not get as far as the mark. A request is no relay.
+        is_later = is_outside_write(write) and call_key(write) in LaterWork.of(profile).writes
+        marks = [call for call in profile.last_calls if is_later and call.started_at > profile.last_responded_at]
     if not write.is_message:
         marks = [mark for mark in marks if mark.name.upper().startswith("DELETE") or resource_of(mark) in polled]
     return comparison.has_mark_among(marks)
+
+
+def _stored_twice(comparison: EffectComparison, delivery: Call, knowledge: Knowledge) -> str | None:
+    """Return the name of a write of data that has taken effect more often than usual after a repeated delivery."""
+    profile = comparison.profile
+    writes = (each for each in comparison.effects.stored if each.is_idempotent is False and not each.is_message)
+    counts = count_calls({each.idempotency_key_digest or each.id: each for each in writes}.values())
+    for usual in essential_writes(profile, knowledge.classifier):
+        is_data = usual.key != call_key(delivery) and not only_takes_number(usual.example, profile)
+        if is_data and counts[usual.key] > profile.all_calls[usual.key].max_count:
+            return usual.example.name
+    return None
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
@@ -177,10 +205,21 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
     detail = "with a different idempotency key" if evidence.has_changed_key else "without an idempotency key"
     if dependency.protocol != CallProtocol.HTTP:
         detail = f"and {name} accepted it each time"
+    title = f"Duplicate write to {name}: {without_backticks(finding.cause)}"
+    repetition = f"{finding.site.call} {format_times(evidence.times_sent)}"
+    text = f"After a lost reply from {name}, {request} sent {repetition}, {detail}."
+    if evidence.is_delivery:
+        result = "The scan saw nothing stored twice."
+        if evidence.doubled_write is not None:
+            result = f"The worker then repeated {evidence.doubled_write}."
+        fix = (
+            "Without a reply, the sender must risk either a loss or a duplicate. Let the receiver store the ID of each "
+            "message together with its work, and skip known IDs. If a duplicate does no harm, accept the finding."
+        )
+        return Description(title, paragraph(text, result), fix)
     return Description(
-        title=f"Duplicate write to {name}: {without_backticks(finding.cause)}",
-        text=f"After a lost reply from {name}, {request} sent {finding.site.call} "
-        f"{format_times(evidence.times_sent)}, {detail}.",
+        title=title,
+        text=text,
         fix=paragraph(
             "Do not retry a write that may have succeeded, unless an idempotency key makes repeating it harmless.",
             "Create that key once, and use it in every attempt.",

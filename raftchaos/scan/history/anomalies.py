@@ -4,8 +4,8 @@ This is serializability (Papadimitriou, 1979), applied to whole requests, with t
 specification. An *anomaly* is a difference that no serial run explains. Each check selects its rules.
 
 A difference that a sound service may cause too is *doubtful*, and gives only a note. That holds for a table that is
-classified as a log, and for a second job, which its worker may drop. The rows of upserts, of WITH and of scripts cannot
-be counted, so those calls are not tested.
+classified as a log, for a skipped number, and for a second job, which its worker may drop. The rows of upserts, of WITH
+and of scripts cannot be counted, so those calls are not tested.
 """
 
 from __future__ import annotations
@@ -110,7 +110,7 @@ class Comparison:
                 yield Anomaly(AnomalyKind.DUPLICATE, quantity, is_doubtful=self._may_repeat(quantity))
         for column in self._columns:
             if self._is_applied_again(column, copy_count):
-                yield Anomaly(AnomalyKind.DUPLICATE, column)
+                yield Anomaly(AnomalyKind.DUPLICATE, column, is_doubtful=self.baseline.may_grow(column))
 
     def unusual_rows(self) -> Iterator[Anomaly]:
         """Yield the new rows in the tables that serial runs only update."""
@@ -178,7 +178,7 @@ class Comparison:
         doubled = []
         single = []
         for quantity, usual in self._usual_counts.items():
-            is_left_out = quantity in self._optional or self.baseline.is_incidental(quantity)
+            is_left_out = quantity in self._optional or self.baseline.may_grow(quantity)
             if is_left_out or not usual.once or usual.twice != 2 * usual.once:
                 continue
             if self.total.counts[quantity] == usual.twice:
@@ -201,7 +201,7 @@ class Comparison:
         ]
 
     def _may_count_attempts(self, quantity: Quantity) -> bool:
-        """Return whether an increment returns its result, as for a rate limit, or for numbers that may have gaps."""
+        """Return whether an increment returns its result, as that of a rate limit does."""
         write = self.baseline.first_write(quantity)
         is_increment = quantity.measure is Measure.COUNTER and self.total.counts[quantity] > 0
         return is_increment and _RETURNS_RESULT.search(f"{write.name} {write.statement}") is not None
@@ -225,7 +225,7 @@ class Comparison:
             return True
         unusual = (other for other in self.total.writes if other not in self.baseline.runs[-1].twice.writes)
         may_be_undone = quantity.is_outside and any(other.dependency == quantity.dependency for other in unusual)
-        return may_be_undone or self._may_be_reversal(quantity) or self.baseline.is_incidental(quantity)
+        return may_be_undone or self._may_be_reversal(quantity) or self.baseline.may_grow(quantity)
 
     def _may_be_reversal(self, quantity: Quantity) -> bool:
         """Return whether a failed copy has gone on to write, as to reverse an entry of a ledger, or to apologize."""

@@ -180,6 +180,10 @@ class Baseline:
         """Return whether a quantity only keeps a record of requests."""
         return self.role_of(quantity).is_incidental
 
+    def may_grow(self, quantity: Quantity) -> bool:
+        """Return whether each attempt may add to a quantity, because it is incidental, or a sequence with gaps."""
+        return (*quantity.table, quantity.column) in self.profile.sequences or self.is_incidental(quantity)
+
     def is_history(self, quantity: Quantity) -> bool:
         """Return whether a quantity is a history of changes."""
         return self.role_of(quantity) is Role.HISTORY

@@ -15,6 +15,7 @@ from enum import Enum, auto
 
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.sequences import sequences_in
 from raftchaos.scan.history.transactions import Transaction, may_write, split_transactions
 from raftchaos.scan.history.writes import may_manage_queue, stored_writes, surely_writes, transactions
 from raftchaos.scan.model.profiles import (
@@ -54,7 +55,8 @@ def with_effect(profile: RequestProfile, samples: Sequence[Sample], background: 
         )
         effect.append(usual)
     all_calls = [*background.calls, *(call for sample in samples for call in sample.calls)]
-    return with_known_writes(replace(profile, effect=tuple(effect)), all_calls)
+    sequences = sequences_in([profile.own_calls(sample.calls, background) for sample in warm_samples])
+    return with_known_writes(replace(profile, effect=tuple(effect), sequences=sequences), all_calls)
 
 
 def _writes_of(sample: Sample) -> list[Call]:

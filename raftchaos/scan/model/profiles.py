@@ -30,6 +30,8 @@ from raftchaos.scan.model.outcomes import Outcome
 
 CallKey = tuple[str, str]
 """The dependency and the name of a call."""
+ColumnKey = tuple[str, str, str]
+"""The dependency, the table and the name of a column."""
 _CallContent = tuple[CallKey, str]
 """The key of a call, and the digest of what it sent."""
 
@@ -237,6 +239,8 @@ class RequestProfile(RequestTraits):
     """What the responses had in common. Compare it with `Outcome.content`."""
     effect: tuple[UsualWrite, ...] = ()
     """What every send makes permanent, in order; see `raftchaos.scan.history.effects`."""
+    sequences: frozenset[ColumnKey] = frozenset()
+    """The counters from which it takes a number; see `raftchaos.scan.history.sequences`."""
     known_writes: frozenset[KnownWrite] = frozenset()
     """The writes that were made without faults, in any send or by the idle service."""
 

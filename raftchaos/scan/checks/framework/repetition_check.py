@@ -103,7 +103,7 @@ def note_on(comparison: Comparison, anomalies: Sequence[Anomaly]) -> NotTested |
     return NotTested(
         _DOUBTFUL_DIFFERENCE if undecided else _TOLERATED_DIFFERENCE,
         f"the writes of `{name.replace('`', '')}` differed from two requests in sequence, "
-        "which may be intended, as for a log or an unfinished attempt. Make sure that it is",
+        "which may be intended, as for a log, a skipped number or an unfinished attempt. Make sure that it is",
     )
 
 
@@ -116,12 +116,12 @@ def _is_tolerated_imbalance(anomalies: Sequence[Anomaly]) -> bool:
 
 
 def _is_tolerated(anomaly: Anomaly, comparison: Comparison) -> bool:
-    """Return whether an anomaly is a finding in no run: one in a log, a second job, or what any retry repeats."""
+    """Return whether an anomaly is a finding in no run: as in a log, a sequence, or what any retry repeats."""
     quantity = anomaly.quantity
     if anomaly.kind is AnomalyKind.DUPLICATE:
         is_resent = comparison.history.trial.procedure in (Procedure.RETRY, Procedure.CRASH, Procedure.REDELIVER)
-        if is_job(comparison.baseline.first_write(quantity)) or (is_resent and is_expected_again(comparison, quantity)):
-            return True
+        is_expected = is_job(comparison.baseline.first_write(quantity)) or comparison.baseline.may_grow(quantity)
+        return is_expected or (is_resent and is_expected_again(comparison, quantity))
     return comparison.baseline.is_incidental(quantity)
 
 
