@@ -66,7 +66,10 @@ def _add_advice(finding: Finding, advice: Advice, *, has_stack: bool) -> Finding
 def _select_advice(finding: Finding, witnesses: Sequence[Finding], dependency: Dependency) -> Advice | None:
     libraries = _identify_libraries(witnesses, dependency)
     wrappers = {library for library in libraries if library.hides_driver}
+    outermost_modules = [module for witness in witnesses for module in witness.details.library_modules[:1]]
     for advice in CATALOG.values():
+        if advice.needs_direct_call and not all(_is_among(advice.libraries[0], [each]) for each in outermost_modules):
+            continue
         protocols = (advice.protocol, *advice.other_protocols)
         is_relevant = dependency.protocol in protocols and finding.description.problem in advice.problems
         if is_relevant and wrappers <= set(advice.libraries) <= libraries:

@@ -47,6 +47,8 @@ class Advice:
     """Names in capitals, such as `TIMEOUT_MS`, stand for the user's own values."""
     is_example: bool = False
     """Whether the code shows a pattern on the models of a shop, and so cannot be pasted as it is."""
+    needs_direct_call: bool = False
+    """Whether it does not help if another library makes the call, such as a job queue with retries of its own."""
 
     @property
     def tested_with(self) -> str:

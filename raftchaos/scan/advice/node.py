@@ -272,7 +272,7 @@ ADVICE: Final = (
         name="ioredis",
         libraries=(IOREDIS,),
         protocol=CallProtocol.REDIS,
-        problems=(Problem.TIMEOUT, Problem.DUPLICATE_WRITE, Problem.LATE_WRITE, Problem.FAILOVER),
+        problems=(Problem.TIMEOUT, Problem.LATE_WRITE, Problem.FAILOVER),
         text="In ioredis, set both timeouts together with `maxRetriesPerRequest: 0` and `enableOfflineQueue: "
         "false`, or a command that has failed is sent after reconnecting. Commands then fail until the "
         "`ready` event. `reconnectOnError` reconnects when the server has become read-only.",
@@ -290,6 +290,19 @@ ADVICE: Final = (
             const ready = new Promise((resolve) => redis.once("ready", resolve));
             """,
         ),
+    ),
+    Advice(
+        name="ioredis-no-retry",
+        libraries=(IOREDIS,),
+        protocol=CallProtocol.REDIS,
+        problems=(Problem.DUPLICATE_WRITE,),
+        text="In ioredis, `maxRetriesPerRequest: 0` makes a command fail with its connection. Otherwise it is sent "
+        "again after reconnecting.",
+        code=snippet(
+            'const Redis = require("ioredis");',
+            "const redis = new Redis(REDIS_URL, { maxRetriesPerRequest: 0 });",
+        ),
+        needs_direct_call=True,
     ),
     Advice(
         name="ioredis-watch",

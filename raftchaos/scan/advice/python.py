@@ -74,6 +74,9 @@ _REDIS_PY_TEXT: Final = (
     "again and can repeat a write. `retry_on_error` closes a connection whose server has become read-only. "
     "With WATCH, `transaction()` still retries without limit, and repeats a change whose reply was lost."
 )
+_REDIS_PY_RETRY_TEXT: Final = (
+    "In redis-py, `retry=Retry(NoBackoff(), 0)` keeps the client from sending a command again."
+)
 
 ADVICE: Final = (
     Advice(
@@ -363,7 +366,7 @@ ADVICE: Final = (
         name="redis-py",
         libraries=(REDIS_PY,),
         protocol=CallProtocol.REDIS,
-        problems=(Problem.TIMEOUT, Problem.DUPLICATE_WRITE, Problem.FAILOVER),
+        problems=(Problem.TIMEOUT, Problem.FAILOVER),
         text=_REDIS_PY_TEXT,
         code=snippet(
             """
@@ -383,7 +386,7 @@ ADVICE: Final = (
         name="redis-py-async",
         libraries=(ASYNC_REDIS_PY,),
         protocol=CallProtocol.REDIS,
-        problems=(Problem.TIMEOUT, Problem.DUPLICATE_WRITE, Problem.FAILOVER),
+        problems=(Problem.TIMEOUT, Problem.FAILOVER),
         text=_REDIS_PY_TEXT,
         code=snippet(
             """
@@ -398,6 +401,40 @@ ADVICE: Final = (
             )
             """
         ),
+    ),
+    Advice(
+        name="redis-py-no-retry",
+        libraries=(REDIS_PY,),
+        protocol=CallProtocol.REDIS,
+        problems=(Problem.DUPLICATE_WRITE,),
+        text=_REDIS_PY_RETRY_TEXT,
+        code=snippet(
+            """
+            import redis
+            from redis.backoff import NoBackoff
+            from redis.retry import Retry
+
+            client = redis.Redis(**REDIS_SETTINGS, retry=Retry(NoBackoff(), 0))
+            """
+        ),
+        needs_direct_call=True,
+    ),
+    Advice(
+        name="redis-py-async-no-retry",
+        libraries=(ASYNC_REDIS_PY,),
+        protocol=CallProtocol.REDIS,
+        problems=(Problem.DUPLICATE_WRITE,),
+        text=_REDIS_PY_RETRY_TEXT,
+        code=snippet(
+            """
+            import redis.asyncio
+            from redis.backoff import NoBackoff
+            from redis.asyncio.retry import Retry
+
+            client = redis.asyncio.Redis(**REDIS_SETTINGS, retry=Retry(NoBackoff(), 0))
+            """
+        ),
+        needs_direct_call=True,
     ),
     Advice(
         name="redis-py-watch",

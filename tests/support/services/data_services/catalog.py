@@ -146,7 +146,10 @@ SERVICES = (
         None,
         "ioredis_defaults.js",
         advice="ioredis",
-        problems=(Problem.TIMEOUT, Problem.DUPLICATE_WRITE, Problem.FAILOVER),
+        problems=(Problem.TIMEOUT, Problem.FAILOVER),
+    ),
+    DataService(
+        "ioredis-no-retry", None, "ioredis_defaults.js", advice="ioredis-no-retry", only_check="duplicate_write"
     ),
     DataService(
         "ioredis-timeout", "late_write", "ioredis_command_timeout.js", advice="ioredis", problems=(Problem.LATE_WRITE,)
@@ -193,6 +196,16 @@ SERVICES = (
     DataService("dbutils", "partial_write", "dbutils_reconnect.py", advice="dbutils"),
     DataService("redis-py", None, "redis_defaults.py", advice="redis-py"),
     DataService("redis-py-async", None, "redis_asyncio.py", advice="redis-py-async"),
+    DataService(
+        "redis-py-no-retry", None, "redis_defaults.py", advice="redis-py-no-retry", only_check="duplicate_write"
+    ),
+    DataService(
+        "redis-py-async-no-retry",
+        None,
+        "redis_asyncio.py",
+        advice="redis-py-async-no-retry",
+        only_check="duplicate_write",
+    ),
     DataService("redis-py-watch", "duplicate_write", "redis_watch.py", advice="redis-py-watch"),
     DataService("httpx", None, "httpx_unlimited.py", advice="httpx"),
     DataService("httpx-async", None, "httpx_asyncio.py", advice="httpx-async"),

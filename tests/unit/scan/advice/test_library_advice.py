@@ -21,7 +21,7 @@ from raftchaos.scan import checks
 from raftchaos.scan.advice.catalog import ADVICE_BY_LANGUAGE, CATALOG, with_advice
 from raftchaos.scan.checks import recovery
 from raftchaos.scan.model.cases import Case
-from raftchaos.scan.results.scan_result import Dependency, Problem
+from raftchaos.scan.results.scan_result import Dependency, Description, Problem
 from raftchaos.scan.wording.summary import build_scan_report, with_result
 from tests.applications.installation import PINS
 from tests.support.report.scan_results import RESULT, TIMEOUT, finding
@@ -122,6 +122,24 @@ def test_an_example_is_selected_whatever_the_driver(
     (advised,) = with_advice([found], [Dependency(found.dependency, protocol)])
     assert advised.details.fix_code == CATALOG[name].code
     assert "an example to adapt" in advised.details.fix_code_note
+
+
+@pytest.mark.parametrize(
+    ("details", "name"),
+    [
+        (stack("Python", "redis.client"), "redis-py-no-retry"),
+        (stack("Python", "redis.asyncio.client"), "redis-py-async-no-retry"),
+        (stack("JavaScript", "ioredis"), "ioredis-no-retry"),
+        (stack("Python", "celery.app.task", "kombu.transport.redis", "redis.client"), None),
+    ],
+)
+def test_a_duplicate_gets_advice_only_about_the_retries_of_the_library_that_the_service_calls(
+    details: FindingDetails, name: str | None
+) -> None:
+    found = replace(TIMEOUT, description=Description("", "", "", Problem.DUPLICATE_WRITE), details=details)
+    (advised,) = with_advice([found], [Dependency(found.dependency, "redis")])
+    assert advised.details.fix_code == (CATALOG[name].code if name else "")
+    assert "timeout" not in f"{advised.description.fix} {advised.details.fix_code}".lower()
 
 
 def test_a_finding_without_a_stack_takes_the_library_on_which_the_others_agree() -> None:
