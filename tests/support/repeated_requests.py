@@ -71,10 +71,24 @@ class Service:
         knowledge.baselines[self.profile.name] = self.baseline
         return check.judge(history, self.profile, knowledge)
 
-    def race_history(self, held: Call, second: Sequence[Call], statuses: Sequence[int] = (200, 200)) -> History:
-        history = self.history(next(repetitions.races(self.profile)), [READ, held], second, statuses)
+    def race_history(
+        self,
+        held: Call,
+        second: Sequence[Call],
+        statuses: Sequence[int] = (200, 200),
+        after_release: Sequence[Call] = (),
+        before_hold: Sequence[Call] = (READ,),
+    ) -> History:
+        """Return a race in which the first copy is held at one call, and makes further ones after its release."""
+        history = self.history(next(repetitions.races(self.profile)), [*before_hold, held], second, statuses)
         trace = list(history.trace)
-        trace[1] = structs.replace(trace[1], fault_ids=("latency-1",), ended_at=1.1)
+        trace[len(before_hold)] = structs.replace(trace[len(before_hold)], fault_ids=("latency-1",), ended_at=1.1)
+        trace += [
+            structs.replace(
+                each, id=len(trace) + each.id, started_at=each.started_at + 1.2, ended_at=each.ended_at + 1.2
+            )
+            for each in in_sequence(after_release)
+        ]
         return replace(history, calls=tuple(trace), trace=tuple(trace), hold=Hold(1.0, SecondCopy.ENDED))
 
     def race(
@@ -83,17 +97,10 @@ class Service:
         second: Sequence[Call],
         statuses: Sequence[int] = (200, 200),
         after_release: Sequence[Call] = (),
+        before_hold: Sequence[Call] = (READ,),
     ) -> Judgment:
-        """Judge a race in which the first copy is held at one call, and makes further ones after its release."""
-        history = self.race_history(held, second, statuses)
-        rest = (
-            structs.replace(
-                each, id=len(history.trace) + each.id, started_at=each.started_at + 1.2, ended_at=each.ended_at + 1.2
-            )
-            for each in in_sequence(after_release)
-        )
-        trace = (*history.trace, *rest)
-        return self.judge(race_condition.CHECK, replace(history, calls=trace, trace=trace))
+        """Judge a `race_history`."""
+        return self.judge(race_condition.CHECK, self.race_history(held, second, statuses, after_release, before_hold))
 
     def retry(
         self,

@@ -46,7 +46,7 @@ class TimelineEvent(ApiObject, frozen=True):
     count: int = 1
     """The number of equal calls in a row."""
     copy: int | None = None
-    """The number of the request's copy, from 1, if the trial has sent several."""
+    """The number of the request's copy, from 1, if the trial has sent several. A worker's call has none."""
     kind: EventKind = EventKind.MILESTONE
 
 

@@ -1,9 +1,12 @@
 """The events of a trial with several copies of a request, each assigned to its copy.
 
 No judgment depends on that assignment. It follows from the times and, while both copies run, from the connections.
+The calls of a worker, and any other work after a response, belong to no copy.
 """
 
 from __future__ import annotations
+
+from collections.abc import Mapping
 
 from msgspec.structs import replace
 
@@ -11,17 +14,20 @@ from raftchaos.experiments.results.finding_details import TimelineEvent
 from raftchaos.proxy.results.calls import Call, CallKind
 from raftchaos.scan.evidence.timeline import call_event, response_text, with_counts
 from raftchaos.scan.history.copies import SecondCopy
+from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import returns_data, split_transactions
 from raftchaos.scan.history.writes import resource_of
-from raftchaos.scan.model.profiles import RequestProfile
+from raftchaos.scan.model.profiles import RequestProfile, call_key
 from raftchaos.scan.model.trials import Procedure
 
 
 def copies_timeline(history: History, profile: RequestProfile) -> tuple[TimelineEvent, ...]:
-    """Return the writes, the ends of their transactions and the responses of the first and the last copy."""
+    """Return the writes, the ends of transactions and the responses, without the copies between first and last."""
+    background_calls = _background_calls(history, profile)
+    copies = {call: None if call in background_calls else _copy_of(call, history) for call in history.trace}
     events: list[tuple[float, TimelineEvent]] = []
-    for call in _shown_calls(history, profile):
+    for call in _shown_calls(history, profile, copies):
         at = call.started_at
         event = call_event(replace(call, statement="", status=None), history.sent_at)
         if call.fault_ids and history.hold is not None:
@@ -31,15 +37,15 @@ def copies_timeline(history: History, profile: RequestProfile) -> tuple[Timeline
             event = replace(event, fault="service killed")
         elif call.rows_changed == 0:
             event = replace(event, text=f"{event.text} (no change)")
-        events.append((at, replace(event, copy=_copy_of(call, history))))
+        events.append((at, replace(event, copy=copies[call])))
     for number, copy in enumerate(history.copies, start=1):
         events.append((copy.sent_at + copy.seconds, TimelineEvent(0, "", response_text(copy.outcome), copy=number)))
     events.sort(key=lambda pair: pair[0])
     timed = (replace(event, offset_ms=round(1000 * (at - history.sent_at))) for at, event in events)
-    return tuple(with_counts([event for event in timed if event.copy in (1, len(history.copies))]))
+    return tuple(with_counts([event for event in timed if event.copy in (None, 1, len(history.copies))]))
 
 
-def _shown_calls(history: History, profile: RequestProfile) -> list[Call]:
+def _shown_calls(history: History, profile: RequestProfile, copies: Mapping[Call, int | None]) -> list[Call]:
     """Return the calls that change data and, for each copy, the first read of each table that the request writes."""
     written = {resource_of(write.example) for write in profile.effect if not returns_data(write.example)}
     shown_calls = {call for call in history.trace if call.fault_ids or call.takes_lock}
@@ -50,8 +56,37 @@ def _shown_calls(history: History, profile: RequestProfile) -> list[Call]:
             ends = (call for call in transaction.calls if call.kind in (CallKind.COMMIT, CallKind.ROLLBACK))
             shown_calls.update(writes, ends)
     reads = (call for call in reversed(history.trace) if returns_data(call) and resource_of(call) in written)
-    shown_calls.update({(_copy_of(call, history), call.name): call for call in reads}.values())
+    shown_calls.update({(copies[call], call.name): call for call in reads if copies[call] is not None}.values())
     return sorted(shown_calls, key=lambda call: call.id)
+
+
+def _background_calls(history: History, profile: RequestProfile) -> set[Call]:
+    """Return the transactions and single calls that normally follow the response, or that no copy can have begun."""
+    early_calls = [call for call in profile.last_calls if call.started_at <= profile.last_responded_at]
+    later_statements = set(map(_statement_of, profile.last_calls)) - set(map(_statement_of, early_calls))
+    # In the last normal send, a quick worker may have made these before the response.
+    later_keys = {key for key, count in LaterWork.of(profile).writes.items() if count == 1}
+
+    def is_background(call: Call) -> bool:
+        is_later_work = _statement_of(call) in later_statements or call_key(call) in later_keys
+        return is_later_work or not _is_any_copy_running(history, call.started_at)
+
+    calls = set(filter(is_background, history.trace))
+    for transaction in split_transactions(history.trace):
+        if not calls.isdisjoint(transaction.attempted_writes[:1]):
+            calls.update(transaction.calls)
+    return calls.difference(history.affected_calls)
+
+
+def _statement_of(call: Call) -> tuple[str, str, str]:
+    return (call.proxy, call.name, call.statement)
+
+
+def _is_any_copy_running(history: History, time: float) -> bool:
+    """Return whether a copy is in progress at some time, other than one that the scan holds."""
+    is_first_held = history.hold is not None and history.copies[1].sent_at <= time < history.hold.released_at
+    copies = history.copies[1:] if is_first_held else history.copies
+    return any(copy.sent_at <= time <= copy.sent_at + copy.seconds for copy in copies)
 
 
 def _copy_of(call: Call, history: History) -> int:

@@ -17,6 +17,8 @@ _HEAD_LENGTH: Final = 36
 _COLUMN_OFFSET: Final = 39
 _COLUMN_WIDTH: Final = 36
 """With these two, both columns fit into an indented line of 80 characters."""
+_BACKGROUND_LABEL: Final = "(background) "
+"""It begins the calls that belong to no copy, and is as wide as the label of a copy."""
 _NO_BREAK: Final = "\N{NO-BREAK SPACE}"
 
 
@@ -71,7 +73,8 @@ def turns(events: Sequence[TimelineEvent]) -> list[list[TimelineEvent]]:
 
 def has_overlap(events: Sequence[TimelineEvent]) -> bool:
     """Return whether a copy of the request went on after a later one had begun."""
-    return any((after.copy or 0) < (before.copy or 0) for before, after in itertools.pairwise(events))
+    copies = [event.copy for event in events if event.copy is not None]
+    return copies != sorted(copies)
 
 
 def copies_lines(events: Sequence[TimelineEvent]) -> list[str]:
@@ -81,7 +84,9 @@ def copies_lines(events: Sequence[TimelineEvent]) -> list[str]:
     lines = [f"  {'first copy':<{_COLUMN_OFFSET}}{other_copy}"] if has_columns else []
     for turn in turns(events):
         is_first = turn[0].copy == 1
-        if has_columns:
+        if turn[0].copy is None:
+            lines += _turn_lines(turn, _BACKGROUND_LABEL, _COLUMN_OFFSET + _COLUMN_WIDTH - len(_BACKGROUND_LABEL))
+        elif has_columns:
             lines += _turn_lines(turn, "" if is_first else " " * _COLUMN_OFFSET, _COLUMN_WIDTH)
         else:
             label = ("first copy:" if is_first else f"{other_copy}:").ljust(len("second copy: "))

@@ -83,7 +83,7 @@ def _normal_differences(details: FindingDetails) -> list[TimelineEvent]:
 
 def _copies_excerpt(events: Sequence[TimelineEvent], names: Collection[str]) -> list[TimelineEvent]:
     """Shorten each turn. The first one also keeps its cause: what a race has read, or what a failure has left."""
-    first_turn, *other_turns = turns(events)
+    first_turn, *other_turns = turns([event for event in events if event.copy is not None])
     if has_overlap(events):
         reads = [event for event in first_turn if event.kind is EventKind.OTHER_CALL]
         causes = reads[-1:] + [read for read in reads if _is_named(read, names)][-1:]
@@ -92,7 +92,7 @@ def _copies_excerpt(events: Sequence[TimelineEvent], names: Collection[str]) -> 
             causes += [event for turn in other_turns[:1] for event in turn if _identity(event) == identity][:1]
     else:
         causes = [event for event in first_turn if event.kind is EventKind.WRITE][:_MAX_WRITES_PER_TURN]
-    return [event for turn in (first_turn, *other_turns) for event in _turn_excerpt(turn, names, causes)]
+    return [event for turn in turns(events) for event in _turn_excerpt(turn, names, causes)]
 
 
 def _turn_excerpt(

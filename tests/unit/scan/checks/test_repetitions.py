@@ -305,6 +305,29 @@ def test_a_race_is_shown_in_two_columns() -> None:
     ]
 
 
+def test_the_calls_of_a_worker_belong_to_no_copy() -> None:
+    """The worker does the second copy's job while the first copy, which has been released, is still at work."""
+    work = [*sql_transaction(write("UPDATE orders"), "COMMIT", connection=3), MAIL]
+    service = Service([ORDER, SHIPMENT], later=work)
+    history = service.race_history(ORDER, [ORDER, SHIPMENT], after_release=[*work, SHIPMENT])
+    assert copies_lines(copies_timeline(history, service.profile)) == [
+        "  first copy                             second copy",
+        "                                         INSERT orders, INSERT shipments,",
+        "                                         response: 200",
+        "  INSERT orders [held until now]",
+        "  (background) UPDATE orders, COMMIT, MAIL",
+        "  INSERT shipments, response: 200",
+    ]
+
+
+@pytest.mark.parametrize(("started_at", "copy"), [(0.1, 2), (0.7, None), (1.5, 1), (2.5, None)])
+def test_a_call_belongs_to_no_copy_while_none_is_running(started_at: float, copy: int | None) -> None:
+    service = Service([ORDER, MAIL])
+    history = service.race_history(ORDER, [ORDER])
+    history = replace(history, trace=(*history.trace, structs.replace(MAIL, id=9, started_at=started_at)))
+    assert [event.copy for event in copies_timeline(history, service.profile) if event.text == "MAIL"] == [copy]
+
+
 def test_a_weakness_after_a_crash_has_the_fingerprint_of_its_former_check() -> None:
     service = Service([ORDER, SHIPMENT])
     trial = next(repetitions.crashes(service.profile))
