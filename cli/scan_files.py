@@ -35,7 +35,11 @@ def read_accepted(file: Path) -> tuple[AcceptedFinding, ...]:
 
 def write_accepted(file: Path, result: ScanResult, previous: Sequence[AcceptedFinding]) -> None:
     """Write a file that accepts the scan's findings in addition to the previous entries, or raise `UsageError`."""
-    document = accepted_document(build_scan_report(result).findings, previous)
+    # A shard, or a scan that ends early, may see a variant without the finding that it has joined here.
+    variants = [
+        AcceptedFinding(each.fingerprint, each.title) for finding in result.findings for each in finding.variants
+    ]
+    document = accepted_document(build_scan_report(result).findings, [*variants, *previous])
     _write(file, _ACCEPTED_HEADER + as_yaml([document]))
 
 

@@ -53,6 +53,7 @@ def scan_parts(report: ScanReport, findings: FindingsView | None = None) -> list
     verbose = findings.verbose
     confirmed = report.result.findings if isinstance(report, ReportWithResult) else ()
     causes = {symptom: cause.fingerprint for cause in confirmed for symptom in cause.symptom_fingerprints}
+    causes |= {variant.fingerprint: cause.fingerprint for cause in confirmed for variant in cause.variants}
     lines = findings.final_lines(new_findings(report), causes)
     lines += _matrix_lines(report.matrix) if verbose else _brief_matrix_lines(report.matrix)
     if report.trials is not None:

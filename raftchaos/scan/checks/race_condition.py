@@ -2,29 +2,31 @@
 
 The first copy is held before each commit, and before each write or lock that follows a read or a commit. The second
 runs meanwhile, until it ends or waits, so the order needs no luck. It is a weakness if they leave a duplicate, a lost
-update or a repeated number, if both succeed where the second should get status 412, or if one gets status 500. A lost
-update shows in numbers and documents, but not in texts.
+update or a repeated number, or if both succeed where the second should get status 412. So is status 500, and any other
+server error after a constraint has rejected a write. A lost update shows in numbers and documents, but not in texts.
 
-Not a finding: a second copy that waits for a lock, is refused, or gets status 503, and a total that both copies compute
-anew. The case is not tested if the second copy makes no call or waits inside the service, since a second process may
-not wait. The same goes for two successes in place of any other refusal, which are harmless for a mere change of state.
+Not a finding: a second copy that waits for a lock, is refused, or is asked to retry, and a total that both copies
+compute anew. The case is not tested if the second copy makes no call or waits inside the service, since a second
+process may not wait. So are two successes in place of any other refusal, which are harmless for a mere change of state.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from http import HTTPStatus
 from typing import Final
 
 from msgspec import structs
 
-from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome
+from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, ValueKind, WriteOperation
 from raftchaos.scan.checks.framework.check import Judgment, Weakness
 from raftchaos.scan.checks.framework.repetition_check import (
     CATCH_UP_SECONDS,
     RepetitionAnomalies,
     note_on,
     repetition_check,
+    usual_write,
     weakness_of,
 )
 from raftchaos.scan.checks.framework.repetition_wording import (
@@ -33,20 +35,23 @@ from raftchaos.scan.checks.framework.repetition_wording import (
     repeated_action,
     subject_of,
 )
-from raftchaos.scan.history.anomalies import AnomalyKind, Comparison, certain, doubted
+from raftchaos.scan.history.anomalies import Anomaly, AnomalyKind, Comparison, certain, doubted
+from raftchaos.scan.history.baseline import route_of
+from raftchaos.scan.history.classifier import words_of
 from raftchaos.scan.history.copies import SecondCopy, is_server_error
 from raftchaos.scan.history.effects import count_calls
 from raftchaos.scan.history.essential_writes import essential_writes
-from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect
+from raftchaos.scan.history.totals import Measure
 from raftchaos.scan.history.transactions import DATA_KINDS, may_write, returns_data, split_transactions
 from raftchaos.scan.history.writes import resource_of, stored_writes
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, NotTested
 from raftchaos.scan.model.outcomes import OutcomeKind
 from raftchaos.scan.model.profiles import call_key
+from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning import repetitions
-from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem, severity_rank
 from raftchaos.scan.wording.sentences import describe_outcome, paragraph, request_label, without_backticks
 
 GAVE_UP: Final = NotTested(
@@ -70,6 +75,15 @@ _FIXES: Final = {
     "read it.",
     Problem.IDEMPOTENCY_KEY: f"{IDEMPOTENCY_KEY_FIX} Or hold a lock in the database from the check to the write.",
 }
+_RETRY_FIX: Final = (
+    "The database already keeps the two copies apart, so handle its error. Make the writes in one transaction, and run "
+    "that again from its first read, which then sees what the other copy has stored."
+)
+_SEQUENCE_FIX: Final = "Let the database hand out the number, as a sequence does, instead of computing it from a read."
+_CONDITIONAL_WRITE_FIX: Final = (
+    "Make the check a condition of the first write, so that the server does both in one step. Go on only if that "
+    "write has changed something."
+)
 
 
 def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
@@ -92,21 +106,29 @@ def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
     second_status = comparison.baseline.second_status
     is_refused_in_sequence = (second_status or 0) >= HTTPStatus.BAD_REQUEST
     shared_write = _write_of_both_winners(comparison) if is_refused_in_sequence else None
-    if certain(anomalies):
-        weakness = weakness_of(comparison, certain(anomalies))
-    elif second_status == HTTPStatus.PRECONDITION_FAILED and shared_write is not None:
-        weakness = replace(weakness_of(comparison, ()), call=shared_write)
-    elif certain(lesser_anomalies):
-        weakness = weakness_of(comparison, certain(lesser_anomalies), harms.WORK_UNEVEN, CATCH_UP_SECONDS)
-    elif _has_unhandled_error(comparison) and not has_timed_out:
-        weakness = replace(weakness_of(comparison, (), harms.PASSING_ERROR), call=_rejected_write(comparison))
+    stale_reads = _stale_reads(comparison)
+    anomalies.sort(key=lambda anomaly: _rank(anomaly, comparison, stale_reads))
+    rejected = _rejected_call(comparison)
+    is_overwrite = shared_write is not None and not (_is_insert(shared_write) and certain(anomalies))
+    is_lost_edit = is_overwrite and second_status == HTTPStatus.PRECONDITION_FAILED
+    weaknesses = [weakness_of(comparison, certain(anomalies))] if certain(anomalies) else []
+    if certain(lesser_anomalies):
+        weaknesses.append(weakness_of(comparison, certain(lesser_anomalies), harms.WORK_UNEVEN, CATCH_UP_SECONDS))
+    if is_lost_edit:
+        weakness = replace(weakness_of(comparison, certain(anomalies)), severity=harms.DATA_LOST, call=shared_write)
+    elif weaknesses:
+        weakness = min(weaknesses, key=lambda each: severity_rank(each.severity))
+    elif _has_unhandled_error(comparison, rejected) and not has_timed_out:
+        weakness = replace(weakness_of(comparison, (), harms.PASSING_ERROR), call=rejected)
     elif shared_write is not None:
         return BOTH_SUCCEEDED
     elif history.hold.second_copy is SecondCopy.WAITING and not _has_met_lock(comparison, history.hold.released_at):
         return WAITED_IN_SERVICE
     else:
         return note_on(comparison, [*anomalies, *lesser_anomalies])
-    return _with_read(weakness, comparison, held)
+    rejected_name = None if rejected is None else rejected.name
+    evidence = structs.replace(weakness.evidence, rejected_call=rejected_name, is_lost_edit=is_lost_edit)
+    return _with_cause(replace(weakness, evidence=evidence), stale_reads, route_of(comparison.baseline.profile))
 
 
 def _has_met_lock(comparison: Comparison, released_at: float) -> bool:
@@ -142,7 +164,7 @@ def _lock_key(call: Call) -> tuple[str, str]:
 
 
 def _write_of_both_winners(comparison: Comparison) -> Call | None:
-    """Return a write that two successful copies have both made, although in sequence only the first does."""
+    """Return a write that both successful copies have made, but in sequence only the first. Inserts come last."""
     if not all(copy.outcome.is_good for copy in comparison.history.copies):
         return None
     profile = comparison.baseline.profile
@@ -151,78 +173,168 @@ def _write_of_both_winners(comparison: Comparison) -> Call | None:
     writes = (
         write for write in essential_writes(profile, comparison.baseline.classifier) if not write.example.is_message
     )
-    return next((each.example for each in writes if serial[each.key] < 2 * each.count <= stored[each.key]), None)
+    shared = (each.example for each in writes if serial[each.key] < 2 * each.count <= stored[each.key])
+    return min(shared, key=_is_insert, default=None)
 
 
-def _has_unhandled_error(comparison: Comparison) -> bool:
-    """Return whether a copy got 500, and no serial run does. With 503, a service asks for a retry on purpose."""
+def _is_insert(write: Call) -> bool:
+    return write.change is not None and write.change.operation is WriteOperation.INSERT
+
+
+def _has_unhandled_error(comparison: Comparison, rejected: Call | None) -> bool:
+    """Return whether only a race causes a server error. Without a violation, a status such as 503 asks for a retry."""
     if any(is_server_error(run.second_outcome) for run in comparison.baseline.runs):
         return False
-    return any(copy.outcome.status == HTTPStatus.INTERNAL_SERVER_ERROR for copy in comparison.history.copies)
+    statuses = [copy.outcome.status for copy in comparison.history.copies if is_server_error(copy.outcome)]
+    violations = (call_key(call) for call in comparison.history.trace if call.violation is not None)
+    has_violation = rejected is not None and call_key(rejected) in violations
+    return bool(statuses) if has_violation else HTTPStatus.INTERNAL_SERVER_ERROR in statuses
 
 
-def _rejected_write(comparison: Comparison) -> Call | None:
-    """Return the first usual call that a server has answered with an error during the race."""
+def _rejected_call(comparison: Comparison) -> Call | None:
+    """Return the first call of a normal send that its database accepts there, but has rejected in the race."""
     rejected = {call_key(call) for call in comparison.history.trace if call.outcome is CallOutcome.ERROR}
-    return next((call for call in comparison.baseline.profile.last_calls if call_key(call) in rejected), None)
+    accepted = (call for call in comparison.baseline.profile.last_calls if call.outcome is CallOutcome.ANSWERED)
+    return next(
+        (call for call in accepted if call_key(call) in rejected and traits_of(call.protocol).is_database), None
+    )
 
 
-def _with_read(weakness: Weakness, comparison: Comparison, held: Call) -> Weakness:
-    """Add the read on which the first copy has probably relied: its last one of a table that the request writes."""
+def _stale_reads(comparison: Comparison) -> dict[Call, Call]:
+    """Return the reads of a normal send that were stale in the race, each with the write that made it so.
+
+    Both copies have read a table before the first one had committed its next write to it. A second copy in sequence
+    makes that read too, or else it is not the check on which the request relies.
+    """
+    history = comparison.history
     profile = comparison.baseline.profile
-    write = weakness.call or held
-    usual = TotalEffect(stored_writes(profile.last_calls))
-    written = {resource_of(each.example) for each in profile.effect if not returns_data(each.example)}
-    remaining = count_calls(call for call in comparison.history.trace if call.id < held.id)
-    reads = []
-    for call in profile.last_calls:
-        if returns_data(call) and remaining[call_key(call)] > 0 and resource_of(call) in written:
-            remaining[call_key(call)] -= 1
-            reads.append(call)
-    same_table = [read for read in reads if resource_of(read) == resource_of(write)]
-    is_insert = usual.counts[Quantity(Measure.ROWS, *resource_of(write))] > 0
-    evidence = structs.replace(weakness.evidence, is_checked_insert=is_insert and bool(same_table))
-    return replace(weakness, evidence=evidence, read=next(reversed(same_table or reads), None))
+    assert history.hold is not None, "the trial has taken effect"
+    first_calls = [call for call in history.trace if call.id < history.affected_calls[0].id]
+    second_calls = (call for call in history.trace[len(first_calls) :] if call.started_at < history.hold.released_at)
+    checks = comparison.baseline.runs[-1].second_reads.intersection(map(call_key, second_calls))
+    essential = {write.key for write in essential_writes(profile, comparison.baseline.classifier)}
+    # A plain SET is never essential, but may be all that a request stores.
+    writes = [write for write in stored_writes(profile.last_calls) if call_key(write) in essential or not essential]
+    committed = _usual_calls(writes, stored_writes(first_calls))
+    stale_reads = {}
+    for read in _usual_calls(profile.last_calls, first_calls):
+        if call_key(read) in checks and not (read.takes_lock and read.in_transaction):
+            write = next((write for write in writes if write.id > read.id and _may_read(read, write)), None)
+            if write is not None and write not in committed:
+                stale_reads[read] = write
+    return stale_reads
+
+
+def _usual_calls(usual_calls: Sequence[Call], calls: Sequence[Call]) -> list[Call]:
+    """Return those calls of a normal send that correspond to the first calls of a copy."""
+    remaining = count_calls(calls)
+    made = []
+    for call in usual_calls:
+        remaining[call_key(call)] -= 1
+        if remaining[call_key(call)] >= 0:
+            made.append(call)
+    return made
+
+
+def _may_read(read: Call, write: Call) -> bool:
+    """Return whether a read includes the table of a write."""
+    is_joined = read.proxy == write.proxy and not set(read.tables_read).isdisjoint(write.tables_written)
+    return not returns_data(write) and (is_joined or resource_of(read) == resource_of(write))
+
+
+def _rank(anomaly: Anomaly, comparison: Comparison, stale_reads: Iterable[Call]) -> tuple[int, bool, int]:
+    """Return a key that puts the most telling anomaly first."""
+    quantity = anomaly.quantity
+    if anomaly.kind is not AnomalyKind.DUPLICATE:
+        # Documents and totals are usually derived from a plain number, as `total_qty` is from `qty`.
+        is_document = comparison.total.values(quantity)[-1].kind is ValueKind.DOCUMENT
+        return (0, is_document, len(words_of(quantity.column or "")))
+    # What precedes the last check only prepares the work, as an address does. An order is single, unlike its lines.
+    write = usual_write(comparison.baseline.profile, quantity)
+    return (1, write is None or any(read.id > write.id for read in stale_reads), abs(anomaly.expected_count or 1))
+
+
+def _with_cause(weakness: Weakness, stale_reads: dict[Call, Call], route: str) -> Weakness:
+    """Add the stale read, preferably of the table with the damage, and name that damage in the cause."""
+    evidence = weakness.evidence
+    assert isinstance(evidence, RepetitionAnomalies)
+    own_table = None if weakness.call is None else resource_of(weakness.call)
+    read = max(stale_reads, key=lambda read: (resource_of(stale_reads[read]) == own_table, read.id), default=None)
+    change = None if read is None else stale_reads[read].change
+    changes = (change, None if weakness.call is None else weakness.call.change)
+    lost_updates = (each.quantity for each in evidence.anomalies if each.kind is AnomalyKind.LOST_UPDATE)
+    damage = structs.replace(
+        weakness.damage,
+        related_tables=tuple(each.table for each in changes if each is not None),
+        origins=(route, *(f"{each.name}.{each.column}" for each in lost_updates if each.name != "*")),
+    )
+    name = next((f"{each.kind} {each.quantity.name}" for each in evidence.anomalies), "server_error")
+    return replace(
+        weakness,
+        cause=f"{weakness.cause}:{'lost_edit' if evidence.is_lost_edit else name.replace(':', ' ')}",
+        evidence=structs.replace(evidence, stale_operation=None if change is None else change.operation),
+        read=read,
+        damage=damage,
+    )
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
     evidence: RepetitionAnomalies = finding.evidence
     request = without_backticks(request_label(finding.site.request))
     first, second = map(describe_outcome, evidence.outcomes)
-    harm, problem = _harm_and_problem(evidence)
+    fix = _fix(evidence, dependency)
     return Description(
-        title=f"Two requests at once {harm}: {request}",
+        title=f"Two requests at once {_harm(evidence)}: {request}",
         text=paragraph(
             f"While one copy of the request was about to send {finding.site.call}, a second one ran, as after a double "
             "click.",
             f"Both {first}." if first == second else f"The first {first}, and the second {second}.",
+            "So one edit has overwritten the other, and is lost despite its precondition."
+            if evidence.is_lost_edit
+            else "",
+            f"The database rejected {evidence.rejected_call}." if evidence.rejected_call else "",
             describe_anomalies(evidence.anomalies),
             f"One after the other, that did not happen, and the second {describe_outcome(evidence.serial_outcome)}.",
         ),
-        fix=_FIXES[problem],
-        problem=problem,
+        fix=_FIXES[fix] if isinstance(fix, Problem) else fix,
+        problem=fix if isinstance(fix, Problem) else None,
         advised_dependency=next((anomaly.quantity.dependency for anomaly in evidence.anomalies), None),
     )
 
 
-def _harm_and_problem(evidence: RepetitionAnomalies) -> tuple[str, Problem]:
-    problem = Problem.UNIQUE_CONSTRAINT if evidence.is_checked_insert else Problem.ROW_LOCK
+def _harm(evidence: RepetitionAnomalies) -> str:
+    if evidence.is_lost_edit:
+        return "lose an edit"
     if not evidence.anomalies:
-        return "cause status 500" if any(map(is_server_error, evidence.outcomes)) else "both succeed", problem
+        return f"cause status {next(filter(is_server_error, evidence.outcomes)).status}"
     anomaly = evidence.anomalies[0]
     subject = subject_of(anomaly.quantity)
-    match anomaly.kind:
-        case AnomalyKind.DUPLICATE:
-            is_call = anomaly.quantity.measure is Measure.CALLS
-            return f"duplicate {repeated_action(anomaly.quantity)}", Problem.IDEMPOTENCY_KEY if is_call else problem
-        case AnomalyKind.LOST_UPDATE:
-            return f"lose an update of {subject}", Problem.ATOMIC_UPDATE
-        case AnomalyKind.REPEATED_NUMBER:
-            return f"get the same {subject}", Problem.ROW_LOCK
-        case AnomalyKind.OVERWRITTEN:
-            return f"leave a wrong {subject}", Problem.ROW_LOCK
-        case _:
-            return "leave incomplete data", Problem.ROW_LOCK
+    return {
+        AnomalyKind.DUPLICATE: f"duplicate {repeated_action(anomaly.quantity)}",
+        AnomalyKind.LOST_UPDATE: f"lose an update of {subject}",
+        AnomalyKind.REPEATED_NUMBER: f"get the same {subject}",
+        AnomalyKind.OVERWRITTEN: f"leave a wrong {subject}",
+    }.get(anomaly.kind, "leave incomplete data")
+
+
+def _fix(evidence: RepetitionAnomalies, dependency: Dependency) -> Problem | str:
+    """Return the problem for which the catalog may have code, or else the words of a fix."""
+    first = next(iter(evidence.anomalies), None)
+    if first is not None and first.kind is AnomalyKind.LOST_UPDATE and not evidence.is_lost_edit:
+        return Problem.ATOMIC_UPDATE
+    if first is not None and first.quantity.measure is Measure.CALLS and first.kind is AnomalyKind.DUPLICATE:
+        return Problem.IDEMPOTENCY_KEY
+    if evidence.rejected_call is not None and any(map(is_server_error, evidence.outcomes)):
+        return _RETRY_FIX
+    traits = traits_of(dependency.protocol)
+    # Only a row that the request goes on to update or delete is known to exist, and can be locked.
+    if evidence.stale_operation in (WriteOperation.UPDATE, WriteOperation.DELETE):
+        return Problem.ROW_LOCK if traits.is_sql else _CONDITIONAL_WRITE_FIX
+    if first is not None and first.kind is AnomalyKind.REPEATED_NUMBER:
+        return _SEQUENCE_FIX
+    if evidence.stale_operation is WriteOperation.INSERT and traits.is_database:
+        return Problem.UNIQUE_CONSTRAINT if evidence.rejected_call is None else _RETRY_FIX
+    return _CONDITIONAL_WRITE_FIX
 
 
 CHECK = repetition_check(

@@ -142,7 +142,7 @@ class ReplayAgenda(Agenda):
     def finish(self, trial: AnyTrial) -> None:
         super().finish(trial)
         findings = self._coverage.findings(()) if self._check.spans_dependencies else ()
-        if any(self._replay.selects_cause(finding.cause) for finding in findings):
+        if any(map(self._replay.selects_finding, findings)):
             for needless in list(self.pending.values()):
                 super().finish(needless)
 
@@ -160,7 +160,7 @@ class ReplayAgenda(Agenda):
             gap = Gap.CALL_GONE
         elif not result.findings and (is_undecided or (result.passed and not self._has_found_trial)):
             gap = Gap.UNDECIDED_REPLAY
-        has_finding = any(self._replay.selects_cause(finding.cause) for finding in result.findings)
+        has_finding = any(map(self._replay.selects_finding, result.findings))
         return msgspec.structs.replace(
             result, is_replay=True, has_replayed_finding=has_finding, stopped_by=result.stopped_by or gap
         )

@@ -15,12 +15,13 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from raftchaos.experiments.results.finding_details import FindingDetails
-from raftchaos.experiments.results.scan_report import CaseStatus, Severity
+from raftchaos.experiments.results.scan_report import CaseStatus
 from raftchaos.scan.advice.catalog import with_advice
 from raftchaos.scan.checks.framework.check import BaseCheck, CheckErrors, Judgment, Weakness
 from raftchaos.scan.model.cases import AnyTrial, Case, Exemption, Gap, NotApplicable, Site
 from raftchaos.scan.results.replay_id import Replay
-from raftchaos.scan.results.scan_result import Dependency, Description, Finding, severity_rank
+from raftchaos.scan.results.same_cause import join_same_cause
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding, harm_rank, severity_rank
 
 
 def fingerprint(check: BaseCheck, trial: AnyTrial, weakness: Weakness) -> str:
@@ -83,10 +84,10 @@ class Coverage:
             for plan in plans or [self._plans[check, trial.site]]:
                 plan.trials[trial.key] = trial
 
-    def is_known(self, fingerprint: str, severity: Severity = Severity.LOW) -> bool:
-        """Return whether a finding has this fingerprint, and at least this severity."""
+    def is_known(self, fingerprint: str, weakness: Weakness) -> bool:
+        """Return whether a finding has this fingerprint, and is at least as bad as a weakness."""
         matches = (sightings[fingerprint] for sightings in self._sightings.values() if fingerprint in sightings)
-        return any(severity_rank(sighting.weakness.severity) <= severity_rank(severity) for sighting in matches)
+        return any(_rank(sighting.weakness) <= _rank(weakness) for sighting in matches)
 
     def has_finding(self, check: str, dependency: str) -> bool:
         """Return whether a check has any finding for a dependency."""
@@ -106,7 +107,7 @@ class Coverage:
         }
         for symptom_key, cause_key in self._causes().items():
             findings[cause_key] = _with_symptom(findings[cause_key], findings.pop(symptom_key))
-        advised = with_advice(list(findings.values()), dependencies)
+        advised = with_advice(join_same_cause(list(findings.values())), dependencies)
         return tuple(sorted(advised, key=lambda finding: severity_rank(finding.severity)))
 
     def _by_fingerprint(self) -> dict[str, list[_Sighting]]:
@@ -114,8 +115,8 @@ class Coverage:
         for sightings in self._sightings.values():
             for key, sighting in sightings.items():
                 by_fingerprint[key].append(sighting)
-        for same_cause in by_fingerprint.values():  # A finding shows its first trial, which must have its severity.
-            same_cause.sort(key=lambda sighting: severity_rank(sighting.weakness.severity))
+        for same_cause in by_fingerprint.values():  # A finding shows its first trial, which must be its worst.
+            same_cause.sort(key=lambda sighting: _rank(sighting.weakness))
         return by_fingerprint
 
     def _causes(self) -> dict[str, str]:
@@ -162,6 +163,10 @@ class Coverage:
         return Case(check, site, status, reason=reason.code, explanation=reason.explanation)
 
 
+def _rank(weakness: Weakness) -> tuple[int, int]:
+    return harm_rank(weakness.severity, weakness.damage)
+
+
 def _explains(cause: Sequence[_Sighting], symptom: Sequence[_Sighting]) -> bool:
     if all(cause[0].check.name in sighting.weakness.symptom_of for sighting in symptom):
         return _blamed_site(symptom[0]) in map(_blamed_site, cause)
@@ -199,6 +204,7 @@ def _finding(
         evidence=weakness.evidence,
         further_evidence=tuple(sighting.weakness.evidence for sighting in sightings[1:]),
         replay=str(Replay.of(check.name, trial, weakness.cause)),
+        damage=weakness.damage,
         details=details,
     )
     by_name = {dependency.name: dependency for dependency in dependencies}

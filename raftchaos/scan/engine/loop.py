@@ -24,6 +24,7 @@ from raftchaos.scan.proxies.tracer import now
 from raftchaos.scan.recording.entries import Occasion
 from raftchaos.scan.results.progress import FindingConfirmed, ScanEvent, TrialStarted
 from raftchaos.scan.results.replay_id import Replay
+from raftchaos.scan.results.same_cause import with_joined_fingerprints
 from raftchaos.scan.results.scan_result import ScanResult
 from raftchaos.scan.workloads.base import AnyHistory, Workload
 
@@ -123,7 +124,7 @@ class Engine:
         result = ScanResult(
             dependencies=dependencies,
             findings=self._coverage.findings(dependencies, self._collector.details()),
-            cases=cases,
+            cases=with_joined_fingerprints(cases, findings),
             disturbed_dependencies=tuple(sorted(self._disturbed_dependencies)),
             undisturbed_dependencies=tuple(sorted(_dependencies_in_use(cases) - self._disturbed_dependencies)),
             trials=len(self._attempts),
@@ -307,7 +308,7 @@ class Engine:
             self._coverage.conclude(check, history.trial, judgment or history.gap)
             return
         key = fingerprint(check, history.trial, judgment)
-        is_new = not self._coverage.is_known(key, judgment.severity)
+        is_new = not self._coverage.is_known(key, judgment)
         self._coverage.conclude(check, history.trial, judgment)
         self._workload.note_finding(check, history, judgment)
         if is_new:
@@ -322,7 +323,7 @@ class Engine:
         if not isinstance(judgment, Weakness) or not check.needs_reproduction:
             return judgment
         key = fingerprint(check, history.trial, judgment)
-        if self._coverage.is_known(key, judgment.severity):
+        if self._coverage.is_known(key, judgment):
             return judgment
         # Requests may have pools and backoffs of their own, so a failed reproduction in one says nothing of another.
         similar_trials = (key, history.trial.site.request, self._workload.kind_of(history.trial))

@@ -19,6 +19,7 @@ from raftchaos.proxy.results.calls import Call, CallProtocol, WriteOperation
 from raftchaos.scan.history.classifier import WRITE_OF_READERS, Classifier
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect
+from raftchaos.scan.history.transactions import returns_data
 from raftchaos.scan.history.writes import confirmed_writes, is_job, resource_of, stored_writes, surely_writes
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import Background, CallKey, RequestProfile, call_key
@@ -57,6 +58,8 @@ class SerialRun(NamedTuple):
     once: TotalEffect
     twice: TotalEffect
     second_outcome: Outcome
+    second_reads: frozenset[CallKey]
+    """The reads of the second copy. One of them is the check by which it notices the first."""
 
     @classmethod
     def of(cls, history: History) -> SerialRun:
@@ -64,7 +67,8 @@ class SerialRun(NamedTuple):
         _, second = history.copies
         writes = confirmed_writes(history.trace)
         first_writes = (write for write in writes if write.started_at < second.sent_at)
-        return cls(TotalEffect(first_writes), TotalEffect(writes), second.outcome)
+        reads = (call for call in history.trace if returns_data(call) and call.started_at >= second.sent_at)
+        return cls(TotalEffect(first_writes), TotalEffect(writes), second.outcome, frozenset(map(call_key, reads)))
 
     def writes_after_jobs(self) -> Iterator[Call]:
         """Yield the writes that have followed a job of the same copy, other than those to its queue."""
@@ -221,4 +225,9 @@ class Baseline:
 
 
 def _action_of(profile: RequestProfile) -> tuple[str, frozenset[CallKey]]:
-    return _NAME_NUMBER.sub("", profile.name), frozenset(write.key for write in profile.effect)
+    return route_of(profile), frozenset(write.key for write in profile.effect)
+
+
+def route_of(profile: RequestProfile) -> str:
+    """Return the name of a request without the number that tells it from others with the same method and path."""
+    return _NAME_NUMBER.sub("", profile.name)

@@ -2,6 +2,8 @@
 
 A merged check ends the cause of each weakness with a word that tells which former check has reported it. So each former
 fingerprint stands for exactly one current fingerprint, and accepts no other weakness than it used to.
+
+In 0.1.0, all races of a request were one finding. Its fingerprint still stands for all of them.
 """
 
 from __future__ import annotations
@@ -55,3 +57,19 @@ def current_fingerprint(fingerprint: str) -> str:
 def with_current_fingerprints(accepted: Iterable[AcceptedFinding]) -> tuple[AcceptedFinding, ...]:
     """Return accepted findings under the fingerprints that they have today."""
     return tuple(replace(entry, fingerprint=current_fingerprint(entry.fingerprint)) for entry in accepted)
+
+
+def without_damage(check: str, name: str) -> str:
+    """Return the cause or the fingerprint that a finding had in 0.1.0, when that of a race did not name its damage."""
+    return name.rpartition(":")[0] if check == "race_condition" else name
+
+
+def accepting_fingerprints(fingerprint: str) -> tuple[str, str]:
+    """Return the fingerprints whose entries accept a finding, beginning with its own."""
+    return (fingerprint, without_damage(fingerprint.partition(":")[0], fingerprint))
+
+
+def accepting_entry(fingerprint: str, accepted: Iterable[AcceptedFinding]) -> AcceptedFinding | None:
+    """Return the entry that accepts the finding with a fingerprint, if there is one."""
+    entries = {entry.fingerprint: entry for entry in accepted}
+    return next((entries[name] for name in accepting_fingerprints(fingerprint) if name in entries), None)

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from raftchaos.common.errors import UsageError
 from raftchaos.experiments.results.scan_report import CaseStatus
 from raftchaos.scan.model.cases import Case, Gap
+from raftchaos.scan.results.same_cause import join_same_cause, with_joined_fingerprints
 from raftchaos.scan.results.scan_result import Finding, ScannedShard, ScanResult, severity_rank
 
 _Item = TypeVar("_Item")
@@ -30,14 +31,14 @@ def merge_results(results: Sequence[ScanResult]) -> ScanResult:
     stopped_by = next((result.stopped_by for result in results if result.stopped_by is not None), None)
     if stopped_by is None and any(shard.groups != shards[0].groups for shard in shards):
         stopped_by = Gap.SHARDS_DIFFER
-    cases = _merge_cases(results)
+    findings = join_same_cause(_merge_findings(finding for result in results for finding in result.findings))
     disturbed = {name for result in results for name in result.disturbed_dependencies}
     undisturbed = {name for result in results for name in result.undisturbed_dependencies} - disturbed
     return ScanResult(
         dependencies=_distinct((result.dependencies for result in results), lambda dependency: dependency.name),
         requests=_distinct((result.requests for result in results), lambda request: request.name),
-        findings=_merge_findings(finding for result in results for finding in result.findings),
-        cases=cases,
+        findings=tuple(findings),
+        cases=with_joined_fingerprints(_merge_cases(results), findings),
         skipped_checks=results[0].skipped_checks,
         disturbed_dependencies=tuple(sorted(disturbed)),
         undisturbed_dependencies=tuple(sorted(undisturbed)),
@@ -123,6 +124,7 @@ def _merge_findings(findings: Iterable[Finding]) -> tuple[Finding, ...]:
                 further_evidence=(*first.further_evidence, finding.evidence, *finding.further_evidence),
                 symptoms=_distinct([first.symptoms, finding.symptoms], lambda symptom: symptom.title),
                 symptom_fingerprints=_distinct([first.symptom_fingerprints, finding.symptom_fingerprints], str),
+                variants=_distinct([first.variants, finding.variants], lambda variant: variant.fingerprint),
             )
     return tuple(merged.values())
 

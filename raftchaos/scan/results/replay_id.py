@@ -14,7 +14,8 @@ from typing import Final
 from raftchaos.common.errors import UsageError
 from raftchaos.common.records.record import pack
 from raftchaos.scan.model.cases import AnyTrial, Site
-from raftchaos.scan.model.former_names import FORMER_CHECKS, FormerCheck
+from raftchaos.scan.model.former_names import FORMER_CHECKS, FormerCheck, without_damage
+from raftchaos.scan.results.scan_result import Finding
 
 _DIGEST_LENGTH: Final = 4
 """Each digest only has to tell apart the few dozen candidates that the digests before it leave."""
@@ -79,4 +80,9 @@ class Replay:
     def selects_cause(self, cause: str) -> bool:
         """Return whether a weakness with this cause is the replayed one."""
         named_cause = cause if self.former_check is None else self.former_check.former_cause(cause)
-        return named_cause is not None and _digest(named_cause) == self.cause_digest
+        causes = () if named_cause is None else (named_cause, without_damage(self.check, named_cause))
+        return self.cause_digest in map(_digest, causes)
+
+    def selects_finding(self, finding: Finding) -> bool:
+        """Return whether a finding is the replayed one, or has it as a variant."""
+        return any(map(self.selects_cause, (finding.cause, *(variant.cause for variant in finding.variants))))

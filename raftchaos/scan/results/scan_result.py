@@ -58,6 +58,25 @@ class Description(Record, frozen=True):
     """The dependency whose library that advice is for, if it is not the one with the fault."""
 
 
+class Damage(Record, frozen=True):
+    """The extent of a weakness. `same_cause` joins findings by it, and a finding shows its trial with the most."""
+
+    tables: Texts = ()
+    """The tables whose data is wrong, and the outside writes that were repeated or lost."""
+    related_tables: Texts = ()
+    """The tables that were read too early, or that have rejected a write."""
+    origins: Texts = ()
+    """The method and path, and the columns that lose an update. Weaknesses with one cause share one of these."""
+
+
+class Variant(Record, frozen=True):
+    """A finding that has been joined to another of the same check, because they have one cause."""
+
+    fingerprint: Text
+    cause: Text
+    title: str
+
+
 class Finding(Record, frozen=True, kw_only=True):
     """A confirmed weakness. It stands for all trials that show the same root cause."""
 
@@ -80,6 +99,8 @@ class Finding(Record, frozen=True, kw_only=True):
     """The weaknesses that other checks saw in the same trials, and that this one explains."""
     symptom_fingerprints: Texts = ()
     """The fingerprints that those had as findings of their own."""
+    damage: Damage = Damage()
+    variants: tuple[Variant, ...] = ()
     details: FindingDetails = FindingDetails()
 
     @property
@@ -106,6 +127,11 @@ class Finding(Record, frozen=True, kw_only=True):
 def severity_rank(severity: Severity) -> int:
     """Return the position of a severity, which is 0 for the highest."""
     return list(Severity).index(severity)
+
+
+def harm_rank(severity: Severity, damage: Damage) -> tuple[int, int]:
+    """Return a key that sorts the worst first: by severity, and then by the number of damaged tables."""
+    return (severity_rank(severity), -len(damage.tables))
 
 
 class Dependency(Record, frozen=True):

@@ -21,6 +21,7 @@ from raftchaos.experiments.results.scan_report import (
 )
 from raftchaos.experiments.state.statuses import Verdict
 from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.model.former_names import accepting_entry, accepting_fingerprints
 from raftchaos.scan.model.settings import MIN_COVERAGE_PERCENT
 from raftchaos.scan.model.untouched import OVERRIDABLE_REASONS
 from raftchaos.scan.results.merge import merge_results
@@ -76,10 +77,11 @@ def build_scan_report(
     A scan passes only if its `distinct_coverage_percent` reaches `min_coverage`. That does not hold for a replay
     or for selected trials of a worker, which answer only for what the user has named. Shards must reach it together.
     """
-    accepted_by_fingerprint = {entry.fingerprint: entry for entry in accepted}
-    findings = [_describe(finding, accepted_by_fingerprint.get(finding.fingerprint)) for finding in result.findings]
+    findings = [_describe(finding, accepting_entry(finding.fingerprint, accepted)) for finding in result.findings]
     findings.sort(key=lambda finding: (finding.accepted is not None, list(Severity).index(finding.severity)))
-    found_fingerprints = {finding.fingerprint for finding in findings}
+    found = [finding.fingerprint for finding in findings]
+    found += [variant.fingerprint for finding in result.findings for variant in finding.variants]
+    found_fingerprints = {name for fingerprint in found for name in accepting_fingerprints(fingerprint)}
     tolerated_severities = () if result.is_replay else list(Severity)[list(Severity).index(fail_on) + 1 :]
     counts = _count_results(result, findings, tolerated_severities)
     summary = paragraph(_summary(result, findings), _describe_restarts(result.restarts))
@@ -113,7 +115,7 @@ def build_scan_report(
         counts=counts,
         duration_seconds=result.duration_seconds,
         facts=_facts(result),
-        checks=check_outcomes(result, accepted_by_fingerprint),
+        checks=check_outcomes(result, {finding.fingerprint for finding in findings if finding.accepted is not None}),
         calls=call_rows(result),
     )
 
@@ -145,6 +147,8 @@ def describe_new_finding(finding: Finding) -> DetailedFinding:
 
 def _describe(finding: Finding, accepted: AcceptedFinding | None) -> ReportedFinding:
     text = " ".join(description.text for description in (finding.description, *finding.symptoms))
+    if titles := [f'"{variant.title}"' for variant in finding.variants]:
+        text += f" The same cause explains {format_names(titles)}."
     if other_requests := [request_label(name) for name in finding.requests[1:]]:
         text += f" This also affects {format_names(other_requests)}."
     return ReportedFinding(

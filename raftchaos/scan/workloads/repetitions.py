@@ -12,7 +12,6 @@ from dataclasses import replace
 from typing import Final
 
 from raftchaos.common.records.record import pack
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.history.baseline import MIN_SERIAL_RUNS
 from raftchaos.scan.history.copies import SecondCopy, is_accepted
 from raftchaos.scan.history.requests import History
@@ -28,6 +27,8 @@ from raftchaos.scan.proxies.tracer import now
 
 _CRASH_BUDGET_SHARE: Final = 0.05
 """The share of the scan's time after which the service is not killed again."""
+_ALWAYS_TRIED: Final = (Procedure.RACE, Procedure.RETRY)
+"""The procedures whose further trials run even if their request has a finding. Another call may show worse damage."""
 _INTERRUPTING_PROCEDURES: Final = (Procedure.RETRY, Procedure.CRASH, Procedure.CONFLICT)
 
 
@@ -48,7 +49,7 @@ class RepetitionTrials:
 
     def reason_to_skip(self, trial: Trial) -> Gap | None:
         """Return why a trial is impossible or not worth its time, or None."""
-        if trial.procedure is not Procedure.RETRY and (trial.request, trial.procedure) in self._findings:
+        if trial.procedure not in _ALWAYS_TRIED and (trial.request, trial.procedure) in self._findings:
             return Gap.SIMILAR_FINDING
         if trial.procedure is Procedure.RACE and trial.request in self._sequential_requests:
             return Gap.ONE_AT_A_TIME
@@ -72,10 +73,9 @@ class RepetitionTrials:
             return False
         return baseline.shared_lease_seconds() >= self._knowledge.settings.recovery_seconds
 
-    def note_finding(self, trial: Trial, severity: Severity) -> None:
-        """Take into account that a trial has a finding. Another race of its request may still show a worse one."""
-        if severity is Severity.HIGH or trial.procedure is not Procedure.RACE:
-            self._findings.add((trial.request, trial.procedure))
+    def note_finding(self, trial: Trial) -> None:
+        """Take into account that a trial has a finding."""
+        self._findings.add((trial.request, trial.procedure))
 
     async def prepare(self, trial: Trial) -> None:
         """Make the serial runs of a trial's request and, if the trial needs that, learn which writes are optional."""

@@ -555,7 +555,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
 
     def note_finding(self, check: Check, history: History, weakness: Weakness) -> None:
         if history.trial.is_repetition and history.trial.only_for == check.name:
-            self._repetitions.note_finding(history.trial, weakness.severity)
+            self._repetitions.note_finding(history.trial)
         if check.explains_restarts:
             self._background.note_finding(history.recovery.deviations)
         if check.judges_aftermath and (not history.recovery.is_complete or _has_stopped_work(history)):

@@ -31,6 +31,7 @@ def _findings(scan: JudgedScan) -> Iterator[str]:
         yield f"finding {finding.fingerprint} ({finding.severity}): {finding.description.title}"
         yield f"  evidence of {finding.fingerprint}: {_brief(msgspec.to_builtins(finding.evidence))}"
         yield from (f"  symptom of {finding.fingerprint}: {symptom}" for symptom in finding.symptom_fingerprints)
+        yield from (f"  variant of {finding.fingerprint}: {variant.fingerprint}" for variant in finding.variants)
 
 
 def _brief(data: object) -> str:

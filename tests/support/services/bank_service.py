@@ -25,6 +25,14 @@ SCHEMA = """
     CREATE TABLE exports (name text PRIMARY KEY, is_done bool);
     CREATE TABLE attempts (name text);
     CREATE TABLE notes (name text);
+    CREATE TABLE contracts (name text PRIMARY KEY, state text);
+    CREATE TABLE addresses (name text);
+    CREATE TABLE cards (name text);
+    CREATE TABLE clauses (name text, number int, UNIQUE (name, number));
+    CREATE TABLE logins (name text PRIMARY KEY);
+    CREATE TABLE tickets (name text, number int);
+    CREATE SEQUENCE ticket_numbers;
+    CREATE TABLE settings (name text PRIMARY KEY, language text);
 """
 RETRY_PAUSE_SECONDS = 0.8
 IS_REPAIRED = "repaired" in sys.argv
@@ -64,6 +72,70 @@ def join(database: psycopg.Connection, name: str) -> int:
             return 400
         database.execute("INSERT INTO members VALUES (%s)", [name])
     return 201
+
+
+def is_new_contract(database: psycopg.Connection, name: str) -> bool:
+    lock = " FOR UPDATE" if IS_REPAIRED else ""
+    return bool(database.execute("SELECT 1 FROM contracts WHERE name = %s AND state = 'new'" + lock, [name]).rowcount)
+
+
+@action
+def sign(database: psycopg.Connection, name: str) -> int:
+    """Leave an unused address in one race, and issue a second card in another."""
+    database.execute("INSERT INTO contracts VALUES (%s, 'new') ON CONFLICT DO NOTHING", [name])
+    with database.transaction() if IS_REPAIRED else contextlib.nullcontext():
+        if not is_new_contract(database, name):
+            return 409
+        database.execute("INSERT INTO addresses VALUES (%s)", [name])
+        if not is_new_contract(database, name):
+            return 409
+        database.execute("INSERT INTO cards VALUES (%s)", [name])
+        database.execute("UPDATE contracts SET state = 'signed' WHERE name = %s", [name])
+    return 200
+
+
+@action
+def amend(database: psycopg.Connection, name: str) -> int:
+    """Add two clauses in a race, whose numbers differ, so that their unique constraint allows both."""
+    database.execute("INSERT INTO contracts VALUES (%s, 'new') ON CONFLICT DO NOTHING", [name])
+    with database.transaction() if IS_REPAIRED else contextlib.nullcontext():
+        if not is_new_contract(database, name):
+            return 409
+        ((count,),) = database.execute("SELECT count(*) FROM clauses WHERE name = %s", [name])
+        database.execute("INSERT INTO clauses VALUES (%s, %s)", [name, count + 1])
+        database.execute("UPDATE contracts SET state = 'amended' WHERE name = %s", [name])
+    return 200
+
+
+@action
+def register(database: psycopg.Connection, name: str) -> int:
+    """Answer the violation of a unique constraint in a race like an outage, with 503."""
+    for _ in range(2):
+        with contextlib.suppress(psycopg.errors.UniqueViolation if IS_REPAIRED else ()), database.transaction():
+            if database.execute("SELECT 1 FROM logins WHERE name = %s", [name]).rowcount:
+                return 409
+            database.execute("INSERT INTO logins VALUES (%s)", [name])
+            return 201
+    return 503
+
+
+@action
+def queue(database: psycopg.Connection, name: str) -> int:
+    """Give two tickets the same number in a race."""
+    query = "SELECT nextval('ticket_numbers')" if IS_REPAIRED else "SELECT count(*) + 1 FROM tickets"
+    ((number,),) = database.execute(query)
+    database.execute("INSERT INTO tickets VALUES (%s, %s)", [name, number])
+    return 201
+
+
+@action
+def configure(database: psycopg.Connection, name: str) -> int:
+    """Overwrite the settings in a race, although the request is only meant to create them, as with `If-None-Match`."""
+    if database.execute("SELECT 1 FROM settings WHERE name = %s", [name]).rowcount:
+        return 412
+    conflict = "DO NOTHING" if IS_REPAIRED else "DO UPDATE SET language = excluded.language"
+    upsert = database.execute(f"INSERT INTO settings VALUES (%s, 'en') ON CONFLICT (name) {conflict}", [name])
+    return 201 if upsert.rowcount else 412
 
 
 @action

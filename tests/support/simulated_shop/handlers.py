@@ -23,6 +23,7 @@ TABLES: Final = {
     "guests": "name text UNIQUE",
     "orders": "name text UNIQUE, state text",
     "shipments": "name text",
+    "addresses": "name text",
     "notes": "name text",
     "attempts": "name text",
     "newsletters": "name text, batch text UNIQUE",
@@ -170,6 +171,49 @@ async def dispatch(request: Request) -> int:
             return 409
         await request.sql(_INSERT_SHIPMENT)
     return 200
+
+
+@_handler(_twice("shipments"))
+async def check_out(request: Request) -> int:
+    """Save an address between two checks of the order, and then ship it twice. It follows `open_order`."""
+    check = "SELECT name FROM orders WHERE name = ? AND state = 'new'" + (" FOR UPDATE" if request.is_repaired else "")
+    async with request.transaction_if_repaired():
+        for table in ("addresses", "shipments"):
+            if not await request.sql(check):
+                return 409
+            await request.sql(f"INSERT INTO {table} (name) VALUES (?)")
+        await request.sql("UPDATE orders SET state = 'shipped' WHERE name = ?")
+    return 200
+
+
+@_handler(f"{_WRONG_BALANCE} UNION {_twice('members')}")
+async def deposit_and_join(request: Request) -> int:
+    """Have two independent races."""
+    await deposit(request)
+    await join(request)
+    return 200
+
+
+@_handler(_WRONG_BALANCE)
+async def top_up(request: Request) -> int:
+    """Share the weakness of `deposit`."""
+    return await deposit(request)
+
+
+@_handler("SELECT name FROM responses WHERE path = '/register' AND status = 503")
+async def register(request: Request) -> int:
+    """Answer the violation of a unique constraint like an outage."""
+    for _ in range(2):
+        try:
+            if await request.sql("SELECT name FROM guests WHERE name = ?"):
+                return 409
+            await request.sql("INSERT INTO guests (name) VALUES (?)")
+        except CallFailed as error:
+            if not request.is_repaired or error.code != UNIQUE_VIOLATION:
+                raise
+        else:
+            return 201
+    return 503
 
 
 # ---- Retries by the client

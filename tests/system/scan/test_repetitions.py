@@ -76,6 +76,31 @@ def test_a_weakness_is_found_with_its_line_and_replays_until_it_is_repaired(
     assert bank.scan(*request, f"--replay={finding.replay}", variant="repaired", name=f"bank/{action}-repaired").passed
 
 
+@pytest.mark.release
+@pytest.mark.parametrize(
+    ("action", "harm", "fix", "stale_table"),
+    [
+        ("sign", "duplicate rows in cards", "Lock the row", "contracts"),
+        ("amend", "duplicate rows in clauses", "Lock the row", "contracts"),
+        ("register", "cause status 503", "handle its error", "logins"),
+        ("queue", "get the same tickets.number", "as a sequence does", "tickets"),
+        ("configure", "lose an edit", "a condition of the first write", "settings"),
+    ],
+)
+def test_a_race_gets_one_finding_whose_advice_repairs_it(
+    bank: Bank, action: str, harm: str, fix: str, stale_table: str
+) -> None:
+    options = [*bank.request(action), "--check=race_condition"]
+
+    (finding,) = bank.scan(*options, name=f"bank/{action}-weak").findings
+
+    assert harm in finding.description.title
+    assert fix in finding.description.fix
+    assert stale_table in finding.damage.related_tables
+    assert finding.details.read_location is not None
+    assert bank.scan(*options, f"--replay={finding.replay}", variant="repaired", name=f"bank/{action}-repaired").passed
+
+
 def test_a_race_in_a_flow_really_damages_the_data_and_names_the_read_and_the_write(bank: Bank) -> None:
     require_programs("curl")
     flow = f"--flow=curl --fail --silent --data {{}} http://127.0.0.1:{bank.port}/join?name=$(date +%s%N)"

@@ -22,7 +22,7 @@ from raftchaos.scan.model.settings import ScanSettings, WorkerSettings
 from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.planning.background import BackgroundCall
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.results.scan_result import Dependency, Description, Finding
+from raftchaos.scan.results.scan_result import Damage, Dependency, Description, Finding
 
 log = logging.getLogger(__name__)
 
@@ -54,6 +54,7 @@ class Weakness:
     """The checks whose finding for the same request and dependency has the same root cause, and absorbs it."""
     spans_dependencies: bool = False
     """Whether weaknesses with this cause are one finding, whichever dependency has had the fault."""
+    damage: Damage = Damage()  # noqa: RUF009 - It is immutable.
 
 
 Plan = Iterable[Trial | Exemption]

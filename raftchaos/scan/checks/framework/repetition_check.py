@@ -8,7 +8,7 @@ from typing import Final
 
 from raftchaos.common.records.record import Finite, Text
 from raftchaos.experiments.results.scan_report import Severity
-from raftchaos.proxy.results.calls import Call
+from raftchaos.proxy.results.calls import Call, WriteOperation
 from raftchaos.scan.checks.framework.check import SERVICE_EXITED, Check, Evidence, Judgment, Weakness
 from raftchaos.scan.history.anomalies import Anomaly, AnomalyKind, Comparison
 from raftchaos.scan.history.requests import History
@@ -22,7 +22,7 @@ from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.model.trials import Procedure
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.results.scan_result import Dependency, Description, Finding, severity_rank
+from raftchaos.scan.results.scan_result import Damage, Dependency, Description, Finding, severity_rank
 
 CATCH_UP_SECONDS: Final = 3.0
 """How long a reproduction waits for background work to complete what a request has left unfinished."""
@@ -45,8 +45,12 @@ class RepetitionAnomalies(Evidence, frozen=True, kw_only=True, tag="repetition_a
     fault_type: Text | None
     watched_seconds: Finite
     """How long the scan has waited for missing work."""
-    is_checked_insert: bool = False
-    """Whether the blamed write adds a row to a table that the request has read before."""
+    stale_operation: WriteOperation | None = None
+    """What a race's request does to the table that both copies have read before either had changed it."""
+    rejected_call: Text | None = None
+    """The write or the commit that a database has rejected in a race."""
+    is_lost_edit: bool = False
+    """Whether both copies of a race have met a precondition that only one may meet."""
 
 
 def repetition_check(
@@ -143,8 +147,9 @@ def weakness_of(
         fault_type=next((fault.type for fault in history.trial.faults), None),
         watched_seconds=grace_seconds,
     )
-    call = _usual_write(profile, anomalies[0].quantity) if anomalies else None
-    return Weakness(severity, evidence, comparison.baseline.action, grace_seconds, call=call)
+    call = usual_write(profile, anomalies[0].quantity) if anomalies else None
+    damage = Damage(tuple(dict.fromkeys(anomaly.quantity.name for anomaly in anomalies)))
+    return Weakness(severity, evidence, comparison.baseline.action, grace_seconds, call=call, damage=damage)
 
 
 def _severity_of(anomaly: Anomaly, comparison: Comparison) -> Severity:
@@ -153,7 +158,7 @@ def _severity_of(anomaly: Anomaly, comparison: Comparison) -> Severity:
     return harms.SIDE_EFFECT_WRONG if anomaly.quantity.measure is Measure.MESSAGES else harms.DATA_CONTRADICTORY
 
 
-def _usual_write(profile: RequestProfile, quantity: Quantity) -> Call | None:
+def usual_write(profile: RequestProfile, quantity: Quantity) -> Call | None:
     """Return the write of a normal send that determines a quantity."""
     writes = TotalEffect(stored_writes(profile.last_calls)).writes.get(quantity)
     if not writes:

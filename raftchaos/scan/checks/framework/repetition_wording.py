@@ -47,7 +47,9 @@ def describe_anomalies(anomalies: Sequence[Anomaly]) -> str:
         by_table.setdefault(anomaly.quantity.table, anomaly)
     clauses = [_clause(anomaly, anomalies) for anomaly in by_table.values()]
     if len(clauses) > _MAX_DESCRIBED:
-        clauses[_MAX_DESCRIBED:] = [count_of(len(clauses) - _MAX_DESCRIBED, "further difference")]
+        clauses[_MAX_DESCRIBED:] = [
+            f"further differences in {format_names([name for _, name in by_table][_MAX_DESCRIBED:])}"
+        ]
     return f"Result: {'; '.join(clauses)}." if clauses else ""
 
 

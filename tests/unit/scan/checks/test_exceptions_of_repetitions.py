@@ -74,7 +74,7 @@ def test_requests_that_differ_only_in_their_data_share_a_finding() -> None:
     service.profile = replace(first, name="POST /checkout (2)")
     baseline = Baseline.of(service.profile, [first, service.profile], knowledge_of().background)
     service.baseline = replace(baseline, runs=service.baseline.runs)
-    assert service.race(ORDER, [ORDER]).cause == "POST /checkout"
+    assert service.race(ORDER, [ORDER]).cause == "POST /checkout:duplicate orders"
 
 
 @pytest.mark.parametrize("reads_again", [True, False])

@@ -37,8 +37,8 @@ def assert_sound(shop: SimulatedShop, flow: str, result: ScanResult) -> None:
 @pytest.mark.parametrize(
     ("flow", "fingerprint"),
     [
-        pytest.param("join", "race_condition:POST /join", marks=pytest.mark.simulation),
-        ("open_order dispatch", "race_condition:POST /dispatch"),
+        pytest.param("join", "race_condition:POST /join:duplicate members", marks=pytest.mark.simulation),
+        ("open_order dispatch", "race_condition:POST /dispatch:duplicate shipments"),
         pytest.param("open_order pay", "unsafe_retry:POST /pay:resent", marks=pytest.mark.simulation),
         ("reconnect", "partial_write:database:POST /reconnect"),
         pytest.param("donate", "duplicate_write:payments:POST /charges", marks=pytest.mark.simulation),
@@ -61,7 +61,10 @@ async def test_a_weakness_does_damage_and_is_found_until_it_is_repaired(
 @pytest.mark.parametrize(
     ("flow", "fingerprint"),
     [
-        pytest.param("deposit", "race_condition:POST /deposit", marks=pytest.mark.simulation),
+        pytest.param("deposit", "race_condition:POST /deposit:lost_update accounts", marks=pytest.mark.simulation),
+        pytest.param(
+            "open_order check_out", "race_condition:POST /check_out:duplicate shipments", marks=pytest.mark.simulation
+        ),
         ("order", "unsafe_retry:POST /order:unfinished"),
         ("export", "unsafe_retry:POST /export:unfinished:crash"),
         pytest.param("webhook", "redelivery:POST /webhook", marks=pytest.mark.simulation),
@@ -114,6 +117,22 @@ async def test_the_timeline_of_a_race_shows_the_order_of_both_copies(shop: Simul
 
     calls = [(event.copy, event.text) for event in finding.details.timeline if "members" in event.text]
     assert calls == [(1, "SELECT members"), (2, "SELECT members"), (2, "INSERT members"), (1, "INSERT members")]
+
+
+@pytest.mark.simulation
+async def test_independent_races_of_a_request_each_get_a_finding(shop: SimulatedShop) -> None:
+    result = await shop.scan("deposit_and_join", ["race_condition"])
+
+    assert [finding.damage.tables for finding in result.findings] == [("accounts",), ("members",)]
+
+
+@pytest.mark.simulation
+async def test_requests_that_lose_updates_of_the_same_column_share_a_finding(shop: SimulatedShop) -> None:
+    result = await shop.scan("deposit top_up", ["race_condition"])
+
+    (finding,) = result.findings
+    assert finding.requests == ("POST /deposit", "POST /top_up")
+    assert {name for case in result.cases for name in case.fingerprints} == {finding.fingerprint}
 
 
 async def test_a_service_with_one_thread_is_not_tested_for_races(shop: SimulatedShop) -> None:

@@ -1,0 +1,56 @@
+"""Joins the findings of one check that have one cause, so that one fix removes one finding.
+
+The same flaw does more or less damage, depending on where a trial interferes, and several requests may share it. A
+finding joins a worse one only if that involves all of its tables, so no damage to another table is ever hidden.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from raftchaos.scan.model.cases import Case
+from raftchaos.scan.results.scan_result import Finding, Variant, harm_rank
+
+
+def join_same_cause(findings: Sequence[Finding]) -> list[Finding]:
+    """Return the findings that no other one includes, in their order. Of two equal ones, the first stays."""
+    kept: dict[str, Finding] = {}
+    for finding in sorted(
+        findings, key=lambda each: (harm_rank(each.severity, each.damage), -len(_involved_tables(each)))
+    ):
+        worse = next((other for other in kept.values() if _includes(other, finding)), None)
+        if worse is None:
+            kept[finding.fingerprint] = finding
+        else:
+            kept[worse.fingerprint] = _with_variant(worse, finding)
+    return [kept[finding.fingerprint] for finding in findings if finding.fingerprint in kept]
+
+
+def with_joined_fingerprints(cases: Sequence[Case], findings: Sequence[Finding]) -> tuple[Case, ...]:
+    """Return cases that name a finding wherever they have named one of its variants."""
+    joined = {variant.fingerprint: finding.fingerprint for finding in findings for variant in finding.variants}
+    return tuple(
+        replace(case, fingerprints=tuple(dict.fromkeys(joined.get(name, name) for name in case.fingerprints)))
+        for case in cases
+    )
+
+
+def _includes(worse: Finding, other: Finding) -> bool:
+    has_common_origin = worse.check == other.check and not set(worse.damage.origins).isdisjoint(other.damage.origins)
+    return has_common_origin and _involved_tables(other) <= _involved_tables(worse)
+
+
+def _involved_tables(finding: Finding) -> set[str]:
+    return {*finding.damage.tables, *finding.damage.related_tables}
+
+
+def _with_variant(finding: Finding, other: Finding) -> Finding:
+    variant = Variant(other.fingerprint, other.cause, other.description.title)
+    return replace(
+        finding,
+        sites=(*finding.sites, *other.sites),
+        further_evidence=(*finding.further_evidence, other.evidence, *other.further_evidence),
+        variants=(*finding.variants, variant, *other.variants),
+    )

@@ -1,0 +1,261 @@
+"""What the finding of a race says: its title, its stale read and its advice, and which findings it absorbs."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+import pytest
+from msgspec import structs
+
+from raftchaos.cli.scan_files import read_accepted, write_accepted
+from raftchaos.experiments.results.scan_report import AcceptedFinding, Severity
+from raftchaos.proxy.results.calls import (
+    Assignment,
+    Call,
+    CallOutcome,
+    CallProtocol,
+    Change,
+    ConstraintKind,
+    ConstraintViolation,
+    ValueKind,
+    WriteOperation,
+)
+from raftchaos.scan.checks import race_condition
+from raftchaos.scan.checks.framework.check import Judgment, Weakness
+from raftchaos.scan.engine.coverage import Coverage
+from raftchaos.scan.model.trials import Trial
+from raftchaos.scan.planning import repetitions
+from raftchaos.scan.results.replay_id import Replay
+from raftchaos.scan.results.scan_result import Dependency, Finding, Problem, ScanResult
+from raftchaos.scan.wording.summary import build_scan_report
+from tests.support.repeated_requests import ORDER, READ, SHIPMENT, Service, charge, write
+from tests.support.scan_traces import call, profile
+
+ADDRESS = write("INSERT addresses")
+CLOSE = write("UPDATE carts", state="ordered")
+FIND_ORDER = call("postgresql", "SELECT orders")
+FAILED_ORDER = structs.replace(ORDER, outcome=CallOutcome.ERROR, rows_changed=None)
+REJECTED_ORDER = structs.replace(FAILED_ORDER, violation=ConstraintViolation(ConstraintKind.UNIQUE))
+TRIALS: Sequence[Trial] = list(repetitions.races(profile("POST /checkout", [ADDRESS, ORDER, CLOSE])))
+
+
+def findings_of(*judgments: Judgment, protocol: str = "postgresql") -> tuple[Finding, ...]:
+    coverage = Coverage()
+    for trial, judgment in zip(TRIALS, judgments, strict=False):
+        assert isinstance(judgment, Weakness)
+        coverage.conclude(race_condition.CHECK, trial, judgment)
+    findings = coverage.findings([Dependency("postgresql", protocol)])
+    assert not coverage.errors.failed_checks
+    return findings
+
+
+def race_at(calls: Sequence[Call], held: Call, checks: Sequence[Call] = (), second_status: int = 409) -> Weakness:
+    """Judge a race in which both copies make all calls. A second copy in sequence makes only `READ` and the checks."""
+    index = calls.index(held)
+    weakness = Service(calls, checks, second_status).race(held, calls, (200, 200), calls[index + 1 :], calls[:index])
+    assert isinstance(weakness, Weakness)
+    return weakness
+
+
+def unused_address_and_second_order() -> list[Judgment]:
+    calls = [READ, ADDRESS, READ, ORDER, CLOSE]
+    return [Service(calls, second_status=409).race(ADDRESS, calls, (409, 200), [READ]), race_at(calls, ORDER)]
+
+
+def lost_update(first: Call, second: Call) -> Judgment:
+    return Service([READ, first], [second]).race(first, [first])
+
+
+# ---- Each damage, and each cause once
+
+
+def test_an_unused_row_joins_the_second_order_that_has_the_same_cause() -> None:
+    (finding,) = findings_of(*unused_address_and_second_order())
+    assert finding.fingerprint == "race_condition:POST /checkout:duplicate orders"
+    assert "duplicate rows in addresses" in build_scan_report(ScanResult(findings=(finding,))).findings[0].text
+
+
+def test_a_finding_shows_its_trial_with_the_most_damage() -> None:
+    (finding,) = findings_of(race_at([READ, ORDER, CLOSE], ORDER), race_at([READ, ORDER, SHIPMENT, CLOSE], ORDER))
+    assert finding.damage.tables == ("orders", "shipments")
+
+
+def test_damage_to_another_table_is_another_finding() -> None:
+    assert len(findings_of(race_at([READ, ORDER, CLOSE], ORDER), race_at([READ, SHIPMENT, CLOSE], SHIPMENT))) == 2
+
+
+def test_a_repeated_record_does_not_hide_missing_data() -> None:
+    calls = [READ, write("INSERT order_changes"), ORDER]
+    weakness = Service(calls).race(calls[1], calls[:2])
+    assert weakness.damage.tables == ("orders",)
+
+
+def test_a_server_error_joins_the_duplicate_that_has_the_same_stale_read() -> None:
+    calls = [READ, ORDER, CLOSE]
+    error = Service(calls, second_status=409).race(REJECTED_ORDER, calls, (500, 200))
+    (finding,) = findings_of(error, race_at(calls, CLOSE))
+    assert finding.severity is Severity.HIGH
+    assert [variant.cause for variant in finding.variants] == ["POST /checkout:server_error"]
+
+
+@pytest.mark.parametrize(
+    ("table", "origins"), [("carts", ("POST /checkout", "carts.total")), ("*", ("POST /checkout",))]
+)
+def test_a_lost_update_may_join_those_of_other_requests_only_if_its_table_is_known(
+    table: str, origins: tuple[str, ...]
+) -> None:
+    weakness = lost_update(write(f"UPDATE {table}", total=1), write(f"UPDATE {table}", total=2))
+    assert weakness.damage.origins == origins
+
+
+def test_the_entry_and_the_replay_of_an_earlier_version_stand_for_all_races_of_their_request() -> None:
+    findings = findings_of(race_at([READ, ORDER, CLOSE], ORDER), race_at([READ, SHIPMENT, CLOSE], SHIPMENT))
+    entry, other = (AcceptedFinding(f"race_condition:POST /{path}") for path in ("checkout", "check"))
+
+    report = build_scan_report(ScanResult(findings=findings), accepted=[entry, other])
+
+    assert [finding.accepted for finding in report.findings] == [entry, entry]
+    assert report.absent_findings == (other,)
+    assert all(map(Replay.of("race_condition", TRIALS[0], "POST /checkout").selects_finding, findings))
+
+
+def test_an_accepted_unused_row_does_not_accept_the_second_order_but_the_reverse_holds(tmp_path: Path) -> None:
+    unused_address, second_order = unused_address_and_second_order()
+    lesser = ScanResult(findings=findings_of(unused_address))
+    worse = ScanResult(findings=findings_of(unused_address, second_order))
+
+    for known, found, is_accepted in [(lesser, worse, False), (worse, lesser, True), (worse, worse, True)]:
+        write_accepted(tmp_path / "accepted.yaml", known, ())
+        report = build_scan_report(found, accepted=read_accepted(tmp_path / "accepted.yaml"))
+        assert (report.findings[0].accepted is not None) is is_accepted
+    assert not report.absent_findings
+    assert Replay.parse(lesser.findings[0].replay).selects_finding(worse.findings[0])
+
+
+# ---- Titles
+
+
+def test_the_title_names_the_plain_number_rather_than_what_is_derived_from_it() -> None:
+    def save_cart(count: str) -> Call:
+        kinds = {"packages": ValueKind.DOCUMENT, "total_weight": ValueKind.NUMBER, "quantity": ValueKind.NUMBER}
+        assignments = tuple(Assignment(column, kind, count) for column, kind in kinds.items())
+        return structs.replace(CLOSE, change=Change(WriteOperation.UPDATE, "carts", "row", assignments))
+
+    (finding,) = findings_of(lost_update(save_cart("1"), save_cart("2")))
+    assert "lose an update of carts.quantity" in finding.description.title
+
+
+def test_the_title_names_the_single_row_rather_than_its_parts() -> None:
+    (finding,) = findings_of(race_at([READ, ADDRESS, ADDRESS, ORDER, CLOSE], ORDER))
+    assert "duplicate rows in orders" in finding.description.title
+
+
+@pytest.mark.parametrize(
+    ("writes", "harm"),
+    [([CLOSE], "lose an edit"), ([ORDER, CLOSE], "lose an edit"), ([ORDER], "duplicate rows in orders")],
+)
+def test_an_edit_is_said_to_be_lost_if_both_copies_overwrite_despite_a_precondition(
+    writes: list[Call], harm: str
+) -> None:
+    (finding,) = findings_of(race_at([READ, *writes], writes[0], second_status=412))
+    assert harm in finding.description.title
+    assert ("is lost" in finding.description.text) is (harm == "lose an edit")
+
+
+# ---- Stale reads and advice
+
+JOINED_READ = call("postgresql", "SELECT items", tables_read=("items", "carts"))
+LOCKED_READ = structs.replace(READ, takes_lock=True, in_transaction=True)
+
+
+@pytest.mark.parametrize(
+    ("calls", "held", "checks", "read", "problem"),
+    [
+        ([READ, FIND_ORDER, ORDER, CLOSE], ORDER, [FIND_ORDER], FIND_ORDER, Problem.UNIQUE_CONSTRAINT),
+        ([FIND_ORDER, READ, ORDER, CLOSE], ORDER, [FIND_ORDER], FIND_ORDER, Problem.UNIQUE_CONSTRAINT),
+        ([READ, FIND_ORDER, ORDER, CLOSE], CLOSE, [FIND_ORDER], READ, Problem.ROW_LOCK),
+        ([READ, FIND_ORDER, ORDER, CLOSE], ORDER, [], READ, Problem.ROW_LOCK),
+        ([READ, ORDER, write("DELETE carts")], ORDER, [], READ, Problem.ROW_LOCK),
+        ([READ, ORDER], ORDER, [], None, None),
+        ([CLOSE, READ, ORDER], ORDER, [], None, None),
+        ([ORDER, READ, CLOSE], ORDER, [], None, None),
+        ([LOCKED_READ, ORDER, CLOSE], ORDER, [], None, None),
+        ([structs.replace(LOCKED_READ, in_transaction=False), ORDER, CLOSE], ORDER, [], READ, Problem.ROW_LOCK),
+        (
+            [JOINED_READ, ORDER, structs.replace(CLOSE, tables_written=("carts",))],
+            ORDER,
+            [JOINED_READ],
+            JOINED_READ,
+            Problem.ROW_LOCK,
+        ),
+        ([READ, charge(), CLOSE], charge(), [], READ, Problem.IDEMPOTENCY_KEY),
+    ],
+    ids=[
+        "a check for the row",
+        "an earlier check for the row",
+        "a read after the other's commit",
+        "a read that is no check",
+        "a deleted row",
+        "a table that nobody writes",
+        "a write before the read",
+        "a read after the release",
+        "a locked row",
+        "a lock that ends at once",
+        "a join",
+        "an outside call",
+    ],
+)
+def test_only_a_stale_read_is_shown_and_decides_the_advice(
+    calls: list[Call], held: Call, checks: list[Call], read: Call | None, problem: Problem | None
+) -> None:
+    weakness = race_at(calls, held, checks)
+    assert (weakness.read and weakness.read.name) == (read and read.name)
+    assert findings_of(weakness)[0].description.problem is problem
+
+
+def test_a_database_without_locks_gets_no_advice_to_lock() -> None:
+    (finding,) = findings_of(race_at([READ, ORDER, CLOSE], ORDER), protocol=CallProtocol.MONGODB)
+    assert "lock" not in finding.description.fix.lower()
+
+
+@pytest.mark.parametrize(
+    ("calls", "status"),
+    [([FIND_ORDER, ORDER], 500), ([READ, ORDER, CLOSE], 500), ([FIND_ORDER, ADDRESS, ORDER], 409)],
+    ids=["a new row", "beside an existing row", "after a duplicate"],
+)
+def test_a_rejected_write_gets_advice_about_neither_a_constraint_nor_a_lock(calls: list[Call], status: int) -> None:
+    service = Service(calls, [FIND_ORDER], 409)
+    (finding,) = findings_of(service.race(REJECTED_ORDER, calls, (status, 200), (), calls[: calls.index(ORDER)]))
+    assert "handle its error" in finding.description.fix
+    assert finding.description.problem is None
+
+
+# ---- Server errors
+
+
+@pytest.mark.parametrize(
+    ("held", "status", "second_status", "is_finding"),
+    [
+        (REJECTED_ORDER, 503, 409, True),
+        (REJECTED_ORDER, 502, 200, True),
+        (REJECTED_ORDER, 409, 409, False),
+        (REJECTED_ORDER, 503, 503, False),
+        (FAILED_ORDER, 503, 409, False),
+    ],
+)
+def test_any_server_error_of_a_race_alone_is_a_finding_after_a_violation(
+    held: Call, status: int, second_status: int, is_finding: bool
+) -> None:
+    judgment = Service([ORDER], second_status=second_status).race(held, [ORDER], (status, 200))
+    assert isinstance(judgment, Weakness) is is_finding
+    if is_finding:
+        (finding,) = findings_of(judgment)
+        assert finding.severity is Severity.LOW
+        assert f"cause status {status}" in finding.description.title
+
+
+def test_a_violation_that_every_request_meets_does_not_explain_an_error() -> None:
+    usual = structs.replace(REJECTED_ORDER, name="INSERT customers")
+    unchanged = structs.replace(ORDER, rows_changed=0)
+    assert Service([usual, ORDER]).race(unchanged, [usual, ORDER], (503, 200), (), [usual]) is None
