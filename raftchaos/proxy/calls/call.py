@@ -9,12 +9,13 @@ from typing import Any, Final, NamedTuple, Protocol
 
 from raftchaos.proxy.calls.destinations import recipient_in_body
 from raftchaos.proxy.calls.value_search import ValueSearch
-from raftchaos.proxy.calls.writes import Write
+from raftchaos.proxy.calls.writes import Access, Write
 from raftchaos.proxy.engine.commands import DOWNSTREAM
 from raftchaos.proxy.protocols.http1.parser import RequestHead
-from raftchaos.proxy.results.calls import CallKind, CallOutcome, CallProtocol
+from raftchaos.proxy.results.calls import CallKind, CallOutcome, CallProtocol, ConstraintViolation
 
 _CONTENT_HASH_BYTES: Final = 16
+_NO_ACCESS: Final = Access()
 _IDEMPOTENCY_FIELD: Final = re.compile(rb'dempotency_?[Kk]ey(?:=|": ?")([^"&\s]{1,255})')
 """The end of a field such as `idempotency_key` in JSON, a form or a query, where some HTTP APIs take that key."""
 
@@ -39,7 +40,7 @@ class CallDescription(NamedTuple):
     protocol: CallProtocol
     name: str
     kind: CallKind
-    is_idempotent: bool = False
+    is_idempotent: bool | None = False
     in_transaction: bool = False
     idempotency_key: bytes = b""
     head: RequestHead | None = None
@@ -49,7 +50,7 @@ class CallDescription(NamedTuple):
     sql: bytes = b""
     """The start of an SQL statement, with its literals."""
     is_message: bool = False
-    row_count: RowCount = RowCount.EXACT
+    commits: bool = False
     session: bytes = b""
 
 
@@ -73,6 +74,7 @@ class ActiveCall:
     """A call on one connection. All times are CLOCK_BOOTTIME seconds."""
 
     __slots__ = (
+        "access",
         "affected_by",
         "client_library",
         "connection",
@@ -80,6 +82,7 @@ class ActiveCall:
         "description",
         "destinations",
         "ended_at",
+        "further_writes",
         "has_failed",
         "has_matched_rows",
         "has_rolled_back",
@@ -96,6 +99,7 @@ class ActiveCall:
         "toxics",
         "undelivered_bytes",
         "value_search",
+        "violation",
         "write",
     )
 
@@ -126,6 +130,9 @@ class ActiveCall:
         self.destinations: list[bytes] = []
         self.reads_recipient = False
         """Whether a recipient in the rest of the content replaces the destinations."""
+        self.further_writes: tuple[Write, ...] = ()
+        self.access = _NO_ACCESS
+        self.violation: ConstraintViolation | None = None
         self.takes_lock = False
         self.has_rolled_back = False
         self.selected_by: list[CallFault] = []

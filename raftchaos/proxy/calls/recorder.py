@@ -12,7 +12,16 @@ from raftchaos.proxy.calls.sql_literals import without_literals
 from raftchaos.proxy.calls.value_search import ValueSearch
 from raftchaos.proxy.calls.writes import STEP_OF_ONE, Write
 from raftchaos.proxy.engine.toxic import ClientInfo, Toxic, TrafficFault
-from raftchaos.proxy.results.calls import Assignment, Call, CallKind, CallProtocol, Change, ProxyClient, RecordedCalls
+from raftchaos.proxy.results.calls import (
+    Assignment,
+    Call,
+    CallKind,
+    CallProtocol,
+    Change,
+    ProxyClient,
+    RecordedCalls,
+    RowCondition,
+)
 from raftchaos.proxy.spec.fault_parameters import ProxyParameters
 
 MAX_RECORDED_CALLS: Final = 20_000
@@ -25,7 +34,10 @@ _ASSIGNMENTS_PER_CALL: Final = 8  # With the longest names, they take as many by
 
 def call_weight(call: Call) -> int:
     """Return the number of calls for which a call counts in a message of limited size."""
-    return 1 if call.change is None else 1 + math.ceil(len(call.change.assignments) / _ASSIGNMENTS_PER_CALL)
+    # A table's name may be as long as an assignment, and a condition has both.
+    items = len(call.tables_read) + len(call.tables_written) + 2 * len(call.conditions) + 2 * len(call.further_changes)
+    items += sum(len(change.assignments) for change in call.changes)
+    return 1 + math.ceil(items / _ASSIGNMENTS_PER_CALL)
 
 
 class _RecordingToxic(Toxic):
@@ -148,10 +160,19 @@ class CallRecorder(TrafficFault):
             is_idempotent=description.is_idempotent,
             idempotency_key_digest=self._digest(description.idempotency_key),
             in_transaction=description.in_transaction,
+            commits=description.commits,
             session=self._digest(description.session),
             has_rolled_back=call.has_rolled_back,
             rows_changed=call.rows_changed,
             change=None if call.write is None else self._change(call.write),
+            further_changes=tuple(map(self._change, call.further_writes)),
+            tables_read=call.access.tables_read,
+            tables_written=call.access.tables_written,
+            conditions=tuple(
+                RowCondition(test.table, test.column, test.kind, self._digest(test.fingerprint))
+                for test in call.access.conditions
+            ),
+            violation=call.violation,
             takes_lock=call.takes_lock,
             has_matched_rows=call.has_matched_rows,
             is_message=description.is_message,
@@ -170,6 +191,9 @@ class CallRecorder(TrafficFault):
                 for column, value in write.assignments
             ),
             ttl_seconds=write.ttl_seconds,
+            rows_changed=write.rows_changed,
+            returns_result=write.returns_result,
+            is_conditional=write.is_conditional,
         )
 
     def _digest(self, content: bytes) -> str:

@@ -9,10 +9,13 @@ from collections.abc import Iterable
 from decimal import Decimal
 from typing import Final, NamedTuple
 
-from raftchaos.proxy.results.calls import ValueKind, WriteOperation
+from raftchaos.proxy.results.calls import ConditionKind, ValueKind, WriteOperation
 
 MAX_ASSIGNMENTS: Final = 64
 """The number of columns that are listed for one write. It bounds the size of a trace."""
+MAX_CONDITIONS: Final = 24
+MAX_TABLES: Final = 32
+"""The numbers of conditions, of tables that are read, and of tables that are written, that are listed for one call."""
 HIDDEN_NAME: Final = "*"
 """The replacement for a name that may be data."""
 
@@ -56,6 +59,26 @@ class Write(NamedTuple):
     """The number of rows or items that the write changes if its reply shows success but has no count."""
     has_uncounted_updates: bool = False
     """Whether it may change something although its reply counts nothing, as ZADD does with the score of a member."""
+    rows_changed: int | None = None
+    returns_result: bool = False
+    is_conditional: bool = False
+
+
+class ColumnTest(NamedTuple):
+    """The counterpart of `raftchaos.proxy.results.calls.RowCondition` within the proxy."""
+
+    table: str
+    column: str
+    kind: ConditionKind
+    fingerprint: bytes = b""
+
+
+class Access(NamedTuple):
+    """The tables or collections that a call uses, and the conditions by which it selects their rows."""
+
+    tables_read: tuple[str, ...] = ()
+    tables_written: tuple[str, ...] = ()
+    conditions: tuple[ColumnTest, ...] = ()
 
 
 def fingerprint(parts: Iterable[bytes]) -> bytes:

@@ -15,7 +15,8 @@ what they need in order to continue, such as an incomplete header.
 - `request_response` is the common base of the filters for databases and brokers.
 - `opaque` measures latency and errors on connections that are not parsed.
 - `address_rewrite` is the base for replacing the addresses that the servers of a cluster announce.
-- `sql_names` derives the names under which SQL statements appear in statistics.
+- `sql_names` and `sql_statements` read the keywords of SQL, for statistics and faults. `sql_parser` reads whole
+  statements, and only for a scan.
 - `http_calls`, `sql_calls`, `opaque_calls` and the protocols' modules `calls` describe requests as calls.
 - `http1`, `http2`, `websocket`, `amqp`, `redis`, `postgres`, `mysql`, `mongodb`, `kafka` and `smtp` each implement
   one protocol.

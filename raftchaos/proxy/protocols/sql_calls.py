@@ -1,114 +1,156 @@
-"""Describes SQL statements as calls, such as `UPDATE orders`."""
+"""Describes an SQL query as a call, such as `UPDATE orders`.
+
+A query is one call, even if it has several statements, because a fault cannot come between them. The keywords give the
+call's name, so that it selects the same call with and without a scan. For a scan, `sql_parser` adds what the call does.
+"""
 
 from __future__ import annotations
 
-import functools
-import re
-from typing import Final
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from raftchaos.probes.traffic.operations import OTHER_OPERATIONS
-from raftchaos.proxy.calls.call import CallDescription, RowCount
-from raftchaos.proxy.protocols.sql_names import statement_name
+from raftchaos.proxy.calls.call import ActiveCall, CallDescription
+from raftchaos.proxy.calls.tracker import CallTracker
+from raftchaos.proxy.calls.writes import MAX_ASSIGNMENTS, Value
+from raftchaos.proxy.protocols.sql_statements import OutlinedStatement, outline_statements
 from raftchaos.proxy.results.calls import CallKind, CallProtocol
 
-_MAX_KEPT_BYTES: Final = 4096
-_CACHED_STATEMENTS: Final = 256
-"""Most statements recur. The filters read only the first 4 KiB of each, so the cache stays small."""
-_KIND_BY_VERB: Final = {
-    **dict.fromkeys(("select", "table", "values", "fetch", "explain", "describe"), CallKind.READ),
-    **dict.fromkeys(("insert", "update", "delete", "replace", "merge", "truncate", "load"), CallKind.WRITE),
-    **dict.fromkeys(("create", "alter", "drop", "grant", "revoke"), CallKind.WRITE),
-    **dict.fromkeys(("begin", "start"), CallKind.BEGIN),
-    **dict.fromkeys(("commit", "end"), CallKind.COMMIT),
-    **dict.fromkeys(("rollback", "abort"), CallKind.ROLLBACK),
-    **dict.fromkeys(("set", "show", "reset", "discard", "use", "prepare", "deallocate", "close"), CallKind.CONTROL),
-    **dict.fromkeys(("savepoint", "release", "listen", "unlisten", "lock", "unlock"), CallKind.CONTROL),
-}
-_COMMENT_OR_STRING: Final = re.compile(rb"/\*.*?(?:\*/|\Z)|--[^\n]*|'[^']*+'?", re.DOTALL)
-_SESSION_CONTROL: Final = re.compile(
-    rb"[\s;]*+\Z"  # Pools check a connection with an empty statement,
-    rb"|\s*+select\s++1[\s;]*+\Z"  # or with a constant.
-    rb"|\s*+select\s++pg_advisory_unlock_all\b"  # asyncpg's pool resets a connection with this.
-    rb"|\s*+rollback\s++(?:(?:work|transaction)\s++)?to\b"  # A rollback to a savepoint does not end the transaction.
-)
-_WRITING_SUBQUERY: Final = re.compile(rb"\s*+with\b.*?\(\s*+(?:insert|update|delete|merge)\b", re.DOTALL)
-_FUNCTION_NAME: Final = re.compile(rb"(?P<type_or_alias>(?:\bas|::|\))\s*+)?(?<![\w.\"`])(?P<name>[\w.\"`]++)\s*+\(")
-_COMMON_TABLE: Final = re.compile(rb"(?<![\w\"`])[\w\"`]++\s*+\([\w\s,\"`]*+\)\s*+as\s*+\(")
-"""The start of a common table expression with a list of columns, which looks like a call of a function."""
-_BUILT_IN_PREFIXES: Final = tuple(b"pg_ current_ json_ jsonb_ array_ regexp_ to_ date_ st_ ts_ bool_ bit_ utc_".split())
-_BUILT_IN_NAMES: Final = frozenset(
-    # The keywords that may precede a parenthesis
-    b"against all and any array as between by case distinct else except exists filter from group having ilike in index"
-    b" intersect interval is join key lateral like limit match materialized not offset on or over rollup row select"
-    b" some then union using values varying when where with recursive zone"
-    # The common functions of PostgreSQL and MySQL that change no table
-    b" abs age avg cardinality cast ceil ceiling char_length clock_timestamp coalesce concat concat_ws connection_id"
-    b" convert convert_tz count curdate currval database date datediff day decode dense_rank encode extract field"
-    b" find_in_set first_value floor format format_type found_rows from_unixtime gen_random_uuid generate_series"
-    b" greatest group_concat hex if ifnull instr isnull lag last_insert_id last_value lastval lead least left length ln"
-    b" locate log lower lpad ltrim make_interval max md5 min mod month nextval now nullif octet_length percentile_cont"
-    b" plainto_tsquery position power rand random rank replace right round row_number row_to_json rtrim set_config"
-    b" setweight sleep split_part sqrt string_agg string_to_array strpos substr substring sum timestampdiff timezone"
-    b" trim trunc unhex unix_timestamp unnest upper uuid version websearch_to_tsquery year".split()
-)
-_UPSERT: Final = re.compile(rb"\bon\s++(?:conflict|duplicate\s++key)\b|\binsert\s++ignore\b|\bwhere\s++not\s++exists\b")
-_RELATIVE_ASSIGNMENT: Final = re.compile(rb"=[\s(]*+[a-z_\"`][\w.\"`]*+\s*+(?:[-+*/]|\|\|)")
-"""An assignment that depends on the old value of a column, such as `stock = stock - 1`."""
-_ROW_CHANGING_VERBS: Final = ("update", "delete", "replace", "merge", "truncate")
-_UPDATING_UPSERT: Final = re.compile(rb"\bdo\s++update\b|\bon\s++duplicate\s++key\b")
-_FURTHER_STATEMENT: Final = re.compile(rb";\s*+[^\s;]")
+if TYPE_CHECKING:
+    from raftchaos.proxy.protocols.sql_parser.queries import QueryFacts, StatementFacts
+
+MAX_QUERY_BYTES: Final = 256 * 1024
+"""How much of a message is read while a fault needs calls. It bounds the memory of a connection and the time taken."""
+MAX_PREPARED_BYTES: Final = 4 * 1024 * 1024
+"""Once the prepared statements of a connection have this size, only the start of each further one is kept."""
+_MAX_SHOWN_BYTES: Final = 4096
+_MAX_CHANGE_ITEMS: Final = 4 * MAX_ASSIGNMENTS
+"""The number of changes and assignments that are listed for one query. It bounds the size of a trace."""
+_WRITING_KINDS: Final = (CallKind.WRITE, CallKind.UNKNOWN)
+_ENDING_KINDS: Final = (CallKind.COMMIT, CallKind.ROLLBACK)
+_KINDS_BY_RANK: Final = (*_WRITING_KINDS, CallKind.READ, *_ENDING_KINDS, CallKind.BEGIN, CallKind.CONTROL)
+"""A query gets the name and the kind of the statement that comes first in this order."""
 
 
-def _row_count(verb: str, text: bytes) -> RowCount:
-    if _WRITING_SUBQUERY.match(text) or _FURTHER_STATEMENT.search(text):
-        return RowCount.MEANINGLESS
-    if verb in ("replace", "merge") or _UPDATING_UPSERT.search(text):
-        return RowCount.ONLY_IF_ZERO
-    # MySQL reports 0 rows for TRUNCATE and for changes of the schema.
-    return RowCount.EXACT if verb in ("insert", "update", "delete", "execute") else RowCount.MEANINGLESS
+class Query(NamedTuple):
+    """The SQL that a message executes."""
+
+    protocol: CallProtocol
+    sql: bytes
+    is_complete: bool
+    """Whether `sql` is the whole text. It is empty for a prepared statement that the proxy has not seen."""
+    read_parameters: Callable[[int], Sequence[Value]] | None = None
+    """For a prepared statement, a function that takes the number of parameters and returns those that it can read."""
 
 
-def _calls_unknown_function(text: bytes) -> bool:
-    """Return whether a query calls a function that may write, as in `SELECT ship(id) FROM orders`."""
-    matches = _FUNCTION_NAME.finditer(_COMMON_TABLE.sub(b"(", text))
-    names = (match["name"].translate(None, b'"`') for match in matches if not match["type_or_alias"])
-    return any(name not in _BUILT_IN_NAMES and not name.startswith(_BUILT_IN_PREFIXES) for name in names)
+class SqlCall:
+    """The call of one query. It assigns the counts in the reply to the query's statements."""
+
+    __slots__ = ("_counts", "_statements", "call", "leaves_transaction_open")
+
+    def __init__(self, calls: CallTracker, query: Query, content: bytes, now: float, *, in_transaction: bool) -> None:
+        """Begin the call.
+
+        Args:
+            content: The first part of the request, as for `CallTracker.begin`.
+            in_transaction: Whether a transaction is open before the query.
+        """
+        mysql = query.protocol is CallProtocol.MYSQL
+        outlines = outline_statements(query.sql, mysql=mysql, is_complete=query.is_complete)
+        facts = None
+        if calls.is_recorded:
+            from raftchaos.proxy.protocols.sql_parser.queries import read_query
+
+            facts = read_query(outlines, mysql=mysql, read_parameters=query.read_parameters)
+        self._statements: Sequence[StatementFacts] = facts.statements if facts else ()
+        self._counts: list[int | None] = []
+        kinds = [each.kind for each in self._statements or outlines]
+        boundaries = [kind for kind in kinds if kind in (CallKind.BEGIN, *_ENDING_KINDS)]
+        self.leaves_transaction_open = boundaries[-1] is CallKind.BEGIN if boundaries else in_transaction
+        """Whether a transaction is open after the query, if it succeeds."""
+        kind = _kind_of(kinds, outlines, leaves_transaction_open=self.leaves_transaction_open)
+        has_data = kind in (*_WRITING_KINDS, CallKind.READ)
+        commits = has_data and in_transaction and CallKind.COMMIT in kinds
+        sql = query.sql
+        description = CallDescription(
+            protocol=query.protocol,
+            name=_name_of(outlines),
+            kind=kind,
+            is_idempotent=_is_idempotent(kind, facts),
+            in_transaction=(commits or self.leaves_transaction_open)
+            if has_data
+            else in_transaction and kind is not CallKind.BEGIN,
+            commits=commits,
+            sql=facts.summary if facts and facts.summary and len(sql) > _MAX_SHOWN_BYTES else sql[:_MAX_SHOWN_BYTES],
+        )
+        self.call = calls.begin(description, now, content)
+        if self.call is not None and facts is not None:
+            self._record(self.call, facts)
+        if mysql and any(each.verb == "call" for each in outlines):
+            self._statements = ()  # A procedure may send any number of results.
+
+    @staticmethod
+    def _record(call: ActiveCall, facts: QueryFacts) -> None:
+        call.access = facts.access
+        call.takes_lock = facts.takes_lock
+        statements = [each for each in facts.statements if each.kind in _WRITING_KINDS]
+        changes = [each.write for each in statements if each.write is not None]
+        item_count = sum(1 + len(write.assignments) for write in changes)
+        if (
+            call.description.kind is CallKind.WRITE
+            and len(changes) == len(statements)
+            and item_count <= _MAX_CHANGE_ITEMS
+        ):
+            call.write = changes[0]
+            call.further_writes = tuple(changes[1:])
+
+    def on_result(self, count: int | None, *, has_rows: bool = False) -> None:
+        """Handle the end of the reply to the next statement.
+
+        Args:
+            count: The number of rows that the server says were affected, if any.
+            has_rows: Whether the server has sent rows in place of a count.
+        """
+        if self.call is None or len(self._counts) == len(self._statements):
+            return
+        statement = self._statements[len(self._counts)]
+        if count is not None:
+            self._counts.append(statement.row_count.rows_changed(count))
+        else:
+            self._counts.append(statement.write.item_count if has_rows and statement.write else None)
+        if len(self._counts) < len(self._statements) or self.call.description.kind not in _WRITING_KINDS:
+            return
+        counts = [
+            rows for rows, each in zip(self._counts, self._statements, strict=True) if each.kind in _WRITING_KINDS
+        ]
+        self.call.rows_changed = None if None in counts or not counts else sum(filter(None, counts))
+        if self.call.write is not None and self.call.further_writes:
+            changes = zip((self.call.write, *self.call.further_writes), counts, strict=True)
+            self.call.write, *further = (write._replace(rows_changed=rows) for write, rows in changes)
+            self.call.further_writes = tuple(further)
 
 
-@functools.lru_cache(_CACHED_STATEMENTS)
-def describe_statement(protocol: CallProtocol, sql: bytes | None, *, in_transaction: bool) -> CallDescription:
-    """Return the description of a statement.
+def _name_of(statements: Sequence[OutlinedStatement]) -> str:
+    main = min(statements, key=lambda statement: _KINDS_BY_RANK.index(statement.kind))
+    return main.verb if main.verb == OTHER_OPERATIONS else f"{main.verb.upper()} {main.table}".rstrip()
 
-    Args:
-        sql: The start of the statement's text, or None for a prepared statement whose text is unknown.
-        in_transaction: Whether a transaction is open before the statement.
-    """
-    if sql is None:
-        return CallDescription(protocol, OTHER_OPERATIONS, CallKind.UNKNOWN, in_transaction=in_transaction)
-    name = statement_name(sql, mysql=protocol is CallProtocol.MYSQL)
-    verb, separator, table = name.partition(" ")
-    text = _COMMENT_OR_STRING.sub(b" ", sql).lower()
-    if _SESSION_CONTROL.match(text):
-        kind = CallKind.CONTROL
-    elif _WRITING_SUBQUERY.match(text):
-        kind = CallKind.WRITE
-    elif verb == "select" and _calls_unknown_function(text):
-        kind = CallKind.UNKNOWN
-    else:
-        kind = _KIND_BY_VERB.get(verb, CallKind.UNKNOWN)
+
+def _kind_of(
+    kinds: Sequence[CallKind], outlines: Sequence[OutlinedStatement], *, leaves_transaction_open: bool
+) -> CallKind:
+    """Return the kind of a query. It is unknown if only some of its writes are committed or rolled back."""
+    write_positions = [position for position, kind in enumerate(kinds) if kind in _WRITING_KINDS]
+    endings = [position for position, kind in enumerate(kinds) if kind in _ENDING_KINDS]
+    has_final_rollback = [kinds[position] for position in endings] == [CallKind.ROLLBACK]
+    if has_final_rollback and max(write_positions, default=-1) < endings[0]:
+        return CallKind.ROLLBACK
+    is_partly_open = bool(endings) and leaves_transaction_open and max(write_positions, default=-1) > endings[-1]
+    if is_partly_open or (write_positions and any(each.verb in ("rollback", "abort") for each in outlines)):
+        return CallKind.UNKNOWN
+    return min(kinds, key=_KINDS_BY_RANK.index)
+
+
+def _is_idempotent(kind: CallKind, facts: QueryFacts | None) -> bool | None:
     if kind is CallKind.WRITE:
-        names_its_rows = verb in _ROW_CHANGING_VERBS or _UPSERT.search(text) is not None
-        is_idempotent = names_its_rows and not _RELATIVE_ASSIGNMENT.search(text)
-    else:
-        is_idempotent = kind not in (CallKind.UNKNOWN, CallKind.COMMIT)
-    if name != OTHER_OPERATIONS:
-        name = verb.upper() + separator + table
-    return CallDescription(
-        protocol=protocol,
-        name=name,
-        kind=kind,
-        is_idempotent=is_idempotent,
-        in_transaction=in_transaction and kind is not CallKind.BEGIN,
-        row_count=_row_count(verb, text),
-        sql=sql[:_MAX_KEPT_BYTES],
-    )
+        return None if facts is None else facts.is_idempotent
+    return None if kind is CallKind.UNKNOWN else kind is not CallKind.COMMIT

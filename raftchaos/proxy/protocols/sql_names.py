@@ -59,24 +59,27 @@ _TOKEN: Final = re.compile(rb"[\w.@\"`\x80-\xff]+|[();]")
 _TABLE_NAME: Final = re.compile(rb"[a-z_][\w.]{0,62}")
 _LONG_NUMBER: Final = re.compile(rb"\d{3,}")
 """Long numbers in a table's name usually identify a partition or a tenant, so they are replaced by `N`."""
+_MAX_SHORT_BYTES: Final = 4096
+"""Filters pass longer statements only while a fault needs calls. Fewer of those are cached."""
 
 
 def statement_name(statement: bytes, *, mysql: bool = False) -> str:
     """Return a statement's short name, or `OTHER_OPERATIONS` if its verb is unknown.
 
     Args:
-        statement: The SQL text. The first part of a long statement is enough.
+        statement: The SQL text, or its start.
         mysql: Whether to use MySQL's syntax for comments and literals.
     """
     # Start with the text before the first "=", so that statements that differ only in the compared values share one
     # cache entry. If that text does not name a table, parse the whole statement.
-    name = _parse_name(statement.partition(b"=")[0], mysql)
+    parse = _parse_short_name if len(statement) <= _MAX_SHORT_BYTES else _parse_long_name
+    name = parse(statement.partition(b"=")[0], mysql)
     has_table = " " in name
     if has_table:
         return name
     if _WITH_STATEMENT.match(statement):
         statement = _IGNORED_TEXT_IN_WITH[mysql].sub(_keep_quoted_name, statement)
-    return _parse_name(statement, mysql)
+    return parse(statement, mysql)
 
 
 def _keep_quoted_name(match: re.Match[bytes]) -> bytes:
@@ -85,7 +88,6 @@ def _keep_quoted_name(match: re.Match[bytes]) -> bytes:
     return _TOKEN_SEPARATOR.sub(_NON_NAME_BYTE, identifier) if identifier else b" "
 
 
-@lru_cache(maxsize=512)
 def _parse_name(statement: bytes, mysql: bool) -> str:
     verb = b""
     parenthesis_depth = 0
@@ -112,3 +114,7 @@ def _parse_name(statement: bytes, mysql: bool) -> str:
         elif not index and word != b"with":
             return word.decode() if word in _VERBS_WITHOUT_TABLE else OTHER_OPERATIONS
     return verb.decode() or OTHER_OPERATIONS
+
+
+_parse_short_name: Final = lru_cache(maxsize=512)(_parse_name)
+_parse_long_name: Final = lru_cache(maxsize=64)(_parse_name)

@@ -9,6 +9,9 @@ from __future__ import annotations
 import re
 from typing import Final, NamedTuple
 
+from raftchaos.proxy.protocols.sql_names import statement_name
+from raftchaos.proxy.results.calls import CallKind
+
 _TOKENS: Final = {
     False: re.compile(
         rb"""
@@ -41,6 +44,25 @@ _WRITE: Final = re.compile(
     r"|with\b.*?(?:(?:\bas|materialized) ?\(|\)) ?(?P<subcommand>insert|update|delete|merge)\b"
     r"|(?:select|with)\b.*?\b(?:(?P<lock>for (?:no key )?(?:update|(?:key )?share))\b|(?P<into>into) (?!@|\w+file )))"
 )
+_KIND_BY_VERB: Final = {
+    **dict.fromkeys(("select", "table", "values", "fetch", "explain", "describe"), CallKind.READ),
+    **dict.fromkeys(("insert", "update", "delete", "replace", "merge", "truncate", "load"), CallKind.WRITE),
+    **dict.fromkeys(("create", "alter", "drop", "grant", "revoke"), CallKind.WRITE),
+    **dict.fromkeys(("begin", "start"), CallKind.BEGIN),
+    **dict.fromkeys(("commit", "end"), CallKind.COMMIT),
+    **dict.fromkeys(("rollback", "abort"), CallKind.ROLLBACK),
+    **dict.fromkeys(("set", "show", "reset", "discard", "use", "prepare", "deallocate", "close"), CallKind.CONTROL),
+    **dict.fromkeys(("savepoint", "release", "listen", "unlisten", "lock", "unlock"), CallKind.CONTROL),
+}
+_COMMENT: Final = re.compile(rb"/\*(?!M?!).*?(?:\*/|\Z)|--[^\n]*", re.DOTALL)
+_SESSION_CONTROL: Final = re.compile(
+    rb"[\s;]*+\Z"  # Pools check a connection with an empty statement,
+    rb"|\s*+select\s++1[\s;]*+\Z"  # or with a constant.
+    rb"|\s*+select\s++pg_advisory_unlock_all\b"  # asyncpg's pool resets a connection with this.
+    rb"|\s*+rollback\s++(?:(?:work|transaction)\s++)?to\b",  # This does not end the transaction.
+    re.IGNORECASE,
+)
+_MAX_OUTLINED_STATEMENTS: Final = 200  # The rest of a longer query counts as one statement that is cut off.
 
 
 class Statement(NamedTuple):
@@ -79,6 +101,38 @@ def split_statements(sql: bytes, *, mysql: bool = False) -> list[Statement]:
         else:
             pieces.append(b'""' if token.lastgroup == "name" else b"''")
             end = offset = token.end()
+
+
+class OutlinedStatement(NamedTuple):
+    """A statement, and what its first keywords say."""
+
+    sql: bytes
+    is_complete: bool
+    verb: str
+    """The verb in lowercase, or `OTHER_OPERATIONS`."""
+    table: str
+    """The first table, or "" if it has none."""
+    kind: CallKind
+
+
+def outline_statements(sql: bytes, *, mysql: bool, is_complete: bool) -> list[OutlinedStatement]:
+    """Return the statements of a query, and at least one. `is_complete` says whether `sql` is the whole text."""
+    texts = [sql]
+    if b";" in sql.rstrip(b"; \t\r\n"):
+        texts = [sql[each.start : each.end] for each in split_statements(sql, mysql=mysql)] or texts
+    is_complete = is_complete and len(texts) <= _MAX_OUTLINED_STATEMENTS
+    *others, last = texts[:_MAX_OUTLINED_STATEMENTS]
+    outlines = [_outline(text, mysql=mysql, is_complete=True) for text in others]
+    return [*outlines, _outline(last, mysql=mysql, is_complete=is_complete)]
+
+
+def _outline(sql: bytes, *, mysql: bool, is_complete: bool) -> OutlinedStatement:
+    # The last word of a text that is cut off may be only the start of a table's name.
+    named_text = sql if is_complete else b"".join(sql.rsplit(maxsplit=1)[:1])
+    verb, _, table = statement_name(named_text, mysql=mysql).partition(" ")
+    is_control = is_complete and not table and _SESSION_CONTROL.match(_COMMENT.sub(b" ", sql))
+    kind = CallKind.CONTROL if is_control else _KIND_BY_VERB.get(verb, CallKind.UNKNOWN)
+    return OutlinedStatement(sql, is_complete, verb, table, kind)
 
 
 def _end_of_nested_comment(sql: bytes, start: int) -> int:

@@ -9,8 +9,9 @@ After any trial, the writes of the request and its jobs are compared with those 
 
 Not a finding: a write that its protocol makes idempotent, the same idempotency key, a repetition that the dependency
 rejects or that changes nothing, a first attempt that was never committed, and a job that its worker queues again. A
-call that may only read, such as a POST whose name suggests a query, is not tested. Neither is a skipped number, nor a
-second call with other content, which may report the failure, unless the failed call follows it again.
+call that may only read, such as a POST whose name suggests a query, is not tested. Neither is a write of unknown
+idempotence, such as `MERGE`, nor a skipped number, nor a second call with other content, which may report the failure,
+unless the failed call follows it again.
 """
 
 from __future__ import annotations
@@ -43,6 +44,9 @@ MAY_BE_REPEATABLE: Final = NotTested(
     "may_be_repeatable",
     "a call was sent again after a failure, and does not show whether it repeats a write. Make sure that it does not",
 )
+IDEMPOTENCE_UNKNOWN: Final = NotTested(
+    "idempotence_unknown", "the write does not show whether a repetition is harmless. Check your data with `--verify`"
+)
 _IDEMPOTENT: Final = NotApplicable("idempotent", "a repetition of the write changes nothing")
 
 
@@ -74,6 +78,8 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
         yield points
         return
     for point in points:
+        if any(_is_unknown(write) and call.key in (call_key(write), point.call.key) for write in point.writes):
+            yield IDEMPOTENCE_UNKNOWN
         if all(_is_idempotent(write, profile) for write in point.writes):
             yield _IDEMPOTENT
         else:
@@ -102,7 +108,14 @@ def _succeeds_without_reply(profile: RequestProfile, call: DistinctCall, knowled
 
 def _is_idempotent(write: Call, profile: RequestProfile) -> bool:
     """Return whether a retry changes nothing. After WATCH, it computes even a SET from the first attempt's result."""
-    return write.is_idempotent and not _is_guarded(write, profile)
+    # An insert that skips its own key adds a row if the retry has a new key. Its count shows that.
+    may_get_new_key = write.rows_changed and [change.is_conditional for change in write.changes] == [True]
+    return bool(write.is_idempotent) and not may_get_new_key and not _is_guarded(write, profile)
+
+
+def _is_unknown(write: Call) -> bool:
+    """Return whether a call certainly writes, without evidence for or against its idempotence."""
+    return write.kind is CallKind.WRITE and write.is_idempotent is None
 
 
 def _is_guarded(write: Call, profile: RequestProfile) -> bool:
@@ -132,7 +145,8 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         may_notify = is_live_notification(write) and (write.in_transaction or is_acknowledged)
         may_query = is_acknowledged or (traits_of(write.protocol).is_http and not write.idempotency_key_digest)
         is_minor = may_notify or (may_query and knowledge.classifier.classify(write, profile).role.may_be_lost)
-        if is_minor or only_takes_number(write, profile) or not is_certain or not surely_writes(write, profile):
+        is_proven = is_certain and surely_writes(write, profile) and not _is_unknown(write)
+        if is_minor or only_takes_number(write, profile) or not is_proven:
             judgment = MAY_BE_REPEATABLE
             continue
         # What a reading request writes is usually a counter or a log.

@@ -25,9 +25,9 @@ from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Pla
 from raftchaos.scan.history.claims import Claim, claim_of
 from raftchaos.scan.history.classifier import Classifier, is_query, table_of
 from raftchaos.scan.history.effects import Effects, names_of
-from raftchaos.scan.history.essential_writes import assigned_columns, essential_writes
+from raftchaos.scan.history.essential_writes import essential_writes
 from raftchaos.scan.history.requests import History
-from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, surely_writes
+from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, surely_writes, updated_columns
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.model.outcomes import Outcome
@@ -176,9 +176,7 @@ def _judge_unusual_writes(
         if not traits_of(write.protocol).is_database or not write.name.upper().startswith(("UPDATE", "DELETE")):
             continue
         namesakes = [known_write for known_write in profile.known_writes if known_write.key == call_key(write)]
-        new_columns = assigned_columns(write.statement).difference(
-            *(assigned_columns(each.statement) for each in namesakes)
-        )
+        new_columns = updated_columns(write).difference(*(each.columns for each in namesakes))
         new_roles = {classifier.classify_column(table_of(write), each).role for each in new_columns} - {
             Role.BOOKKEEPING
         }

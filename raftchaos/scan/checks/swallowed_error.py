@@ -188,7 +188,7 @@ def _lacks_purpose(comparison: EffectComparison, knowledge: Knowledge) -> bool:
 
 def _is_insert(write: Call) -> bool:
     is_insert = traits_of(write.protocol).is_database and write.name.upper().startswith("INSERT")
-    return is_insert and not write.is_idempotent
+    return is_insert and write.is_idempotent is False and not any(change.is_conditional for change in write.changes)
 
 
 def _skipped_outside_writes(comparison: EffectComparison) -> list[Call]:

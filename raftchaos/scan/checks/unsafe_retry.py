@@ -16,14 +16,13 @@ reported as unfinished.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 from http import HTTPStatus
 from typing import Final
 
-from raftchaos.proxy.results.calls import Call, CallOutcome
+from raftchaos.proxy.results.calls import Call, CallOutcome, ConditionKind
 from raftchaos.scan.checks.framework.check import Judgment, Weakness
 from raftchaos.scan.checks.framework.repetition_check import (
     CATCH_UP_SECONDS,
@@ -48,7 +47,6 @@ from raftchaos.scan.planning import repetitions
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding
 from raftchaos.scan.wording.sentences import describe_outcome
 
-_COMPARES_ORDER: Final = re.compile(r" WHERE .*(?<![<>@-])[<>](?![<>@])", re.IGNORECASE)
 _ERASING_COMMANDS: Final = ("DROP", "TRUNCATE", "FLUSH")
 
 NOT_RETRIED: Final = NotApplicable("not_retried", "the request succeeded despite the fault, so no client retries it")
@@ -135,9 +133,8 @@ def _may_expire(claim: Call, retry_calls: Sequence[Call], classifier: Classifier
     """Return whether a write sets a deadline, or the retry has looked for its row with a limit, as on its age."""
     if claim.change is not None and claim.change.ttl_seconds is not None:
         return claim.change.ttl_seconds <= MAX_LEASE_SECONDS
-    return classifier.sets_deadline(claim) or any(
-        resource_of(call) == resource_of(claim) and _COMPARES_ORDER.search(call.statement) for call in retry_calls
-    )
+    tests = (test for call in retry_calls if resource_of(call) == resource_of(claim) for test in call.conditions)
+    return classifier.sets_deadline(claim) or any(test.kind is ConditionKind.ORDER for test in tests)
 
 
 def judge_crash(comparison: Comparison, settings: ScanSettings) -> Judgment:

@@ -10,7 +10,6 @@ and of scripts cannot be counted, so those calls are not tested.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from enum import StrEnum
 from typing import Final
@@ -31,7 +30,6 @@ from raftchaos.scan.model.trials import Procedure
 
 _DERIVED_KINDS: Final = (ValueKind.NUMBER, ValueKind.DOCUMENT)
 """The kinds of value that services compute from what they have read. Flags and texts are equal for other reasons."""
-_RETURNS_RESULT: Final = re.compile(r"^(H?INCR|findAndModify)| RETURNING ", re.IGNORECASE)
 
 
 class AnomalyKind(StrEnum):
@@ -204,7 +202,7 @@ class Comparison:
         """Return whether an increment returns its result, as that of a rate limit does."""
         write = self.baseline.first_write(quantity)
         is_increment = quantity.measure is Measure.COUNTER and self.total.counts[quantity] > 0
-        return is_increment and _RETURNS_RESULT.search(f"{write.name} {write.statement}") is not None
+        return is_increment and any(change.returns_result for change in write.changes)
 
     def is_pending_record(self, quantity: Quantity) -> bool:
         """Return whether a request commits some rows and updates them later, so that they can show a failed attempt."""

@@ -5,7 +5,6 @@ A write that is not essential makes its case *not tested*, and never lets it pas
 
 from __future__ import annotations
 
-import re
 from http import HTTPStatus
 from typing import Final
 
@@ -17,14 +16,6 @@ from raftchaos.scan.model.protocols import traits_of
 
 _REDIS_STORING_COMMANDS: Final = frozenset({"HSET", "HMSET", "SADD", "ZADD"})
 """The commands that add to a collection. The others, such as SET, DEL and INCR, mostly serve caches and rate limits."""
-_ASSIGNMENTS: Final = re.compile(r"UPDATE .+? SET (.+?)(?: WHERE |$)", re.IGNORECASE)
-_ASSIGNED_COLUMN: Final = re.compile(r"""(\w+)["`]? ?=""")
-
-
-def assigned_columns(statement: str) -> set[str]:
-    """Return the columns that an UPDATE sets. Any other statement has none."""
-    assignments = _ASSIGNMENTS.match(statement)
-    return set(_ASSIGNED_COLUMN.findall(assignments[1]) if assignments else ())
 
 
 def is_live_notification(write: Call) -> bool:

@@ -6,7 +6,6 @@ which is enough to tell whether two writes store the same.
 
 from __future__ import annotations
 
-import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable
 from enum import StrEnum
@@ -18,7 +17,6 @@ from raftchaos.scan.history.essential_writes import is_live_notification
 from raftchaos.scan.history.writes import is_script
 from raftchaos.scan.model.protocols import traits_of
 
-_PLAIN_INSERT: Final = re.compile(r"INSERT INTO (?!.* (ON CONFLICT|SELECT) )", re.IGNORECASE)
 _ROW_SIGNS: Final = {WriteOperation.INSERT: 1, WriteOperation.DELETE: -1}
 _COUNTER_SIGNS: Final = {ValueKind.INCREMENT: 1, ValueKind.DECREMENT: -1}
 
@@ -90,7 +88,8 @@ class TotalEffect:
             if write.is_message:
                 self._add_outside_write(write, Measure.MESSAGES)
             elif write.change is not None:
-                self._add_change(write, write.change)
+                for change in write.changes:
+                    self._add_change(write, change)
             elif write.kind is CallKind.WRITE and traits_of(write.protocol).is_http:
                 self._add_outside_write(write, Measure.CALLS)
             elif write.kind is CallKind.WRITE and traits_of(write.protocol).is_database:
@@ -115,9 +114,10 @@ class TotalEffect:
 
     def _add_change(self, write: Call, change: Change) -> None:
         rows = Quantity(Measure.ROWS, write.proxy, change.table)
-        row_count = write.rows_changed
-        if row_count is None and traits_of(write.protocol).is_sql and _PLAIN_INSERT.match(write.statement):
-            row_count = 1  # MariaDB reports no count after RETURNING. Statements then stand in for rows.
+        row_count = change.rows_changed if write.further_changes else write.rows_changed
+        lists_rows = change.operation is WriteOperation.INSERT and change.assignments and not change.is_conditional
+        if row_count is None and traits_of(write.protocol).is_sql and lists_rows:
+            row_count = 1  # The proxy has not seen the reply. Statements then stand in for rows.
         if change.operation in _ROW_SIGNS and row_count is not None:
             self._count(rows, write, _ROW_SIGNS[change.operation] * row_count)
         elif change.operation is not WriteOperation.UPDATE and write.protocol is not CallProtocol.REDIS:
@@ -126,7 +126,7 @@ class TotalEffect:
         for assignment in change.assignments:
             measure = Measure.COUNTER if assignment.kind in _COUNTER_SIGNS else Measure.VALUE
             column = Quantity(measure, write.proxy, change.table, assignment.column)
-            if measure is Measure.COUNTER and write.rows_changed == 0:
+            if measure is Measure.COUNTER and row_count == 0:
                 continue
             if measure is Measure.COUNTER:
                 self._count(column, write, _COUNTER_SIGNS[assignment.kind])

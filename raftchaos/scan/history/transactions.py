@@ -36,7 +36,7 @@ class Transaction:
     writes: list[Call] = field(default_factory=list)
     """The writes that were neither rejected nor undone by a rollback to a savepoint."""
     commit: Call | None = None
-    """The call that makes the writes permanent if it succeeds: COMMIT, or the single write."""
+    """The call that makes the writes permanent if it succeeds: COMMIT, one that `commits`, or the single write."""
     is_open: bool = True
     """Whether no call has ended it. The trace does not show whether its connection was closed while idle."""
     is_aborted: bool = False
@@ -49,7 +49,7 @@ class Transaction:
     @property
     def is_explicit(self) -> bool:
         """Whether it is more than a single write."""
-        return self.commit is None or self.commit.kind is CallKind.COMMIT
+        return self.commit is None or self.commit.kind is CallKind.COMMIT or self.commit.commits
 
     @property
     def attempted_writes(self) -> list[Call]:
@@ -60,9 +60,10 @@ class Transaction:
         """Apply the next call of the transaction's connection."""
         self.calls.append(call)
         name = call.name.upper()
-        if call.kind is CallKind.COMMIT:
+        if call.kind is CallKind.COMMIT or call.commits:
             self.commit = call
             self.is_open = False
+            self.writes += filter(may_write, [call])
         elif call.kind is CallKind.ROLLBACK or call.has_rolled_back or _resets_session(call):
             self.is_open = False
         elif call.outcome is CallOutcome.ERROR:
@@ -91,7 +92,7 @@ def split_transactions(calls: Iterable[Call]) -> list[Transaction]:
         current = latest.get(session)
         is_outside = (call.kind in DATA_KINDS or call.kind is CallKind.BLOCKING) and not call.in_transaction
         if current is not None and is_outside and not current.is_guarded and not is_mongodb:
-            current.is_open = False  # The server says so, perhaps after a COMMIT at the end of a longer query.
+            current.is_open = False  # The server says so, as after a statement that commits implicitly.
         if is_outside and may_write(call):
             result.append(Transaction([call], [call], call, is_open=False))
         elif current is not None and (current.is_open or _repeats_commit(call, current)):

@@ -178,7 +178,8 @@ class KnownWrite(NamedTuple):
     """A write that was made without faults."""
 
     key: CallKey
-    statement: str
+    columns: frozenset[str]
+    """The columns that it updates."""
     has_changed_data: bool
 
 

@@ -1,8 +1,27 @@
-"""Short forms of what a recorded call changes."""
+"""Records SQL statements as calls, and gives short forms of what a recorded call changes."""
 
 from __future__ import annotations
 
+from raftchaos.proxy.calls.recorder import CallRecorder
 from raftchaos.proxy.results.calls import Call, Change
+from tests.support.protocols.postgresql_wire import postgresql_message
+from tests.support.proxy.conversations import MYSQL, POSTGRESQL, execute, mysql_packet, prepare
+
+
+def record(sql: str, *, mysql: bool = False, is_prepared: bool = False) -> Call:
+    """Return the call that a proxy records for a query which arrives in pieces, and has no reply yet."""
+    recorder = CallRecorder("p", b"key")
+    driver = (MYSQL if mysql else POSTGRESQL).connect(recorder)
+    data = mysql_packet(b"\3" + sql.encode()) if mysql else postgresql_message(b"Q", sql.encode() + b"\0")
+    if is_prepared and mysql:
+        driver.client(mysql_packet(b"\x16" + sql.encode()))
+        driver.service(mysql_packet(b"\0\1" + bytes(10), 1))
+        data = mysql_packet(b"\x17\1\0\0\0\0\1\0\0\0")
+    elif is_prepared:
+        data = prepare(sql.encode()) + execute()
+    for offset in range(0, len(data), 1000):
+        driver.client(data[offset : offset + 1000])
+    return recorder.take().calls[0]
 
 
 def change_of(call: Call) -> Change:

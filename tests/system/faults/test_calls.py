@@ -18,10 +18,11 @@ import psycopg
 import pymysql
 import pytest
 import redis
+from pymysql.constants import CLIENT
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from raftchaos.proxy.results.calls import CallKind, CallOutcome, CallProtocol
+from raftchaos.proxy.results.calls import CallKind, CallOutcome, CallProtocol, ConstraintKind, ConstraintViolation
 from raftchaos.scan.history.writes import stored_writes
 from raftchaos.testing.chaos import Chaos
 from tests.support.proxy.changes import change_of, digests, summary
@@ -84,7 +85,7 @@ def test_the_trace_of_psycopg(database: RecordingProxy) -> None:
         ("BEGIN", CallOutcome.ANSWERED, False, None),
         ("INSERT orders", CallOutcome.ANSWERED, True, 1),
         ("INSERT orders", CallOutcome.ANSWERED, True, 1),
-        ("COPY orders", CallOutcome.ANSWERED, True, None),
+        ("COPY orders", CallOutcome.ANSWERED, True, 1),
         ("SELECT orders", CallOutcome.ANSWERED, True, None),
         ("COMMIT", CallOutcome.ANSWERED, True, None),
         ("BEGIN", CallOutcome.ANSWERED, False, None),
@@ -290,13 +291,20 @@ def test_the_rows_that_postgresql_has_changed(database: RecordingProxy) -> None:
         ("insert into orders values (5) on conflict (id) do update set id = 6 where false", "INSERT orders", 0),
         ("with new as (insert into orders values (7)) delete from orders where false", "DELETE orders", None),
         ("with new as (select 8 as id) insert into orders select id from new", "INSERT orders", 1),
-        ("insert into orders values (10); delete from orders where false", "INSERT orders", None),
+        ("insert into orders values (10); delete from orders where false", "INSERT orders", 1),
+        ("begin; select 1; insert into orders values (11), (12); commit", "INSERT orders", 2),
     ]
     with connect(database.port, autocommit=True) as connection:
         database.record()
         for sql, _, _ in statements:
             connection.execute(sql.encode())
-        calls = database.calls()
+        with connection.cursor().copy("copy orders from stdin") as copy:
+            copy.write("13\n14\n")
+        with pytest.raises(psycopg.errors.UniqueViolation):
+            connection.execute(INSERT, [13])
+        *calls, copied, rejected = database.calls()
+    assert (copied.name, copied.kind, copied.rows_changed) == ("COPY orders", CallKind.WRITE, 2)
+    assert rejected.violation == ConstraintViolation(ConstraintKind.UNIQUE, "orders_pkey")
     assert [(call.name, call.rows_changed) for call in calls] == [(name, rows) for _, name, rows in statements]
     assert {call.kind for call in calls} == {CallKind.WRITE}
 
@@ -309,19 +317,27 @@ def test_the_rows_that_mariadb_has_changed(tmp_path: Path) -> None:
         ("insert into orders values (1) on duplicate key update id = 4", "INSERT orders", None),
         ("insert into orders values (4) on duplicate key update id = 4", "INSERT orders", 0),
         ("replace into orders values (4)", "REPLACE orders", None),
+        ("insert into orders values (5), (6) returning id", "INSERT orders", 2),
+        ("begin; select id from orders; delete from orders where id > 4; commit", "DELETE orders", 2),
         ("truncate orders", "TRUNCATE orders", None),
     ]
     with (
         real_servers.mariadb(tmp_path) as port,
         contextlib.closing(RecordingProxy(port)) as proxy,
-        pymysql.connect(host="127.0.0.1", port=proxy.port, user="root", autocommit=True) as connection,
+        pymysql.connect(
+            host="127.0.0.1", port=proxy.port, user="root", autocommit=True, client_flag=CLIENT.MULTI_STATEMENTS
+        ) as connection,
     ):
         for sql in ("create database shop", "use shop", "create table orders (id int primary key)"):
             connection.cursor().execute(sql)
         proxy.record()
         for sql, _, _ in statements:
             connection.cursor().execute(sql)
-        calls = proxy.calls()
+        with pytest.raises(pymysql.IntegrityError):
+            connection.cursor().execute("insert into orders values (1), (1)")
+        *calls, rejected = proxy.calls()
+    assert rejected.violation == ConstraintViolation(ConstraintKind.UNIQUE, "PRIMARY")
+    assert not any(call.in_transaction for call in calls)
     assert [(call.name, call.rows_changed) for call in calls] == [(name, rows) for _, name, rows in statements]
 
 

@@ -13,10 +13,10 @@ from raftchaos.proxy.catalog import PROXY_FAULTS
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Close, Reset
 from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.protocols.http_calls import http_call_name
-from raftchaos.proxy.protocols.sql_calls import describe_statement
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol
 from raftchaos.proxy.results.coverage import Coverage, Miss, MissCause
 from tests.support.protocols.postgresql_wire import postgresql_message
+from tests.support.proxy.changes import record
 from tests.support.proxy.conversations import (
     AMQP,
     CONVERSATIONS,
@@ -354,7 +354,7 @@ def test_overflow_is_reported(limit: str, recorder: CallRecorder, monkeypatch: p
         (b"SELECT 1", "SELECT", CallKind.CONTROL, True),
         (b"-- ping", "other", CallKind.CONTROL, True),
         (b"insert into orders values ('on conflict')", "INSERT orders", CallKind.WRITE, False),
-        (b"insert into orders values ($1) on conflict do nothing", "INSERT orders", CallKind.WRITE, True),
+        (b"insert into orders values ($1) on conflict do nothing", "INSERT orders", CallKind.WRITE, False),
         (b"update stock set seen = now() - $1", "UPDATE stock", CallKind.WRITE, True),
         (b'UPDATE "stock" SET "n" = ("stock"."n" - 1)', "UPDATE stock", CallKind.WRITE, False),
         (
@@ -368,8 +368,8 @@ def test_overflow_is_reported(limit: str, recorder: CallRecorder, monkeypatch: p
     ],
 )
 def test_statements_are_classified(sql: bytes, name: str, kind: CallKind, is_idempotent: bool) -> None:
-    description = describe_statement(CallProtocol.POSTGRESQL, sql, in_transaction=False)
-    assert (description.name, description.kind, description.is_idempotent) == (name, kind, is_idempotent)
+    call = record(sql.decode())
+    assert (call.name, call.kind, call.is_idempotent) == (name, kind, is_idempotent)
 
 
 @pytest.mark.parametrize(
@@ -380,6 +380,7 @@ def test_statements_are_classified(sql: bytes, name: str, kind: CallKind, is_ide
         (b"SELECT count(*) FROM orders", CallKind.READ),
         (b"SELECT id FROM orders WHERE id IN (1)", CallKind.READ),
         (b"SELECT now()", CallKind.READ),
+        (b"select pg_catalog.version()", CallKind.READ),
         (b"SELECT ship(id) FROM orders", CallKind.UNKNOWN),
         (b'SELECT id, count(shop."ship" (id)) FROM orders', CallKind.UNKNOWN),
         (b"WITH due AS (SELECT id FROM orders) SELECT 1 FROM due WHERE ship(id)", CallKind.UNKNOWN),
@@ -388,7 +389,7 @@ def test_statements_are_classified(sql: bytes, name: str, kind: CallKind, is_ide
     ],
 )
 def test_a_query_of_a_function_may_write(sql: bytes, kind: CallKind) -> None:
-    assert describe_statement(CallProtocol.POSTGRESQL, sql, in_transaction=False).kind is kind
+    assert record(sql.decode()).kind is kind
 
 
 @pytest.mark.parametrize(

@@ -104,7 +104,7 @@ def test_commands_are_calls_and_a_retry_has_the_same_key() -> None:
     assert (first.name, first.kind, first.rows_changed) == ("insert orders", CallKind.WRITE, 1)
     assert first.idempotency_key_digest == retry.idempotency_key_digest != repetition.idempotency_key_digest
     assert first.digest == repetition.digest
-    expected = [("update stock", True), ("update stock", False), ("createUser", False)]
+    expected = [("update stock", True), ("update stock", False), ("createUser", None)]
     assert [(call.name, call.is_idempotent) for call in others] == expected
 
 

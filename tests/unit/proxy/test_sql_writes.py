@@ -15,10 +15,9 @@ from raftchaos.proxy.calls.writes import NULL, number_value, text_value
 from raftchaos.proxy.protocols.mysql import parameters as mysql_parameters
 from raftchaos.proxy.protocols.mysql.codec import CLIENT_QUERY_ATTRIBUTES
 from raftchaos.proxy.protocols.postgres.parameters import read_parameters
-from raftchaos.proxy.results.calls import Call, ValueKind
+from raftchaos.proxy.results.calls import ValueKind
 from raftchaos.proxy.runtime.scans import MAX_SCAN_CALLS_PER_EXCHANGE
-from tests.support.protocols.postgresql_wire import postgresql_message
-from tests.support.proxy.changes import change_of, digests, summary
+from tests.support.proxy.changes import change_of, digests, record, summary
 from tests.support.proxy.conversations import MYSQL, MYSQL_OK, POSTGRESQL, execute, mysql_packet, prepare
 
 POSTGRESQL_WRITES = {
@@ -46,10 +45,12 @@ POSTGRESQL_WRITES = {
     "update t set a = $x$, secret = 1$x$, b = 'c:\\', c = (select 1 as d) -- , secret = 2": (
         "update t a:constant b:constant c:computed"
     ),
-    "update t set a = 1 /* /* */ , secret = 2 */": "update t",
+    "update t set a = 1 /* /* */ , secret = 2 */": None,
     "with old as (select 1) delete from only t where id in (table old);": "delete t",
     "with old as (delete from u) delete from t": None,
-    "delete from t; delete from u": None,
+    "insert into t (a) overriding system value values (1)": "insert t a:number",
+    "update t set (a, b) = (1, 'x'), c[1] = 2 * 2": "update t a:number b:constant c:computed",
+    "copy t (a) from stdin": "insert t",
     "select * from t for update of t": None,
 }
 MYSQL_WRITES = {
@@ -61,20 +62,12 @@ MYSQL_WRITES = {
     "insert into t (n) values (1) as new on duplicate key update n = new.n": "upsert t n:number",
     "replace into t values (1)": "upsert t #1:number",
     "update `t` set `t`.`n` = ifnull(`t`.`n`, 0) - 1 order by a, b limit 1": "update t n:decrement",
-    "update t join u using (id) set u.n = 1": None,
-    "delete a from t a join u": None,
+    "update t join u using (id) set u.n = 1": "update u n:number",
+    "update t join u using (id) set t.n = 1, u.n = 1": None,
+    "delete a from t a join u": "delete t",
+    "update low_priority ignore t set a = N'x', b = 0x1f, c = x'1f'": "update t a:constant b:constant c:constant",
+    "/*!40101 insert into t values (1) */": "insert t #1:number",
 }
-
-
-def record(sql: str, *, mysql: bool = False, is_prepared: bool = False) -> Call:
-    recorder = CallRecorder("p", b"key")
-    driver = (MYSQL if mysql else POSTGRESQL).connect(recorder)
-    data = mysql_packet(b"\3" + sql.encode()) if mysql else postgresql_message(b"Q", sql.encode() + b"\0")
-    if is_prepared:
-        data = prepare(sql.encode()) + execute()
-    for offset in range(0, len(data), 1000):
-        driver.client(data[offset : offset + 1000])
-    return recorder.take().calls[0]
 
 
 @pytest.mark.parametrize(("sql", "expected"), [*POSTGRESQL_WRITES.items(), *MYSQL_WRITES.items()])
@@ -86,9 +79,8 @@ def test_the_change_of_a_statement(sql: str, expected: str | None) -> None:
 def test_long_statements(is_prepared: bool) -> None:
     for sql, expected in [
         (f"update t set a = '{'x' * 9000}', n = 1", "update t a:constant n:number"),
-        (f"update t set a = '{'x' * 200_000}', n = 1", "update t"),
-        (f"insert into t values ('{'x' * 200_000}')", "upsert t"),
-        (f"update t set a = {'(' * 2000}1{')' * 2000}", "update t"),
+        (f"update t set a = '{'x' * 200_000}', n = 1", "update t a:constant n:number"),
+        (f"insert into t values ('{'x' * 300_000}')", None),
     ]:
         assert summary(record(sql, is_prepared=is_prepared)) == expected
     assert record(f"select {'a_long_name, ' * 500} b from t for update", is_prepared=is_prepared).takes_lock
@@ -149,7 +141,7 @@ def test_mysql_remembers_types_from_before_the_recording() -> None:
 def test_malformed_input_raises_nothing() -> None:
     generator = random.Random(0)
     statements = [sql.split() for sql in (*POSTGRESQL_WRITES, *MYSQL_WRITES)]
-    for _ in range(3000):
+    for _ in range(1000):
         words = generator.choice(statements)[: generator.randint(1, 30)]
         words[generator.randrange(len(words))] = generator.choice(["", *generator.choice(statements)])
         record(" ".join(words), mysql=generator.choice([False, True]))

@@ -15,8 +15,9 @@ from typing import Final
 from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.protocols.mongodb import codec
 from raftchaos.proxy.protocols.mongodb.codec import Document, Message
+from raftchaos.proxy.protocols.mongodb.idempotence import Statement, is_idempotent
 from raftchaos.proxy.protocols.request_response import ProtocolError
-from raftchaos.proxy.results.calls import CallKind, CallProtocol
+from raftchaos.proxy.results.calls import CallKind, CallProtocol, ConstraintKind, ConstraintViolation
 
 _FIRST_ELEMENT: Final = re.compile(rb"....(?:\x02(\w{1,40})\0....([ -~]{1,80})\0|.(\w{1,40})\0)", re.DOTALL)
 """The first element of a body: the command with a string (groups 1 and 2), or with another value (group 3)."""
@@ -38,10 +39,11 @@ _COLLECTION_COMMANDS: Final = frozenset({*_READ_COMMANDS, *_WRITE_COMMANDS, *_SC
 """The commands whose string is a collection. That of other commands may be a value, such as the name of a user."""
 _ATTEMPT_FIELDS: Final = frozenset({"$clusterTime", "lsid", "maxTimeMS", "readConcern", "recoveryToken", "txnNumber"})
 """The fields that may differ when a command is repeated."""
-_ACCUMULATING_OPERATORS: Final = frozenset({"$bit", "$inc", "$mul", "$pop", "$push"})
 _MAX_KEY_BYTES: Final = 256  # A session ID and a transaction number take about 60.
 MAX_INSPECTED_UPDATES: Final = 100
-"""A longer batch of updates counts as not idempotent, because decoding it would hold up other connections."""
+"""A longer batch of updates counts as unknown, because decoding it would hold up other connections."""
+_CONSTRAINT_KIND_BY_CODE: Final = {11000: ConstraintKind.UNIQUE, 121: ConstraintKind.CHECK}
+_INDEX_NAME: Final = re.compile(r"E11000 duplicate key error (?:collection: \S+ )?index: (\S{1,128}) ")
 
 
 class MongoDbCommand:
@@ -117,17 +119,46 @@ class MongoDbCommand:
                 body = codec.encode({key: value for key, value in self.fields.items() if key not in _ATTEMPT_FIELDS})
         return b"".join((body, *self.message.sequences))
 
-    def _is_idempotent(self) -> bool:
+    def _is_idempotent(self) -> bool | None:
         """Return whether the application may repeat the command. A repeated insert usually gets a new `_id`."""
         if self.kind is not CallKind.WRITE:
-            return self.kind is not CallKind.UNKNOWN
-        if self.verb != "update":
-            return self.verb == "delete" or self.verb in _SCHEMA_COMMANDS or _sets_values(self.fields.get("update"))
+            return None if self.kind is CallKind.UNKNOWN else True
+        if self.verb == "insert" or self.verb in _SCHEMA_COMMANDS:
+            return self.verb != "insert"
         try:
-            updates = list(itertools.islice(self.batch("updates"), MAX_INSPECTED_UPDATES + 1))
+            statements = self.statements()
         except ProtocolError:
-            return False
-        return 0 < len(updates) <= MAX_INSPECTED_UPDATES and all(_sets_values(update.get("u")) for update in updates)
+            return None
+        return is_idempotent(statements) if 0 < len(statements) <= MAX_INSPECTED_UPDATES else None
+
+    def statements(self) -> list[Statement]:
+        """Return the updates or deletions of the command, but at most one more than `MAX_INSPECTED_UPDATES`.
+
+        Raises:
+            ProtocolError: One of them is malformed.
+        """
+        if self.verb.lower() == "findandmodify" and self.fields:
+            update = None if self.fields.get("remove") else self.fields.get("update", {})
+            return [
+                Statement(
+                    query=codec.subdocument(self.fields, "query"),
+                    update=update,
+                    is_single=True,
+                    upserts=bool(self.fields.get("upsert")),
+                    sort=codec.subdocument(self.fields, "sort"),
+                )
+            ]
+        items = self.batch(f"{self.verb}s") if self.verb in ("update", "delete") else ()
+        return [
+            Statement(
+                query=codec.subdocument(item, "q"),
+                update=item.get("u", {}) if self.verb == "update" else None,
+                is_single=not item.get("multi") if self.verb == "update" else bool(item.get("limit")),
+                upserts=bool(item.get("upsert")),
+                sort=codec.subdocument(item, "sort"),
+            )
+            for item in itertools.islice(items, MAX_INSPECTED_UPDATES + 1)
+        ]
 
     def batch(self, name: str) -> Iterator[Document]:
         """Yield the documents or statements of a write, which are in the field `name` or in a document sequence."""
@@ -138,14 +169,20 @@ class MongoDbCommand:
             yield from codec.decode_all(documents)
 
 
-def _sets_values(update: object) -> bool:
-    """Return whether the result of an update does not depend on how often it is applied. A pipeline's may."""
-    return isinstance(update, dict) and _ACCUMULATING_OPERATORS.isdisjoint(update)
-
-
 def is_error(reply: Document) -> bool:
     """Return whether a driver reports this reply as an error."""
     return not reply.get("ok") or "writeErrors" in reply or "writeConcernError" in reply
+
+
+def read_violation(reply: Document) -> ConstraintViolation | None:
+    """Return the unique index or the validator that has rejected a write, or None."""
+    write_errors = reply.get("writeErrors")
+    error = write_errors[0] if isinstance(write_errors, list) and write_errors else reply
+    code = error.get("code") if isinstance(error, dict) else None
+    if not isinstance(code, int) or code not in _CONSTRAINT_KIND_BY_CODE:
+        return None
+    index = _INDEX_NAME.search(str(error.get("errmsg")))
+    return ConstraintViolation(_CONSTRAINT_KIND_BY_CODE[code], index[1] if index else "")
 
 
 def changed_documents(reply: Document) -> int | None:

@@ -23,9 +23,9 @@ from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.engine.toxic import Toxic
 from raftchaos.proxy.protocols.mongodb import codec
 from raftchaos.proxy.protocols.mongodb.address_rewrite import REPLICA_SET_MARKER, announced_members
-from raftchaos.proxy.protocols.mongodb.calls import MongoDbCommand, changed_documents, is_error
+from raftchaos.proxy.protocols.mongodb.calls import MongoDbCommand, changed_documents, is_error, read_violation
 from raftchaos.proxy.protocols.mongodb.codec import Document, Message, MessageSplitter
-from raftchaos.proxy.protocols.mongodb.writes import read_write
+from raftchaos.proxy.protocols.mongodb.writes import read_access, read_write
 from raftchaos.proxy.protocols.request_response import ProtocolError, RequestFragment, RequestResponseFilter
 from raftchaos.proxy.results.calls import CallKind
 from raftchaos.proxy.results.coverage import MissCause
@@ -188,6 +188,7 @@ class MongoDbFilter(RequestResponseFilter):
         call = self.calls.begin(request.describe(), now, request.content())
         if call is not None and self.calls.is_recorded:
             call.write = read_write(request)
+            call.access = read_access(request)
         if not request.expects_reply:
             self.calls.complete(call, now)
 
@@ -309,6 +310,7 @@ class MongoDbFilter(RequestResponseFilter):
         has_failed = reply is not None and is_error(changed_reply or reply)
         if call is not None:
             call.has_failed = call.has_failed or has_failed
+            call.violation = read_violation(reply) if has_failed and reply is not None else None
             call.rows_changed = changed_documents(reply) if is_write_call and reply is not None else None
             call.has_matched_rows = reply is not None and "nModified" in reply and bool(reply.get("n"))
         if not pending.is_continuation:

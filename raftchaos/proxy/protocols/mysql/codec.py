@@ -65,11 +65,13 @@ class Packet(NamedTuple):
 class PacketReader:
     """Splits a byte stream into packet fragments. A packet that continues a longer one has no `Packet` of its own."""
 
-    __slots__ = ("_is_continued", "buffer", "is_wrapping_around", "remaining_bytes")
+    __slots__ = ("_is_continued", "buffer", "is_wrapping_around", "max_parsed_bytes", "remaining_bytes")
 
     def __init__(self) -> None:
         self._is_continued = False
         self.buffer = b""
+        self.max_parsed_bytes = MAX_PARSED_BYTES
+        """How much of a payload `feed` waits for and returns."""
         self.is_wrapping_around = False
         """Whether a next packet with the sequence ID 0 continues an upload, and is not a command."""
         self.remaining_bytes = 0
@@ -85,7 +87,7 @@ class PacketReader:
             packet = None
             if not self.remaining_bytes:
                 payload_size = int.from_bytes(data[offset : offset + 3], "little")
-                parsed_end = offset + HEADER_BYTES + min(payload_size, MAX_PARSED_BYTES)
+                parsed_end = offset + HEADER_BYTES + min(payload_size, self.max_parsed_bytes)
                 if len(data) < parsed_end:
                     break
                 sequence_id = data[offset + 3] or (_SEQUENCE_IDS if self.is_wrapping_around else 0)
@@ -224,6 +226,11 @@ class ResponseParser:
         self._sends_eof = not capabilities & _CLIENT_DEPRECATE_EOF  # Whether EOF follows column definitions.
         self._remaining_eofs = 1 if expected_format is ResponseFormat.ROWS else 0
         self._remaining_packets = 0
+
+    @property
+    def is_within_rows(self) -> bool:
+        """Whether a result set has begun, and has not ended."""
+        return self._remaining_eofs > 0
 
     def is_last(self, payload: bytes) -> bool:
         """Consume the start of the next packet, and return whether it ends the response."""

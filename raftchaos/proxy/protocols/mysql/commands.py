@@ -10,6 +10,7 @@ from raftchaos.proxy.measurement.command_timer import CommandTimer
 from raftchaos.proxy.protocols.mysql import codec
 from raftchaos.proxy.protocols.mysql.codec import ERR, HEADER_BYTES, OK
 from raftchaos.proxy.protocols.mysql.parameters import has_types
+from raftchaos.proxy.protocols.sql_calls import MAX_PREPARED_BYTES
 from raftchaos.proxy.protocols.sql_names import statement_name
 
 _MAX_PREPARED_STATEMENTS: Final = 1_000  # Beyond this number, the least recently used one is forgotten.
@@ -56,6 +57,11 @@ class CommandTracker:
         """Whether there is a command whose response has not begun."""
         return bool(self._pending)
 
+    def awaited_formats(self) -> list[codec.ResponseFormat]:
+        """Return the format of each response that has not begun."""
+        formats = codec.ResponseFormat
+        return [formats.PREPARED_STATEMENT if command.prepared_sql else formats.RESULTS for command in self._pending]
+
     def executed_sql(self, payload: bytes, capabilities: int) -> bytes:
         """Return the start of the SQL text that a command executes, or b"" if there is none or it is unknown."""
         command = payload[:1]
@@ -76,7 +82,10 @@ class CommandTracker:
         elif command == codec.COM_STMT_PREPARE:
             self._sql_by_statement_id[_LATEST_STATEMENT_ID] = payload[1:]
             self._typed_executions.pop(_LATEST_STATEMENT_ID, None)
-            self._expect_response(_PendingCommand(prepared_sql=payload[1:]))
+            is_kept_whole = len(payload) <= codec.MAX_PARSED_BYTES or self._prepared_bytes() < MAX_PREPARED_BYTES
+            self._expect_response(
+                _PendingCommand(prepared_sql=payload[1 : None if is_kept_whole else codec.MAX_PARSED_BYTES])
+            )
         elif sql := self.executed_sql(payload, capabilities):
             if command != codec.COM_QUERY:  # Reinserting marks the statement as recently used.
                 self._sql_by_statement_id[statement_id] = self._sql_by_statement_id.pop(statement_id)
@@ -86,6 +95,10 @@ class CommandTracker:
             self.on_statement(statement_name(sql, mysql=True))
         elif codec.response_format(command) is not None:
             self._expect_response(_PendingCommand())
+
+    def _prepared_bytes(self) -> int:
+        texts = (*self._sql_by_statement_id.values(), *(command.prepared_sql for command in self._pending))
+        return sum(map(len, texts))
 
     def on_statement(self, name: str) -> None:
         """Record a statement that the caller has already parsed. One without a name is not timed."""

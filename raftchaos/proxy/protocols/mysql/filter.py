@@ -12,7 +12,6 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass
-from functools import partial
 from typing import ClassVar, Final, NamedTuple
 
 from raftchaos.common import limits
@@ -20,18 +19,15 @@ from raftchaos.probes.traffic.call_units import CallUnit
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
 from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.engine.toxic import Toxic
-from raftchaos.proxy.protocols.mysql import calls as mysql_calls
 from raftchaos.proxy.protocols.mysql import codec
-from raftchaos.proxy.protocols.mysql.codec import ERR, HEADER_BYTES, OK, Packet, PacketReader, ResponseFormat
-from raftchaos.proxy.protocols.mysql.commands import MAX_OK_PREFIX_BYTES, CommandTracker
-from raftchaos.proxy.protocols.mysql.parameters import read_parameters
+from raftchaos.proxy.protocols.mysql.calls import MySqlCalls, client_library
+from raftchaos.proxy.protocols.mysql.codec import ERR, HEADER_BYTES, Packet, PacketReader, ResponseFormat
+from raftchaos.proxy.protocols.mysql.commands import CommandTracker
 from raftchaos.proxy.protocols.mysql.read_only import SET_READ_ONLY, ReadOnlyMode, may_hide_write
 from raftchaos.proxy.protocols.request_response import RequestResponseFilter
-from raftchaos.proxy.protocols.sql_calls import describe_statement
+from raftchaos.proxy.protocols.sql_calls import MAX_QUERY_BYTES
 from raftchaos.proxy.protocols.sql_names import statement_name
 from raftchaos.proxy.protocols.sql_statements import split_statements
-from raftchaos.proxy.protocols.sql_writes import inspect_statement
-from raftchaos.proxy.results.calls import CallProtocol
 from raftchaos.proxy.results.coverage import MissCause
 
 _READ_ONLY_TRANSACTION: Final = ERR + (1792).to_bytes(2, "little")
@@ -77,13 +73,13 @@ class MySqlFilter(RequestResponseFilter):
         "_read_only_mode",
         "_read_only_toxic",
         "_relayed_bytes",
+        "_reported_calls",
         "_responses",
         "_server_reader",
     )
 
     protocol: ClassVar[str] = "mysql"
     call_unit = CallUnit.QUERIES
-    inspects_requests = True
 
     def __init__(self, pipeline: Pipeline) -> None:
         self._packet_reader = PacketReader()
@@ -98,6 +94,7 @@ class MySqlFilter(RequestResponseFilter):
         self._hides_packet = False  # Whether the rest of the server's current packet is withheld.
         self._read_only_toxic: Toxic | None = None
         self._read_only_mode: ReadOnlyMode | None = None
+        self._reported_calls: MySqlCalls | None = None  # None until a fault needs calls.
 
     @property
     def has_pending_work(self) -> bool:
@@ -119,6 +116,9 @@ class MySqlFilter(RequestResponseFilter):
         if not (self.toxics or self.has_pending_work):
             self._read_only_mode = None  # It has not seen the responses since the previous fault.
         super().set_toxics(toxics, now, out)
+        self._packet_reader.max_parsed_bytes = MAX_QUERY_BYTES if self.calls.is_active else codec.MAX_PARSED_BYTES
+        if not self.calls.is_active:
+            self._reported_calls = None
         self._read_only_toxic = next((toxic for toxic in self.toxics if toxic.read_only_effect is not None), None)
 
     def is_full(self, direction: int) -> bool:
@@ -171,7 +171,7 @@ class MySqlFilter(RequestResponseFilter):
             self._handshake_response_seen = True
             self._capabilities = codec.negotiate_capabilities(self._greeting[HEADER_BYTES:], request.payload)
             self._responses.append(_Response(codec.ResponseParser(ResponseFormat.LOGIN, self._capabilities)))
-            self.calls.client_library = mysql_calls.client_library(request.payload)
+            self.calls.client_library = client_library(request.payload)
         elif request.sequence_id == 0:
             self._commands.on_command(request.payload, self._capabilities)
 
@@ -184,56 +184,15 @@ class MySqlFilter(RequestResponseFilter):
     # ---- Calls
 
     def start_reporting_calls(self) -> None:
-        """Do nothing, because client and server take turns: a response always belongs to the latest command."""
+        self._reported_calls = MySqlCalls(self.calls, self._commands, self._capabilities)
 
     def report_request(self, request: Packet, data: bytes, now: float) -> None:
-        command = request.payload[:1]
-        content = data[HEADER_BYTES:]
+        if self._reported_calls is None:
+            return
         if not self._handshake_response_seen:
-            description = mysql_calls.LOGIN
-        elif request.sequence_id:  # The packet continues a login, or is part of a file.
-            return
-        elif command == codec.COM_QUERY or command in codec.EXECUTE_COMMANDS:
-            sql = self._executed_sql(request)
-            in_transaction = mysql_calls.is_in_transaction(self._commands.latest_ok_packet)
-            description = describe_statement(CallProtocol.MYSQL, sql or None, in_transaction=in_transaction)
-            if command != codec.COM_QUERY:  # The statement's ID differs between connections, unlike its text.
-                content = sql + content[5:]
-        elif command and command[0] in mysql_calls.SESSION_COMMANDS:
-            description = mysql_calls.SESSION_COMMANDS[command[0]]
-        else:
-            self.calls.current = [None, None]
-            return
-        self.calls.current[DOWNSTREAM] = self.calls.begin(description, now, content)
-
-    @property
-    def is_between_requests(self) -> bool:
-        return not self._packet_reader.remaining_bytes
-
-    def inspect_request(self, data: bytes, *, is_complete: bool) -> None:
-        call = self.calls.current[UPSTREAM]
-        payload = data[HEADER_BYTES:]
-        sql = self._executed_sql(Packet(data[HEADER_BYTES - 1], payload))
-        if call is None or not sql:
-            return
-        if payload[:1] == codec.COM_QUERY:
-            inspect_statement(call, sql, is_complete=is_complete)
-        else:
-            reader = partial(read_parameters, payload, self._commands.typed_execution(payload), self._capabilities)
-            is_whole_text = len(codec.COM_STMT_PREPARE + sql) < codec.MAX_PARSED_BYTES
-            inspect_statement(call, sql, is_complete=is_whole_text, read_parameters=reader)
-
-    def _complete_call(self, response: bytes, now: float) -> None:
-        """Complete the current call at the first bytes of its response, because rows are not parsed."""
-        call = self.calls.current[DOWNSTREAM]
-        if call is None or self._awaits_login_result:
-            return
-        if response[4:5] == OK and not call.is_reply_complete:
-            call.rows_changed = mysql_calls.changed_rows(call.description, response[HEADER_BYTES:MAX_OK_PREFIX_BYTES])
-            call.has_matched_rows = mysql_calls.has_matched_rows(response)
-        if response.startswith(codec.DEADLOCK, HEADER_BYTES) and not call.is_reply_complete:
-            call.has_rolled_back = True
-        self.calls.complete(call, now, failed=response[4:5] == ERR)
+            self._reported_calls.on_login(data, now)
+        elif not request.sequence_id:  # Otherwise, the packet continues a login, or is part of a file.
+            self._reported_calls.on_command(request.payload, data, self._capabilities, now)
 
     # ---- Fault injection
 
@@ -286,7 +245,7 @@ class MySqlFilter(RequestResponseFilter):
         texts = None
         if request.payload[:1] in (codec.COM_QUERY, *codec.EXECUTE_COMMANDS):
             texts = [statement.text for statement in split_statements(sql, mysql=True)]
-            if len(request.payload) == codec.MAX_PARSED_BYTES and request.payload[:1] == codec.COM_QUERY:
+            if len(request.payload) == self._packet_reader.max_parsed_bytes and request.payload[:1] == codec.COM_QUERY:
                 texts.append("")  # More statements may follow in the part that is not read.
             response.may_write = may_hide_write(texts)
         for added_sql in mode.before_command(sql, texts, is_active=is_active, is_pipelined=bool(self._responses)):
@@ -379,5 +338,5 @@ class MySqlFilter(RequestResponseFilter):
     def _deliver(self, data: bytes, now: float, out: list[Command]) -> None:
         if data:
             self._commands.on_response_data(data)
-            self.pipeline.emit(DOWNSTREAM, None, data, now, out)
-            self._complete_call(data, now)
+            for piece in [data] if self._reported_calls is None else self._reported_calls.split_replies(data, now):
+                self.pipeline.emit(DOWNSTREAM, None, piece, now, out)

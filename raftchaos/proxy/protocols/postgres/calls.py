@@ -5,6 +5,8 @@ cache statements, and the calls of a request would then depend on the age of the
 
 The server ends a Query with ReadyForQuery, and an Execute with CommandComplete. A Sync also gets ReadyForQuery, which
 counts as part of the reply to the statement before it: outside a transaction, only then is the statement committed.
+All statements up to a Sync form one *implicit transaction*, which the last of them commits. Whether a statement is in
+one, and whether it is the last, shows only at later messages, so its call is then reported again.
 After an error, the server skips all messages up to the next Sync. See
 https://www.postgresql.org/docs/current/protocol-flow.html.
 """
@@ -25,25 +27,24 @@ from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.protocols.postgres.codec import (
     BACKEND_TYPES,
     HEADER_BYTES,
-    MAX_PARSED_BYTES,
     FrontendMessage,
     is_startup_message,
+    read_violation,
 )
 from raftchaos.proxy.protocols.postgres.message_types import BackendType, FrontendType, TransactionStatus
 from raftchaos.proxy.protocols.postgres.parameters import read_parameters
 from raftchaos.proxy.protocols.request_response import ProtocolError
-from raftchaos.proxy.protocols.sql_calls import describe_statement
-from raftchaos.proxy.protocols.sql_writes import inspect_statement
+from raftchaos.proxy.protocols.sql_calls import Query, SqlCall
 from raftchaos.proxy.results.calls import LOGIN_CALL, CallKind, CallProtocol
 
 _LOGIN: Final = CallDescription(CallProtocol.POSTGRESQL, LOGIN_CALL, CallKind.HANDSHAKE, is_idempotent=True)
 _READY_FOR_QUERY_PATTERN: Final = re.compile(rb"Z\0\0\0\x05[ITE]")
 _READY_FOR_QUERY_BYTES: Final = HEADER_BYTES + 1
 _KEPT_MESSAGE_BYTES: Final = 64  # This is enough for the command tag and the transaction status.
-_CHANGED_ROWS: Final = re.compile(rb"(?:INSERT \d+|UPDATE|DELETE|MERGE) (\d{1,18})\0")
+_KEPT_ERROR_BYTES: Final = 16 * 1024  # The name of a constraint follows the details, which may quote a whole row.
+_CHANGED_ROWS: Final = re.compile(rb"(?:INSERT \d+|UPDATE|DELETE|MERGE|COPY) (\d{1,18})\0")
 _MAX_EXPECTED_REPLIES: Final = 16 * limits.MAX_OPEN_CALLS
 """Parsing stops at this number of unanswered messages. Socket buffers fill up long before that."""
-_MAX_LONG_STATEMENTS: Final = 16  # Beyond this number on one connection, only the start of the oldest is known.
 _END_OF_EXECUTE: Final = (
     BackendType.COMMAND_COMPLETE,
     BackendType.EMPTY_QUERY,
@@ -65,11 +66,15 @@ class PreparedStatement:
     """The number of types and their IDs, as the client or the server has encoded them."""
 
 
+_UNKNOWN_STATEMENT: Final = PreparedStatement(sql=b"", operation="", is_complete=False, parameter_types=b"")
+
+
 @dataclass(slots=True)
 class _ExpectedReply:
     call: ActiveCall | None
     ends_with_ready: bool
     """Whether the reply ends with ReadyForQuery. Otherwise, it is the reply to an Execute without a Sync."""
+    query: SqlCall | None = None
 
 
 class _MessageStartReader:
@@ -113,7 +118,8 @@ class _MessageStartReader:
                 self._is_synchronized = False
                 return offset, b""
         end = min(len(data), offset + self._remaining_body_bytes)
-        self._kept_bytes += data[offset : min(end, offset + _KEPT_MESSAGE_BYTES - len(self._kept_bytes))]
+        kept_count = _KEPT_ERROR_BYTES if self._kept_bytes.startswith(BackendType.ERROR) else _KEPT_MESSAGE_BYTES
+        self._kept_bytes += data[offset : min(end, offset + kept_count - len(self._kept_bytes))]
         self._remaining_body_bytes -= end - offset
         if self._remaining_body_bytes:
             return end, b""
@@ -130,8 +136,8 @@ class PostgresCalls:
         "_calls",
         "_expected_replies",
         "_has_ended_copy",
+        "_implicit_call",
         "_in_transaction",
-        "_long_statements",
         "_reader",
     )
 
@@ -142,7 +148,7 @@ class PostgresCalls:
         self._in_transaction = in_transaction
         self._awaits_execute = False  # Whether the latest Bind has no Execute yet.
         self._has_ended_copy = False  # Whether the client has just finished the data of a COPY.
-        self._long_statements: dict[bytes, bytes] = {}  # The texts and types of long Parse messages, by name.
+        self._implicit_call: ActiveCall | None = None  # The latest statement outside BEGIN and COMMIT, until its Sync.
         self._reader = _MessageStartReader(is_synchronized=not unanswered_count)
 
     # ---- Requests
@@ -167,12 +173,16 @@ class PostgresCalls:
             self._expected_replies.append(_ExpectedReply(call, True))
             self._calls.current[DOWNSTREAM] = call  # A fault may reject the login before the server has replied.
         elif kind == FrontendType.QUERY:
-            self._begin_statement(message.body.partition(b"\0")[0], data, now, ends_with_ready=True)
+            sql, terminator, _ = message.body.partition(b"\0")
+            self._begin_query(Query(CallProtocol.POSTGRESQL, sql, bool(terminator)), data, now, ends_with_ready=True)
+            self._end_implicit_transaction()
         elif kind == FrontendType.BIND:
             _, _, after_portal = data[HEADER_BYTES:].partition(b"\0")
-            statement, _, parameters = after_portal.partition(b"\0")
-            sql = statements[statement].sql if statement in statements else None
-            self._begin_statement(sql, (sql or b"") + parameters, now, ends_with_ready=False)
+            name, _, parameters = after_portal.partition(b"\0")
+            statement = statements.get(name, _UNKNOWN_STATEMENT)
+            reader = partial(read_parameters, parameters, statement.parameter_types)
+            query = Query(CallProtocol.POSTGRESQL, statement.sql, statement.is_complete, reader)
+            self._begin_query(query, statement.sql + parameters, now, ends_with_ready=False)
         elif kind == FrontendType.EXECUTE:
             if not self._awaits_execute:  # The client fetches more rows from a portal.
                 self._expect_untracked_reply(ends_with_ready=False)
@@ -185,42 +195,38 @@ class PostgresCalls:
             self._calls.current[UPSTREAM] = None
         self._has_ended_copy = kind in (FrontendType.COPY_DONE, FrontendType.COPY_FAIL)
 
-    def inspect_message(self, data: bytes, statements: Mapping[bytes, PreparedStatement]) -> None:
-        """Record in the current call what a Query or a Bind writes. The message may be cut off."""
-        kind = data[:1]
-        first_string, terminator, remainder = data[HEADER_BYTES:].partition(b"\0")
-        call = self._calls.current[UPSTREAM]
-        if kind == FrontendType.PARSE:
-            self._long_statements.pop(first_string, None)
-            if len(data) > MAX_PARSED_BYTES:
-                self._long_statements[first_string] = remainder
-            if len(self._long_statements) > _MAX_LONG_STATEMENTS:
-                del self._long_statements[next(iter(self._long_statements))]
-        elif kind == FrontendType.QUERY and call is not None:
-            inspect_statement(call, first_string, is_complete=bool(terminator))
-        elif kind == FrontendType.BIND and call is not None:
-            name, _, parameters = remainder.partition(b"\0")
-            if (statement := statements.get(name)) is None:
-                return
-            sql, terminator, types = self._long_statements.get(name, b"").partition(b"\0")
-            if terminator and sql.startswith(statement.sql):
-                statement = PreparedStatement(sql, statement.operation, True, statement.parameter_types or types)
-            reader = partial(read_parameters, parameters, statement.parameter_types)
-            inspect_statement(call, statement.sql, is_complete=statement.is_complete, read_parameters=reader)
-
-    def _begin_statement(self, sql: bytes | None, content: bytes, now: float, *, ends_with_ready: bool) -> None:
-        description = describe_statement(CallProtocol.POSTGRESQL, sql, in_transaction=self._in_transaction)
+    def _begin_query(self, query: Query, content: bytes, now: float, *, ends_with_ready: bool) -> None:
+        sql_call = SqlCall(self._calls, query, content, now, in_transaction=self._in_transaction)
+        call = sql_call.call
         # In a pipeline, the next statement is sent before the server reports the new transaction status.
-        if description.kind in (CallKind.BEGIN, CallKind.COMMIT, CallKind.ROLLBACK):
-            self._in_transaction = description.kind is CallKind.BEGIN
-        self._expected_replies.append(_ExpectedReply(self._calls.begin(description, now, content), ends_with_ready))
+        self._in_transaction = sql_call.leaves_transaction_open
+        self._expected_replies.append(_ExpectedReply(call, ends_with_ready, sql_call))
         self._awaits_execute = not ends_with_ready
+        if call is None:
+            return
+        if self._implicit_call is not None:
+            self._revise(self._implicit_call, in_transaction=True)
+            self._revise(call, in_transaction=call.description.kind is not CallKind.BEGIN)
+        has_ended = call.description.kind in (CallKind.COMMIT, CallKind.ROLLBACK)
+        self._implicit_call = None if self._in_transaction or has_ended else call
+
+    def _end_implicit_transaction(self) -> None:
+        call = self._implicit_call
+        if call is not None and call.description.in_transaction:
+            self._revise(call, in_transaction=True, commits=True)
+        self._implicit_call = None
+
+    def _revise(self, call: ActiveCall, *, in_transaction: bool, commits: bool = False) -> None:
+        commits = commits or call.description.commits
+        call.description = call.description._replace(in_transaction=in_transaction, commits=commits)
+        self._calls.report_change(call)
 
     def _expect_untracked_reply(self, *, ends_with_ready: bool) -> None:
         self._calls.current[UPSTREAM] = None
         self._expected_replies.append(_ExpectedReply(None, ends_with_ready))
 
     def _on_sync(self) -> None:
+        self._end_implicit_transaction()
         self._awaits_execute = False
         if self._expected_replies and not self._expected_replies[-1].ends_with_ready:
             self._expected_replies[-1].ends_with_ready = True
@@ -236,7 +242,12 @@ class PostgresCalls:
         offset = 0
         while offset < len(data):
             offset, message = self._reader.read(data, offset)
-            if message and self._ends_reply(message):
+            if message.startswith(BackendType.COPY_IN):
+                # Like HTTP's 100 Continue, this asks for the rest of the request, and so is not a part of the reply.
+                self._calls.current[DOWNSTREAM] = None
+                yield data[start:offset]
+                start = offset
+            elif message and self._ends_reply(message):
                 self._set_current_call()
                 yield data[start:offset]
                 start = offset
@@ -254,14 +265,15 @@ class PostgresCalls:
             return False
         reply = self._expected_replies[0]
         kind = message[:1]
-        if reply.call is not None:
-            if kind == BackendType.ERROR:
-                reply.call.has_failed = True
-            elif kind == BackendType.COMMAND_COMPLETE and (changed_rows := _CHANGED_ROWS.match(message, HEADER_BYTES)):
-                reply.call.rows_changed = reply.call.description.row_count.rows_changed(int(changed_rows[1]))
-            elif kind == BackendType.PORTAL_SUSPENDED and reply.call.write is not None:
-                # The write is complete, but a client that fetches only its first row never gets the command tag.
-                reply.call.rows_changed = reply.call.write.item_count
+        if kind == BackendType.ERROR and reply.call is not None:
+            reply.call.has_failed = True
+            reply.call.violation = read_violation(message)
+        elif kind == BackendType.COMMAND_COMPLETE and reply.query is not None:
+            changed_rows = _CHANGED_ROWS.match(message, HEADER_BYTES)
+            reply.query.on_result(int(changed_rows[1]) if changed_rows else None)
+        elif kind == BackendType.PORTAL_SUSPENDED and reply.query is not None:
+            # The write is complete, but a client that fetches only its first row never gets the command tag.
+            reply.query.on_result(None, has_rows=True)
         return kind == BackendType.READY_FOR_QUERY or (kind in _END_OF_EXECUTE and not reply.ends_with_ready)
 
     def _end_reply(self, message: bytes, now: float) -> None:

@@ -17,6 +17,7 @@ from msgspec import Struct
 
 from raftchaos.proxy.protocols.postgres.message_types import BackendType, FrontendType
 from raftchaos.proxy.protocols.request_response import ProtocolError, RequestFragment
+from raftchaos.proxy.results.calls import ConstraintKind, ConstraintViolation
 
 MAX_PARSED_BYTES: Final = 4 * 1024
 """The number of leading bytes of a message that are parsed, enough for the start of a statement."""
@@ -27,6 +28,15 @@ _FRONTEND_TYPES: Final = b"BCDEFHPQSXcdfp"
 _TYPES_WITH_PARSED_BODY: Final = (b"", FrontendType.QUERY, FrontendType.PARSE, FrontendType.BIND)
 """A startup message has no type byte."""
 _ERROR_RESPONSE_TYPE: Final = ord("E")
+_CONSTRAINT_KIND_BY_SQLSTATE: Final = {
+    b"23001": ConstraintKind.FOREIGN_KEY,  # It is declared with RESTRICT.
+    b"23502": ConstraintKind.NOT_NULL,
+    b"23503": ConstraintKind.FOREIGN_KEY,
+    b"23505": ConstraintKind.UNIQUE,
+    b"23514": ConstraintKind.CHECK,
+    b"23P01": ConstraintKind.EXCLUSION,
+}
+_MAX_NAME_BYTES: Final = 63
 _LENGTH_BYTES: Final = 4
 # A header is the type byte and the length field. The length includes the length field but not the type byte.
 HEADER_BYTES: Final = 5
@@ -49,12 +59,14 @@ class FrontendMessage(NamedTuple):
 class FrontendReader:
     """Splits a client's byte stream into message fragments."""
 
-    __slots__ = ("_awaits_startup", "buffer", "keeps_whole_queries", "remaining_bytes")
+    __slots__ = ("_awaits_startup", "buffer", "keeps_whole_queries", "max_parsed_bytes", "remaining_bytes")
 
     def __init__(self) -> None:
         self._awaits_startup = True
         self.keeps_whole_queries = False
         """Whether `feed` waits for the end of a Query, and sets `FrontendMessage.whole_query`."""
+        self.max_parsed_bytes = MAX_PARSED_BYTES
+        """How much of the body of a Query, a Parse or a Bind `feed` waits for and returns."""
         self.buffer = b""
         """The incomplete start of a message."""
         self.remaining_bytes = 0
@@ -96,9 +108,8 @@ class FrontendReader:
                     size = len(kind) + _read_length(data, offset + len(kind))
                 if kind not in _FRONTEND_TYPES:
                     raise ProtocolError
-                needed_bytes = (
-                    min(size, header_size + MAX_PARSED_BYTES) if kind in _TYPES_WITH_PARSED_BODY else header_size
-                )
+                body_bytes = self.max_parsed_bytes if kind else MAX_PARSED_BYTES
+                needed_bytes = min(size, header_size + body_bytes) if kind in _TYPES_WITH_PARSED_BODY else header_size
                 is_kept = self.keeps_whole_queries and kind == FrontendType.QUERY and size <= _MAX_WHOLE_QUERY_BYTES
                 if not size or len(data) < offset + (size if is_kept else needed_bytes):
                     break
@@ -175,6 +186,14 @@ def _read_length(data: bytes, offset: int) -> int:
 def is_startup_message(message: FrontendMessage) -> bool:
     """Return whether this is a StartupMessage, as opposed to an SSLRequest or a GSSENCRequest."""
     return message.kind == b"" and message.body[:2] == b"\0\3"
+
+
+def read_violation(error: bytes) -> ConstraintViolation | None:
+    """Return the constraint that an ErrorResponse reports, or None for any other error. The message may be cut off."""
+    fields = {field[:1]: field[1:] for field in error[HEADER_BYTES:].split(b"\0")[:-1]}
+    kind = _CONSTRAINT_KIND_BY_SQLSTATE.get(fields.get(b"C", b""))
+    name = fields.get(b"n", b"")[:_MAX_NAME_BYTES].decode(errors="replace")
+    return None if kind is None else ConstraintViolation(kind, name)
 
 
 def encode_error_response(severity: str, code: str, message: str) -> bytes:

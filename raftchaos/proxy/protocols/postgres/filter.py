@@ -24,11 +24,12 @@ from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.engine.toxic import Toxic
 from raftchaos.proxy.protocols.postgres import codec as postgres_codec
 from raftchaos.proxy.protocols.postgres.calls import PostgresCalls, PreparedStatement
-from raftchaos.proxy.protocols.postgres.codec import BackendReader, FrontendMessage, FrontendReader
+from raftchaos.proxy.protocols.postgres.codec import MAX_PARSED_BYTES, BackendReader, FrontendMessage, FrontendReader
 from raftchaos.proxy.protocols.postgres.message_types import FrontendType, TransactionStatus
 from raftchaos.proxy.protocols.postgres.read_only import ReadOnlyMode
 from raftchaos.proxy.protocols.postgres.responses import READY_FOR_QUERY_BYTES, ResponseTracker
 from raftchaos.proxy.protocols.request_response import ProtocolError, RequestResponseFilter
+from raftchaos.proxy.protocols.sql_calls import MAX_PREPARED_BYTES, MAX_QUERY_BYTES
 from raftchaos.proxy.protocols.sql_names import statement_name
 from raftchaos.proxy.results.coverage import MissCause
 
@@ -89,7 +90,6 @@ class PostgresFilter(RequestResponseFilter):
 
     protocol: ClassVar[str] = "postgresql"
     call_unit = CallUnit.QUERIES
-    inspects_requests = True
 
     def __init__(self, pipeline: Pipeline) -> None:
         self._frontend_reader = FrontendReader()
@@ -132,6 +132,7 @@ class PostgresFilter(RequestResponseFilter):
         """Replace the active toxics. If the session is idle, a new toxic can send it an error immediately."""
         previous_toxics = self.toxics
         super().set_toxics(toxics, now, out)
+        self._frontend_reader.max_parsed_bytes = MAX_QUERY_BYTES if self.calls.is_active else MAX_PARSED_BYTES
         if not self._needs_backend_parsing:
             self._set_backend_parsing(now, out, enabled=False)
         self._unasked_toxics = [
@@ -194,13 +195,6 @@ class PostgresFilter(RequestResponseFilter):
     def report_request(self, request: FrontendMessage, data: bytes, now: float) -> None:
         self._reported_calls.on_message(request, data, self._prepared_statements, now)
 
-    @property
-    def is_between_requests(self) -> bool:
-        return not self._frontend_reader.remaining_bytes
-
-    def inspect_request(self, data: bytes, *, is_complete: bool) -> None:
-        self._reported_calls.inspect_message(data, self._prepared_statements)
-
     # ---- Tracking
 
     def parse_passively(self, direction: int, data: bytes) -> None:
@@ -262,7 +256,10 @@ class PostgresFilter(RequestResponseFilter):
             prepared_name, _, remainder = body.partition(b"\0")
             sql, terminator, parameter_types = remainder.partition(b"\0")
             statement = PreparedStatement(sql, statement_name(sql), bool(terminator), parameter_types)
+            self._prepared_statements.pop(prepared_name, None)  # The new one is the most recently used.
             self._prepared_statements[prepared_name] = statement
+            if len(body) > MAX_PARSED_BYTES:
+                self._shorten_old_statements()
             if self._new_statement is None and not self.command_timer.pending_requests:
                 self._new_statement = statement
             if len(self._prepared_statements) > _MAX_PREPARED_STATEMENTS:
@@ -273,6 +270,16 @@ class PostgresFilter(RequestResponseFilter):
             self._bound_name = ""
         elif kind in b"cf":  # CopyDone or CopyFail
             self._bound_name = None
+
+    def _shorten_old_statements(self) -> None:
+        """Keep only the start of the prepared statements that exceed the connection's share of memory."""
+        total_bytes = 0
+        for statement in reversed(self._prepared_statements.values()):
+            total_bytes += len(statement.sql) + len(statement.parameter_types)
+            if total_bytes > MAX_PREPARED_BYTES:
+                statement.is_complete = statement.is_complete and len(statement.sql) <= MAX_PARSED_BYTES
+                statement.sql = statement.sql[:MAX_PARSED_BYTES]
+                statement.parameter_types = statement.parameter_types[:_MAX_PARAMETER_TYPES_BYTES]
 
     # ---- Fault injection
 

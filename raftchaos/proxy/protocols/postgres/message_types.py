@@ -30,6 +30,7 @@ class BackendType:
     BIND_COMPLETE: Final = b"2"
     CLOSE_COMPLETE: Final = b"3"
     COMMAND_COMPLETE: Final = b"C"
+    COPY_IN: Final = b"G"
     DATA_ROW: Final = b"D"
     EMPTY_QUERY: Final = b"I"
     ERROR: Final = b"E"

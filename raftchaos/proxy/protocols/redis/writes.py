@@ -82,8 +82,9 @@ def _read_assignment(write: Write, command: str, arguments: list[bytes]) -> Writ
         case ("incr" | "decr", []) | ("incrby" | "decrby" | "incrbyfloat", [_]):
             step = text_value(arguments[0] if arguments else b"1")
             result = _with_value(write, writes.increment(step, 1 if command.startswith("incr") else -1))
+            result = result._replace(returns_result=True)
         case "hincrby" | "hincrbyfloat", [field, amount]:
-            result = _with_fields(write, [(field, writes.increment(text_value(amount)))])
+            result = _with_fields(write, [(field, writes.increment(text_value(amount)))])._replace(returns_result=True)
         case "hset" | "hmset" | "hsetnx", _:
             fields = list(zip(arguments[::2], map(text_value, arguments[1::2]), strict=False))
             operation = WriteOperation.INSERT if command == "hsetnx" else WriteOperation.UPSERT

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
 
 import pytest
 
-from raftchaos.proxy.results.calls import CallKind, CallOutcome, CallProtocol
+from raftchaos.proxy.results.calls import CallKind, CallOutcome, CallProtocol, Change, WriteOperation
 from raftchaos.scan.checks import (
     duplicate_write,
     isolation,
@@ -23,7 +24,18 @@ from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.trials import Stage, Trial
 from raftchaos.scan.planning import faults
-from tests.support.scan_traces import REJECTED, RESET, bad, call, good, in_sequence, knowledge_of, loss_of, profile
+from tests.support.scan_traces import (
+    REJECTED,
+    RESET,
+    bad,
+    call,
+    good,
+    in_sequence,
+    knowledge_of,
+    loss_of,
+    profile,
+    sql_transaction,
+)
 
 NO_RESPONSE = Outcome(OutcomeKind.NO_RESPONSE)
 QUERY = call("postgresql", "SELECT carts")
@@ -175,6 +187,27 @@ def test_duplicate_write(normal, observed, expected):
     request = profile("POST /orders", normal)
     trial = planned(duplicate_write, request)[0]
     assert evidence(duplicate_write, request, trial, calls=in_sequence(observed)) == expected
+
+
+def test_a_write_of_unknown_idempotence_neither_passes_nor_is_a_finding():
+    unknown = sql("UPDATE orders", is_idempotent=None)
+    request = profile("POST /orders", sql_transaction(sql("INSERT items"), unknown, "COMMIT"))
+    plans = {each.name: list(duplicate_write.plan(request, each, knowledge_of(request))) for each in request.calls}
+    untested = [name for name, plan in plans.items() if duplicate_write.IDEMPOTENCE_UNKNOWN in plan]
+    assert untested == ["UPDATE orders", "COMMIT"]
+    request = profile("POST /orders", [unknown])
+    calls = in_sequence([sql("UPDATE orders", is_idempotent=None, **RESET), unknown])
+    trial = planned(duplicate_write, request)[0]
+    assert evidence(duplicate_write, request, trial, calls=calls) == duplicate_write.MAY_BE_REPEATABLE
+
+
+@pytest.mark.parametrize(("digest", "rows", "expected"), [("a", 0, None), ("b", 1, duplicate_write.WriteRepeated(2))])
+def test_an_insert_that_skips_its_key_is_repeated_only_with_a_new_key(digest, rows, expected):
+    change = Change(WriteOperation.INSERT, "orders", is_conditional=True)
+    insert = functools.partial(sql, "INSERT orders", is_idempotent=True, change=change, digest="a", rows_changed=1)
+    request = profile("POST /orders", [insert()])
+    calls = in_sequence([insert(**RESET), insert(digest=digest, rows_changed=rows)])
+    assert evidence(duplicate_write, request, planned(duplicate_write, request)[0], calls=calls) == expected
 
 
 def test_no_reply_is_lost_if_a_repetition_is_harmless():

@@ -12,6 +12,7 @@ from raftchaos.scan.checks import redelivery, unsafe_retry
 from raftchaos.scan.history.anomalies import AnomalyKind
 from raftchaos.scan.history.baseline import Baseline
 from raftchaos.scan.model.cases import NotTested
+from tests.support.proxy.changes import record
 from tests.support.repeated_requests import ORDER, READ, SHIPMENT, Service, anomalies, charge, write
 from tests.support.scan_traces import REJECTED, call, knowledge_of, sql_transaction
 
@@ -113,9 +114,11 @@ def test_only_a_savepoint_shows_that_a_part_of_a_transaction_is_optional() -> No
     assert anomalies(judgment) == [(AnomalyKind.MISSING, "orders")]
 
 
-@pytest.mark.parametrize(("condition", "may_expire"), [("key = ? AND created_at > ?", True), ("key = ?", False)])
+@pytest.mark.parametrize(("condition", "may_expire"), [("key = 1 AND created_at > 2", True), ("key = 1", False)])
 def test_a_claim_may_block_retries_if_they_look_at_its_age(condition: str, may_expire: bool) -> None:
-    lookup = call("postgresql", "SELECT claims", statement=f"SELECT state FROM claims WHERE {condition}")
+    lookup = call(
+        "postgresql", "SELECT claims", conditions=record(f"SELECT state FROM claims WHERE {condition}").conditions
+    )
     calls = [lookup, write("INSERT claims"), ORDER]
     judgment = Service(calls).retry(calls, [lookup], status=409)
     assert judgment is unsafe_retry.MAY_BE_LEASE if may_expire else anomalies(judgment)

@@ -159,7 +159,8 @@ def test_a_retry_may_leave_its_work_for_later() -> None:
 
 
 def test_a_rate_limit_may_count_each_attempt() -> None:
-    calls = [call("redis", "INCR", change=write("UPDATE user", value="+").change), ORDER]
+    change = structs.replace(write("UPDATE user", value="+").change, returns_result=True)
+    calls = [call("redis", "INCR", change=change), ORDER]
     assert isinstance(Service(calls, calls).retry(calls, calls), NotTested)
 
 

@@ -10,6 +10,7 @@ from msgspec import structs
 from raftchaos.proxy.results.calls import Call, CallKind
 from raftchaos.scan.checks import duplicate_write, fail_open, race_condition, retry_storm, swallowed_error
 from raftchaos.scan.planning import repetitions
+from tests.support.proxy.changes import record
 from tests.support.repeated_requests import write
 from tests.support.scan_traces import RESET, call, good, interrupted, judged, knowledge_of, profile
 
@@ -70,7 +71,7 @@ def test_the_writes_of_a_script_cannot_be_added_up(command: str) -> None:
 )
 def test_an_unusual_update_may_record_a_failed_read(column: str) -> None:
     def update(name: str) -> Call:
-        return call("postgresql", "UPDATE users", statement=f"UPDATE users SET {name} = ? WHERE id = ?")
+        return call("postgresql", "UPDATE users", change=record(f"UPDATE users SET {name} = $1").change)
 
     request = profile("POST /sync", [LOOKUP, update("email")])
     history = interrupted(request, [structs.replace(LOOKUP, **RESET), update(column)], good())

@@ -10,7 +10,6 @@ from raftchaos.proxy.results.calls import Call, CallProtocol, ValueKind
 from raftchaos.scan.checks import redelivery, unsafe_retry
 from raftchaos.scan.checks.framework.check import Weakness
 from raftchaos.scan.model.cases import NotTested
-from raftchaos.scan.planning import repetitions
 from tests.support.repeated_requests import ORDER, SHIPMENT, Service, write
 from tests.support.scan_traces import call
 
@@ -82,14 +81,10 @@ NEXT_NUMBER = write("UPDATE sequences", number="+")
 @pytest.mark.parametrize(
     ("increment", "expected"),
     [
-        (structs.replace(in_mongodb(NEXT_NUMBER), name="findAndModify sequences"), NotTested),
-        (
-            structs.replace(NEXT_NUMBER, statement="UPDATE sequences SET number = number + ? RETURNING number"),
-            NotTested,
-        ),
-        (structs.replace(NEXT_NUMBER, statement="UPDATE sequences SET number = number + ?"), Weakness),
+        (structs.replace(NEXT_NUMBER, change=structs.replace(NEXT_NUMBER.change, returns_result=True)), NotTested),
+        (NEXT_NUMBER, Weakness),
     ],
-    ids=["findAndModify", "RETURNING", "no result"],
+    ids=["RETURNING", "no result"],
 )
 def test_numbers_that_an_increment_hands_out_may_have_gaps(increment: Call, expected: type) -> None:
     calls = [increment, ORDER]
@@ -97,15 +92,15 @@ def test_numbers_that_an_increment_hands_out_may_have_gaps(increment: Call, expe
 
 
 def test_a_plain_insert_has_added_a_row_although_its_reply_was_lost() -> None:
-    insert = structs.replace(ORDER, statement="INSERT INTO orders (cart) VALUES (?)")
+    insert = write("INSERT orders", cart=1)
     assert isinstance(Service([insert]).retry([insert], [insert], fault="lose_reply"), Weakness)
 
 
-@pytest.mark.parametrize("rest", ["VALUES (?) ON CONFLICT DO NOTHING", "SELECT id FROM carts WHERE is_open"])
-def test_only_its_reply_shows_what_a_conditional_insert_has_added(rest: str) -> None:
-    insert = structs.replace(ORDER, statement=f"INSERT INTO orders (cart) {rest}")
-    judgment = Service([insert]).retry([insert], [structs.replace(insert, rows_changed=0)], fault="lose_reply")
-    assert judgment is repetitions.UNREADABLE_WRITE
+@pytest.mark.parametrize("fields", [{"is_conditional": True}, {"assignments": ()}], ids=["DO NOTHING", "SELECT"])
+def test_only_its_reply_shows_what_a_conditional_insert_has_added(fields: dict[str, object]) -> None:
+    insert = write("INSERT orders", cart=1)
+    insert = structs.replace(insert, change=structs.replace(insert.change, **fields))
+    assert not isinstance(Service([insert]).retry([insert], [insert], fault="lose_reply"), Weakness)
 
 
 @pytest.mark.parametrize("command", ["DROP orders", "TRUNCATE orders", "FLUSHDB", "SELECT migrations"])

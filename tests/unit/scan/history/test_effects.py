@@ -19,6 +19,7 @@ from raftchaos.scan.model.outcomes import ClientFailure, Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import WARM_SENDS, Background, learn_profile
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.workloads.http.content import UsualContent
+from tests.support.proxy.changes import record
 from tests.support.scan_traces import RESET, bad, call, good, in_sequence, interrupted, judged, profile, sample, traits
 
 LOOKUP = call("payments", "GET /users/*")
@@ -33,7 +34,9 @@ def sql(name, **fields):
 
 
 def update(assignments):
-    return sql("UPDATE users", statement=f"UPDATE users SET {assignments} WHERE name = ?")
+    return sql(
+        "UPDATE users", change=record(f"UPDATE users SET {assignments} WHERE name = $9".replace("?", "$1")).change
+    )
 
 
 def learned(samples, background=()):

@@ -1,0 +1,94 @@
+"""Replaces the literals and parameters of a statement by numbered *slots*.
+
+sqlglot's tokenizer would take longer for this than all else together, on every call of a driver that puts the values
+into the text. The servers' default quoting rules are assumed: a backslash escapes in MySQL, and in PostgreSQL only
+within `E'...'`.
+"""
+
+from __future__ import annotations
+
+import itertools
+import re
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from raftchaos.proxy.calls.writes import COMPUTED, Value, opaque_value, text_value
+
+FIRST_SLOT: Final = 1000
+"""The number of the first slot. It tells slots from the small numbers that sqlglot adds as default arguments."""
+_MAX_SLOTS: Final = 5_000
+
+# No group has a possessive quantifier, since Python before 3.11.5 matches those wrongly if they contain a lookahead.
+_WORD: Final = rb"[a-z_\x80-\xff][\w$\x80-\xff]*+"
+_COMMON_TOKENS: Final = rb"""
+    | (?P<binary>0x[\da-f]++|[xb]'[\da-f]*+') | (?P<number>(?:\d++\.?\d*+|\.\d++)(?:e[-+]?\d++)?)"""
+_POSTGRESQL_TOKENS: Final = rb"""
+    (?P<comment>--[^\r\n]*+|/\*(?:(?!/\*).)*?\*/) | \$(?P<parameter>\d{1,5})
+    | e'(?P<escaped>(?:[^'\\]++|\\.|'')*)' | n?'(?P<string>(?:[^']++|'')*)'
+    | (?P<tag>\$\w{0,63}+\$)(?P<verbatim>.*?)(?P=tag) %(common)s
+    | (?P<code>(?:(?![ebnx]')%(word)s | "[^"]*+" | (?!--|/\*|\.\d)[^\w'"$\x80-\xff])+)"""
+_MYSQL_TOKENS: Final = rb"""
+    (?P<comment>(?:--(?=\s)|\#)[^\n]*+|/\*M?!\d*+|/\*.*?\*/|\*/(?!\*)|%(charset)s) | (?P<placeholder>\?)
+    | n?(?P<quote>['"])(?P<escaped>(?:[^'"\\]++|\\.|(?P=quote){2}|(?!(?P=quote))['"])*)(?P=quote) %(common)s
+    | (?P<code>(?:(?![bnx]'|%(charset)s)%(word)s | `[^`]*+` | (?!--\s|/\*|\*/(?!\*)|\.\d)[^\w'"`?\#\x80-\xff])+)"""
+"""MySQL executes the content of a comment that begins with `/*!`, so only its delimiters count as a comment."""
+_PARTS: Final = {b"word": _WORD, b"common": _COMMON_TOKENS, b"charset": rb"_(?:binary|utf8\w*+)(?=\s?x?')"}
+_TOKEN: Final = {
+    mysql: re.compile(tokens % _PARTS, re.DOTALL | re.IGNORECASE | re.VERBOSE)
+    for mysql, tokens in ((False, _POSTGRESQL_TOKENS), (True, _MYSQL_TOKENS))
+}
+_ESCAPE: Final = re.compile(rb"\\(.)|'(')", re.DOTALL)
+_ESCAPED_BYTES: Final = {b"0": b"\0", b"b": b"\b", b"n": b"\n", b"r": b"\r", b"t": b"\t", b"Z": b"\x1a"}
+
+
+class SeparatedStatement(NamedTuple):
+    """A statement whose values are apart from its text."""
+
+    shape: str
+    """The text without comments, in which each value is a literal that holds the number of its slot."""
+    slots: Sequence[re.Match[bytes] | int]
+    """For each slot, the literal, or the position of the parameter from 0."""
+
+    @property
+    def parameter_count(self) -> int:
+        """The number of parameters that a client must supply."""
+        return 1 + max((slot for slot in self.slots if isinstance(slot, int)), default=-1)
+
+    def value(self, parameters: Sequence[Value], slot_number: int) -> Value:
+        """Return the value in a slot, or `COMPUTED` if it is unknown. `parameters` may lack the last ones."""
+        if not 0 <= slot_number - FIRST_SLOT < len(self.slots):
+            return COMPUTED
+        slot = self.slots[slot_number - FIRST_SLOT]
+        if isinstance(slot, int):
+            return parameters[slot] if 0 <= slot < len(parameters) else COMPUTED
+        kind = str(slot.lastgroup)
+        text = slot[kind]
+        if kind == "escaped":
+            text = _ESCAPE.sub(lambda escape: escape[2] or _ESCAPED_BYTES.get(escape[1], escape[1]), text)
+        elif kind == "string":
+            text = text.replace(b"''", b"'")
+        return opaque_value(text) if kind == "binary" else text_value(text)
+
+
+def separate_values(sql: bytes, *, mysql: bool) -> SeparatedStatement | None:
+    """Return the shape and the values of a statement, or None if it has too many, or if one's end is uncertain."""
+    pieces = []
+    slots: list[re.Match[bytes] | int] = []
+    placeholders = itertools.count()
+    offset = 0
+    while offset < len(sql):
+        token = _TOKEN[mysql].match(sql, offset)
+        if token is None or len(slots) > _MAX_SLOTS:
+            return None
+        offset = token.end()
+        kind = token.lastgroup
+        if kind in ("code", "comment"):
+            pieces.append(token[0] if kind == "code" else b" ")
+            continue
+        is_text = kind in ("escaped", "string", "verbatim")
+        pieces.append((b" '%d' " if is_text else b" %d ") % (FIRST_SLOT + len(slots)))
+        if kind == "parameter":
+            slots.append(int(token[kind]) - 1)
+        else:
+            slots.append(next(placeholders) if kind == "placeholder" else token)
+    return SeparatedStatement(b"".join(pieces).decode(errors="replace").strip("; \t\r\n"), slots)

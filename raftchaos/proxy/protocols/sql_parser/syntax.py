@@ -1,0 +1,56 @@
+"""Parses the shape of a statement with sqlglot, within limits that keep the proxy responsive.
+
+The limits count characters, tokens and nodes instead of seconds, so that the result does not depend on the load.
+"""
+
+from __future__ import annotations
+
+import itertools
+import logging
+import re
+from typing import Final
+
+from sqlglot import TokenType, exp
+from sqlglot.dialects.mysql import MySQL
+from sqlglot.dialects.postgres import Postgres
+
+log = logging.getLogger(__name__)
+logging.getLogger("sqlglot").disabled = True  # Its warnings quote the statement.
+
+MAX_SHAPE_LENGTH: Final = 64 * 1024
+"""The number of characters that are parsed for one query. A SELECT of 1,500 columns is shorter."""
+_MAX_TOKENS: Final = 12_000  # They take about 0.15 s, for which other connections wait.
+_MAX_DEPTH: Final = 24  # sqlglot needs about 25 of Python's 1,000 stack frames for each parenthesis.
+_NODES_PER_TOKEN: Final = 8
+"""A tree has fewer nodes than tokens, but the parser backtracks, and the nodes that it discards count too."""
+_DEPTH_CHANGES: Final = {
+    **dict.fromkeys((TokenType.L_PAREN, TokenType.L_BRACKET), 1),
+    **dict.fromkeys((TokenType.R_PAREN, TokenType.R_BRACKET), -1),
+}
+_DIALECTS: Final = {False: Postgres(), True: MySQL()}
+_UNSUPPORTED_MODIFIERS: Final = re.compile(
+    r"\A(?P<verb>insert|replace)(?:\s+(?:low_priority|high_priority|delayed)\b)?"
+    r"|\A(?P<other_verb>update|delete)(?:\s+(?:low_priority|quick|ignore)\b)+"
+    r"|\boverriding\s+(?:system|user)\s+value\b"
+    r"|\A(?P<copy>copy\b.*?\bfrom\s+stdin)\b.*",
+    re.IGNORECASE | re.DOTALL,
+)
+"""Words that sqlglot does not accept, and that change no fact. It also lacks REPLACE, whose syntax is INSERT's."""
+
+
+def parse_shape(shape: str, *, mysql: bool) -> exp.Expr | None:
+    """Return the syntax tree of one statement, or None if it exceeds a limit or is not understood."""
+    text = _UNSUPPORTED_MODIFIERS.sub(
+        lambda match: "insert" if match["verb"] else match["other_verb"] or match["copy"] or "", shape
+    )
+    dialect = _DIALECTS[mysql]
+    try:
+        tokens = dialect.tokenize(text)
+        depths = itertools.accumulate(_DEPTH_CHANGES.get(token.token_type, 0) for token in tokens)
+        if len(tokens) > _MAX_TOKENS or max(depths, default=0) > _MAX_DEPTH:
+            return None
+        [tree] = dialect.parser(max_nodes=_NODES_PER_TOKEN * len(tokens)).parse(tokens, text)
+    except Exception as error:  # noqa: BLE001 - On unexpected input, sqlglot also raises built-in errors.
+        log.debug("An SQL statement counts as unknown, because the parser raised %s.", type(error).__name__)
+        return None
+    return tree

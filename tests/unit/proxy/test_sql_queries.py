@@ -1,0 +1,282 @@
+"""Tests of whole SQL queries as calls: their facts, several statements, pipelines, and the limits of the parser."""
+
+from __future__ import annotations
+
+import logging
+import subprocess
+import sys
+
+import msgspec
+import pytest
+
+from raftchaos.proxy.calls.recorder import CallRecorder
+from raftchaos.proxy.engine.commands import DOWNSTREAM
+from raftchaos.proxy.protocols.mysql.codec import error_payload
+from raftchaos.proxy.protocols.sql_parser.templates import template_of
+from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, ConstraintKind, ConstraintViolation
+from raftchaos.scan.history.totals import TotalEffect
+from raftchaos.scan.history.writes import stored_writes
+from tests.support.paths import REPOSITORY_ROOT
+from tests.support.protocols import mongodb_wire
+from tests.support.protocols.postgresql_wire import READY_FOR_QUERY, postgresql_message
+from tests.support.proxy.changes import digests, record
+from tests.support.proxy.conversations import INSERTED, MONGODB, MYSQL, POSTGRESQL, SYNC, execute, mysql_packet, prepare
+from tests.support.proxy.engine_driver import fault
+
+INSERT = "insert into t values (1)"
+LONG_SELECT = f"select {'a_long_name, ' * 500} b from registrations"
+
+
+def query(sql: str) -> bytes:
+    return postgresql_message(b"Q", sql.encode() + b"\0")
+
+
+def completed(*tags: str) -> bytes:
+    return b"".join(postgresql_message(b"C", tag.encode() + b"\0") for tag in tags)
+
+
+def mysql_ok(rows: int, status: int = 2, sequence_id: int = 1) -> bytes:
+    return mysql_packet(bytes([0, rows, 0, status, 0, 0, 0]), sequence_id)
+
+
+def conditions(call: Call) -> list[str]:
+    return [f"{each.table}.{each.column}:{each.kind}" for each in call.conditions]
+
+
+# ---- Facts
+
+
+@pytest.mark.parametrize(
+    ("sql", "read", "written"),
+    [
+        ('select * from "S".a join b using (i) where exists (select from c, f(1)) for update of b', "s.a b c", ""),
+        ("with w as (select from a) select from w union select from b_2024", "a b_N", ""),
+        ("(select from a) union (select from b)", "a b", ""),
+        ("insert into a select * from b", "b", "a"),
+        ("update a set n = (select 1 from b) from c", "b c", "a"),
+        ("with w as (delete from a returning *) insert into b select * from w", "", "a b"),
+        ("select from a; update b set n = 1; truncate c, d", "a", "b c d"),
+        ("copy (select from a) to stdout", "a", ""),
+        ('copy "a" ("n") from stdin binary;', "", "a"),
+        ("select * into b from a", "a", "b"),
+    ],
+)
+def test_the_tables_of_a_query(sql: str, read: str, written: str) -> None:
+    call = record(sql)
+    assert (set(call.tables_read), set(call.tables_written)) == (set(read.split()), set(written.split()))
+    assert (call.kind is CallKind.WRITE) == bool(written)
+
+
+def test_a_condition_has_the_digest_of_an_equal_assignment() -> None:
+    read = record("select from a x, b where x.id in (7, 8) and now() - b.at > '1 day' and not x.n = 1 and c like 'a'")
+    assert conditions(read) == ["a.id:equal", "a.id:equal", "b.at:order", "a.n:other", ".c:other"]
+    assert [each.digest for each in read.conditions[:2]] == digests(record("insert into a values ('7', 8.0)"))
+    assert record("delete from a where 7 = id").conditions == read.conditions[:1]
+
+
+def test_the_collections_and_conditions_of_mongodb() -> None:
+    recorder = CallRecorder("p", b"key")
+    stages = [{"$match": {"sku": 7, "n": {"$gt": 0}}}, {"$lookup": {"from": "b", "pipeline": [{"$unionWith": "c"}]}}]
+    driver = MONGODB.connect(recorder)
+    driver.client(mongodb_wire.message({"aggregate": "a", "pipeline": stages}))
+    driver.client(mongodb_wire.message({"findAndModify": "a", "query": {"sku": 7}, "update": {"$inc": {"n": 1}}}))
+    read, write = recorder.take().calls[-2:]
+    assert (read.tables_read, conditions(read)) == (("a", "b", "c"), ["a.sku:equal", "a.n:order"])
+    assert (write.tables_written, write.conditions) == (("a",), read.conditions[:1])
+    assert write.changes[0].returns_result
+
+
+@pytest.mark.parametrize(
+    ("sql", "is_conditional", "returns_result"),
+    [
+        ("insert into t values ('on conflict do nothing returning id')", False, False),
+        (f"{INSERT} on conflict do nothing", True, False),
+        ("insert into t select 1 where not exists (select from t) returning id", True, True),
+    ],
+)
+def test_the_clauses_of_an_insert(sql: str, is_conditional: bool, returns_result: bool) -> None:
+    [change] = record(sql).changes
+    assert (change.is_conditional, change.returns_result) == (is_conditional, returns_result)
+
+
+def test_a_violated_constraint_is_named_without_the_values() -> None:
+    recorder = CallRecorder("p", b"key")
+    postgresql = POSTGRESQL.connect(recorder)
+    postgresql.client(query(INSERT))
+    error = b"SERROR\0C23505\0DKey (a)=(%s) already exists.\0nt_key\0\0" % (b"secret" * 99)
+    postgresql.service(postgresql_message(b"E", error) + READY_FOR_QUERY)
+    mysql = MYSQL.connect(recorder)
+    mysql.client(mysql_packet(b"\3" + INSERT.encode()))
+    mysql.service(mysql_packet(error_payload(1062, "23000", "Duplicate entry ' for key 'secret' for key 't_key'"), 1))
+    mongodb = MONGODB.connect(recorder)
+    mongodb.client(mongodb_wire.message({"insert": "t", "documents": [{}]}))
+    text = 'E11000 duplicate key error collection: shop.t index: t_key dup key: { a: "secret" }'
+    mongodb.service(mongodb_wire.reply({"ok": 1.0, "n": 0, "writeErrors": [{"code": 11000, "errmsg": text}]}))
+    violations = [call.violation for call in recorder.take().calls if call.kind is CallKind.WRITE]
+    assert violations == [ConstraintViolation(ConstraintKind.UNIQUE, "t_key")] * 3
+
+
+# ---- Several statements
+
+
+@pytest.mark.parametrize("mysql", [False, True])
+@pytest.mark.parametrize(
+    ("sql", "name", "kind", "in_transaction"),
+    [
+        (f"begin; {INSERT}; commit", "INSERT t", CallKind.WRITE, False),
+        (f"set a = ';'; {INSERT};", "INSERT t", CallKind.WRITE, False),
+        (f"begin; select 1 from u; {INSERT}", "INSERT t", CallKind.WRITE, True),
+        (f"begin; {INSERT}; rollback", "INSERT t", CallKind.ROLLBACK, False),
+        (f"{INSERT}; commit; begin; {INSERT}", "INSERT t", CallKind.UNKNOWN, True),
+        ("set a = 1; begin", "BEGIN", CallKind.BEGIN, False),
+        ("select 1 from u; select ship(1)", "SELECT u", CallKind.UNKNOWN, False),
+        ("select pg_advisory_unlock_all(); close all; reset all", "SELECT", CallKind.CONTROL, False),
+    ],
+)
+def test_a_query_is_described_by_all_of_its_statements(
+    sql: str, name: str, kind: CallKind, in_transaction: bool, mysql: bool
+) -> None:
+    call = record(sql, mysql=mysql)
+    assert (call.name, call.kind, call.in_transaction) == (name, kind, in_transaction)
+
+
+@pytest.mark.parametrize("mysql", [False, True])
+def test_each_write_of_a_query_that_commits_counts(mysql: bool) -> None:
+    recorder = CallRecorder("p", b"key")
+    driver = (MYSQL if mysql else POSTGRESQL).connect(recorder)
+    sql = "insert into t values (1), (2); update u set n = n + 1 where n < 0; delete from v; commit"
+    if mysql:
+        driver.client(mysql_packet(b"\3begin"))
+        driver.service(mysql_ok(0, status=3))
+        driver.client(mysql_packet(b"\3" + sql.encode()))
+        driver.service(mysql_ok(2, status=11))
+        driver.service(mysql_ok(0, 11, 2) + mysql_ok(3, 11, 3) + mysql_ok(0, 2, 4))
+        driver.client(mysql_packet(b"\3select * from t"))
+    else:
+        driver.client(query("begin"))
+        driver.service(completed("BEGIN") + b"Z\0\0\0\5T")
+        driver.client(query(sql))
+        driver.service(completed("INSERT 0 2", "UPDATE 0", "DELETE 3", "COMMIT") + READY_FOR_QUERY)
+        driver.client(query("select * from t"))
+    calls = recorder.take().calls
+    counts = TotalEffect(stored_writes(calls)).counts
+    assert {quantity.name: count for quantity, count in counts.items()} == {"t": 2, "v": -3}
+    assert [call.in_transaction for call in calls] == [False, True, False]
+
+
+@pytest.mark.parametrize(
+    ("ending", "stored_count"),
+    [(INSERTED + READY_FOR_QUERY, 2), (postgresql_message(b"E", b"C23505\0\0") + READY_FOR_QUERY, 0), (b"", 0)],
+)
+def test_a_pipeline_is_one_transaction_up_to_its_sync(ending: bytes, stored_count: int) -> None:
+    recorder = CallRecorder("p", b"key")
+    driver = POSTGRESQL.connect(recorder)
+    driver.client(execute(b"s1") + postgresql_message(b"H"))
+    driver.service(INSERTED)
+    recorder.take()
+    driver.client(execute(b"s1") + SYNC + execute(b"s1") + SYNC)
+    driver.service(ending)
+    calls = sorted(recorder.take().calls, key=lambda call: call.id)
+    assert [(call.in_transaction, call.commits) for call in calls] == [(True, False), (True, True), (False, False)]
+    assert len(stored_writes(calls)) == stored_count
+
+
+def test_each_command_of_a_mysql_batch_has_its_own_reply() -> None:
+    recorder = CallRecorder("p", b"key")
+    driver = MYSQL.connect(recorder, fault("lose_reply", call={"name": "INSERT t", "number": 2, "count": 1}))
+    driver.client(mysql_packet(b"\3" + INSERT.encode()) * 3)
+    for byte in mysql_ok(1) + mysql_ok(2):
+        driver.service(bytes([byte]))
+    assert driver.sent[DOWNSTREAM] == mysql_ok(1)
+    calls = recorder.take().calls
+    assert [call.rows_changed for call in calls] == [1, 2, None]
+    assert [call.outcome is CallOutcome.ANSWERED for call in calls] == [True, False, False]
+
+
+def test_a_copy_gets_its_data_before_the_reply_is_lost() -> None:
+    recorder = CallRecorder("p", b"key")
+    driver = POSTGRESQL.connect(recorder, fault("lose_reply"))
+    driver.client(query("copy t from stdin"))
+    driver.service(postgresql_message(b"G", bytes(3)))
+    driver.client(postgresql_message(b"d", b"1\n") + postgresql_message(b"c"))
+    driver.service(completed("COPY 1") + READY_FOR_QUERY)
+    assert driver.sent[DOWNSTREAM] == postgresql_message(b"G", bytes(3))
+    assert recorder.take().calls[0].rows_changed == 1
+
+
+# ---- Limits
+
+
+@pytest.mark.parametrize("mysql", [False, True])
+@pytest.mark.parametrize("is_prepared", [False, True])
+def test_a_long_select_is_read_whole(is_prepared: bool, mysql: bool) -> None:
+    call = record(LONG_SELECT, mysql=mysql, is_prepared=is_prepared)
+    assert (call.name, call.kind, call.tables_read) == ("SELECT registrations", CallKind.READ, ("registrations",))
+    assert call.statement == "select ... from registrations"
+
+
+def test_a_statement_that_was_cut_before_the_scan_is_unknown_and_names_no_table() -> None:
+    recorder = CallRecorder("p", b"key")
+    driver = POSTGRESQL.connect()
+    driver.client(prepare(b"select a".ljust(4096 - len(b"from regis") - 8) + b"from registrations", b"s"))
+    driver.set_faults(recorder)
+    driver.client(execute(b"s"))
+    assert [(call.name, call.kind) for call in recorder.take().calls] == [("SELECT", CallKind.UNKNOWN)]
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        pytest.param(f"'{'x' * 300_000}'", id="bytes"),
+        pytest.param("x" * 70_000, id="characters"),
+        pytest.param(f"array[{'1,' * 5_100}1]", id="values"),
+        pytest.param(f"array[{'b,' * 6_100}b]", id="tokens"),
+        pytest.param(f"{'(' * 30}1{')' * 30}", id="depth"),
+        pytest.param(f"1{'; update t set a = 1' * 200}", id="statements"),
+    ],
+)
+def test_a_write_beyond_a_limit_is_unknown(value: str) -> None:
+    call = record(f"update t set a = {value}")
+    assert (call.name, call.kind, call.is_idempotent, call.change) == ("UPDATE t", CallKind.WRITE, None, None)
+
+
+def test_statements_that_differ_only_in_values_are_parsed_once() -> None:
+    template_of.cache_clear()
+    for number in range(3):
+        record(f"update t set a = {number}, b = 'text {number}' /* request {number} */")
+    assert template_of.cache_info().misses == 1
+
+
+@pytest.mark.parametrize("mysql", [False, True])
+def test_no_value_reaches_the_log_or_the_trace(mysql: bool, caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level(logging.DEBUG)
+    statements = [
+        "update t set a = 'secret' where ) -- secret",
+        "update t set a = 'secret",
+        "select json_extract(a, 'secret['), b -> 'secret' from t where c = 'secret'",
+        "insert into 'secret' ('secret') values (1)",
+        "merge secret with nothing" if mysql else "select $$secret$$ from t",
+    ]
+    calls = [record(sql, mysql=mysql) for sql in statements]
+    assert "secret" not in caplog.text
+    assert b"secret" not in msgspec.json.encode(calls[:4])
+
+
+def test_only_a_scan_loads_the_parser() -> None:
+    program = """
+import sys
+import raftchaos.proxy.__main__
+from tests.support.proxy.changes import record
+from tests.support.proxy.conversations import MYSQL, POSTGRESQL
+from tests.support.proxy.engine_driver import fault
+for conversation in (MYSQL, POSTGRESQL):
+    reset = fault("reset_peer", call={"name": "INSERT orders"})
+    conversation.call(conversation.connect(reset), 0)
+    print(reset.affected_call_count, "sqlglot" in sys.modules)
+record("select a from t")
+print("sqlglot" in sys.modules)
+"""
+    result = subprocess.run(
+        [sys.executable, "-c", program], cwd=REPOSITORY_ROOT, capture_output=True, text=True, check=True, timeout=100
+    )
+    assert result.stdout.split() == ["1", "False", "1", "False", "True"]
