@@ -168,7 +168,8 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
             evidence=WriteRepeated(times_sent, has_key, acknowledged_write=write.name),
             cause=f"{write.proxy}:{write.name}:resent",
             call=write,
-            symptom_of=("transaction_conflict",),
+            # One idempotency key also ends the duplicate after a lost reply. A message has none.
+            symptom_of=("transaction_conflict",) if write.is_message else ("transaction_conflict", CHECK.name),
             spans_dependencies=True,
         )
     return judgment
