@@ -1,7 +1,7 @@
 """The startup check: a start during an outage does no lasting harm.
 
-It is a weakness if a response stays wrong after the outage, or if a connection, a periodic call, a subscription or a
-job stays away, although a normal start cures that. So is a failed start without a dependency which no request needs.
+It is a weakness if a response stays wrong after the outage, or a connection, a write, a job, a periodic call or a
+subscription stays away, although a normal start cures that. So is a failed start without an optional dependency.
 
 Not a finding: waiting for a required dependency, or exiting so that a supervisor tries again. Neither is a value that
 any start changes, that keeps changing, or that is refreshed within six times `--timeout`.
@@ -25,6 +25,7 @@ from raftchaos.scan.wording.sentences import describe_deviations, describe_exit,
 _TITLES: Final = {
     "never_connects": "No connection to {} after a start without it",
     "wrong_state": "Wrong responses after a start without {}",
+    "work_skipped": "Requests succeed without their writes after a start without {}",
     "work_stopped": "No background work after a start without {}",
 }
 
@@ -33,6 +34,8 @@ def judge(history: StartHistory, settings: ScanSettings) -> Judgment:
     grace_seconds = SWEEP_FACTOR * settings.recovery_seconds
     if history.deviations.lacks(CallOrigin.CONNECTION):
         return Weakness(harms.STAYS_DEGRADED, history, "never_connects", grace_seconds)
+    if history.deviations.lacks(CallOrigin.REQUEST):
+        return Weakness(harms.STAYS_DEGRADED, history, "work_skipped", grace_seconds)
     if history.deviations:
         cause = "wrong_state" if history.deviations.wrong_responses else "work_stopped"
         return Weakness(harms.STAYS_DOWN, history, cause, grace_seconds)

@@ -18,8 +18,11 @@ from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.evidence.timeline import response_text
 from raftchaos.scan.history.aftermath import CallOrigin, Deviations, MissingCall
 from raftchaos.scan.history.deployments import DeploymentTrial, StartHistory
+from raftchaos.scan.history.effects import count_calls
+from raftchaos.scan.history.essential_writes import essential_writes
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.model.content import StableContent
+from raftchaos.scan.model.profiles import CallKey
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.planning.deployments import is_health_check
 from raftchaos.scan.procedures.aftermath import RESEND_PAUSE_SECONDS, background_keys
@@ -44,6 +47,8 @@ class StartProcedure:
         self._aftermath = service.health.aftermath
         self._normal: dict[str, StableContent] = {}
         """The content of each reading request, without the values that a normal start has changed."""
+        self._ceased_writes: set[CallKey] = set()
+        """The usual writes that not even a normal start has brought back, as when the scan has used up a quota."""
 
     async def prepare(self) -> None:
         """Note the normal responses if the service is working, and stop it."""
@@ -122,6 +127,8 @@ class StartProcedure:
         if not deviations and self._is_running():
             names = (profile.name for profile in profiles if self._service.health.has_later_work(profile.name))
             deviations = await self._aftermath.compare_work(names, self._aftermath.usual_background_calls(), seconds)
+        if not deviations:
+            deviations = await self._compare_effects(reverted_at, seconds)
         if not self._is_running():  # A supervisor would now give it a normal start.
             return replace(history, exit_code=self._target.exit_code())
         history = replace(history, waited_seconds=now() - reverted_at)
@@ -160,6 +167,21 @@ class StartProcedure:
             await self._tracer.watch(RESEND_PAUSE_SECONDS)
         return Deviations()
 
+    async def _compare_effects(self, since: float, seconds: float) -> Deviations:
+        """Send each request until the service has at least tried its essential writes since some time."""
+        started_at = now()
+        await self._tracer.refresh()
+        for profile in self._knowledge.working_profiles:
+            keys = [write.key for write in essential_writes(profile, self._knowledge.classifier)]
+            keys = [key for key in keys if key not in self._ceased_writes]
+            while keys := [key for key in keys if key not in count_calls(self._tracer.calls_since(since))]:
+                if now() - started_at >= seconds or not self._is_running():
+                    calls = tuple(MissingCall(CallOrigin.REQUEST, *key, profile.name) for key in keys)
+                    return Deviations(now() - started_at, calls)
+                await self._service.send(profile.name)
+                await self._tracer.watch(RESEND_PAUSE_SECONDS)
+        return Deviations()
+
     async def _cured_by_normal_start(self, deviations: Deviations) -> Deviations:
         """Return the deviations that a normal start ends. Later trials do not look at the others."""
         health = self._service.health
@@ -179,6 +201,9 @@ class StartProcedure:
         if deviations.lacks(CallOrigin.CONNECTION):
             dependency = deviations.missing_calls[0].dependency
             lasting = await self._compare_connection(dependency, started_at, now() - started_at + health.work_seconds)
+        elif deviations.lacks(CallOrigin.REQUEST):
+            lasting = await self._compare_effects(started_at, health.work_seconds)
+            self._ceased_writes.update((call.dependency, call.name) for call in lasting.missing_calls)
         else:
             lasting = await self._aftermath.compare_work_again(deviations, health.work_seconds)
         self._aftermath.finished_calls.update(background_keys(lasting))

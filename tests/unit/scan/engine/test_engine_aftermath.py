@@ -33,12 +33,13 @@ class BusyService:
         self._tasks: list[asyncio.Task[None]] = []
         self._has_failed = False
         self._has_worker = False
+        self._may_order = True
         self.weakness: str | None = None
         self.remaining_polls = 1_000_000
         """These are not renewed by a start, like the steps of a migration."""
 
     async def order(self) -> int:
-        if not await self._dependencies.call("a"):
+        if self._may_order and not await self._dependencies.call("a"):
             self._has_failed = True
             return 503
         self._tasks.append(asyncio.create_task(self._do_job()))
@@ -52,6 +53,7 @@ class BusyService:
     async def _start_worker(self) -> None:
         is_connected = await self._dependencies.connect("a")
         self._has_worker = is_connected or self.weakness != "a failed start stops the worker"
+        self._may_order = is_connected or self.weakness != "a failed start turns orders off"
 
     async def _poll(self) -> None:
         if not await self._dependencies.connect("b") and self.weakness == "a failed start stops the poller":
@@ -123,6 +125,7 @@ async def service(dependencies: Dependencies) -> AsyncIterator[BusyService]:
         ("a failed request stops the worker", "retry_storm", "recovery:a:work_stopped"),
         ("a failed request stops the poller", "retry_storm", "background:a:poller"),
         ("a failed start stops the worker", "startup", "startup:a:work_stopped"),
+        ("a failed start turns orders off", "startup", "startup:a:work_skipped"),
         ("a failed start stops the poller", "startup", "startup:b:work_stopped"),
     ],
 )
