@@ -31,6 +31,8 @@ _PUBLIC_OPTIONS: Final = frozenset(
         "hosts",
         "proxies",
         "webhooks",
+        "data_tables",
+        "log_tables",
         "included",
         "excluded",
         "stop_signal",

@@ -41,6 +41,7 @@ if TYPE_CHECKING:
     from raftchaos.scan.compose.options import ComposeOptions
     from raftchaos.scan.inputs.openapi import OperationOptions
     from raftchaos.scan.inputs.plan import ApplicationFile, ScanPlan, WorkerPlan
+    from raftchaos.scan.model.roles import TableOverrides
     from raftchaos.scan.planning.shards import Shard
     from raftchaos.scan.results.scan_result import ScanResult
     from raftchaos.scan.workflow.scan import Scan
@@ -78,6 +79,7 @@ _OPTION_GROUPS: Final = {
     ),
     "Where faults go": ("--allow-host", "--ca-file", "--proxy", "--dry-run"),
     "What to check": ("--replay", "--check", "--skip-check", "--check-file", "--verify", "--timeout", "--max-duration"),
+    "What your tables hold": ("--data-table", "--log-table"),
     "The worker of a job queue": (
         "--enqueue",
         "--done",
@@ -125,6 +127,8 @@ class _Options:
     allow_writes: bool
     verify: str | None
     webhooks: tuple[str, ...]
+    data_tables: tuple[str, ...]
+    log_tables: tuple[str, ...]
     enqueue: str | None
     done: str | None
     done_command: str | None
@@ -244,6 +248,20 @@ class _ScanCommand(CommandWithConfig):
     metavar="'METHOD PATH'",
     multiple=True,
     help="A request whose sender reads only the status, and so misses an error in the body. Repeatable.",
+)
+@click.option(
+    "--data-table",
+    "data_tables",
+    metavar="TABLE[.COLUMN]",
+    multiple=True,
+    help="It holds data, whatever the scan guesses from its name. May contain *. Repeatable.",
+)
+@click.option(
+    "--log-table",
+    "log_tables",
+    metavar="TABLE[.COLUMN]",
+    multiple=True,
+    help="It is a log, a cache or the like, whose writes may be lost or repeated. May contain *. Repeatable.",
 )
 @click.option(
     "--enqueue",
@@ -475,8 +493,17 @@ def _worker_plan(options: _Options) -> WorkerPlan | None:
         if selector.partition(" ")[0] not in _TRIALS:
             hint = f"use one of {', '.join(_TRIALS)}, or a name such as 'lost_reply BLMOVE'"
             raise UsageError(f"there is no trial {selector!r}", hint=hint)
-    settings = WorkerSettings(options.recover_within, options.exactly_once, options.trials)
+    settings = WorkerSettings(options.recover_within, options.exactly_once, options.trials, _table_overrides(options))
     return WorkerPlan(_split_command("--enqueue", options.enqueue), done, options.fault_producer, settings)
+
+
+def _table_overrides(options: _Options) -> TableOverrides:
+    from raftchaos.scan.model.roles import TableOverrides
+
+    for name in options.data_tables:
+        if name in options.log_tables:
+            raise UsageError(f"found {name!r} in both --data-table and --log-table", hint="name it in only one of them")
+    return TableOverrides(data=options.data_tables, logs=options.log_tables)
 
 
 def _split_command(option: str, text: str) -> tuple[str, ...]:
@@ -609,6 +636,7 @@ def _build_plan(options: _Options, accepted: Sequence[AcceptedFinding]) -> ScanP
             recovery_seconds=options.timeout,
             budget_seconds=budget_seconds,
             webhooks=options.webhooks,
+            tables=_table_overrides(options),
             stop_signal=signal.Signals[options.stop_signal],
             stop_grace_seconds=options.stop_grace_period,
         ),

@@ -23,6 +23,7 @@ from raftchaos.cli.views.output import (
 from raftchaos.cli.views.progress import progress_bar
 from raftchaos.cli.views.scan_findings import FindingsView
 from raftchaos.cli.views.scan_text import COLUMN_GAP, first_destinations, one_line, wrap
+from raftchaos.common.schema.errors import spelling_hint
 from raftchaos.experiments.report.scan.findings import check_label
 from raftchaos.experiments.report.text import count_of
 from raftchaos.scan.results import progress
@@ -114,6 +115,8 @@ class ScanDisplay:
                 is_batch_job = any(request.normal_outcome.exit_code is not None for request in requests)
                 subject = "the command as a batch job" if is_batch_job else count_of(len(requests), "request")
                 self._print_targets(f"Scanning {subject}.", dependencies)
+            case progress.TableNotFound():
+                self.print_line(one_line(_describe_unknown_table(event)))
             case progress.WorkerMeasured(dependencies, jobs_per_second, backlog):
                 self.print_line(f"The worker does {jobs_per_second:.1f} jobs per second.")
                 self._print_targets(f"Scanning it with backlogs of {count_of(backlog, 'job')}.", dependencies)
@@ -207,3 +210,9 @@ class ScanDisplay:
             lines += [line for text in first_destinations(untouched) for line in wrap(text, "  ", "    ")]
         for line in lines:
             self.print_line(line)
+
+
+def _describe_unknown_table(event: progress.TableNotFound) -> str:
+    option = "--data-table" if event.is_data else "--log-table"
+    hint = spelling_hint(event.pattern, event.known_tables) if event.known_tables else "the scan has seen no table"
+    return f"warning: {option} {event.pattern!r} names no table or column that was used without faults; {hint}"

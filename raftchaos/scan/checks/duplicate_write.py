@@ -34,6 +34,7 @@ from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
+from raftchaos.scan.model.roles import Basis, Classification, Role
 from raftchaos.scan.model.trials import Procedure
 from raftchaos.scan.planning import faults, interruptions
 from raftchaos.scan.planning.knowledge import Knowledge
@@ -144,13 +145,15 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         # A notification may only announce what its transaction stores, and a POST may be a query or a metric.
         may_notify = is_live_notification(write) and (write.in_transaction or is_acknowledged)
         may_query = is_acknowledged or (traits_of(write.protocol).is_http and not write.idempotency_key_digest)
-        is_minor = may_notify or (may_query and knowledge.classifier.classify(write, profile).role.may_be_lost)
+        classification = knowledge.classifier.classify(write, profile)
+        if classification == Classification(Role.BOOKKEEPING, Basis.OPTION):
+            continue
+        is_minor = may_notify or (may_query and classification.role.may_be_lost)
         is_proven = is_certain and surely_writes(write, profile) and not _is_unknown(write)
         if is_minor or only_takes_number(write, profile) or not is_proven:
             judgment = MAY_BE_REPEATABLE
             continue
-        # What a reading request writes is usually a counter or a log.
-        severity = harms.DATA_DOUBLED if profile.writes else harms.RECORD_WRONG
+        severity = harms.RECORD_WRONG if classification.role.may_be_lost else harms.DATA_DOUBLED
         has_key = bool(write.idempotency_key_digest)
         is_relayed = _comes_from_outbox(write, comparison, knowledge)
         if not is_acknowledged and (write.is_message or is_relayed):
@@ -249,5 +252,6 @@ CHECK = Check(
     plan=plan,
     judge=judge,
     describe=describe,
+    compares_requests=True,
     judges_all_trials=True,
 )

@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple, TypeVar
 
 from raftchaos.proxy.results.calls import Call, CallProtocol, WriteOperation
-from raftchaos.scan.history.classifier import WRITE_OF_READERS, Classifier
+from raftchaos.scan.history.classifier import Classifier, table_of
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect
 from raftchaos.scan.history.transactions import returns_data
@@ -114,7 +114,7 @@ class Baseline:
     ) -> Baseline:
         """Return a baseline without runs. `profiles` are those of all requests, in order."""
         classifier = Classifier.of(profiles, overrides)
-        writes = [write for write in profile.last_calls if classifier.classify(write, profile) == WRITE_OF_READERS]
+        writes = [write for write in profile.last_calls if classifier.is_write_of_readers(write, table_of(write))]
         writes += stored_writes(background.calls)
         return cls(
             profile=profile,
@@ -175,7 +175,8 @@ class Baseline:
         """Return the role of a quantity. A column has its own, unless its whole table is incidental."""
         if quantity not in self.once.writes:
             return self.classifier.classify_table(quantity.name, self.profile).role
-        role = self.classifier.classify(self.first_write(quantity), self.profile).role
+        table = None if quantity.is_outside else quantity.name
+        role = self.classifier.classify(self.first_write(quantity), self.profile, table).role
         if quantity.column is None or role.is_incidental:
             return role
         return self.classifier.classify_column(quantity.name, quantity.column).role

@@ -1,8 +1,9 @@
 """Tells the tables and columns that hold data from logs, caches and other records. The first rule that applies decides:
 
 1. The user's options.
-2. Evidence. A write that a reading request makes too is bookkeeping, as with the state of a login. A table that any
-   request reads or updates holds data, unless reading requests write it.
+2. Evidence. What reading requests write too is bookkeeping: a whole table if they set at least half of its columns, as
+   with the state of a login, and otherwise only that write, as with a count of views. A table that any request reads or
+   updates holds data, unless reading requests write it.
 3. A guess from the name. This module has all words from which the checks guess what a write is for.
 """
 
@@ -15,7 +16,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from raftchaos.proxy.results.calls import Call, CallKind, ValueKind, WriteOperation
+from raftchaos.proxy.results.calls import Call, CallKind, Change, ValueKind, WriteOperation
 from raftchaos.scan.model.profiles import CallKey, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.roles import Basis, Classification, Role, TableOverrides
@@ -42,7 +43,6 @@ _QUERY_WORDS: Final = re.compile(
     r"\b(search|msearch|query|graphql|find|filter|list|lookup|get|mget|count|check|verify|validate|introspect|token"
     r"|login|auth|preview|render|embeddings)\b"
 )
-WRITE_OF_READERS: Final = Classification(Role.BOOKKEEPING, Basis.EVIDENCE)
 _MIN_HISTORY_WRITERS: Final = 4
 """Two or three requests may well share a table that matters, as deposits, withdrawals and transfers share a ledger."""
 
@@ -71,20 +71,31 @@ def table_of(call: Call) -> str:
     return call.name.partition(" ")[2] if call.change is None else call.change.table
 
 
-def _updated_columns(call: Call) -> list[str]:
-    if call.change is None or call.change.operation is WriteOperation.INSERT:
-        return []
-    return [assignment.column for assignment in call.change.assignments]
+def tables_written_by(call: Call) -> tuple[str, ...]:
+    """Return the tables that a write changes. A query with several statements may have more than one."""
+    return call.tables_written or (table_of(call),)
 
 
 def tables_used_by(calls: Iterable[Call]) -> frozenset[str]:
     """Return the tables that some calls read or update. Redis gives no such evidence, since its reads show no keys."""
-    in_database = (call for call in calls if traits_of(call.protocol).is_database)
-    return frozenset(
-        table_of(call)
-        for call in in_database
-        if call.kind is CallKind.READ or _updated_columns(call) or call.name.upper().startswith("UPDATE")
-    )
+    tables: set[str] = set()
+    for call in (call for call in calls if traits_of(call.protocol).is_database):
+        tables.update(call.tables_read, (change.table for change in call.changes if _updated_columns(change)))
+        if call.kind is CallKind.READ or call.name.upper().startswith("UPDATE"):
+            tables.add(table_of(call))
+    return frozenset(tables)
+
+
+def _updated_columns(change: Change) -> list[str]:
+    return [] if change.operation is WriteOperation.INSERT else [each.column for each in change.assignments]
+
+
+def _count_set_columns(calls: Iterable[Call]) -> Counter[str]:
+    """Count, for each table of a database, the columns that some calls set other than by an increment."""
+    changes = (change for call in calls if traits_of(call.protocol).is_database for change in call.changes)
+    assignments = ((change.table, each) for change in changes for each in change.assignments)
+    columns = {(table, each.column) for table, each in assignments if each.kind is not ValueKind.INCREMENT}
+    return Counter(table for table, _ in columns)
 
 
 @dataclass(frozen=True)
@@ -95,20 +106,27 @@ class Classifier:
     data_tables: frozenset[str] = frozenset()
     writes_of_readers: frozenset[tuple[CallKey, str]] = frozenset()
     """The key and the table of each write that a reading request makes."""
+    tables_of_readers: frozenset[str] = frozenset()
+    """The tables in which reading requests set at least half of the columns that any request sets."""
     shared_tables: frozenset[str] = frozenset()
     """The tables that many different requests write. Without any evidence, they are taken for a history of changes."""
 
     @classmethod
     def of(cls, profiles: Sequence[RequestProfile], overrides: TableOverrides) -> Classifier:
         """Collect the evidence from the regular calls of all requests, which are the same in each shard and replay."""
-        of_readers = [write.example for profile in profiles if not profile.writes for write in profile.effect]
+        writes = [write.example for profile in profiles if not profile.writes for write in profile.effect]
+        all_columns = _count_set_columns(call for profile in profiles for call in profile.last_calls)
+        of_readers = frozenset((call_key(write), table) for write in writes for table in tables_written_by(write))
         used_tables = tables_used_by(call for profile in profiles for call in profile.last_calls)
         effects = {frozenset((write.key, table_of(write.example)) for write in each.effect) for each in profiles}
         writers = Counter(write for effect in effects for write in effect)
         return cls(
             overrides=overrides,
-            data_tables=used_tables.difference(map(table_of, of_readers)),
-            writes_of_readers=frozenset((call_key(write), table_of(write)) for write in of_readers),
+            data_tables=used_tables.difference(table for _, table in of_readers),
+            writes_of_readers=of_readers,
+            tables_of_readers=frozenset(
+                table for table, count in _count_set_columns(writes).items() if 2 * count >= all_columns[table]
+            ),
             shared_tables=frozenset(table for (_, table), count in writers.items() if count >= _MIN_HISTORY_WRITERS),
         )
 
@@ -116,6 +134,8 @@ class Classifier:
         """Classify a table that a request or a job writes."""
         if (role := self.overrides.role_of(table)) is not None:
             return Classification(role, Basis.OPTION)
+        if table in self.tables_of_readers:
+            return Classification(Role.BOOKKEEPING, Basis.EVIDENCE)
         if table in self.data_tables:
             return Classification(Role.DATA, Basis.EVIDENCE)
         # The name of a webhook only says how it arrives.
@@ -128,17 +148,27 @@ class Classifier:
             return Classification(role, Basis.OPTION)
         return Classification(_guess(_COLUMN_WORDS, column), Basis.GUESS)
 
-    def classify(self, write: Call, request: RequestProfile) -> Classification:
-        """Classify a write of a request. It has the role of its table, unless it sets only columns like `last_seen`."""
-        table = table_of(write)
+    def classify(self, write: Call, request: RequestProfile, table: str | None = None) -> Classification:
+        """Classify a write to a table. It has the table's role, unless it sets only columns such as `last_seen`.
+
+        Without `table`, return the result for the one of its tables that matters most.
+        """
+        if table is None:
+            results = (self.classify(write, request, each) for each in tables_written_by(write))
+            return max(results, key=lambda result: list(Role).index(result.role))
         of_table = self.classify_table(table, request)
-        if of_table.basis is not Basis.OPTION and (call_key(write), table) in self.writes_of_readers:
-            return WRITE_OF_READERS
-        if write.is_message or traits_of(write.protocol).is_http:  # Whatever it is called, it acts elsewhere.
+        if self.is_write_of_readers(write, table):
+            return Classification(Role.BOOKKEEPING, Basis.EVIDENCE)
+        if write.is_message or traits_of(write.protocol).is_http:  # Even if it is called an event, it has an effect.
             return of_table if of_table.role.may_be_lost else Classification(Role.DATA, of_table.basis)
-        columns = [self.classify_column(table, column) for column in _updated_columns(write)]
+        names = (name for change in write.changes if change.table == table for name in _updated_columns(change))
+        columns = [self.classify_column(table, name) for name in names]
         is_last_use = columns and all(column.role.may_be_lost for column in columns)
         return columns[0] if is_last_use and not of_table.role.may_be_lost else of_table
+
+    def is_write_of_readers(self, write: Call, table: str) -> bool:
+        """Return whether a reading request makes the same write, to a table whose role the user has not named."""
+        return (call_key(write), table) in self.writes_of_readers and self.overrides.role_of(table) is None
 
     def may_be_essential(self, name: str) -> bool:
         """Return whether a write of which only the name is known seems to be neither a query nor bookkeeping."""

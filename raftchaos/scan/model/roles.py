@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import glob
 from dataclasses import dataclass
 from enum import StrEnum
 from fnmatch import fnmatchcase
@@ -74,6 +75,13 @@ class TableOverrides:
         if any(selects(pattern, table, column) for pattern in self.data):
             return Role.DATA
         return Role.BOOKKEEPING if any(selects(pattern, table, column) for pattern in self.logs) else None
+
+    def contradicting(self, guess: TableGuess) -> TableOverrides:
+        """Return these patterns, and those that give the tables of a guess the opposite role."""
+        patterns = tuple(map(glob.escape, guess.tables))
+        if guess.is_data:
+            return TableOverrides(self.data, (*self.logs, *patterns))
+        return TableOverrides((*self.data, *patterns), self.logs)
 
 
 NO_OVERRIDES: Final = TableOverrides()

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from raftchaos.common.errors import UsageError
 from raftchaos.experiments.results.scan_report import CaseStatus
 from raftchaos.scan.model.cases import Case, Gap
+from raftchaos.scan.model.roles import NO_OVERRIDES
 from raftchaos.scan.results.same_cause import join_same_cause, with_joined_fingerprints
 from raftchaos.scan.results.scan_result import Finding, ScannedShard, ScanResult, severity_rank
 
@@ -85,10 +86,12 @@ def _options_of(result: ScanResult) -> dict[str, object]:
         "--fail-on": shard.fail_on,
         "--min-coverage": shard.min_coverage,
         "--timeout": shard.settings.timeout_seconds,
+        "--data-table": set(shard.settings.tables.data),
+        "--log-table": set(shard.settings.tables.logs),
         "--verify": shard.has_verification,
         # A shard that has run out of time may be repeated with more.
         "their options for recovery, webhooks or stopping": dataclasses.replace(
-            shard.settings, budget_seconds=0.0, startup_seconds=0.0
+            shard.settings, budget_seconds=0.0, startup_seconds=0.0, tables=NO_OVERRIDES
         ),
     }
 

@@ -24,6 +24,15 @@ class LearningFinished:
 
 
 @dataclass(frozen=True)
+class TableNotFound:
+    """A pattern of the user names nothing that was used without faults. A fault may still reveal such a table."""
+
+    pattern: str
+    is_data: bool
+    known_tables: tuple[str, ...]
+
+
+@dataclass(frozen=True)
 class TrialStarted:
     """The scan is about to inject faults."""
 
@@ -59,4 +68,12 @@ class WorkerMeasured:
     """The number of jobs that are enqueued before a fault."""
 
 
-ScanEvent = LearningStarted | LearningFinished | TrialStarted | FindingConfirmed | ServiceRestarting | WorkerMeasured
+ScanEvent = (
+    LearningStarted
+    | LearningFinished
+    | TableNotFound
+    | TrialStarted
+    | FindingConfirmed
+    | ServiceRestarting
+    | WorkerMeasured
+)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 from typing import Final, assert_never
 
 from raftchaos.common.text import format_names
@@ -10,6 +11,7 @@ from raftchaos.experiments.report.text import format_duration, format_latency
 from raftchaos.scan.history.aftermath import CallOrigin, Deviations, WrongResponse
 from raftchaos.scan.model.cases import Site
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.model.roles import TableGuess
 from raftchaos.scan.results.scan_result import NeededRestart
 
 _METHOD_AND_PATH: Final = re.compile("[A-Z]+ /")
@@ -68,6 +70,16 @@ def precise_duration(seconds: float) -> str:
 def describe_exit(exit_code: int) -> str:
     """Return how a command ended, as a phrase that follows its name. A negative code stands for a signal."""
     return f"was killed by signal {-exit_code}" if exit_code < 0 else f"exited with code {exit_code}"
+
+
+def describe_guess(guess: TableGuess) -> str:
+    """Return the sentences that name a guess, and the option that corrects it. The last one has no full stop."""
+    names = without_backticks(format_names(guess.tables))
+    option = "--log-table" if guess.is_data else "--data-table"
+    options = without_backticks(" ".join(f"{option} {shlex.quote(table)}" for table in guess.tables))
+    if guess.is_data:
+        return f"The scan only guesses that the rows in {names} are data. If they are a log, pass `{options}`"
+    return f"The scan only guesses that the rows in {names} are a log or a history. If they are data, pass `{options}`"
 
 
 def paragraph(*sentences: str) -> str:

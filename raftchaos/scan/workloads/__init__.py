@@ -3,4 +3,5 @@
 - `requests` scans anything that is sent and then succeeds or fails: the requests of `http`, the steps of `flows`, or a
   `batch_job`.
 - `jobs` scans a worker, whose jobs come from the user's `producer`.
+- `judging` hands histories to checks, and `guesses` finds out whether a judgment rests on a guess about a table.
 """

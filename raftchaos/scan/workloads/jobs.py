@@ -50,6 +50,7 @@ from raftchaos.scan.results.scan_result import ScanResult
 from raftchaos.scan.targets.base import WorkerTarget
 from raftchaos.scan.wording.sentences import site_label
 from raftchaos.scan.workloads.base import Workload
+from raftchaos.scan.workloads.guesses import unknown_tables
 from raftchaos.scan.workloads.judging import judge_worker
 
 _ACKNOWLEDGMENT_SECONDS: Final = 0.25
@@ -110,6 +111,8 @@ class JobWorkload(Workload[JobCheck, WorkerTrial, WorkerTrialResult]):
         await self.tracer.refresh()
         dependencies = self.dependencies()
         calls = self.tracer.calls_since(0.0)
+        for event in unknown_tables(self._settings.tables, calls):
+            self._on_event(event)
         use = await self._watch_idle_worker(calls)
         self._subscriptions = use.subscriptions
         self.has_seen_calls = bool(calls or use.subscriptions)

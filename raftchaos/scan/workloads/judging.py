@@ -5,16 +5,21 @@ These functions are pure. A live scan judges through them, and so does the test 
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Final
 
-from raftchaos.scan.checks.framework.check import Check, DeploymentCheck, JobCheck, Judgment
+from raftchaos.scan.checks.framework.check import Check, DeploymentCheck, JobCheck, Judgment, Weakness
+from raftchaos.scan.history.classifier import Classifier, tables_written_by
 from raftchaos.scan.history.deployments import DeploymentHistory
 from raftchaos.scan.history.jobs import WorkerTrialResult
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.transactions import may_write
 from raftchaos.scan.history.verification import NO_INVARIANT
-from raftchaos.scan.model.cases import Exemption, NotApplicable, Site
+from raftchaos.scan.model.cases import Exemption, NotApplicable, NotTested, Site
+from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.settings import WorkerSettings
 from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.workloads.guesses import with_guess
 
 _OTHER_EVENT: Final = NotApplicable("other_event", "the check tests another part of a deployment")
 
@@ -30,7 +35,25 @@ def judge_request(check: Check, history: History, knowledge: Knowledge) -> Judgm
     if history.trial.only_for not in (None, check.name) and not may_judge:
         return None
     profile = knowledge.profiles[history.trial.request]
-    return check.judge(knowledge.attributed(history), profile, knowledge) if check.applies_to(profile) else None
+    if not check.applies_to(profile):
+        return None
+    history = knowledge.attributed(history)
+    judgment = check.judge(history, profile, knowledge)
+    if not isinstance(judgment, Weakness | NotTested):
+        return judgment
+    writes = (call for call in (*profile.last_calls, *history.calls) if may_write(call))
+    tables = (
+        (table, knowledge.classifier.classify(write, profile, table))
+        for write in writes
+        for table in tables_written_by(write)
+        if table and (write.changes or traits_of(write.protocol).is_database)
+    )
+    return with_guess(
+        judgment,
+        tables,
+        knowledge.settings.tables,
+        lambda overrides: check.judge(history, profile, knowledge.with_overrides(overrides, profile.name)),
+    )
 
 
 def _has_damage_for_other_checks(history: History) -> bool:
@@ -57,4 +80,16 @@ def why_not_applicable(check: DeploymentCheck, site: Site, knowledge: Knowledge)
 
 def judge_worker(check: JobCheck, history: WorkerTrialResult, settings: WorkerSettings) -> Judgment:
     """Return a check's judgment of a worker's trial."""
-    return check.judge(history, settings) if history.took_effect else history.gap
+    if not history.took_effect:
+        return history.gap
+    tables = []
+    if (write := history.failed_write) is not None:
+        classifier = Classifier(settings.tables, frozenset(write.used_tables))
+        names = (name.partition(" ")[2] for name in write.normal_writes)
+        tables = [(name, classifier.classify_table(name)) for name in names if not name.startswith("/")]
+    return with_guess(
+        check.judge(history, settings),
+        tables,
+        settings.tables,
+        lambda overrides: check.judge(history, replace(settings, tables=overrides)),
+    )

@@ -60,6 +60,7 @@ from raftchaos.scan.targets.base import Target
 from raftchaos.scan.workloads.background_watch import BackgroundWatch
 from raftchaos.scan.workloads.base import Workload
 from raftchaos.scan.workloads.deployment import DeploymentWorkload
+from raftchaos.scan.workloads.guesses import unknown_tables
 from raftchaos.scan.workloads.judging import judge_request
 from raftchaos.scan.workloads.repetitions import RepetitionTrials
 
@@ -182,6 +183,10 @@ class RequestWorkload(Workload[Check, Trial, History]):
         if self.tracer.dropped_calls:
             self._gaps[Site()] = Gap.TOO_MANY_CALLS
         self._on_event(LearningFinished(self.dependencies(), self._scanned_requests()))
+        if not knowledge.is_replay:  # A replay may have learned only one request.
+            calls = [call for profile in knowledge.working_profiles for call in profile.last_calls]
+            for event in unknown_tables(knowledge.settings.tables, calls):
+                self._on_event(event)
         if self._service.verifier is not None:
             # Some trials send a request many times at once. A race that needs no fault must not be charged to one.
             for profile in knowledge.working_profiles:

@@ -73,8 +73,11 @@ class JudgedScan:
         return list(results.values())
 
 
-def judge_recording(entries: Iterable[Entry], *, with_all_checks: bool = False) -> JudgedScan:
-    """Judge the histories of a recording with the checks that its scan has run, or with all. Their errors propagate."""
+def judge_recording(entries: Iterable[Entry], *, with_all_checks: bool = False, with_plans: bool = True) -> JudgedScan:
+    """Judge the histories of a recording with the checks that its scan has run, or with all. Their errors propagate.
+
+    Without plans, which saves time, the result has no `plans` and no `results`.
+    """
     (options, _), *later_entries = entries
     kind = (Check, DeploymentCheck) if options.worker_settings is None else JobCheck
     selection = {} if with_all_checks else {"only": options.only_checks, "skip": options.skipped_checks}
@@ -88,10 +91,11 @@ def judge_recording(entries: Iterable[Entry], *, with_all_checks: bool = False) 
         elif occasion is None:
             knowledge.observe(value)
         else:
-            if not scan.judgments:
+            if with_plans and not scan.judgments:
                 _plan(checks, scan)
             scan.judgments += _judge(checks, value, occasion, knowledge, options)
-    _plan(checks, scan)
+    if with_plans:
+        _plan(checks, scan)
     return scan
 
 

@@ -14,6 +14,7 @@ from raftchaos.cli.scan_config import DEFAULT_CONFIG
 from raftchaos.common.errors import UsageError
 from raftchaos.common.subprocesses.spawn import is_replaceable_by_others
 from raftchaos.scan.inputs.plan import ScanPlan
+from raftchaos.scan.model.roles import TableOverrides
 
 SAVED = """
 command: [uvicorn, "shop:app", --port, 8000]
@@ -40,6 +41,14 @@ def test_a_bare_scan_equals_the_one_with_the_saved_options() -> None:
 def test_a_typed_option_replaces_the_saved_one() -> None:
     plan = plan_from_arguments(["--timeout", "5s"])
     assert (plan.settings.timeout_seconds, plan.command[0]) == (5, "uvicorn")
+
+
+def test_the_roles_of_tables_can_be_saved() -> None:
+    DEFAULT_CONFIG.write_text(f"{SAVED}data-table: [visits, users.last_seen]\nlog-table: audit_*\n")
+    expected = TableOverrides(data=("visits", "users.last_seen"), logs=("audit_*",))
+    assert plan_from_arguments([]).settings.tables == expected
+    with pytest.raises(UsageError, match="'visits' in both"):
+        plan_from_arguments(["--log-table", "visits"])
 
 
 def test_another_command_gets_the_settings_only_on_request() -> None:

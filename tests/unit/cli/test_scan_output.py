@@ -156,6 +156,16 @@ def test_the_targets_are_shown_before_the_first_fault(capsys: Capture) -> None:
     assert all(text in printed for text in ("127.0.0.1:6379", "payments", "api.example.com:443"))
 
 
+@pytest.mark.parametrize(
+    ("known_tables", "hint"), [(("carts", "orders"), "did you mean 'orders'?"), (("carts",), "carts"), ((), "no table")]
+)
+def test_a_name_that_matches_no_table_gets_a_warning(known_tables: tuple[str, ...], hint: str, capsys: Capture) -> None:
+    ScanDisplay(FindingsView()).update(progress.TableNotFound("oders", is_data=False, known_tables=known_tables))
+    problem, _, remedy = capsys.readouterr().err.partition(";")
+    assert problem.startswith("warning: --log-table 'oders' names no table")
+    assert hint in remedy
+
+
 def test_a_log_has_one_line_for_each_phase_and_for_each_long_silence(capsys: Capture) -> None:
     seconds = 0
     display = ScanDisplay(FindingsView(), clock=lambda: seconds)

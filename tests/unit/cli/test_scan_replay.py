@@ -18,7 +18,7 @@ def arguments_for(line: str) -> list[str] | None:
 def test_harmless_arguments_are_repeated(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     (tmp_path / "shop.py").touch()
-    line = "--url http://localhost:8000/cart --timeout 3s -- uvicorn shop:app --port 8000"
+    line = "--url http://localhost:8000/cart --data-table visits --timeout 3s -- uvicorn shop:app --port 8000"
     assert arguments_for(f"--report scan.html {line}") == line.split()
 
 

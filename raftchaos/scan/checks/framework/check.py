@@ -18,6 +18,7 @@ from raftchaos.scan.history.jobs import WorkerTrialResult
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.cases import Exemption, NotApplicable, NotTested
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
+from raftchaos.scan.model.roles import TableGuess
 from raftchaos.scan.model.settings import ScanSettings, WorkerSettings
 from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.planning.background import BackgroundCall
@@ -55,6 +56,8 @@ class Weakness:
     spans_dependencies: bool = False
     """Whether weaknesses with this cause are one finding, whichever dependency has had the fault."""
     damage: Damage = Damage()  # noqa: RUF009 - It is immutable.
+    guess: TableGuess | None = None
+    """The guess without which the weakness would not exist, or have another severity. The engine sets it."""
 
 
 Plan = Iterable[Trial | Exemption]

@@ -17,6 +17,7 @@ from raftchaos.scan.engine.loop import Engine
 from raftchaos.scan.history.deployments import DeploymentEvent
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.cases import Case, Gap, Site
+from raftchaos.scan.model.roles import TableOverrides
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.deployments import outages_of_other_shards
@@ -160,6 +161,8 @@ def test_the_minimum_coverage_applies_to_all_shards_together() -> None:
         passing(2, checks=("leak",)),
         passing(2, settings=ScanSettings(timeout_seconds=60)),
         passing(2, settings=ScanSettings(recovery_seconds=60)),
+        passing(2, settings=ScanSettings(tables=TableOverrides(data=("visits",)))),
+        passing(2, settings=ScanSettings(tables=TableOverrides(logs=("orders",)))),
         passing(2, has_verification=True),
     ],
 )

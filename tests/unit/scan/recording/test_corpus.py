@@ -1,18 +1,28 @@
-"""The committed scan recordings: the checks judge them as expected, they cover each check, and may be published."""
+"""The committed scan recordings: the checks judge them as expected, whatever their tables are called.
+
+They also cover each check, and may be published.
+"""
 
 from __future__ import annotations
 
 import difflib
+import itertools
 import lzma
 import re
+from collections.abc import Callable
+from typing import NamedTuple
 
 import pytest
 
 from raftchaos.scan.checks.framework.check import Check
 from raftchaos.scan.checks.framework.registry import built_in_checks
+from raftchaos.scan.model.protocols import traits_of
+from raftchaos.scan.model.roles import TableGuess
+from raftchaos.scan.recording.entries import Entry
 from tests.support.scan_recordings import corpus
-from tests.support.scan_recordings.judgments import judge_recording
+from tests.support.scan_recordings.judgments import JudgedScan, judge_recording
 from tests.support.scan_recordings.listing import list_judgments
+from tests.support.scan_recordings.renaming import Renamer, table_in, tables_in
 from tests.support.scan_recordings.screening import publishable
 
 MAX_CORPUS_BYTES = 10_000_000
@@ -20,11 +30,20 @@ MIN_APPLICATIONS = 8
 LOCAL_PATH = re.compile(rb"/(home|root|tmp|usr|var|work|Users)/")
 
 
-@pytest.mark.parametrize("name", corpus.names())
-def test_a_recording_is_publishable_and_judged_as_expected(name: str, pytestconfig: pytest.Config) -> None:
-    entries = corpus.read(name)
+class Recording(NamedTuple):
+    name: str
+    entries: tuple[Entry, ...]
+    scan: JudgedScan
 
-    scan = judge_recording(entries)
+
+@pytest.fixture(scope="module", params=corpus.names())
+def recording(request: pytest.FixtureRequest) -> Recording:
+    entries = corpus.read(request.param)
+    return Recording(request.param, entries, judge_recording(entries))
+
+
+def test_a_recording_is_publishable_and_judged_as_expected(recording: Recording, pytestconfig: pytest.Config) -> None:
+    name, entries, scan = recording
 
     assert len(publishable(entries, scan, corpus.PLANTED_CHECKS.get(name, ()))) == len(entries)
     assert not LOCAL_PATH.search(lzma.decompress(corpus.recording_file(name).read_bytes()))
@@ -34,6 +53,50 @@ def test_a_recording_is_publishable_and_judged_as_expected(name: str, pytestconf
     lines = (corpus.expected(name).splitlines(), listing.splitlines())
     if difference := "\n".join(difflib.unified_diff(*lines, "expected", "judged now", n=0, lineterm="")):
         pytest.fail(f"{difference}\n\nIf this is intended, run the test with --accept-judgments.", pytrace=False)
+
+
+def data_tables(scan: JudgedScan) -> set[str]:
+    """Return the tables that hold data by the definition in the documentation, without asking the classifier."""
+    profiles = scan.knowledge.working_profiles
+    calls = [call for profile in profiles for call in profile.last_calls if traits_of(call.protocol).is_database]
+    used = {table_in(call) for call in calls if call.name.startswith(("SELECT ", "UPDATE "))}
+    return used - {table_in(write.example) for each in profiles if not each.writes for write in each.effect}
+
+
+def guesses(scan: JudgedScan, rename: Callable[[str], str] = str) -> dict[tuple[str, ...], TableGuess | None]:
+    """Return the guess on which each weakness rests, by its trial, its fingerprint and its severity."""
+    return {
+        (rename(each.trial.name), rename(each.fingerprint), each.judgment.severity): each.judgment.guess
+        for each in scan.weaknesses()
+    }
+
+
+@pytest.mark.parametrize(
+    "last_words",
+    [
+        "items",
+        "logs versions changes",
+        pytest.param("versions changes logs", marks=pytest.mark.simulation),
+        pytest.param("changes logs versions", marks=pytest.mark.simulation),
+    ],
+)
+def test_renaming_the_tables_changes_no_finding_about_data(recording: Recording, last_words: str) -> None:
+    """The tables take turns with the words, which are neutral, or suggest each role that the classifier guesses."""
+    words = itertools.cycle(last_words.split())
+    new_names = {table: f"t{index}_{next(words)}" for index, table in enumerate(tables_in(recording.entries))}
+    if not new_names:
+        return
+    renamer = Renamer(new_names)
+
+    renamed = judge_recording(renamer.entries(recording.entries), with_plans=False)
+
+    data = data_tables(renamed)
+    assert data == {new_names[table] for table in data_tables(recording.scan)}
+    before = guesses(recording.scan, renamer.text)
+    after = guesses(renamed)
+    assert all(data.isdisjoint(guess.tables) for guess in after.values() if guess is not None)
+    # Only a weakness that says that it rests on a guess about another table may come or go.
+    assert not [key for key in before.keys() ^ after.keys() if (before | after)[key] is None]
 
 
 def test_each_check_of_requests_has_a_finding_in_a_sample_and_passes_its_repair() -> None:

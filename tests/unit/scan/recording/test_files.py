@@ -23,6 +23,7 @@ from raftchaos.scan.history.requests import History, Recovery, Response
 from raftchaos.scan.model.cases import Site
 from raftchaos.scan.model.content import Content
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.model.roles import TableOverrides
 from raftchaos.scan.model.settings import ScanSettings, WorkerSettings
 from raftchaos.scan.model.trials import Procedure
 from raftchaos.scan.planning.background import BackgroundCall
@@ -68,7 +69,12 @@ def changed(**fields: Any) -> History:
 
 def test_entries_come_back_as_they_were(file: Path) -> None:
     entries = [
-        Entry(ScanOptions(settings=ScanSettings(webhooks=("POST *",)), worker_settings=WorkerSettings())),
+        Entry(
+            ScanOptions(
+                settings=ScanSettings(webhooks=("POST *",), tables=TableOverrides(("a",))),
+                worker_settings=WorkerSettings(),
+            )
+        ),
         learned(),
         Entry(BackgroundWork((BackgroundCall(INSERT, math.inf), BackgroundCall(INSERT)))),
         Entry(changed(hold=Hold(1.5, SecondCopy.WAITING), closed_connections=frozenset({1, 2})), Occasion.TRIAL),
