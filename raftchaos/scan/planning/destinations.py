@@ -85,6 +85,10 @@ class Destinations:
 
         return replace(history, calls=attributed(history.calls), trace=attributed(history.trace))
 
+    def goes_elsewhere(self, call: Call, profile: RequestProfile) -> bool:
+        """Return whether an outside write goes neither where the request's writes usually go, nor to the run's user."""
+        return OWN_ADDRESS not in call.destinations and self._is_unusual(call, profile)
+
     def _is_unusual(self, call: Call, profile: RequestProfile) -> bool:
         """Return whether a call is an outside write that the request does not make without faults."""
         # A fault may have cut a call off before its recipient.

@@ -136,6 +136,10 @@ class Knowledge:
         """Return a history as the checks see it: without alerts, and with the writes to other destinations renamed."""
         return self._destinations.attribute(history, self.profiles[history.trial.request])
 
+    def goes_elsewhere(self, call: Call, request: str) -> bool:
+        """Return whether a call is an outside write that a request does not cause without faults, such as an alert."""
+        return self._destinations.goes_elsewhere(call, self.profiles[request])
+
     def _profile_from(self, sends: NormalSends) -> RequestProfile:
         profile = learn_profile(sends.traits, sends.samples, self.background)
         own_calls = [profile.own_calls(sample.calls, self.background) for sample in sends.samples[-WARM_SENDS:]]

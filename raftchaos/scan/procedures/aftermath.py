@@ -101,7 +101,7 @@ class Aftermath:
                 response = await self._send(name)
                 sent_at = response.sent_at
                 is_owed = response.outcome.is_good
-            missing = await self._await_writes(work, sent_at)
+            missing = await self._await_writes(name, work, sent_at)
             if not missing:
                 break
             if self._is_over(started_at + seconds):
@@ -111,9 +111,13 @@ class Aftermath:
             sent_at = None
         return Deviations()
 
-    async def _await_writes(self, work: LaterWork, sent_at: float) -> list[CallKey]:
+    async def _await_writes(self, name: str, work: LaterWork, sent_at: float) -> list[CallKey]:
         def missing() -> list[CallKey]:
-            return list(work.writes - count_calls(self._tracer.calls_since(sent_at)))
+            # A worker whose jobs fail may send an alert in place of each mail.
+            calls = (
+                call for call in self._tracer.calls_since(sent_at) if not self._knowledge.goes_elsewhere(call, name)
+            )
+            return list(work.writes - count_calls(calls))
 
         await self._tracer.wait_until(lambda: not missing(), work.timeout_seconds)
         return missing()

@@ -55,6 +55,11 @@ def later_names(knowledge: Knowledge, calls: Sequence[Call], outcome: Outcome) -
     return [each.name for each in knowledge.attributed(trial(knowledge, calls, outcome)).calls[1:]]
 
 
+@pytest.mark.parametrize(("recipient", "expected"), [("ann", False), (OWN_ADDRESS, False), ("operators", True)])
+def test_only_a_mail_to_someone_else_does_not_show_that_a_worker_runs(recipient: str, expected: bool) -> None:
+    assert learned([ORDER, mail("ann")]).goes_elsewhere(mail(recipient), REQUEST) is expected
+
+
 @pytest.mark.parametrize("customer", ["ann", OWN_ADDRESS])
 @pytest.mark.parametrize("outcome", [good(), bad()])
 def test_a_mail_to_the_operators_is_no_effect(customer: str, outcome: Outcome) -> None:
