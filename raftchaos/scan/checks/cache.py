@@ -24,9 +24,10 @@ from dataclasses import replace
 from http import HTTPStatus
 from typing import Final
 
-from raftchaos.common.records.record import Finite, Text, Texts
+from raftchaos.common.records.record import Text
 from raftchaos.common.text import format_names
 from raftchaos.experiments.report.text import format_duration
+from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import CallKind, CallOutcome, CallProtocol
 from raftchaos.scan.checks.framework.check import (
     SERVICE_EXITED,
@@ -36,7 +37,7 @@ from raftchaos.scan.checks.framework.check import (
     Plan,
     Weakness,
 )
-from raftchaos.scan.checks.framework.lasting_change import LastingChange, describe_lasting_change
+from raftchaos.scan.checks.framework.lasting_change import LastingChange
 from raftchaos.scan.history.aftermath import Deviations, WrongResponse
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import may_write
@@ -50,7 +51,7 @@ from raftchaos.scan.planning import faults, interruptions
 from raftchaos.scan.planning.irregular_calls import forced_misses
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
-from raftchaos.scan.wording.sentences import describe_outcome, request_label, without_backticks
+from raftchaos.scan.wording.sentences import describe_deviations, describe_outcome, request_label, without_backticks
 
 _NAME: Final = "cache"
 _NO_CALL_OF_CACHE: Final = NotApplicable("no_call_of_cache", "the call neither reads, updates nor fills a cache")
@@ -71,14 +72,6 @@ class CacheRequired(Evidence, frozen=True, tag="cache_required"):
     """The request failed without the cache, although it can get the data from its source."""
 
     source: Text
-    outcome: Outcome
-
-
-class OldValueServed(Evidence, frozen=True, tag="old_value_served"):
-    """After a confirmed write, other requests kept returning what they had returned before it."""
-
-    readers: Texts
-    waited_seconds: Finite
     outcome: Outcome
 
 
@@ -197,9 +190,7 @@ def _judge_read_back(history: History, profile: RequestProfile, knowledge: Knowl
         return None
     if history.wrong_responses is None:
         return NOT_VISIBLE
-    readers = tuple(response.request for response in history.wrong_responses)
-    evidence = OldValueServed(readers, knowledge.settings.recovery_seconds, history.outcome)
-    return Weakness(harms.MISLEADING_RESPONSE, evidence, f"{profile.name}:stale")
+    return _cached(history, harms.MISLEADING_RESPONSE, "stale", history.wrong_responses, knowledge)
 
 
 def _judge_refill(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
@@ -208,7 +199,7 @@ def _judge_refill(history: History, profile: RequestProfile, knowledge: Knowledg
         return NOT_COMPARABLE
     if not history.wrong_responses:
         return None if history.has_response else Gap.NO_OUTCOME
-    return _poisoned(history, Deviations(knowledge.settings.recovery_seconds, wrong_responses=history.wrong_responses))
+    return _cached(history, harms.STAYS_DOWN, "poisoned", history.wrong_responses, knowledge)
 
 
 def _judge_first_send(history: History, profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Judgment:
@@ -219,44 +210,47 @@ def _judge_first_send(history: History, profile: RequestProfile, call: DistinctC
     if not history.recovery.is_complete:
         return NOT_COMPARABLE
     if paths := profile.content.missing_from(history.recovery.content):
-        seconds = knowledge.settings.recovery_seconds
-        wrong = WrongResponse(profile.name, profile.outcome, paths)
-        return _poisoned(history, Deviations(seconds, wrong_responses=(wrong,)), grace_seconds=seconds)
+        wrong = (WrongResponse(profile.name, profile.outcome, paths),)
+        weakness = _cached(history, harms.STAYS_DOWN, "poisoned", wrong, knowledge)
+        return replace(weakness, grace_seconds=knowledge.settings.recovery_seconds)
     return NOT_COMPARABLE if profile.content.changed_in(history.recovery.content) else None
 
 
-def _poisoned(history: History, deviations: Deviations, grace_seconds: float = 0.0) -> Weakness:
-    evidence = LastingChange(deviations, history.trial.faults[0].type)
-    return Weakness(harms.STAYS_DOWN, evidence, f"{history.trial.request}:poisoned", grace_seconds)
+def _cached(
+    history: History, harm: Severity, kind: str, responses: tuple[WrongResponse, ...], knowledge: Knowledge
+) -> Weakness:
+    deviations = Deviations(knowledge.settings.recovery_seconds, wrong_responses=responses)
+    return Weakness(harm, LastingChange(deviations, history.trial.faults[0].type), f"{history.trial.request}:{kind}")
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
     request = request_label(finding.site.request)
     name = without_backticks(dependency.name)
-    evidence: CacheRequired | OldValueServed | LastingChange = finding.evidence
-    if isinstance(evidence, LastingChange):
-        return Description(
-            title=f"Poisoned cache when {name} fails: {without_backticks(finding.site.request)}",
-            text=f"{finding.site.call} failed during a cache miss. {describe_lasting_change(finding)}",
-            fix="Write to the cache only after the call has succeeded.",
-        )
-    outcome = describe_outcome(evidence.outcome)
+    evidence: CacheRequired | LastingChange = finding.evidence
     if isinstance(evidence, CacheRequired):
         source = without_backticks(evidence.source)
         return Description(
             title=f"No fallback for the cache {name}",
             text=f"When the scan forced a cache miss, {request} read from {source} and succeeded. But with {name} "
-            f"down, it {outcome}.",
+            f"down, it {describe_outcome(evidence.outcome)}.",
             fix=f"Treat an error of {name} as a miss, and ignore a failure to store the value, provided that {source} "
             "can bear the load.",
         )
-    readers = format_names([request_label(reader) for reader in evidence.readers])
+    afterwards = f"{format_duration(evidence.deviations.waited_seconds)} after {name} was back"
+    if finding.cause.endswith(":stale"):
+        readers = format_names([request_label(response.request) for response in evidence.deviations.wrong_responses])
+        return Description(
+            title=f"Stale cache in {name}: {without_backticks(finding.site.request)}",
+            text=f"When {finding.site.call} failed, {request} succeeded, but {readers} still returned the old value "
+            f"{afterwards}.",
+            fix="Let the request fail if the entry cannot be updated, or let entries expire soon.",
+            problem=Problem.STALE_CACHE,
+        )
     return Description(
-        title=f"Stale cache in {name}: {without_backticks(finding.site.request)}",
-        text=f"When {finding.site.call} failed, {request} {outcome}, but {readers} still returned the old value "
-        f"{format_duration(evidence.waited_seconds)} after {name} was back.",
-        fix="Let the request fail if the entry cannot be updated, or let entries expire soon.",
-        problem=Problem.STALE_CACHE,
+        title=f"Poisoned cache when {name} fails: {without_backticks(finding.site.request)}",
+        text=f"When {finding.site.call} failed during a cache miss, {describe_deviations(evidence.deviations)} "
+        f"{afterwards}.",
+        fix="Write to the cache only after the call has succeeded.",
     )
 
 

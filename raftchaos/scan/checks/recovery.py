@@ -163,14 +163,11 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
             return Weakness(harms.STAYS_DOWN, evidence, "half_open")
         judgment = STILL_RECONNECTING
     if recovery.last_failure is not None and recovery.failed_requests >= _MIN_FAILED_REQUESTS:
-        return Weakness(
-            harms.PASSING_ERROR,
-            LaterRequestsFailed(
-                recovery.failed_requests, recovery.seconds, recovery.last_failure, fault_type=fault_type
-            ),
-            "later_requests_failed",
-            grace_seconds=_GRACE_FACTOR * recovery.seconds + _GRACE_MARGIN_SECONDS,
+        failures = LaterRequestsFailed(
+            recovery.failed_requests, recovery.seconds, recovery.last_failure, fault_type=fault_type
         )
+        grace_seconds = _GRACE_FACTOR * recovery.seconds + _GRACE_MARGIN_SECONDS
+        return Weakness(harms.PASSING_ERROR, failures, "later_requests_failed", grace_seconds)
     return judgment
 
 

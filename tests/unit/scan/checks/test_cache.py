@@ -75,6 +75,7 @@ def test_a_miss_changes_only_a_complete_first_key() -> None:
 RENAME = profile("PUT /name", [call("postgresql", "UPDATE users"), call("redis", "SET"), call("redis", "INCR")])
 READER = profile("GET /name", [call("redis", "GET")])
 FAILURE = faults.lasting_failures(RENAME, RENAME.calls[1])[0]
+OLD_VALUE = (WrongResponse(READER.name, good()),)
 READ_BACK = interruptions.read_back(FAILURE, (READER.name,))
 
 
@@ -96,7 +97,7 @@ def test_a_counter_may_be_lost():
 @pytest.mark.parametrize(
     ("responses", "expected"),
     [
-        ((WrongResponse(READER.name, good()),), cache.OldValueServed((READER.name,), 10.0, good())),
+        (OLD_VALUE, LastingChange(Deviations(10.0, wrong_responses=OLD_VALUE), "reset_peer")),
         ((), None),
         (None, cache.NOT_VISIBLE),
     ],
@@ -157,7 +158,7 @@ def test_each_kind_of_weakness_has_the_fingerprint_of_its_former_check():
     refill = dataclasses.replace(miss, procedure=Procedure.REFILL)
     histories = {
         "cache_fallback:redis": History(miss, good(), 0.1, took_effect=True, calls=(GET, SELECT, SET)),
-        "stale_cache:redis:GET /items": History(READ_BACK, good(), 0.1, took_effect=True, wrong_responses=wrong),
+        "stale_cache:redis:PUT /name": History(READ_BACK, good(), 0.1, took_effect=True, wrong_responses=wrong),
         "poisoned_cache:redis:GET /items": History(refill, good(), 0.1, took_effect=True, wrong_responses=wrong),
     }
     for former, history in histories.items():
