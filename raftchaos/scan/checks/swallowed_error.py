@@ -16,9 +16,9 @@ dependency unencoded.
 
 Not a finding: a successful retry. Any other missing write counts as not tested: that of a cache, a counter, a log or a
 column such as `last_login`, and one that reading requests make too. So does a trial in which the service may have
-recorded the failure, or has left a stored row unmarked, as in an outbox. A replay passes in these cases. The failure of
-later work may also be kept in memory, where a reading request shows it. A flag or a text that only the fault causes may
-report the error, except to the sender of a webhook, which reads only the status.
+recorded the failure, or has left its rows to an outbox or to the next run of a task. A replay passes in these cases.
+The failure of later work may also be kept in memory, where a reading request shows it. A flag or a text that only the
+fault causes may report the error, except to the sender of a webhook, which reads only the status.
 """
 
 from __future__ import annotations
@@ -33,6 +33,7 @@ from raftchaos.experiments.report import fixes
 from raftchaos.experiments.report.text import format_duration
 from raftchaos.proxy.results.calls import Call, CallKind
 from raftchaos.scan.checks.framework.check import Check, Evidence, JobCheck, Judgment, Plan, Weakness
+from raftchaos.scan.history.aftermath import CallOrigin
 from raftchaos.scan.history.claims import Claim, claim_of
 from raftchaos.scan.history.classifier import Classifier
 from raftchaos.scan.history.effect_comparison import EffectComparison
@@ -123,7 +124,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     if not comparison.is_meaningful or not unconfirmed:
         return None
     loss, writes = _loss_of(comparison, knowledge)
-    if not writes or comparison.has_reaction_among(comparison.effects.stored):
+    if not writes or comparison.has_reaction_among(comparison.effects.stored) or comparison.is_made_up_later():
         # A fix may well record the failure, or leave the write to an outbox.
         return None if knowledge.is_replay and not comparison.effects.unknown else MAY_BE_BEST_EFFORT
     if claim is Claim.UNCLEAR:
@@ -138,7 +139,9 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     if loss is Loss.SKIPPED_OUTSIDE_WRITE:
         return Weakness(harms.SIDE_EFFECT_WRONG, evidence, f"{profile.name} skips {writes[0].name}", grace_seconds)
     is_only_mail = all(write.is_message and not is_job(write) for write in writes)
-    return Weakness(harms.SIDE_EFFECT_WRONG if is_only_mail else harms.DATA_LOST, evidence, profile.name, grace_seconds)
+    harm = harms.SIDE_EFFECT_WRONG if is_only_mail else harms.DATA_LOST
+    stopped_work = ("recovery",) if history.recovery.deviations.lacks(CallOrigin.LATER_WORK) else ()
+    return Weakness(harm, evidence, profile.name, grace_seconds, symptom_of=stopped_work)
 
 
 def _is_accepted(profile: RequestProfile) -> bool:

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol, ValueKind
 from raftchaos.scan.history.effects import Effects, count_calls
 from raftchaos.scan.history.requests import History
-from raftchaos.scan.history.writes import is_job, is_outside_write, resource_of
+from raftchaos.scan.history.writes import is_job, is_outside_write, resource_of, stored_writes
 from raftchaos.scan.model.profiles import SETUP_KINDS, RequestProfile, UsualWrite, call_key
 
 
@@ -79,6 +79,13 @@ class EffectComparison:
             for write in writes
             if write.proxy != self.history.trial.dependency or not self.profile.distinct_call(write)
         )
+
+    def is_made_up_later(self) -> bool:
+        """Return whether the missing writes only sweep stored rows, and a later send has swept more than usual."""
+        usual_rows = {write.key: write.rows for write in self.missing if write.rows is not None}
+        later = (write for write in stored_writes(self.history.later_calls) if call_key(write) in usual_rows)
+        is_sweep = all(_is_mark(write.example) and not write.has_request_data for write in self.missing)
+        return is_sweep and any((write.rows_changed or 0) > usual_rows[call_key(write)] for write in later)
 
     def has_mark_among(self, calls: Sequence[Call]) -> bool:
         """Return whether one of some calls updates or deletes in a table that the request has written before."""

@@ -5,9 +5,11 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
+from msgspec import structs
 
 from raftchaos.experiments.report.text import format_duration
-from raftchaos.scan.checks import background, leak, recovery, startup
+from raftchaos.proxy.results.calls import Call
+from raftchaos.scan.checks import background, leak, recovery, startup, swallowed_error
 from raftchaos.scan.checks.framework.check import Check, JobCheck, Judgment, Weakness
 from raftchaos.scan.checks.framework.lasting_change import WORK_STOPPED
 from raftchaos.scan.checks.framework.registry import select_checks
@@ -20,7 +22,7 @@ from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.planning import faults
 from raftchaos.scan.workloads.judging import judge_request
-from tests.support.scan_traces import bad, call, good, knowledge_of, profile
+from tests.support.scan_traces import RESET, bad, call, good, interrupted, knowledge_of, profile
 
 ORDER = profile("POST /orders", [call("postgresql", "INSERT orders")])
 OUTAGE = faults.outage(ORDER, ["postgresql"])
@@ -89,6 +91,35 @@ def test_a_pool_that_repeated_failures_have_emptied_is_only_a_leak() -> None:
     history = replace(after(trial, cured(JOB)), repeated_failures=RepeatedFailures(100, 0, is_exhaustive=True))
     assert causes(history) == {"recovery": "work_stopped"}
     assert causes(replace(history, recovery=Recovery(10.0, 40, bad(), succeeds=False))) == {}
+
+
+QUERY = call("postgresql", "SELECT users")
+CLAIM = call("postgresql", "UPDATE tasks", rows_changed=1)
+SWEEP = call("postgresql", "UPDATE carts", rows_changed=1)
+REPORT = call("postgresql", "INSERT reports", rows_changed=1)
+
+
+@pytest.mark.parametrize(
+    ("work", "later_rows", "is_lost"),
+    [([CLAIM, SWEEP], 2, False), ([CLAIM, SWEEP], 1, True), ([CLAIM, SWEEP, REPORT], 2, True)],
+    ids=["the next run catches up", "it does not", "it does not repeat an insert"],
+)
+def test_a_task_may_leave_its_rows_to_its_next_run(work: list[Call], later_rows: int, is_lost: bool) -> None:
+    task = profile("POST /sweeps", [QUERY], 202, later=work)
+    next_run = [QUERY, CLAIM, structs.replace(SWEEP, rows_changed=later_rows)]
+    history = interrupted(task, [QUERY], good(202), after_response=[structs.replace(CLAIM, **RESET)], later=next_run)
+    assert isinstance(judge_request(swallowed_error.CHECK, history, knowledge_of(task)), Weakness) is is_lost
+
+
+def test_accepted_work_that_is_abandoned_and_never_runs_again_is_one_finding() -> None:
+    task = profile("POST /sweeps", [QUERY], 202, later=[SWEEP, CLAIM])
+    history = interrupted(task, [QUERY], good(202), after_response=[SWEEP, structs.replace(CLAIM, **RESET)])
+    history = replace(history, recovery=Recovery(deviations=cured(JOB)))
+    coverage = Coverage()
+    for check in (swallowed_error.CHECK, recovery.CHECK):
+        coverage.conclude(check, history.trial, judge_request(check, history, knowledge_of(task)))
+    (finding,) = coverage.findings(())
+    assert (finding.check, finding.symptom_fingerprints) == ("recovery", ("swallowed_error:postgresql:POST /sweeps",))
 
 
 def test_a_check_that_was_not_selected_reports_only_what_needs_a_restart() -> None:
