@@ -21,7 +21,7 @@ from raftchaos.scan.history.effect_comparison import EffectComparison
 from raftchaos.scan.history.effects import Effects, names_of
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import may_write
-from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, commit_points, surely_writes
+from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, commit_points, is_outside_write, surely_writes
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
@@ -72,15 +72,13 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     comparison = EffectComparison(history, profile)
     if history.trial.stage is not Stage.LASTING_FAILURE or not comparison.is_meaningful or profile.is_batch_job:
         return None
-    effects = comparison.effects
-    failure = next((call for call in history.affected_calls if call.name == history.trial.call), None)
-    if failure is None or not traits_of(failure.protocol).is_database:
+    writes = (call for call in history.affected_calls if may_write(call) or call.kind is CallKind.COMMIT)
+    failure = next((call for call in writes if call.name == history.trial.call), None)
+    if failure is None or not traits_of(failure.protocol).is_database or not comparison.shortfall:
         return None
-    if not (may_write(failure) or failure.kind is CallKind.COMMIT) or not comparison.shortfall:
-        return None
-    sent = [write for write in effects.stored if _may_be_effect(write) and profile.distinct_call(write)]
+    sent = [write for write in comparison.effects.stored if _may_be_effect(write) and profile.distinct_call(write)]
     compensates = comparison.has_reaction_among(list(filter(may_write, history.calls)))
-    if not sent or compensates or _has_record(effects, profile, knowledge):
+    if not sent or compensates or _has_record(comparison.effects, profile, knowledge):
         return None
     for effect in sent:
         follows_commit = effect.id > failure.id
@@ -105,9 +103,8 @@ def _may_be_effect(call: Call) -> bool:
 def _is_sure_effect(call: Call, profile: RequestProfile) -> bool:
     """Return whether a call has a new effect. The object of a PUT is harmless as long as nothing refers to it."""
     key = call.idempotency_key_digest
-    if key and any(key == earlier.idempotency_key_digest for earlier in profile.last_calls):
-        return False
-    return profile.writes and surely_writes(call, profile) and (call.is_message or not call.is_idempotent)
+    has_usual_key = bool(key) and any(key == earlier.idempotency_key_digest for earlier in profile.last_calls)
+    return profile.writes and surely_writes(call, profile) and is_outside_write(call) and not has_usual_key
 
 
 def _creates(call: Call) -> bool:

@@ -24,7 +24,8 @@ from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProto
 from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.claims import Claim, claim_of
 from raftchaos.scan.history.classifier import Classifier, is_query, table_of
-from raftchaos.scan.history.effects import Effects, names_of
+from raftchaos.scan.history.effect_comparison import EffectComparison
+from raftchaos.scan.history.effects import names_of
 from raftchaos.scan.history.essential_writes import essential_writes
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, surely_writes, updated_columns
@@ -114,22 +115,20 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     if not history.trial.sends_once or not history.affected_calls:
         return None
     failure = history.affected_calls[0]
-    effects = Effects.of(history)
-    later_writes = [write for write in effects.stored if write.id > failure.id]
+    comparison = EffectComparison(history, profile, essential_writes(profile, knowledge.classifier))
     if profile.is_refused:
-        return _judge_refusal(history, profile, later_writes, knowledge.classifier)
+        return _judge_refusal(history, profile, comparison.later_writes, knowledge.classifier)
     claim = claim_of(history, profile, knowledge.settings)
     if claim is Claim.NO_SUCCESS:
         return None
     if _is_read(failure):
         # The damage of an earlier trial stays, so the same statement may find nothing left to change.
-        committed = (write for transaction in effects.committed for write in transaction.writes)
+        committed = (write for transaction in comparison.effects.committed for write in transaction.writes)
         later_writes = [write for write in committed if write.id > failure.id]
         judgment = _judge_unusual_writes(history, profile, later_writes, knowledge.classifier)
     else:
-        essential_keys = {write.key for write in essential_writes(profile, knowledge.classifier)}
-        lost_keys = essential_keys & effects.missing(profile).keys()
-        overwrite = next((write for write in later_writes if _overwrites_beside(write, failure)), None)
+        lost_keys = {write.key for write in comparison.missing}
+        overwrite = next((write for write in comparison.later_writes if _overwrites_beside(write, failure)), None)
         # A copy of the old content cannot have the request's new data.
         if overwrite is None or call_key(failure) not in lost_keys or failure.has_request_data:
             return None

@@ -57,8 +57,7 @@ from raftchaos.scan.wording.workers import queue_label
 
 MAY_BE_BEST_EFFORT: Final = NotTested(
     "may_be_best_effort",
-    "the request succeeded although the call failed, which is right for a cache, a log or a query. Make sure that "
-    "it is one",
+    "the failure of the call was ignored, which is right for a cache, a log or a query. Make sure that it is one",
 )
 _MAY_REPORT_ERROR: Final = NotTested(
     "may_report_error",
@@ -70,11 +69,6 @@ MAY_BE_SHOWN_LATER: Final = NotTested(
     "the work after the response failed, and no call recorded that. Make sure that a later response shows the failure",
 )
 _NO_FAILED_WRITE: Final = NotApplicable("no_failed_write", "the trial does not reject a write of a job")
-_JOB_MAY_BE_BEST_EFFORT: Final = NotTested(
-    "may_be_best_effort",
-    "the job was done although the call failed, which is right for a log, a query or an acknowledgment. Make sure "
-    "that it is one",
-)
 
 
 class Loss(StrEnum):
@@ -292,10 +286,10 @@ def judge_worker(history: WorkerTrialResult, settings: WorkerSettings) -> Judgme
     classifier = Classifier(settings.tables, frozenset(write.used_tables))
     essential_names = list(filter(classifier.may_be_essential, write.normal_writes))
     if not write.is_awaited or write.has_written_elsewhere or name not in essential_names:
-        return _JOB_MAY_BE_BEST_EFFORT
+        return MAY_BE_BEST_EFFORT
     first_insert = next((other for other in essential_names if other.upper().startswith("INSERT")), None)
     if name != first_insert and any(map(classifier.may_be_essential, write.stored_writes)):
-        return _JOB_MAY_BE_BEST_EFFORT
+        return MAY_BE_BEST_EFFORT
     return Weakness(harms.DATA_LOST, history)
 
 

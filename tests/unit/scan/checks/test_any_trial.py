@@ -82,6 +82,12 @@ def test_a_mail_beside_a_row_is_needed_if_its_reset_fails_the_request(after_rese
     assert verdict(swallowed_error.CHECK, history, knowledge) == expected
 
 
+def test_a_first_insert_that_has_not_failed_itself_may_be_optional() -> None:
+    request = profile("POST /orders", [QUERY, INSERT, CHARGE])
+    history = interrupted(request, [reset(QUERY), CHARGE], good())
+    assert verdict(swallowed_error.CHECK, history, knowledge_of(request)) is MAY_BE_BEST_EFFORT
+
+
 def test_a_replay_passes_once_the_mail_waits_in_an_outbox() -> None:
     stored = call("postgresql", "INSERT outbox")
     request = profile("POST /orders", [stored], later=[MAIL, call("postgresql", "DELETE outbox")])
@@ -230,6 +236,7 @@ def test_a_lost_reply_shows_its_own_duplicate_before_that_of_an_earlier_write() 
     [
         (MAIL, "UPDATE orders", False, Severity.LOW),
         (MAIL, "UPDATE users", False, Severity.MEDIUM),
+        (MAIL, "INSERT orders", False, Severity.MEDIUM),
         (CHARGE, "DELETE orders", False, Severity.LOW),
         (CHARGE, "UPDATE orders", True, Severity.LOW),
         (CHARGE, "UPDATE orders", False, Severity.HIGH),
