@@ -17,6 +17,7 @@ from typing import Final
 from raftchaos.common.records.record import Text
 from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol
 from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.history.classifier import table_of
 from raftchaos.scan.history.effect_comparison import EffectComparison
 from raftchaos.scan.history.effects import Effects, names_of
 from raftchaos.scan.history.requests import History
@@ -117,14 +118,12 @@ def _has_record(effects: Effects, profile: RequestProfile, knowledge: Knowledge)
     """Return whether the request may have stored something from which the effect can be completed or undone."""
     # A write that has changed nothing counts too, since the record then exists already.
     writes = (write for transaction in (*effects.committed, *effects.unknown) for write in transaction.writes)
-    records = [
-        write
-        for write in writes
-        if traits_of(write.protocol).is_database or (write.is_idempotent and knowledge.needs(profile.name, write))
-    ]
     # What a reading request writes too, such as the time of the last visit, is no record of this one.
-    readers = [other for other in knowledge.working_profiles if not other.writes]
-    return any(not any(reader.distinct_call(record) for reader in readers) for record in records)
+    return any(
+        traits_of(write.protocol).is_database or (write.is_idempotent and knowledge.needs(profile.name, write))
+        for write in writes
+        if not knowledge.classifier.is_write_of_readers(write, table_of(write))
+    )
 
 
 def _announces_success(effect: Call, trial: Trial, knowledge: Knowledge) -> bool:

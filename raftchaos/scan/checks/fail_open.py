@@ -176,9 +176,8 @@ def _judge_unusual_writes(
             continue
         namesakes = [known_write for known_write in profile.known_writes if known_write.key == call_key(write)]
         new_columns = updated_columns(write).difference(*(each.columns for each in namesakes))
-        new_roles = {classifier.classify_column(table_of(write), each).role for each in new_columns} - {
-            Role.BOOKKEEPING
-        }
+        new_roles = {classifier.classify_column(table_of(write), column).role for column in new_columns}
+        new_roles.discard(Role.BOOKKEEPING)
         # A statement such as `DELETE ... WHERE id NOT IN (...)` normally finds no row.
         deletes_more = write.name.upper().startswith("DELETE") and bool(write.rows_changed)
         deletes_more = deletes_more and not any(known_write.has_changed_data for known_write in namesakes)

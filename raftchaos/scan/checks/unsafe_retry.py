@@ -35,7 +35,7 @@ from raftchaos.scan.checks.framework.repetition_check import (
 from raftchaos.scan.checks.framework.repetition_wording import describe_retry
 from raftchaos.scan.history.anomalies import Comparison, certain, doubted
 from raftchaos.scan.history.baseline import MAX_LEASE_SECONDS
-from raftchaos.scan.history.classifier import Classifier
+from raftchaos.scan.history.classifier import sets_deadline
 from raftchaos.scan.history.copies import is_accepted, is_temporary_failure
 from raftchaos.scan.history.effects import Effects
 from raftchaos.scan.history.totals import TotalEffect
@@ -119,22 +119,20 @@ def _excuse_for_refusal(comparison: Comparison) -> NotTested | None:
     if is_usual_refusal and has_stored_data:
         return None
     if is_temporary_failure(last.outcome):
-        classifier = comparison.baseline.classifier
-        claims = [
-            each for each in claims if not classifier.classify(each, comparison.baseline.profile).role.may_be_lost
-        ]
-        may_end = last.outcome.is_rate_limited or any(_may_expire(claim, last_calls, classifier) for claim in claims)
+        baseline = comparison.baseline
+        claims = [each for each in claims if not baseline.classifier.classify(each, baseline.profile).role.may_be_lost]
+        may_end = last.outcome.is_rate_limited or any(_may_expire(claim, last_calls) for claim in claims)
         return MAY_BE_LEASE if may_end else None
     is_unauthorized = last.outcome.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
     return RETRY_REJECTED if is_unauthorized or not has_stored_data else None
 
 
-def _may_expire(claim: Call, retry_calls: Sequence[Call], classifier: Classifier) -> bool:
+def _may_expire(claim: Call, retry_calls: Sequence[Call]) -> bool:
     """Return whether a write sets a deadline, or the retry has looked for its row with a limit, as on its age."""
     if claim.change is not None and claim.change.ttl_seconds is not None:
         return claim.change.ttl_seconds <= MAX_LEASE_SECONDS
     tests = (test for call in retry_calls if resource_of(call) == resource_of(claim) for test in call.conditions)
-    return classifier.sets_deadline(claim) or any(test.kind is ConditionKind.ORDER for test in tests)
+    return sets_deadline(claim) or any(test.kind is ConditionKind.ORDER for test in tests)
 
 
 def judge_crash(comparison: Comparison, settings: ScanSettings) -> Judgment:

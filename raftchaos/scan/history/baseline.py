@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple, TypeVar
 
 from raftchaos.proxy.results.calls import Call, CallProtocol, WriteOperation
-from raftchaos.scan.history.classifier import Classifier, table_of
+from raftchaos.scan.history.classifier import Classifier, sets_deadline, table_of
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect
 from raftchaos.scan.history.transactions import returns_data
@@ -41,12 +41,12 @@ def agreed(values: Iterable[_Value]) -> _Value | None:
     return distinct.pop() if len(distinct) == 1 else None
 
 
-def _leased_rows(writes: Sequence[Call], classifier: Classifier) -> set[tuple[str, str]]:
+def _leased_rows(writes: Sequence[Call]) -> set[tuple[str, str]]:
     """Return the tables and the digests of the rows that get a deadline, and that a later write releases."""
     rows = set()
-    for claim in filter(classifier.sets_deadline, writes):
+    for claim in filter(sets_deadline, writes):
         same_table = (write for write in writes if resource_of(write) == resource_of(claim) and write.id > claim.id)
-        if releases := [write for write in same_table if not classifier.sets_deadline(write)]:
+        if releases := [write for write in same_table if not sets_deadline(write)]:
             changes = (write.change for write in (claim, *releases) if write.change is not None)
             rows |= {(change.table, change.row_digest) for change in changes if change.row_digest}
     return rows
@@ -155,7 +155,7 @@ class Baseline:
 
         The trace does not have the value of a column, so a lease in a table counts as the longest possible one.
         """
-        rows = Counter(row for run in self.runs for row in _leased_rows(run.once.all_writes, self.classifier))
+        rows = Counter(row for run in self.runs for row in _leased_rows(run.once.all_writes))
         if any(count >= MIN_SERIAL_RUNS for count in rows.values()):
             return MAX_LEASE_SECONDS
         changes = (write.change for run in self.runs for write in run.once.all_writes if write.change is not None)

@@ -3,7 +3,7 @@
 1. The user's options.
 2. Evidence. What reading requests write too is bookkeeping: a whole table if they set at least half of its columns, as
    with the state of a login, and otherwise only that write, as with a count of views. A table that any request reads or
-   updates holds data, unless reading requests write it.
+   updates holds data, unless reading requests write it, or it is named like sessions or a cache and its rows expire.
 3. A guess from the name. This module has all words from which the checks guess what a write is for.
 """
 
@@ -66,6 +66,13 @@ def _guess(vocabulary: re.Pattern[str], name: str, request: str = "") -> Role:
     return next((role for role in Role if role in roles), Role.DATA)
 
 
+def sets_deadline(write: Call) -> bool:
+    """Return whether a write gives a value to a column such as `locked_until`, other than a constant such as NULL."""
+    assignments = (each for change in write.changes for each in change.assignments)
+    columns = (each.column for each in assignments if each.kind is not ValueKind.CONSTANT)
+    return any(_guess(_COLUMN_WORDS, column) is Role.DEADLINE for column in columns)
+
+
 def table_of(call: Call) -> str:
     """Return the table of a call, or what stands for one: the first word of a Redis key, or a path."""
     return call.name.partition(" ")[2] if call.change is None else call.change.table
@@ -114,15 +121,18 @@ class Classifier:
     @classmethod
     def of(cls, profiles: Sequence[RequestProfile], overrides: TableOverrides) -> Classifier:
         """Collect the evidence from the regular calls of all requests, which are the same in each shard and replay."""
+        calls = [call for profile in profiles for call in profile.last_calls]
         writes = [write.example for profile in profiles if not profile.writes for write in profile.effect]
-        all_columns = _count_set_columns(call for profile in profiles for call in profile.last_calls)
         of_readers = frozenset((call_key(write), table) for write in writes for table in tables_written_by(write))
-        used_tables = tables_used_by(call for profile in profiles for call in profile.last_calls)
+        all_columns = _count_set_columns(calls)
+        # Django's reading requests only read its sessions, so nothing but their expiry supports their name.
+        expiring_tables = map(table_of, filter(sets_deadline, calls))
+        sessions = {table for table in expiring_tables if _guess(_TABLE_WORDS, table).may_be_lost}
         effects = {frozenset((write.key, table_of(write.example)) for write in each.effect) for each in profiles}
         writers = Counter(write for effect in effects for write in effect)
         return cls(
             overrides=overrides,
-            data_tables=used_tables.difference(table for _, table in of_readers),
+            data_tables=tables_used_by(calls) - {table for _, table in of_readers} - sessions,
             writes_of_readers=of_readers,
             tables_of_readers=frozenset(
                 table for table, count in _count_set_columns(writes).items() if 2 * count >= all_columns[table]
@@ -173,9 +183,3 @@ class Classifier:
     def may_be_essential(self, name: str) -> bool:
         """Return whether a write of which only the name is known seems to be neither a query nor bookkeeping."""
         return not is_query(name) and not self.classify_table(name.partition(" ")[2]).role.may_be_lost
-
-    def sets_deadline(self, write: Call) -> bool:
-        """Return whether a write sets a column such as `locked_until`, other than to a constant such as NULL."""
-        assignments = () if write.change is None else write.change.assignments
-        columns = (each.column for each in assignments if each.kind is not ValueKind.CONSTANT)
-        return any(self.classify_column(table_of(write), column).role is Role.DEADLINE for column in columns)

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from msgspec import structs
 
-from raftchaos.proxy.results.calls import Call, CallProtocol, WriteOperation
+from raftchaos.proxy.results.calls import Call, CallProtocol, ValueKind, WriteOperation
 from raftchaos.scan.history.classifier import Classifier
 from raftchaos.scan.model.profiles import RequestProfile
 from raftchaos.scan.model.roles import NO_OVERRIDES, Basis, Classification, Role, TableOverrides
@@ -70,6 +70,13 @@ def test_a_table_of_which_reading_requests_change_little_is_judged_by_its_name()
     assert classify(write("INSERT articles", title="a", views=0), reader) == Classification(Role.DATA, Basis.GUESS)
     new_user = write("INSERT users", login="a", mail="b", address="::1")
     assert classify(new_user, reader) == Classification(Role.DATA, Basis.GUESS)
+
+
+def test_sessions_that_expire_are_no_data_although_reading_requests_only_read_them() -> None:
+    reader = profile("GET /cart", [call("postgresql", "SELECT django_session"), call("postgresql", "SELECT offers")])
+    assert classify(write("UPDATE django_session", ValueKind.TIME, state="a", expire_date=9), reader) == GUESSED_LOG
+    assert classify(write("UPDATE django_session", state="a"), reader) == DATA_BY_EVIDENCE
+    assert classify(write("UPDATE offers", ValueKind.TIME, state="a", expire_date=9), reader) == DATA_BY_EVIDENCE
 
 
 def test_a_query_with_several_writes_has_the_role_of_the_most_important() -> None:
