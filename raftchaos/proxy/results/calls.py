@@ -144,6 +144,12 @@ class Change(Record, frozen=True, omit_defaults=True):
     is_conditional: bool = False
     """Whether it is an insert that skips existing rows, as with ON CONFLICT DO NOTHING, IGNORE and NOT EXISTS."""
 
+    @property
+    def updated_columns(self) -> frozenset[str]:
+        """The columns or fields that it sets in rows which may exist already."""
+        is_insert = self.operation is WriteOperation.INSERT
+        return frozenset(() if is_insert else (assignment.column for assignment in self.assignments))
+
 
 class ConditionKind(StrEnum):
     """The way in which a condition tests a column."""
@@ -263,6 +269,11 @@ class Call(Record, frozen=True, kw_only=True, omit_defaults=True):
     def changes(self) -> tuple[Change, ...]:
         """All that the call is known to change, in order."""
         return () if self.change is None else (self.change, *self.further_changes)
+
+    @property
+    def updated_columns(self) -> frozenset[str]:
+        """The `updated_columns` of all of its changes."""
+        return frozenset(column for change in self.changes for column in change.updated_columns)
 
 
 class ProxyClient(Record, frozen=True):

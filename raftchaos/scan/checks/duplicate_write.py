@@ -127,9 +127,8 @@ def _is_guarded(write: Call, profile: RequestProfile) -> bool:
 
 def _is_always_idempotent(call: DistinctCall, profile: RequestProfile) -> bool:
     """Return whether all of the request's writes with the name of a call are idempotent."""
-    return all(
-        _is_idempotent(other, profile) for other in (call.example, *profile.last_calls) if call_key(other) == call.key
-    )
+    namesakes = (other for other in (call.example, *profile.last_calls) if call_key(other) == call.key)
+    return all(_is_idempotent(other, profile) for other in namesakes)
 
 
 def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:

@@ -28,7 +28,7 @@ from raftchaos.scan.history.effect_comparison import EffectComparison
 from raftchaos.scan.history.effects import names_of
 from raftchaos.scan.history.essential_writes import essential_writes
 from raftchaos.scan.history.requests import History
-from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, surely_writes, updated_columns
+from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, surely_writes
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.model.outcomes import Outcome
@@ -175,7 +175,7 @@ def _judge_unusual_writes(
         if not traits_of(write.protocol).is_database or not write.name.upper().startswith(("UPDATE", "DELETE")):
             continue
         namesakes = [known_write for known_write in profile.known_writes if known_write.key == call_key(write)]
-        new_columns = updated_columns(write).difference(*(each.columns for each in namesakes))
+        new_columns = write.updated_columns.difference(*(each.columns for each in namesakes))
         new_roles = {classifier.classify_column(table_of(write), column).role for column in new_columns}
         new_roles.discard(Role.BOOKKEEPING)
         # A statement such as `DELETE ... WHERE id NOT IN (...)` normally finds no row.

@@ -212,10 +212,9 @@ class Baseline:
 
     def _is_temporary(self, quantity: Quantity) -> bool:
         """Return whether the rows of a quantity expire, or are deleted again, as those of a lock or a queue are."""
-        change = self.first_write(quantity).change
-        if change is None or quantity.is_outside:
+        if self.first_write(quantity).change is None or quantity.is_outside:
             return False
-        changes = [call.change for call in self.profile.last_calls if call.change and call.change.table == change.table]
+        changes = [each for call in self.profile.last_calls for each in call.changes if each.table == quantity.name]
         if any(other.ttl_seconds is not None for other in changes):
             return True
         rows = Quantity(Measure.ROWS, *quantity.table)

@@ -16,7 +16,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from raftchaos.proxy.results.calls import Call, CallKind, Change, ValueKind, WriteOperation
+from raftchaos.proxy.results.calls import Call, CallKind, ValueKind
 from raftchaos.scan.model.profiles import CallKey, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.roles import Basis, Classification, Role, TableOverrides
@@ -87,14 +87,10 @@ def tables_used_by(calls: Iterable[Call]) -> frozenset[str]:
     """Return the tables that some calls read or update. Redis gives no such evidence, since its reads show no keys."""
     tables: set[str] = set()
     for call in (call for call in calls if traits_of(call.protocol).is_database):
-        tables.update(call.tables_read, (change.table for change in call.changes if _updated_columns(change)))
+        tables.update(call.tables_read, (change.table for change in call.changes if change.updated_columns))
         if call.kind is CallKind.READ or call.name.upper().startswith("UPDATE"):
             tables.add(table_of(call))
     return frozenset(tables)
-
-
-def _updated_columns(change: Change) -> list[str]:
-    return [] if change.operation is WriteOperation.INSERT else [each.column for each in change.assignments]
 
 
 def _count_set_columns(calls: Iterable[Call]) -> Counter[str]:
@@ -171,7 +167,7 @@ class Classifier:
             return Classification(Role.BOOKKEEPING, Basis.EVIDENCE)
         if write.is_message or traits_of(write.protocol).is_http:  # Even if it is called an event, it has an effect.
             return of_table if of_table.role.may_be_lost else Classification(Role.DATA, of_table.basis)
-        names = (name for change in write.changes if change.table == table for name in _updated_columns(change))
+        names = (name for change in write.changes if change.table == table for name in sorted(change.updated_columns))
         columns = [self.classify_column(table, name) for name in names]
         is_last_use = columns and all(column.role.may_be_lost for column in columns)
         return columns[0] if is_last_use and not of_table.role.may_be_lost else of_table

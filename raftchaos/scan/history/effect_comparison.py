@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol, ValueKind
+from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol, ValueKind, WriteOperation
 from raftchaos.scan.history.effects import Effects, count_calls
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import is_job, is_outside_write, resource_of, stored_writes
@@ -108,11 +108,20 @@ class EffectComparison:
             if repeat is None or surplus <= 0:
                 continue
             if write in unconfirmed:
-                yield Repetition(write, 1 + surplus, is_acknowledged=False, is_certain=True)
+                yield Repetition(
+                    write, 1 + surplus, is_acknowledged=False, is_certain=not self._replaces(write, repeat)
+                )
             elif not is_job(write) or repeat.started_at < self.history.responded_at:  # A worker queues its retries.
                 is_alike = repeat.destinations == write.destinations and self._starts_over(repeat)
                 is_certain = repeat.digest == write.digest or is_alike
                 yield Repetition(write, 1 + surplus, is_acknowledged=True, is_certain=is_certain)
+
+    def _replaces(self, write: Call, repeat: Call) -> bool:
+        """Return whether a retry has first deleted rows of the table, which may be those of the first attempt."""
+        retry = (other for other in self.effects.stored if other.connection == repeat.connection)
+        later = (change for other in retry if write.id < other.id < repeat.id for change in other.changes)
+        deleted = {change.table for change in later if change.operation is WriteOperation.DELETE}
+        return any(each.operation is WriteOperation.INSERT and each.table in deleted for each in write.changes)
 
     def _further_attempts(self, write: Call) -> list[Call]:
         """Return the calls after a later failure that have the content of a write or, without any, the next namesake.

@@ -17,7 +17,7 @@ from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.sequences import sequences_in
 from raftchaos.scan.history.transactions import Transaction, may_write, split_transactions
-from raftchaos.scan.history.writes import may_manage_queue, stored_writes, surely_writes, transactions, updated_columns
+from raftchaos.scan.history.writes import may_manage_queue, stored_writes, surely_writes, transactions
 from raftchaos.scan.model.profiles import (
     WARM_SENDS,
     Background,
@@ -67,7 +67,7 @@ def _writes_of(sample: Sample) -> list[Call]:
 def with_known_writes(profile: RequestProfile, calls: Iterable[Call]) -> RequestProfile:
     """Return a profile that also knows the writes among some calls, which were made without faults."""
     writes = {
-        KnownWrite(call_key(call), updated_columns(call), call.rows_changed != 0) for call in calls if may_write(call)
+        KnownWrite(call_key(call), call.updated_columns, call.rows_changed != 0) for call in calls if may_write(call)
     }
     return replace(profile, known_writes=profile.known_writes | writes)
 

@@ -115,9 +115,6 @@ class TotalEffect:
     def _add_change(self, write: Call, change: Change) -> None:
         rows = Quantity(Measure.ROWS, write.proxy, change.table)
         row_count = change.rows_changed if write.further_changes else write.rows_changed
-        lists_rows = change.operation is WriteOperation.INSERT and change.assignments and not change.is_conditional
-        if row_count is None and traits_of(write.protocol).is_sql and lists_rows:
-            row_count = 1  # The proxy has not seen the reply. Statements then stand in for rows.
         if change.operation in _ROW_SIGNS and row_count is not None:
             self._count(rows, write, _ROW_SIGNS[change.operation] * row_count)
         elif change.operation is not WriteOperation.UPDATE and write.protocol is not CallProtocol.REDIS:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
-from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol, WriteOperation
+from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol
 from raftchaos.scan.history.classifier import is_query
 from raftchaos.scan.history.transactions import may_write, split_transactions
 from raftchaos.scan.model.cases import Exemption, Gap, NotApplicable, NotTested
@@ -40,12 +40,6 @@ def may_manage_queue(call: Call) -> bool:
 def resource_of(call: Call) -> tuple[str, str]:
     """Return the dependency of a call, and its table or path. That is empty if the name has none, as in Redis."""
     return (call.proxy, call.name.partition(" ")[2])
-
-
-def updated_columns(call: Call) -> frozenset[str]:
-    """Return the columns or fields that a call sets in existing rows."""
-    updates = (change for change in call.changes if change.operation is WriteOperation.UPDATE)
-    return frozenset(assignment.column for change in updates for assignment in change.assignments)
 
 
 def surely_writes(call: Call, profile: RequestProfile) -> bool:

@@ -210,6 +210,20 @@ def test_an_insert_that_skips_its_key_is_repeated_only_with_a_new_key(digest, ro
     assert evidence(duplicate_write, request, planned(duplicate_write, request)[0], calls=calls) == expected
 
 
+@pytest.mark.parametrize(
+    ("deleted_rows", "expected"), [(1, duplicate_write.MAY_BE_REPEATABLE), (0, duplicate_write.WriteRepeated(2))]
+)
+def test_a_retry_may_delete_what_the_first_attempt_has_inserted(deleted_rows, expected):
+    def replacement(rows, **commit_fields):
+        delete = sql("DELETE tags", is_idempotent=True, change=Change(WriteOperation.DELETE, "tags"), rows_changed=rows)
+        insert = sql("INSERT tags", change=Change(WriteOperation.INSERT, "tags"), rows_changed=1)
+        return sql_transaction(delete, insert, sql("COMMIT", **commit_fields))
+
+    request = profile("PUT /tags", replacement(1))
+    calls = in_sequence(replacement(1, **RESET) + replacement(deleted_rows))
+    assert evidence(duplicate_write, request, planned(duplicate_write, request)[0], calls=calls) == expected
+
+
 def test_no_reply_is_lost_if_a_repetition_is_harmless():
     assert planned(duplicate_write, profile("POST /orders", [call("redis", "SET")])) == []
 

@@ -10,6 +10,7 @@ from raftchaos.proxy.results.calls import Call, CallProtocol, ValueKind
 from raftchaos.scan.checks import redelivery, unsafe_retry
 from raftchaos.scan.checks.framework.check import Weakness
 from raftchaos.scan.model.cases import NotTested
+from raftchaos.scan.planning import repetitions
 from tests.support.repeated_requests import ORDER, SHIPMENT, Service, write
 from tests.support.scan_traces import call
 
@@ -91,16 +92,9 @@ def test_numbers_that_an_increment_hands_out_may_have_gaps(increment: Call, expe
     assert isinstance(Service(calls, calls).retry(calls, calls), expected)
 
 
-def test_a_plain_insert_has_added_a_row_although_its_reply_was_lost() -> None:
-    insert = write("INSERT orders", cart=1)
-    assert isinstance(Service([insert]).retry([insert], [insert], fault="lose_reply"), Weakness)
-
-
-@pytest.mark.parametrize("fields", [{"is_conditional": True}, {"assignments": ()}], ids=["DO NOTHING", "SELECT"])
-def test_only_its_reply_shows_what_a_conditional_insert_has_added(fields: dict[str, object]) -> None:
-    insert = write("INSERT orders", cart=1)
-    insert = structs.replace(insert, change=structs.replace(insert.change, **fields))
-    assert not isinstance(Service([insert]).retry([insert], [insert], fault="lose_reply"), Weakness)
+def test_only_its_count_shows_what_an_insert_has_added() -> None:
+    judgment = Service([ORDER]).retry([ORDER], [structs.replace(ORDER, rows_changed=0)], fault="lose_reply")
+    assert judgment is repetitions.UNREADABLE_WRITE
 
 
 @pytest.mark.parametrize("command", ["DROP orders", "TRUNCATE orders", "FLUSHDB", "SELECT migrations"])
