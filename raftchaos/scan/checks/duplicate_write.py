@@ -136,8 +136,13 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     if not comparison.is_meaningful:
         return None
     judgment: Judgment = None if history.has_response else Gap.NO_OUTCOME
+    is_record = partial(knowledge.classifier.is_record, request=profile)
     # An acknowledged write is also repeated after a reset, so a lost reply must show its own damage.
-    repetitions = sorted(comparison.repetitions(), key=lambda each: (each.is_acknowledged, each.write.is_message))
+    # Of the writes of one transaction, data comes before its log and its job.
+    repetitions = sorted(
+        comparison.repetitions(),
+        key=lambda each: (each.is_acknowledged, is_record(each.write), each.write.is_message),
+    )
     for write, times_sent, is_acknowledged, is_certain in repetitions:
         if _is_idempotent(write, profile):
             continue
@@ -152,13 +157,13 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         if is_minor or only_takes_number(write, profile) or not is_proven:
             judgment = MAY_BE_REPEATABLE
             continue
-        severity = harms.RECORD_WRONG if classification.role.may_be_lost else harms.DATA_DOUBLED
+        severity = harms.RECORD_WRONG if is_record(write) else harms.DATA_DOUBLED
         has_key = bool(write.idempotency_key_digest)
         is_relayed = _comes_from_outbox(write, comparison, knowledge)
         if not is_acknowledged and (write.is_message or is_relayed):
             doubled = _stored_twice(comparison, write, knowledge)
             evidence = WriteRepeated(times_sent, has_key, is_delivery=True, doubled_write=doubled)
-            return Weakness(severity if doubled else harms.UNAVOIDABLE_DUPLICATE, evidence, write.name)
+            return Weakness(harms.DATA_DOUBLED if doubled else harms.UNAVOIDABLE_DUPLICATE, evidence, write.name)
         if not is_acknowledged:
             return Weakness(severity, WriteRepeated(times_sent, has_key, _is_guarded(write, profile)), write.name)
         if is_relayed:

@@ -96,7 +96,9 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         evidence = PartlyCommitted(
             tuple(name for _, name in stored), tuple(name for _, name in missing), history.outcome
         )
-        return Weakness(harms.DATA_CONTRADICTORY, evidence, profile.name, BACKGROUND_WORK_SECONDS)
+        data_keys = {call_key(write) for write in writes if not knowledge.classifier.is_record(write, profile)}
+        severity = harms.DATA_CONTRADICTORY if data_keys & missing.keys() else harms.RECORD_WRONG
+        return Weakness(severity, evidence, profile.name, BACKGROUND_WORK_SECONDS)
     return judgment
 
 

@@ -172,6 +172,10 @@ class Classifier:
         is_last_use = columns and all(column.role.may_be_lost for column in columns)
         return columns[0] if is_last_use and not of_table.role.may_be_lost else of_table
 
+    def is_record(self, write: Call, request: RequestProfile) -> bool:
+        """Return whether a write only keeps a record about data, so that a wrong one does little harm."""
+        return self.classify(write, request).role in (Role.BOOKKEEPING, Role.HISTORY)
+
     def is_write_of_readers(self, write: Call, table: str) -> bool:
         """Return whether a reading request makes the same write, to a table whose role the user has not named."""
         return (call_key(write), table) in self.writes_of_readers and self.overrides.role_of(table) is None

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from raftchaos.proxy.results.calls import CallProtocol
 from raftchaos.scan.checks import partial_write
 from raftchaos.scan.history.effects import left_behind, names_of
+from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, Site
 from raftchaos.scan.results.scan_result import Leftover
 from raftchaos.scan.wording.coverage import _describe_leftover
@@ -92,3 +93,13 @@ def test_each_statement_of_a_name_is_interrupted_in_three_ways():
 def test_writes_that_the_proxy_cannot_read_are_not_tested():
     request = profile("POST /transfers", [call("postgresql", "exchange", protocol=CallProtocol.TLS)])
     assert list(partial_write.plan(request, request.calls[0], knowledge_of(request))) == [Gap.ENCRYPTED]
+
+
+@pytest.mark.parametrize(
+    ("lost_write", "severity"), [("INSERT debits", harms.DATA_CONTRADICTORY), ("INSERT audit_log", harms.RECORD_WRONG)]
+)
+def test_a_transaction_that_loses_only_its_log_is_low(lost_write, severity):
+    request = profile("POST /transfers", sql_transaction(lost_write, "INSERT credits", "COMMIT"))
+    broken = sql_transaction(lost_write, call("postgresql", "INSERT credits", **RESET))
+    history = interrupted(request, broken + sql_transaction("INSERT credits", "COMMIT", connection=2), good())
+    assert partial_write.CHECK.judge(history, request, knowledge_of(request)).severity is severity

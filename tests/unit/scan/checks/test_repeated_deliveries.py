@@ -15,9 +15,10 @@ from raftchaos.scan.model import harms
 from raftchaos.scan.model.profiles import Background, RequestProfile
 from tests.support.repeated_requests import ORDER, SHIPMENT, charge, write
 from tests.support.report.scan_results import finding
-from tests.support.scan_traces import RESET, call, good, interrupted, knowledge_of, profile
+from tests.support.scan_traces import RESET, call, good, interrupted, knowledge_of, profile, sql_transaction
 
 JOB = call("redis", "LPUSH")
+LOG = write("INSERT audit_log")
 MARK = replace(write("UPDATE orders", state="sent"), is_idempotent=True)
 
 
@@ -73,3 +74,14 @@ def test_a_number_may_be_taken_twice(columns: dict[str, str], is_finding: bool) 
     request = dataclasses.replace(request, sequences=frozenset([("postgresql", "shows", "seat")]))
     judgment = after_lost_reply(request, [replace(step, **RESET), step, ORDER])
     assert (judgment is not duplicate_write.MAY_BE_REPEATABLE) == is_finding
+
+
+@pytest.mark.parametrize(
+    ("writes", "cause", "severity"),
+    [([LOG], "INSERT audit_log", harms.RECORD_WRONG), ([LOG, ORDER], "INSERT orders", harms.DATA_DOUBLED)],
+)
+def test_a_second_row_in_a_log_is_low_and_hides_no_second_order(writes: list[Call], cause: str, severity: str) -> None:
+    committed = sql_transaction(*writes, "COMMIT")
+    unconfirmed = sql_transaction(*writes, call("postgresql", "COMMIT", **RESET), connection=2)
+    weakness = after_lost_reply(profile("POST /orders", committed), unconfirmed + committed)
+    assert (weakness.cause, weakness.severity) == (cause, severity)
