@@ -232,6 +232,7 @@ def test_a_statement_that_was_cut_before_the_scan_is_unknown_and_names_no_table(
         pytest.param(f"array[{'1,' * 5_100}1]", id="values"),
         pytest.param(f"array[{'b,' * 6_100}b]", id="tokens"),
         pytest.param(f"{'(' * 30}1{')' * 30}", id="depth"),
+        pytest.param(f"1 from u{', u' * 64}", id="tables"),
         pytest.param(f"1{'; update t set a = 1' * 200}", id="statements"),
     ],
 )

@@ -25,6 +25,9 @@ from raftchaos.proxy.results.calls import CallKind, ConditionKind, WriteOperatio
 log = logging.getLogger(__name__)
 
 _CACHED_SHAPES: Final = 512  # Large applications have a few hundred.
+_MAX_WRITES: Final = 16
+_MAX_TABLES_OF_WRITE: Final = 64
+"""The analysis of idempotence walks a tree again for each of its writes and tables, so their numbers are limited."""
 _MAX_NAME_BYTES: Final = 64  # This is the limit of MySQL. That of PostgreSQL is 63.
 _MAX_LISTED_VALUES: Final = 8  # A longer list after IN would crowd out the other conditions.
 _ROW_WRITES: Final = (exp.Insert, exp.Update, exp.Delete, exp.Merge)
@@ -104,6 +107,9 @@ def template_of(shape: str, *, mysql: bool) -> Template | None:
     """Return the template of a query, INSERT, REPLACE, UPDATE, DELETE, MERGE, COPY or TRUNCATE, or else None."""
     tree = parse_shape(shape, mysql=mysql)
     if not isinstance(tree, (exp.Query, exp.Values, exp.Copy, exp.TruncateTable, *_ROW_WRITES)):
+        return None
+    write_count = sum(1 for _ in tree.find_all(*_ROW_WRITES))
+    if write_count and (write_count > _MAX_WRITES or sum(1 for _ in tree.find_all(exp.Table)) > _MAX_TABLES_OF_WRITE):
         return None
     try:
         template = _read_tree(tree, mysql=mysql, is_replace=shape[: len("replace")].lower() == "replace")
