@@ -174,7 +174,7 @@ class Health:
         """Restart a service that has not returned to normal, if that is possible, and see which calls come back.
 
         Returns:
-            The deviations with only those calls, marked as cured. If there are none, they are returned unchanged.
+            The deviations with only those calls, marked as cured. If there are none, all calls remain.
         """
         if not self._may_restart:
             self.aftermath.finished_calls.update(background_keys(deviations))
@@ -188,7 +188,7 @@ class Health:
             return structs.replace(deviations, missing_calls=cured, is_cured_by_restart=True)
         if not names and not deviations.wrong_responses:  # The calls had come to their own end, as a migration does.
             self.needed_restarts.remove(reason)
-        return deviations
+        return structs.replace(deviations, is_cured_by_restart=False) if deviations.missing_calls else deviations
 
     async def _restart_because(self, reason: NeededRestart, names: Sequence[str]) -> None:
         if not self._may_restart:

@@ -34,6 +34,7 @@ from raftchaos.scan.planning.observations import ControlSend, Observation
 from raftchaos.scan.planning.schedule import Schedule
 from raftchaos.scan.planning.shards import WHOLE_SCAN, Shard, ShardAssignment
 from raftchaos.scan.planning.shared_calls import is_represented, is_setup_represented
+from raftchaos.scan.procedures.aftermath import requests_without_later_work
 from raftchaos.scan.procedures.deployment.service import DeployedService
 from raftchaos.scan.procedures.health import Health
 from raftchaos.scan.procedures.learn import WarmUp, learn, learn_cold_start
@@ -130,6 +131,11 @@ def _has_stopped_work(history: History) -> bool:
     """Return whether background work has stopped after a trial that does not wait for such work by itself."""
     recovery = history.recovery
     return recovery.is_complete and bool(recovery.deviations) and history.trial.procedure is not Procedure.IDLE
+
+
+def _has_needed_restart_for_work(history: History) -> bool:
+    """Return whether a restart has brought such work back. Only the checks of the aftermath judge that history."""
+    return _has_stopped_work(history) and bool(history.recovery.deviations.is_cured_by_restart)
 
 
 def _may_restart_service(trial: Trial) -> bool:
@@ -443,15 +449,25 @@ class RequestWorkload(Workload[Check, Trial, History]):
 
     async def _look_for_stopped_work(self, last: History, upcoming: Sequence[Trial]) -> None:
         """Restart the service if background work has stopped, and have the trial that is to blame judged again."""
-        if stopped_work := self._health.stopped_work:
+        if deviations := await self._examine_stopped_work(last):
             self._known_results.forget(last.trial)
-            deviations = await self._health.try_restart(stopped_work)
             self._last_history = replace(last, recovery=replace(last.recovery, deviations=deviations))
             self._revisions.append(self._last_history)
         elif not upcoming or any(map(_may_restart_service, upcoming)):
             await self._background.await_calls()
         if not upcoming:
             self._revisions += await self._background.find_causes()
+
+    async def _examine_stopped_work(self, last: History) -> Deviations:
+        """Return the later work that has newly stopped after a trial, and whether a restart brings it back."""
+        if self._health.stopped_work:
+            return await self._health.try_restart(self._health.stopped_work)
+        # The control of another check's weakness may have needed that restart already.
+        deviations = last.recovery.deviations
+        is_unexamined = _has_stopped_work(last) and deviations.is_cured_by_restart is None
+        if is_unexamined and all(map(self._health.has_later_work, requests_without_later_work(deviations))):
+            return msgspec.structs.replace(deviations, is_cured_by_restart=True)
+        return Deviations()
 
     def _blame_last_trial(self, name: str, recovery: Recovery) -> None:
         """Charge the damage that a request shows to the last trial whose faults had an effect, if there is one."""
@@ -474,7 +490,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
 
     async def _probe_stopped_work(self, history: History, grace_seconds: float = 0.0) -> Deviations:
         """Wait for the work that had stopped after a trial. If it stays away again, see whether a restart helps."""
-        if not _has_stopped_work(history) or self._health.is_broken:
+        if not _has_needed_restart_for_work(history) or self._health.is_broken:
             return Deviations()
         deviations = await self._health.await_work(
             history.recovery.deviations, self._health.work_seconds + grace_seconds
@@ -534,7 +550,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
     async def repeat(self, history: History, grace_seconds: float) -> History:
         if history.recovery.is_late:
             grace_seconds = max(grace_seconds, _LATE_EXIT_SECONDS)
-        awaits_work = _has_stopped_work(history)
+        awaits_work = _has_needed_restart_for_work(history)
         with self._blaming_last_trial():
             for _ in range(_MAX_ATTEMPTS):
                 dropped_calls = self.tracer.dropped_calls

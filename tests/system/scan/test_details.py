@@ -56,7 +56,7 @@ def scan(source: Path, command: str, *options: str) -> ScanResult:
             f"PAYMENTS_URL=http://127.0.0.1:{ports[PAYMENTS]}",
             f"DATABASE_URL=postgresql://shop:plantedpassword@127.0.0.1:{ports[POSTGRESQL]}/postgres",
         ]
-        options = ("--check=wrong_status", "--header=X-Tenant: plantedheader", *options)
+        options = ("--check=wrong_status", "--skip-check=recovery", "--header=X-Tenant: plantedheader", *options)
         return run_scan(peer, *urls, *options, "--", "env", *variables, "sh", "-c", f"exec {command}")
 
 

@@ -32,6 +32,8 @@ RUNTIMES = {".py": "python", ".js": "node", ".java": "java"}
 WEAK_CODE = re.compile(r"^ *(?:#|//) begin weak$.*end weak$", re.MULTILINE | re.DOTALL)
 _MYSQL = "mysql"
 _MONGODB = "mongodb"
+_WITHOUT_OBSERVERS = ("--skip-check=recovery", "--skip-check=background")
+"""A sample for a single check need not be written to survive an outage."""
 _COMPILE_SECONDS = 120
 _SCHEMA = """
     CREATE TABLE entries (amount integer);
@@ -103,7 +105,7 @@ class DataService:
         command.append(f"MONGODB_PORT={ports.get(_MONGODB, 0)}")
         if not self.advice:
             command.append(f"REPAIRED={int(repaired)}")
-        checks = [f"--check={self.only_check}"] if self.only_check else []
+        checks = [f"--check={self.only_check}", *_WITHOUT_OBSERVERS] if self.only_check else []
         if self.only_check == "unsafe_retry":
             checks.append("--skip-check=unsafe_retry.crash")  # These samples are not written to survive a crash.
         return [*checks, *self._request_options(port), "--", *command, *self._build(program), self.name]

@@ -162,6 +162,19 @@ async def test_a_restart_is_reported_even_if_its_check_is_skipped(service: BusyS
     assert "the work that follows POST /orders (POST /items/receipts at a) did not" in build_scan_report(result).summary
 
 
+async def test_the_reproduction_of_another_weakness_does_not_hide_stopped_work(service: BusyService) -> None:
+    order = service.order
+
+    async def order_with_wrong_status() -> int:
+        return 200 if await order() == 200 else 404
+
+    service.order = order_with_wrong_status
+    service.weakness = "a failed request stops the worker"
+    result = await service.scan("wrong_status")
+    trials = {finding.check: Replay.parse(finding.replay).trial_digest for finding in result.findings}
+    assert trials["recovery"] == trials["wrong_status"]
+
+
 async def test_a_poller_that_comes_to_its_own_end_is_not_reported(service: BusyService) -> None:
     service.remaining_polls = 25
     result = await service.scan("timeout", "startup")
