@@ -18,6 +18,7 @@ from raftchaos.experiments.results.finding_details import FindingDetails
 from raftchaos.experiments.results.scan_report import CaseStatus
 from raftchaos.scan.advice.catalog import with_advice
 from raftchaos.scan.checks.framework.check import BaseCheck, CheckErrors, Judgment, Weakness
+from raftchaos.scan.checks.framework.lasting_change import WORK_STOPPED
 from raftchaos.scan.model.cases import AnyTrial, Case, Exemption, Gap, NotApplicable, Site
 from raftchaos.scan.results.replay_id import Replay
 from raftchaos.scan.results.same_cause import join_same_cause
@@ -73,7 +74,7 @@ class Coverage:
             self._sightings[key][fingerprint(check, trial, judgment)] = _Sighting(check, trial, judgment)
         else:
             self._judgments[key] = judgment
-        if isinstance(judgment, Weakness) or judgment is Gap.NOT_REPRODUCED:
+        if isinstance(judgment, Weakness) or judgment in (Gap.NOT_REPRODUCED, WORK_STOPPED):
             self._charge_to_cases(check.name, trial)
 
     def _charge_to_cases(self, check: str, trial: AnyTrial) -> None:

@@ -277,7 +277,10 @@ class Engine:
         await self._workload.look_for_late_damage(upcoming)
         await self._workload.tracer.verify()
         for check, history in self._revisions():
-            self._revise(check, history, await self._confirmed_judgment(check, history))
+            if isinstance(self._judge(check, history), Weakness):  # Its reproduction may also end as a pass.
+                self._record(check, history, await self._confirmed_judgment(check, history))
+            else:
+                self._revise(check, history, self._judge(check, history))
 
     def _judge_last_revisions(self) -> None:
         """Judge what can no longer be reproduced, such as the fault that has left the target down for good."""

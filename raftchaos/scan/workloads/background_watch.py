@@ -11,6 +11,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple
 
+from msgspec import structs
+
 from raftchaos.scan.history.aftermath import Deviations
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.profiles import CallKey
@@ -50,6 +52,7 @@ class BackgroundWatch:
 
     def note_trials(self, trials: Sequence[Trial]) -> None:
         """Take trials into account that have just run, and whose faults have affected anything."""
+        trials = [trial for trial in trials if trial.faults]
         calls = [call for call in self._aftermath.usual_background_calls() if call.key not in self._stopped_calls]
         absent = self._tracer.background.absent(calls, self._tracer.calls_since(0.0)) if calls else []
         self._suspects = {
@@ -78,7 +81,10 @@ class BackgroundWatch:
             self._unexplained.append(_Stop(deviations, list(trials.values())))
 
     async def find_causes(self) -> list[History]:
-        """Return, for each unexplained stop, the history of a trial that brings it about again, if there is one."""
+        """Return, for each unexplained stop, the history of a trial that brings it about again.
+
+        If none does, the first suspect gets the deviations without their cure, which keeps its cases from passing.
+        """
         stops = self._unexplained
         self._unexplained = []
         return [history for stop in stops if (history := await self._find_cause(stop)) is not None]
@@ -89,17 +95,20 @@ class BackgroundWatch:
             history = await self._runner.run(trial)
             if history.recovery.deviations:
                 return history
+        unconfirmed = None
         deadline = now() + _SEARCH_FACTOR * recovery_seconds
         for trial in stop.suspects:
             history = await self._runner.run(trial)
+            unconfirmed = unconfirmed or _with_deviations(
+                history, structs.replace(stop.deviations, is_cured_by_restart=None)
+            )
             if history.recovery.is_complete and trial.procedure is not Procedure.IDLE:
                 deviations = await self._aftermath.compare_work_again(stop.deviations, recovery_seconds)
                 if deviations:
-                    deviations = await self._health.try_restart(deviations)
-                    return replace(history, recovery=replace(history.recovery, deviations=deviations))
+                    return _with_deviations(history, await self._health.try_restart(deviations))
             if now() >= deadline:
                 break
-        return None
+        return unconfirmed
 
     def _untried_idle_outages(self, stop: _Stop) -> list[Trial]:
         """Return the outages that are certain to meet the calls. That of a request meets a poller only by chance."""
@@ -108,3 +117,7 @@ class BackgroundWatch:
         dependencies = dict.fromkeys(call.dependency for call in stop.deviations.missing_calls)
         outages = (faults.idle_outage(self._knowledge.working_profiles[0], name) for name in dependencies)
         return [trial for trial in outages if trial.key not in self._knowledge.past]
+
+
+def _with_deviations(history: History, deviations: Deviations) -> History:
+    return replace(history, recovery=replace(history.recovery, deviations=deviations))

@@ -10,6 +10,7 @@ import pytest
 
 from raftchaos.experiments.state.statuses import Verdict
 from raftchaos.scan.checks.framework.check import Check, DeploymentCheck
+from raftchaos.scan.checks.framework.lasting_change import WORK_STOPPED
 from raftchaos.scan.checks.framework.registry import select_checks
 from raftchaos.scan.results.replay_id import Replay
 from raftchaos.scan.results.scan_result import Finding, ScanResult
@@ -173,6 +174,18 @@ async def test_the_reproduction_of_another_weakness_does_not_hide_stopped_work(s
     result = await service.scan("wrong_status")
     trials = {finding.check: Replay.parse(finding.replay).trial_digest for finding in result.findings}
     assert trials["recovery"] == trials["wrong_status"]
+
+
+async def test_a_restart_whose_cause_does_not_show_again_keeps_a_case_from_passing(service: BusyService) -> None:
+    async def restart_with_repair() -> None:
+        service.weakness = None
+        await service.start()
+
+    service.restart = restart_with_repair
+    service.weakness = "a failed request stops the poller"
+    result = await service.scan("retry_storm")
+    assert (result.findings, len(result.restarts)) == ((), 1)
+    assert ("background", WORK_STOPPED.code) in {(case.check, case.reason) for case in result.not_tested}
 
 
 async def test_a_poller_that_comes_to_its_own_end_is_not_reported(service: BusyService) -> None:
