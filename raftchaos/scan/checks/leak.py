@@ -15,7 +15,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
-from raftchaos.common.records.record import Count, Finite, Texts
+from raftchaos.common.records.record import Count, Texts
 from raftchaos.common.text import format_names
 from raftchaos.experiments.report.text import count_of, format_duration
 from raftchaos.proxy.results.calls import CallKind
@@ -27,6 +27,7 @@ from raftchaos.scan.checks.framework.check import (
     Plan,
     Weakness,
 )
+from raftchaos.scan.checks.framework.lasting_change import LastingChange
 from raftchaos.scan.history.effects import count_calls, has_abandoned_transaction, names_of
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import DATA_KINDS, may_write, split_transactions
@@ -40,7 +41,7 @@ from raftchaos.scan.model.trials import Procedure, Stage
 from raftchaos.scan.planning import faults, interruptions
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
-from raftchaos.scan.wording.sentences import describe_outcome, request_label, without_backticks
+from raftchaos.scan.wording.sentences import describe_deviations, describe_outcome, request_label, without_backticks
 
 _NAME: Final = "leak"
 _MIN_LEAKED_CONNECTIONS: Final = 32
@@ -55,14 +56,6 @@ NOT_USED_AGAIN: Final = NotTested(
     "a transaction was not ended, and no later request used its connection. Make sure that the service closes it",
 )
 _NO_TRANSACTION: Final = NotApplicable("no_transaction", "the call is not part of an SQL transaction")
-
-
-class PoolExhausted(Evidence, frozen=True, tag="pool_exhausted"):
-    """After many failed calls, the request kept failing, or no longer called the dependency."""
-
-    failed_calls: Count
-    waited_seconds: Finite
-    outcome: Outcome
 
 
 class ConnectionsLeaked(Evidence, frozen=True, tag="connections_leaked"):
@@ -115,25 +108,25 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         return TOO_FEW_FAILURES
     if recovery.seconds < knowledge.settings.recovery_seconds:
         return Gap.SIMILAR_FINDING  # The scan waits less once it knows that the service does not recover.
-    outcome = profile.outcome if recovery.succeeds else recovery.last_failure or history.outcome
-    severity = harms.STAYS_DEGRADED if recovery.succeeds else harms.STAYS_DOWN
-    return Weakness(severity, PoolExhausted(totals.failed_calls, recovery.seconds, outcome))
+    return Weakness(harms.STAYS_DEGRADED if recovery.succeeds else harms.STAYS_DOWN, LastingChange.of(history))
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
     request = request_label(finding.site.request)
     name = without_backticks(dependency.name)
-    evidence: PoolExhausted | ConnectionsLeaked = finding.evidence
+    evidence: LastingChange | ConnectionsLeaked = finding.evidence
     if isinstance(evidence, ConnectionsLeaked):
         title = f"Failed calls to {name} leak connections"
+        failures = count_of(evidence.failed_calls, "failure")
         symptom = f"{request} had left {evidence.added_connections} more connections open"
     else:
         title = f"Repeated errors of {name} exhaust the service"
-        failure = f"did without {name}" if evidence.outcome.is_good else describe_outcome(evidence.outcome)
-        symptom = f"{request} still {failure}, {format_duration(evidence.waited_seconds)} after {name} had recovered"
+        failures = "many failures"
+        waited = format_duration(evidence.deviations.waited_seconds)
+        symptom = f"{describe_deviations(evidence.deviations)}, {waited} after {name} had recovered"
     return Description(
         title=title,
-        text=f"After {count_of(evidence.failed_calls, 'failure')} of {finding.site.call} at {name}, {symptom}.",
+        text=f"After {failures} of {finding.site.call} at {name}, {symptom}.",
         fix="Release the connection, the response and any slot of a semaphore on every path, as with `finally`.",
     )
 

@@ -16,8 +16,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from msgspec.structs import replace
-
 from raftchaos.common.records.record import Count, Finite, Integer, Text
 from raftchaos.experiments.report import fixes
 from raftchaos.experiments.report.text import count_of, format_duration
@@ -29,7 +27,7 @@ from raftchaos.scan.checks.framework.lasting_change import (
     describe_past_fault,
     judge_deviations,
 )
-from raftchaos.scan.history.aftermath import CallOrigin, Deviations
+from raftchaos.scan.history.aftermath import CallOrigin, Deviations, WrongResponse
 from raftchaos.scan.history.jobs import WorkerFault, WorkerState, WorkerTrialResult
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model import harms
@@ -72,36 +70,21 @@ _CAUSES: Final = {
 }
 
 
-class _Aftermath(Evidence, frozen=True, kw_only=True):
-    fault_type: Text = "reset_peer"
-    survives_restart: bool = False
-
-
-class LaterRequestsFailed(_Aftermath, frozen=True, tag="later_requests_failed"):
+class LaterRequestsFailed(Evidence, frozen=True, tag="later_requests_failed"):
     """Requests that were sent after the fault had ended failed, before the service recovered by itself."""
 
     failed_requests: Count
     recovery_seconds: Finite
     outcome: Outcome
+    fault_type: Text = "reset_peer"
 
 
-class NeverRecovered(_Aftermath, frozen=True, tag="never_recovered"):
-    """The request still failed when the scan stopped waiting."""
-
-    failed_requests: Count
-    waited_seconds: Finite
-    outcome: Outcome
-    damaged_request: Text = ""
-    """The request, if it may differ from that of the trial."""
-    waits_in_process: bool = False
-    """Whether the request got no response, although it neither called the dependency nor connected to it."""
-
-
-class ServiceExited(_Aftermath, frozen=True, tag="service_exited"):
+class ServiceExited(Evidence, frozen=True, tag="service_exited"):
     """The service's process ended."""
 
     exit_code: Integer
     """The exit code, or the negated number of the signal that ended the process."""
+    fault_type: Text = "reset_peer"
 
 
 # ---- Services
@@ -133,25 +116,20 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     recovery = history.recovery
     fault_type = history.trial.faults[0].type
     if recovery.exit_code is not None:
-        return Weakness(harms.STAYS_DOWN, ServiceExited(recovery.exit_code, fault_type=fault_type), "exited")
+        return Weakness(harms.STAYS_DOWN, ServiceExited(recovery.exit_code, fault_type), "exited")
     if recovery.is_rate_limited:
         return Gap.REQUEST_REJECTED
     if not recovery.is_complete:
         if recovery.seconds < knowledge.settings.recovery_seconds:
             return Gap.SIMILAR_FINDING  # The scan waits less once it knows that the service does not recover.
-        if recovery.succeeds or recovery.last_failure is None:
-            return _judge_missing_calls(history)
-        is_waiting = recovery.last_failure.kind is OutcomeKind.NO_RESPONSE
-        evidence = NeverRecovered(
-            failed_requests=recovery.failed_requests,
-            waited_seconds=recovery.seconds,
-            outcome=recovery.last_failure,
-            damaged_request=recovery.damaged_request,
-            waits_in_process=is_waiting and history.trial.dependency not in recovery.called_dependencies,
-            fault_type=fault_type,
-            survives_restart=recovery.survives_restart,
-        )
-        return Weakness(harms.STAYS_DOWN, evidence, "never_recovered")
+        if not recovery.succeeds:
+            return Weakness(harms.STAYS_DOWN, LastingChange.of(history), "never_recovered")
+        # Stored damage cannot be reproduced, so it must at least be new. The scan may have emptied a queue earlier.
+        statuses = [response.outcome.status for response in recovery.deviations.wrong_responses]
+        if recovery.survives_restart and history.outcome.status in statuses:
+            return Gap.STORED_DAMAGE
+        cause = "work_skipped" if statuses else "never_reconnected"
+        return Weakness(harms.STAYS_DEGRADED, LastingChange.of(history), cause)
     if recovery.deviations.lacks(CallOrigin.LATER_WORK):
         return judge_deviations(history, knowledge.settings, "work_stopped")
     judgment: Judgment = _NOT_CALLED_AGAIN if recovery.skips_dependency else None
@@ -159,33 +137,19 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         # A service that closes or opens connections is working its way through a pool of silent ones.
         calls = [call for call in history.calls if call.proxy == history.trial.dependency]
         if not any(call.kind is CallKind.CONNECT or call.outcome is CallOutcome.CLIENT_CLOSED for call in calls):
-            evidence = NeverRecovered(history.failed_sends, history.seconds, history.outcome, fault_type=fault_type)
-            return Weakness(harms.STAYS_DOWN, evidence, "half_open")
+            deviations = Deviations(history.seconds, wrong_responses=(WrongResponse(profile.name, history.outcome),))
+            return Weakness(harms.STAYS_DOWN, LastingChange(deviations, fault_type), "half_open")
         judgment = STILL_RECONNECTING
     if recovery.last_failure is not None and recovery.failed_requests >= _MIN_FAILED_REQUESTS:
-        failures = LaterRequestsFailed(
-            recovery.failed_requests, recovery.seconds, recovery.last_failure, fault_type=fault_type
-        )
+        failures = LaterRequestsFailed(recovery.failed_requests, recovery.seconds, recovery.last_failure, fault_type)
         grace_seconds = _GRACE_FACTOR * recovery.seconds + _GRACE_MARGIN_SECONDS
         return Weakness(harms.PASSING_ERROR, failures, "later_requests_failed", grace_seconds)
     return judgment
 
 
-def _judge_missing_calls(history: History) -> Judgment:
-    """Judge a request that has kept succeeding without a dependency, or with another status and fewer calls."""
-    deviations = history.recovery.deviations
-    if history.recovery.survives_restart:
-        # Such damage cannot be reproduced, so it must at least be new. The scan may have emptied a queue earlier.
-        if any(history.outcome.status == each.outcome.status for each in deviations.wrong_responses):
-            return Gap.STORED_DAMAGE
-        deviations = replace(deviations, is_cured_by_restart=False)
-    cause = "work_skipped" if deviations.wrong_responses else "never_reconnected"
-    return Weakness(harms.STAYS_DEGRADED, LastingChange(deviations, history.trial.faults[0].type), cause)
-
-
 def describe(finding: Finding, dependency: Dependency) -> Description:
     name = without_backticks(dependency.name)
-    evidence: LaterRequestsFailed | NeverRecovered | LastingChange | ServiceExited = finding.evidence
+    evidence: LaterRequestsFailed | LastingChange | ServiceExited = finding.evidence
     fault = describe_past_fault(evidence.fault_type, finding.site)
     if isinstance(evidence, ServiceExited):
         lacks_listener = finding.details.has_unhandled_error_event
@@ -199,54 +163,41 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
         )
     title = f"Poor recovery from a fault at {name}: {_CAUSES[finding.cause]}"
     if isinstance(evidence, LastingChange):
-        return Description(title, describe_lasting_change(finding), _fix_of_missing_calls(evidence.deviations, name))
-    text = f"After {fault}, {_symptom(evidence, finding.site.request)}."
-    if evidence.survives_restart:
-        text += " A restart of the service did not help."
-    return Description(title, text, _fix(evidence, name))
+        return Description(title, describe_lasting_change(finding), _fix(evidence, name))
+    text = (
+        f"After {fault}, {count_of(evidence.failed_requests, 'later request')} failed: "
+        f"{request_label(finding.site.request)} {describe_outcome(evidence.outcome)}. "
+        f"It worked again after {precise_duration(evidence.recovery_seconds)}."
+    )
+    return Description(title, text, fixes.reconnect(name))
 
 
-def _fix_of_missing_calls(deviations: Deviations, dependency: str) -> str:
-    if deviations.lacks(CallOrigin.CONNECTION):
-        return fixes.reconnect(dependency)
+def _fix(evidence: LastingChange, dependency: str) -> str:
+    deviations = evidence.deviations
     if deviations.lock_dependency is not None:
         return (
             f"Look for a lock in {without_backticks(deviations.lock_dependency)} that the failed request has left "
             "behind. Release it on every path, even if the call that takes it fails, since that may have taken effect. "
             "Remove the lock before you scan again."
         )
-    return (
-        "Look for a lock or a flag that the failure has left set. Reset it on every path, and retry that if it fails. "
-        "In a worker, catch the error of each job, and discard the connection or the session that has failed."
-    )
-
-
-def _fix(evidence: LaterRequestsFailed | NeverRecovered, dependency: str) -> str:
-    if evidence.survives_restart:
+    if deviations.is_cured_by_restart is False:
         return (
             "Look for what the failed request has stored, such as a lock or an incomplete record, and undo that on "
             "every path. Remove it before you scan again."
         )
     if evidence.fault_type == "half_open":  # Only a timeout reveals that a connection has gone silent.
         return f"Close a connection to {dependency} when a call on it times out, and open a new one."
-    if isinstance(evidence, NeverRecovered) and evidence.waits_in_process:
+    if deviations.lacks(CallOrigin.REQUEST, CallOrigin.LATER_WORK):
+        return (
+            "Look for a lock or a flag that the failure has left set. Reset it on every path, and retry that if it "
+            "fails. In a worker, catch the error of each job, and discard the connection or session that has failed."
+        )
+    if evidence.waits_in_process:
         return (
             f"The request waits without calling {dependency}, so look for a lock in the process, or a slot of a pool, "
             "that the failed request still holds. Release it on every path, as with `finally`."
         )
     return fixes.reconnect(dependency)
-
-
-def _symptom(evidence: LaterRequestsFailed | NeverRecovered, trial_request: str) -> str:
-    if isinstance(evidence, LaterRequestsFailed):
-        return (
-            f"{count_of(evidence.failed_requests, 'later request')} failed: {request_label(trial_request)} "
-            f"{describe_outcome(evidence.outcome)}. It worked again after {precise_duration(evidence.recovery_seconds)}"
-        )
-    request = request_label(evidence.damaged_request or trial_request)
-    waited = format_duration(evidence.waited_seconds)
-    failures = f"{count_of(evidence.failed_requests, 'failure')} in a row"
-    return f"the service did not recover within {waited}: {request} {describe_outcome(evidence.outcome)} ({failures})"
 
 
 CHECK = Check(

@@ -6,15 +6,17 @@ from raftchaos.experiments.results.scan_report import CaseStatus, Criticality, S
 from raftchaos.proxy.results.calls import CallKind
 from raftchaos.scan.checks.duplicate_write import WriteRepeated
 from raftchaos.scan.checks.framework.check import Check, Evidence, Weakness
+from raftchaos.scan.checks.framework.lasting_change import LastingChange
 from raftchaos.scan.checks.framework.registry import select_checks
 from raftchaos.scan.checks.isolation import OtherRequestsBlocked
 from raftchaos.scan.checks.latency_amplification import SequentialCalls
-from raftchaos.scan.checks.recovery import LaterRequestsFailed, NeverRecovered, ServiceExited
+from raftchaos.scan.checks.recovery import LaterRequestsFailed, ServiceExited
 from raftchaos.scan.checks.retry_storm import RapidRetries, RetryAfterIgnored
 from raftchaos.scan.checks.swallowed_error import EffectMissing, Loss
 from raftchaos.scan.checks.timeout import StillWaiting
 from raftchaos.scan.checks.wrong_status import MisleadingStatus
 from raftchaos.scan.engine.coverage import Coverage
+from raftchaos.scan.history.aftermath import Deviations, WrongResponse
 from raftchaos.scan.model.cases import Case, Gap, Site
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.trials import Stage, Trial
@@ -69,7 +71,11 @@ FINDINGS = (
         severity=Severity.LOW,
     ),
     finding(
-        "recovery", "postgresql", NeverRecovered(20, 10, UNAVAILABLE), cause="never_recovered", call="SELECT carts"
+        "recovery",
+        "postgresql",
+        LastingChange(Deviations(10, wrong_responses=(WrongResponse("GET /cart", UNAVAILABLE),)), "reset_peer"),
+        cause="never_recovered",
+        call="SELECT carts",
     ),
     finding("recovery", "payments", ServiceExited(1), request=ORDER, call="POST /charges"),
     finding(

@@ -32,7 +32,7 @@ BACKGROUND_WORK = {"POST /reindex": ["clear_flag"], "POST /receipt": ["send_rece
         ("failover", "POST /redis_write", "stays_on_replica"),
         ("empty_result", "GET /empty_list", "empty_success"),
         ("empty_result", "GET /empty_reply", "empty_success"),
-        ("leak", "GET /leaked_slot", "pool_exhausted"),
+        ("leak", "GET /leaked_slot", "lasting_change"),
         ("leak", "GET /leaked_connection", "connections_leaked"),
         ("isolation", "GET /shared_pool", "other_requests_blocked"),
         ("background", "subscribe", "lasting_change"),

@@ -4,20 +4,23 @@ from __future__ import annotations
 
 from typing import Final
 
+from msgspec.structs import replace
+
 from raftchaos.common.records.record import Text
 from raftchaos.experiments.report.text import format_duration
 from raftchaos.scan.checks.framework.check import Evidence, Judgment, Weakness
-from raftchaos.scan.history.aftermath import Deviations
+from raftchaos.scan.history.aftermath import Deviations, WrongResponse
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import NotTested, Site
+from raftchaos.scan.model.outcomes import OutcomeKind
 from raftchaos.scan.model.settings import CIRCUIT_BREAKER_FACTOR, ScanSettings
 from raftchaos.scan.results.scan_result import Finding
 from raftchaos.scan.wording.sentences import describe_deviations, request_label, without_backticks
 
 WORK_STOPPED: Final = NotTested(
     "later_work_stopped",
-    "after a fault, background work did not resume in time, but no restart has shown that the fault is the cause. "
+    "after a fault, background work did not resume in time, but the fault was not shown to be the cause. "
     "Check whether a worker has exited, or a flag is still set",
 )
 _PAST_FAULTS: Final = {
@@ -36,6 +39,23 @@ class LastingChange(Evidence, frozen=True, tag="lasting_change"):
 
     deviations: Deviations
     fault_type: Text
+    waits_in_process: bool = False
+    """Whether a request got no response, although it neither called the dependency nor connected to it."""
+
+    @classmethod
+    def of(cls, history: History) -> LastingChange:
+        """Return what a trial has left behind. A request that has kept failing counts as a wrong response."""
+        recovery = history.recovery
+        deviations = recovery.deviations
+        is_waiting = False
+        if not recovery.succeeds and recovery.last_failure is not None:
+            response = WrongResponse(recovery.damaged_request or history.trial.request, recovery.last_failure)
+            deviations = Deviations(recovery.seconds, wrong_responses=(response,))
+            is_waiting = recovery.last_failure.kind is OutcomeKind.NO_RESPONSE
+        if recovery.survives_restart:
+            deviations = replace(deviations, is_cured_by_restart=False)
+        waits_in_process = is_waiting and history.trial.dependency not in recovery.called_dependencies
+        return cls(deviations, history.trial.faults[0].type, waits_in_process)
 
 
 def judge_deviations(history: History, settings: ScanSettings, cause: str) -> Judgment:
@@ -45,7 +65,7 @@ def judge_deviations(history: History, settings: ScanSettings, cause: str) -> Ju
         return WORK_STOPPED
     longest_backoff = CIRCUIT_BREAKER_FACTOR * settings.recovery_seconds if deviations.missing_calls else 0.0
     grace_seconds = max(0.0, longest_backoff - deviations.waited_seconds)
-    return Weakness(harms.STAYS_DOWN, LastingChange(deviations, history.trial.faults[0].type), cause, grace_seconds)
+    return Weakness(harms.STAYS_DOWN, LastingChange.of(history), cause, grace_seconds)
 
 
 def describe_past_fault(fault_type: str, site: Site) -> str:

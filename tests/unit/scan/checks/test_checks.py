@@ -19,6 +19,8 @@ from raftchaos.scan.checks import (
     wrong_status,
 )
 from raftchaos.scan.checks.framework.check import Weakness
+from raftchaos.scan.checks.framework.lasting_change import LastingChange
+from raftchaos.scan.history.aftermath import Deviations, WrongResponse
 from raftchaos.scan.history.requests import History, Recovery, Response
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
@@ -98,12 +100,15 @@ def test_a_whole_dependency_hangs_only_if_timeouts_may_add_up(attempts, hangs):
     assert (faults.hang(CART, "postgresql") in planned(timeout, CART, knowledge)) is hangs
 
 
+STILL_FAILING = Deviations(10.0, wrong_responses=(WrongResponse(CART.name, bad()),))
+
+
 @pytest.mark.parametrize(
     ("aftermath", "expected"),
     [
         (Recovery(0.1, 2, bad()), None),
         (Recovery(1.0, 5, bad()), recovery.LaterRequestsFailed(5, 1.0, bad())),
-        (Recovery(10.0, 40, bad(), succeeds=False), recovery.NeverRecovered(40, 10.0, bad())),
+        (Recovery(10.0, 40, bad(), succeeds=False), LastingChange(STILL_FAILING, "reset_peer")),
         (Recovery(1.0, 4, bad(), succeeds=False), Gap.SIMILAR_FINDING),
         (Recovery(succeeds=False, exit_code=1), recovery.ServiceExited(1)),
     ],
@@ -120,9 +125,7 @@ def test_a_client_that_keeps_a_silent_connection_must_replace_it(calls, is_stuck
     knowledge.remember(History(planned(timeout, CART)[0], bad(), 1.0, took_effect=True, has_pending_call=True))
     assert trial in planned(recovery, CART, knowledge)
     result = evidence(recovery, CART, trial, bad(), 10.0, calls=calls, failed_sends=9)
-    assert result == (
-        recovery.NeverRecovered(9, 10.0, bad(), fault_type="half_open") if is_stuck else recovery.STILL_RECONNECTING
-    )
+    assert result == (LastingChange(STILL_FAILING, "half_open") if is_stuck else recovery.STILL_RECONNECTING)
 
 
 def test_a_backoff_gets_more_time_in_the_reproduction_than_it_needed():

@@ -81,7 +81,10 @@ async def test_damage_to_another_request_is_found_and_replayed(dependencies: Dep
     target = service if can_restart else None
     checks = select_checks(Check, only=["recovery"]).checks
     (finding,) = (await engine_for(dependencies, endpoints, target, checks=checks).run()).findings
-    assert (finding.site.request, finding.evidence.damaged_request) == ("GET /culprit", "GET /victim")
+    assert (finding.site.request, finding.evidence.deviations.wrong_responses[0].request) == (
+        "GET /culprit",
+        "GET /victim",
+    )
 
     await service.restart()
     replayed = await engine_for(dependencies, endpoints, target, replay=Replay.parse(finding.replay)).run()
