@@ -17,7 +17,6 @@ from typing import Final
 from raftchaos.common.records.record import Text
 from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol
 from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
-from raftchaos.scan.history.classifier import table_of
 from raftchaos.scan.history.effect_comparison import EffectComparison
 from raftchaos.scan.history.effects import Effects, names_of
 from raftchaos.scan.history.requests import History
@@ -122,7 +121,7 @@ def _has_record(effects: Effects, profile: RequestProfile, knowledge: Knowledge)
     return any(
         traits_of(write.protocol).is_database or (write.is_idempotent and knowledge.needs(profile.name, write))
         for write in writes
-        if not knowledge.classifier.is_write_of_readers(write, table_of(write))
+        if not knowledge.classifier.is_write_of_readers(write)
     )
 
 

@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple, TypeVar
 
 from raftchaos.proxy.results.calls import Call, CallProtocol, WriteOperation
-from raftchaos.scan.history.classifier import Classifier, sets_deadline, table_of
+from raftchaos.scan.history.classifier import Classifier, sets_deadline
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect
 from raftchaos.scan.history.transactions import returns_data
@@ -114,7 +114,8 @@ class Baseline:
     ) -> Baseline:
         """Return a baseline without runs. `profiles` are those of all requests, in order."""
         classifier = Classifier.of(profiles, overrides)
-        writes = [write for write in profile.last_calls if classifier.is_write_of_readers(write, table_of(write))]
+        own_keys = {call_key(each) for each in profile.last_calls if not classifier.is_write_of_readers(each)}
+        writes = [write for write in profile.last_calls if call_key(write) not in own_keys]
         writes += stored_writes(background.calls)
         return cls(
             profile=profile,

@@ -2,14 +2,15 @@
 
 1. The user's options.
 2. Evidence. What reading requests write too is bookkeeping: a whole table if they set at least half of its columns, as
-   with the state of a login, and otherwise only that write, as with a count of views. A table that any request reads or
-   updates holds data, unless reading requests write it, or it is named like sessions or a cache and its rows expire.
+   with the state of a login, and otherwise only those columns, as with a count of views. A table that any request reads
+   or updates holds data, unless reading requests write it, or it is named like sessions or a cache and its rows expire.
 3. A guess from the name. This module has all words from which the checks guess what a write is for.
 """
 
 from __future__ import annotations
 
 import functools
+import itertools
 import re
 from collections import Counter
 from collections.abc import Iterable, Sequence
@@ -24,8 +25,8 @@ from raftchaos.scan.model.roles import Basis, Classification, Role, TableOverrid
 # Each group is named after a `Role`, and is sought in the words of a name. With `$`, only the last word counts:
 # `order_events` are events, but `event_tickets` are not.
 _TABLE_WORDS: Final = re.compile(
-    r"\b(?P<bookkeeping>cache|sessions?|(audit|change|event|access|activity|request)?logs?|logentry|audit|history"
-    r"|activity|seen|visits|metrics?|stats|statistics|analytics|track|telemetry|traces)\b"
+    r"\b(?P<bookkeeping>cache|sessions?|(audit|change|event|access|activity|request)?logs?|logentry|audits?"
+    r"|histor(y|ies)|activit(y|ies)|seen|visits|metrics?|stats|statistics|analytics|track|telemetry|traces)\b"
     r"|\b(?P<attempts>(web)?hook|historical|rate( ?limit|$)"
     r"|(attempts?|tries|retries|events?|requests?|inbox|locks?|trail|versions?|revisions?)$)"
     r"|(?P<history>(?<!ex)changes?$)"
@@ -93,12 +94,20 @@ def tables_used_by(calls: Iterable[Call]) -> frozenset[str]:
     return frozenset(tables)
 
 
+def _targets(write: Call, table: str) -> set[tuple[CallKey, str, str | None]]:
+    """Return what tells a write from others: its key and its table, alone and with each column of its content."""
+    changes = (each for each in write.changes if each.table == table and traits_of(write.protocol).is_database)
+    columns = (each.column for change in changes for each in change.assignments)
+    content = (column for column in columns if not _guess(_COLUMN_WORDS, column).is_incidental)
+    return {(call_key(write), table, column) for column in (None, *content)}
+
+
 def _count_set_columns(calls: Iterable[Call]) -> Counter[str]:
-    """Count, for each table of a database, the columns that some calls set other than by an increment."""
+    """Count, for each table of a database, the columns that some calls set, other than counters and metadata."""
     changes = (change for call in calls if traits_of(call.protocol).is_database for change in call.changes)
     assignments = ((change.table, each) for change in changes for each in change.assignments)
     columns = {(table, each.column) for table, each in assignments if each.kind is not ValueKind.INCREMENT}
-    return Counter(table for table, _ in columns)
+    return Counter(table for table, column in columns if not _guess(_COLUMN_WORDS, column).is_incidental)
 
 
 @dataclass(frozen=True)
@@ -107,8 +116,8 @@ class Classifier:
 
     overrides: TableOverrides
     data_tables: frozenset[str] = frozenset()
-    writes_of_readers: frozenset[tuple[CallKey, str]] = frozenset()
-    """The key and the table of each write that a reading request makes."""
+    writes_of_readers: frozenset[tuple[CallKey, str, str | None]] = frozenset()
+    """The `_targets` of the writes that reading requests make."""
     tables_of_readers: frozenset[str] = frozenset()
     """The tables in which reading requests set at least half of the columns that any request sets."""
     shared_tables: frozenset[str] = frozenset()
@@ -119,7 +128,8 @@ class Classifier:
         """Collect the evidence from the regular calls of all requests, which are the same in each shard and replay."""
         calls = [call for profile in profiles for call in profile.last_calls]
         writes = [write.example for profile in profiles if not profile.writes for write in profile.effect]
-        of_readers = frozenset((call_key(write), table) for write in writes for table in tables_written_by(write))
+        targets = (_targets(write, table) for write in writes for table in tables_written_by(write))
+        of_readers = frozenset(itertools.chain.from_iterable(targets))
         all_columns = _count_set_columns(calls)
         # Django's reading requests only read its sessions, so nothing but their expiry supports their name.
         expiring_tables = map(table_of, filter(sets_deadline, calls))
@@ -128,7 +138,7 @@ class Classifier:
         writers = Counter(write for effect in effects for write in effect)
         return cls(
             overrides=overrides,
-            data_tables=tables_used_by(calls) - {table for _, table in of_readers} - sessions,
+            data_tables=tables_used_by(calls) - {table for _, table, _ in of_readers} - sessions,
             writes_of_readers=of_readers,
             tables_of_readers=frozenset(
                 table for table, count in _count_set_columns(writes).items() if 2 * count >= all_columns[table]
@@ -176,9 +186,10 @@ class Classifier:
         """Return whether a write only keeps a record about data, so that a wrong one does little harm."""
         return self.classify(write, request).role in (Role.BOOKKEEPING, Role.HISTORY)
 
-    def is_write_of_readers(self, write: Call, table: str) -> bool:
-        """Return whether a reading request makes the same write, to a table whose role the user has not named."""
-        return (call_key(write), table) in self.writes_of_readers and self.overrides.role_of(table) is None
+    def is_write_of_readers(self, write: Call, table: str | None = None) -> bool:
+        """Return whether a reading request writes the same columns, of a table whose role the user has not named."""
+        table = table_of(write) if table is None else table
+        return _targets(write, table) <= self.writes_of_readers and self.overrides.role_of(table) is None
 
     def may_be_essential(self, name: str) -> bool:
         """Return whether a write of which only the name is known seems to be neither a query nor bookkeeping."""

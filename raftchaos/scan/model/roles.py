@@ -61,6 +61,8 @@ class TableGuess(Record, frozen=True):
     tables: Texts
     is_data: bool
     """Whether the tables were taken to hold data. Otherwise they were taken for logs or the like."""
+    is_against_name: bool = False
+    """Whether they were taken for data because requests read or update them, although their names suggest logs."""
 
 
 @dataclass(frozen=True)

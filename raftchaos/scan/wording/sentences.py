@@ -77,6 +77,8 @@ def describe_guess(guess: TableGuess) -> str:
     names = without_backticks(format_names(guess.tables))
     option = "--log-table" if guess.is_data else "--data-table"
     options = without_backticks(" ".join(f"{option} {shlex.quote(table)}" for table in guess.tables))
+    if guess.is_against_name:
+        return f"The rows in {names} count as data, as they are read or updated. If they are not, pass `{options}`"
     if guess.is_data:
         return f"The scan only guesses that the rows in {names} are data. If they are a log, pass `{options}`"
     return f"The scan only guesses that the rows in {names} are a log or a history. If they are data, pass `{options}`"

@@ -9,12 +9,14 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 
+from msgspec import structs
+
 from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.checks.framework.check import Judgment, Weakness
-from raftchaos.scan.history.classifier import tables_used_by, tables_written_by
+from raftchaos.scan.history.classifier import Classifier, tables_used_by, tables_written_by
 from raftchaos.scan.history.transactions import may_write
 from raftchaos.scan.model.cases import NotTested
-from raftchaos.scan.model.roles import Basis, Classification, Role, TableGuess, TableOverrides, selects
+from raftchaos.scan.model.roles import NO_OVERRIDES, Basis, Classification, Role, TableGuess, TableOverrides, selects
 from raftchaos.scan.results.progress import TableNotFound
 from raftchaos.scan.wording.sentences import describe_guess
 
@@ -43,17 +45,28 @@ def with_guess(
             return other.severity != judgment.severity
         return isinstance(judgment, Weakness) or isinstance(other, Weakness)
 
-    roles = {name: each.role for name, each in tables if each.basis is Basis.GUESS}
-    for is_data in (False, True) if isinstance(judgment, Weakness) else (False,):
-        names = tuple(name for name, role in roles.items() if (role is Role.DATA) == is_data)
-        if not names or not changes_judgment(TableGuess(names, is_data)):
+    candidates = _candidates(list(tables))
+    for candidate in (each for each in candidates if isinstance(judgment, Weakness) or not each.is_data):
+        if not candidate.tables or not changes_judgment(candidate):
             continue
-        decisive_names = tuple(name for name in names if changes_judgment(TableGuess((name,), is_data)))
-        guess = TableGuess(decisive_names or names, is_data)
+        names = tuple(name for name in candidate.tables if changes_judgment(TableGuess((name,), candidate.is_data)))
+        guess = structs.replace(candidate, tables=names or candidate.tables)
         if isinstance(judgment, Weakness):
             return replace(judgment, guess=guess)
         return replace(judgment, explanation=f"{judgment.explanation}. {describe_guess(guess)}")
     return judgment
+
+
+def _candidates(tables: Sequence[tuple[str, Classification]]) -> list[TableGuess]:
+    """Return the guesses that a judgment may rest on. A cache is read like data, so its name is worth a hint."""
+    guessed = {name: each.role for name, each in tables if each.basis is Basis.GUESS}
+    data = dict.fromkeys(name for name, each in tables if each == Classification(Role.DATA, Basis.EVIDENCE))
+    named_like_logs = (name for name in data if Classifier(NO_OVERRIDES).classify_table(name).role.may_be_lost)
+    return [
+        TableGuess(tuple(name for name, role in guessed.items() if role is not Role.DATA), is_data=False),
+        TableGuess(tuple(name for name, role in guessed.items() if role is Role.DATA), is_data=True),
+        TableGuess(tuple(named_like_logs), is_data=True, is_against_name=True),
+    ]
 
 
 def unknown_tables(overrides: TableOverrides, calls: Sequence[Call]) -> Iterable[TableNotFound]:

@@ -16,6 +16,7 @@ from raftchaos.scan.model.cases import NotTested
 from raftchaos.scan.model.roles import NO_OVERRIDES, TableGuess, TableOverrides
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.results.progress import TableNotFound
+from raftchaos.scan.wording.sentences import describe_guess
 from raftchaos.scan.workloads.guesses import unknown_tables
 from raftchaos.scan.workloads.judging import judge_request
 from tests.support.repeated_requests import ORDER, SHIPMENT, Service, write
@@ -35,6 +36,12 @@ def race(calls: list[Call], overrides: TableOverrides = NO_OVERRIDES) -> Judgmen
 def test_a_finding_about_a_table_that_is_read_rests_on_no_guess(table: str) -> None:
     weakness = race([call("postgresql", f"SELECT {table}"), write("INSERT notes"), write(f"INSERT {table}")])
     assert (weakness.severity, weakness.guess) == (Severity.HIGH, None)
+
+
+def test_a_finding_about_a_cache_that_is_read_names_the_option() -> None:
+    weakness = race([call("postgresql", "SELECT cache_entries"), write("INSERT cache_entries")])
+    assert weakness.severity is Severity.HIGH
+    assert describe_guess(weakness.guess).endswith("read or updated. If they are not, pass `--log-table cache_entries`")
 
 
 def test_a_finding_names_the_tables_that_it_takes_for_data() -> None:

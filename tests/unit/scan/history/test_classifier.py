@@ -72,6 +72,13 @@ def test_a_table_of_which_reading_requests_change_little_is_judged_by_its_name()
     assert classify(new_user, reader) == Classification(Role.DATA, Basis.GUESS)
 
 
+def test_a_reading_request_that_notes_a_visit_hides_no_other_write_of_that_table() -> None:
+    reader = profile("GET /me", [write("UPDATE users", last_seen="now"), write("UPDATE posts", views="+")])
+    for each in (write("UPDATE users", balance="+"), write("INSERT users", mail="a"), write("UPDATE posts", title="a")):
+        assert classify(each, reader) == Classification(Role.DATA, Basis.GUESS)
+    assert classify(write("UPDATE posts", views="+", updated_at="now"), reader).role is Role.BOOKKEEPING
+
+
 def test_sessions_that_expire_are_no_data_although_reading_requests_only_read_them() -> None:
     reader = profile("GET /cart", [call("postgresql", "SELECT django_session"), call("postgresql", "SELECT offers")])
     assert classify(write("UPDATE django_session", ValueKind.TIME, state="a", expire_date=9), reader) == GUESSED_LOG
@@ -121,7 +128,8 @@ def test_an_option_changes_the_role_of_a_column_only_if_it_names_that(pattern: s
 
 
 TABLES = {
-    Role.BOOKKEEPING: "audit_events auditlog changelog eventlog accesslog activitylog requestlog shop_logentry",
+    Role.BOOKKEEPING: """audit_events audits activities histories auditlog changelog eventlog accesslog activitylog
+        requestlog shop_logentry""",
     Role.ATTEMPTS: "order_events webhook_deliveries hook_payloads rate rate_limits",
     Role.HISTORY: "wiki_pagechange",
     Role.DATA: "deliveries event_tickets events.registrations request_items rate_plans exchanges catalogs blog_posts",

@@ -64,11 +64,13 @@ def data_tables(scan: JudgedScan) -> set[str]:
 
 
 def guesses(scan: JudgedScan, rename: Callable[[str], str] = str) -> dict[tuple[str, ...], TableGuess | None]:
-    """Return the guess on which each weakness rests, by its trial, its fingerprint and its severity."""
-    return {
-        (rename(each.trial.name), rename(each.fingerprint), each.judgment.severity): each.judgment.guess
-        for each in scan.weaknesses()
-    }
+    """Return the guess from a name on which each weakness rests, by its trial, its fingerprint and its severity."""
+    results = {}
+    for each in scan.weaknesses():
+        guess = each.judgment.guess
+        key = (rename(each.trial.name), rename(each.fingerprint), each.judgment.severity)
+        results[key] = None if guess is None or guess.is_against_name else guess
+    return results
 
 
 @pytest.mark.parametrize(
