@@ -5,5 +5,6 @@
 - `transactions` and `writes` derive from the calls of a history which writes took effect.
 - `classifier` tells the writes of data from those of logs and the like, and `sequences` finds counters with gaps.
 - `effects` compares them with those of a normal run, and `later_work` counts those that follow a response.
+- `effect_comparison` finds the writes that one send under faults has lost or repeated.
 - `anomalies` compares the `totals` of a repeated request with those of serial runs, its `baseline`.
 """
