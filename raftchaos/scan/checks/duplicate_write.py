@@ -5,7 +5,9 @@ After any trial, the writes of the request and its jobs are compared with those 
 - *A write without a reply.* The dependency has carried it out, but the reply is lost, or comes after the timeout. No
   sender of a mail or a job can avoid that, so its severity is low, unless a worker then stores something twice.
 - *An acknowledged outside write*, such as a mail or a charge. Another call fails, and the work starts over. An outbox
-  delivers at least once by design, so its severity is low. The scan waits about two seconds for the retry of a job.
+  delivers at least once by design, so its severity is low. A call to another service is high only if its status 201 or
+  its idempotency key shows that it creates something. If a job is not retried within about two seconds, it is not
+  tested.
 
 Not a finding: a write that its protocol makes idempotent, the same idempotency key, a repetition that the dependency
 rejects or that changes nothing, a first attempt that was never committed, and a job that its worker queues again. A
@@ -17,6 +19,7 @@ unless the failed call follows it again.
 from __future__ import annotations
 
 from functools import partial
+from http import HTTPStatus
 from typing import Final
 
 from raftchaos.common.records.record import Count, Text
@@ -47,6 +50,9 @@ MAY_BE_REPEATABLE: Final = NotTested(
 )
 IDEMPOTENCE_UNKNOWN: Final = NotTested(
     "idempotence_unknown", "the write does not show whether a repetition is harmless. Check your data with `--verify`"
+)
+RETRY_NOT_SEEN: Final = NotTested(
+    "retry_not_seen", "a job failed after a write to another service. Make sure that its retry does not repeat that"
 )
 _IDEMPOTENT: Final = NotApplicable("idempotent", "a repetition of the write changes nothing")
 
@@ -136,6 +142,8 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     if not comparison.is_meaningful:
         return None
     judgment: Judgment = None if history.has_response else Gap.NO_OUTCOME
+    if any(surely_writes(write, profile) for write in comparison.writes_of_failed_job()):
+        judgment = RETRY_NOT_SEEN
     is_record = partial(knowledge.classifier.is_record, request=profile)
     # An acknowledged write is also repeated after a reset, so a lost reply must show its own damage.
     # Of the writes of one transaction, data comes before its log and its job.
@@ -168,7 +176,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
             return Weakness(severity, WriteRepeated(times_sent, has_key, _is_guarded(write, profile)), write.name)
         if is_relayed:
             severity = harms.UNAVOIDABLE_DUPLICATE
-        elif write.is_message:
+        elif write.is_message or not (has_key or write.status == HTTPStatus.CREATED):
             severity = harms.SIDE_EFFECT_WRONG
         return Weakness(
             severity=severity,

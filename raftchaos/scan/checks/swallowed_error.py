@@ -4,8 +4,9 @@ After any trial, the effect of a usual success is compared with that of a normal
 because services ignore many failed writes on purpose. The check therefore reports only these:
 
 - *Lost writes.* All essential writes are missing, or all that carry the request's own data. Or the write that has
-  failed is the request's first INSERT, or an outside write whose reset does make the request fail. A write is also lost
-  if its dependency is down, or if its COMMIT fails or is answered with ROLLBACK.
+  failed is the first INSERT, if the status is 201 or no stored data precedes it. Or it is an outside write whose reset
+  does make the request fail. A write is also lost if its dependency is down, or if its COMMIT fails or is answered with
+  ROLLBACK.
 - *A skipped outside write.* A mail, a job or a call to another service is missing because a different call failed.
 - *Abandoned work.* After status 202, a later call fails, and the work ends without a further write.
 - *A lost write of a job.* A worker counts a job as done, although an essential write has failed. That write is the
@@ -16,13 +17,14 @@ dependency unencoded.
 
 Not a finding: a successful retry. Any other missing write counts as not tested: that of a cache, a counter, a log or a
 column such as `last_login`, and one that reading requests make too. So does a trial in which the service may have
-recorded the failure, or has left its rows to an outbox or to the next run of a task. A replay passes in these cases.
-The failure of later work may also be kept in memory, where a reading request shows it. A flag or a text that only the
-fault causes may report the error, except to the sender of a webhook, which reads only the status.
+recorded the failure, or has left its rows to an outbox or to the next run of a task. A replay passes if stored data
+then carries the work. The failure of later work may also be kept in memory, where a reading request shows it. A flag or
+a text that only the fault causes may report the error, except to the sender of a webhook, which reads only the status.
 """
 
 from __future__ import annotations
 
+import itertools
 from enum import StrEnum
 from http import HTTPStatus
 from typing import Final
@@ -119,8 +121,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         return None
     loss, writes = _loss_of(comparison, knowledge)
     if not writes or comparison.has_reaction_among(comparison.effects.stored) or comparison.is_made_up_later():
-        # A fix may well record the failure, or leave the write to an outbox.
-        return None if knowledge.is_replay and not comparison.effects.unknown else MAY_BE_BEST_EFFORT
+        return None if knowledge.is_replay and _shows_fix(comparison, writes, knowledge) else MAY_BE_BEST_EFFORT
     if claim is Claim.UNCLEAR:
         return _MAY_REPORT_ERROR
     if loss is not Loss.SKIPPED_OUTSIDE_WRITE and _may_be_shown_later(comparison, knowledge):
@@ -136,6 +137,14 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     harm = harms.SIDE_EFFECT_WRONG if is_only_mail else harms.DATA_LOST
     stopped_work = ("recovery",) if history.recovery.deviations.lacks(CallOrigin.LATER_WORK) else ()
     return Weakness(harm, evidence, profile.name, grace_seconds, symptom_of=stopped_work)
+
+
+def _shows_fix(comparison: EffectComparison, lost_writes: list[Call], knowledge: Knowledge) -> bool:
+    """Return whether nothing essential is missing, or stored data carries the work. An alert or a log does not."""
+    own_writes = (write for write in comparison.effects.stored if is_job(write) or not is_outside_write(write))
+    data = [write for write in own_writes if not knowledge.classifier.is_record(write, comparison.profile)]
+    is_kept = comparison.has_reaction_among(data) if lost_writes else bool(data) or not comparison.missing
+    return not comparison.effects.unknown and (is_kept or comparison.is_made_up_later())
 
 
 def _is_accepted(profile: RequestProfile) -> bool:
@@ -176,7 +185,10 @@ def _lacks_purpose(comparison: EffectComparison, knowledge: Knowledge) -> bool:
     keys_with_data = {call_key(write) for write in comparison.effects.stored if write.has_request_data}
     is_data_stored = any(write.key in keys_with_data for write in essential)
     lacks_data = bool(carriers) and not is_data_stored and all(write in absent for write in carriers)
-    first_inserts = [write for write in essential if _is_insert(write.example)][:1]
+    # Unless the status promises a new row, an INSERT that follows stored data may only announce it.
+    is_creation = comparison.profile.outcome.status == HTTPStatus.CREATED
+    candidates = itertools.takewhile(lambda write: is_creation or write in absent, essential)
+    first_inserts = [write for write in candidates if _is_insert(write.example)][:1]
     needed = [write for write in first_inserts if write.seconds_after_response is None]
     outside = (write for write in failed if is_outside_write(write.example))
     needed += (write for write in outside if knowledge.needs(comparison.profile.name, write.example, "reset_peer"))

@@ -14,6 +14,7 @@ from raftchaos.scan.history.effects import Effects, count_calls
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import is_job, is_outside_write, resource_of, stored_writes
 from raftchaos.scan.model.profiles import SETUP_KINDS, RequestProfile, UsualWrite, call_key
+from raftchaos.scan.model.protocols import traits_of
 
 
 class Repetition(NamedTuple):
@@ -92,6 +93,15 @@ class EffectComparison:
         records = (write for write in self.effects.stored if not (_is_mark(write) and self._follows_failure(write)))
         return not set(map(resource_of, records)).isdisjoint(map(resource_of, filter(_is_mark, calls)))
 
+    def writes_of_failed_job(self) -> list[Call]:
+        """Return the outside writes that later work has made before a failed call, unless that has been made again."""
+        calls = self.history.calls
+        if any(self.has_failed(call) and self._follows_failure(call) and not call.fault_ids for call in calls):
+            return []
+        later_writes = (write for write in self.effects.stored if write.started_at > self.history.responded_at)
+        sent = (write for write in later_writes if is_outside_write(write) and not is_job(write))
+        return [write for write in sent if any(write.id < failure.id for failure in self.history.affected_calls)]
+
     def repetitions(self) -> Iterator[Repetition]:
         """Yield the outside writes, and the writes without a reply, that were made again after a failure."""
         unconfirmed = [write for each in self.effects.committed if each.calls[-1].fault_ids for write in each.writes]
@@ -148,7 +158,7 @@ class EffectComparison:
 
 
 def _is_mark(call: Call) -> bool:
-    return call.name.upper().startswith(("UPDATE", "DELETE"))
+    return traits_of(call.protocol).is_database and call.name.upper().startswith(("UPDATE", "DELETE"))
 
 
 def _adds_to(write: Call, other: Call) -> bool:

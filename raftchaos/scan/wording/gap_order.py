@@ -40,6 +40,7 @@ REASONS: Final[dict[Importance, tuple[str, ...]]] = {
         "may_resume_later",
         "not_used_again",
         "nothing_stored",
+        "retry_not_seen",
         "still_pending",
         "tolerated_difference",
     ),

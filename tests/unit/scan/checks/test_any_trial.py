@@ -22,7 +22,8 @@ from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.workloads.judging import judge_request
 from tests.support.scan_traces import RESET, bad, call, good, in_sequence, interrupted, knowledge_of, loss_of, profile
 
-CHARGE = call("payments", "POST /charges")
+CHARGE = call("payments", "POST /charges", status=201)
+COMPLETION = call("payments", "POST /completions", status=200)
 MAIL = structs.replace(CHARGE, proxy="smtp", protocol=CallProtocol.SMTP, name="MAIL", digest="mail", is_message=True)
 JOB = call("redis", "LPUSH")
 LOOKUP = call("redis", "GET")
@@ -95,6 +96,29 @@ def test_a_replay_passes_once_the_mail_waits_in_an_outbox() -> None:
     knowledge = knowledge_of(request)
     assert verdict(swallowed_error.CHECK, history, knowledge) is MAY_BE_BEST_EFFORT
     assert verdict(swallowed_error.CHECK, history, replace(knowledge, is_replay=True)) is None
+
+
+@pytest.mark.parametrize(
+    ("reaction", "expected"),
+    [
+        pytest.param(call("payments", "POST /envelope"), MAY_BE_BEST_EFFORT, id="alert"),
+        pytest.param(call("postgresql", "INSERT error_log"), MAY_BE_BEST_EFFORT, id="log"),
+        pytest.param(call("postgresql", "INSERT pending_orders"), None, id="row"),
+        pytest.param(JOB, None, id="job"),
+    ],
+)
+def test_a_replay_passes_only_if_stored_data_carries_the_lost_write(reaction: Call, expected: object) -> None:
+    request = profile("POST /orders", [INSERT])
+    history = interrupted(request, [reset(INSERT), reaction], good())
+    assert verdict(swallowed_error.CHECK, history, replace(knowledge_of(request), is_replay=True)) is expected
+
+
+@pytest.mark.parametrize(("is_first", "expected"), [(True, Severity.HIGH), (False, MAY_BE_BEST_EFFORT)])
+def test_an_insert_after_stored_data_may_only_announce_it(is_first: bool, expected: object) -> None:
+    other = call("postgresql", "UPDATE accounts")
+    request = profile("POST /orders", [INSERT, other] if is_first else [other, INSERT])
+    history = interrupted(request, [reset(INSERT), other] if is_first else [other, reset(INSERT)], good())
+    assert verdict(swallowed_error.CHECK, history, knowledge_of(request)) is expected
 
 
 @pytest.mark.parametrize(("second", "expected"), [("postgresql", Severity.MEDIUM), ("redis", None)])
@@ -193,6 +217,7 @@ UNDECIDED = duplicate_write.MAY_BE_REPEATABLE
     ("normal", "after_failure", "expected"),
     [
         pytest.param([CHARGE], [CHARGE, DONE], Severity.HIGH, id="charge"),
+        pytest.param([COMPLETION], [COMPLETION, DONE], Severity.MEDIUM, id="no sign that it creates anything"),
         pytest.param([CHARGE], [DONE], None, id="only the failed call"),
         pytest.param([WITH_KEY], [WITH_KEY, DONE], None, id="same key"),
         pytest.param([WITH_KEY], [renewed(WITH_KEY, idempotency_key_digest="b"), DONE], Severity.HIGH, id="new key"),
@@ -223,6 +248,13 @@ def test_a_worker_may_queue_a_failed_job_again() -> None:
     request = profile("POST /orders", [JOB], later=[DONE])
     history = interrupted(request, [JOB], good(), after_response=[reset(DONE), JOB, DONE])
     assert verdict(duplicate_write.CHECK, history, knowledge_of(request)) is None
+
+
+@pytest.mark.parametrize(("retry", "expected"), [([], duplicate_write.RETRY_NOT_SEEN), ([DONE], None)])
+def test_a_job_that_has_charged_passes_only_after_its_retry(retry: list[Call], expected: object) -> None:
+    request = profile("POST /orders", [JOB], later=[CHARGE, DONE])
+    history = interrupted(request, [JOB], good(), after_response=[CHARGE, reset(DONE), *retry])
+    assert verdict(duplicate_write.CHECK, history, knowledge_of(request)) is expected
 
 
 def test_a_lost_reply_shows_its_own_duplicate_before_that_of_an_earlier_write() -> None:
