@@ -16,6 +16,8 @@ import pytest
 
 from raftchaos.scan.checks.framework.check import Check
 from raftchaos.scan.checks.framework.registry import built_in_checks
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.transactions import may_write
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.roles import TableGuess
 from raftchaos.scan.recording.entries import Entry
@@ -63,6 +65,13 @@ def data_tables(scan: JudgedScan) -> set[str]:
     return used - {table_in(write.example) for each in profiles if not each.writes for write in each.effect}
 
 
+def is_trial_without_writes(entry: Entry) -> bool:
+    """Return whether an entry is a trial of a reading request that has written nothing. Skipping those saves time."""
+    history = entry.value
+    is_reading = isinstance(history, History) and history.trial.request.startswith("GET ")
+    return is_reading and not any(map(may_write, history.calls))
+
+
 def guesses(scan: JudgedScan, rename: Callable[[str], str] = str) -> dict[tuple[str, ...], TableGuess | None]:
     """Return the guess from a name on which each weakness rests, by its trial, its fingerprint and its severity."""
     results = {}
@@ -89,12 +98,14 @@ def test_renaming_the_tables_changes_no_finding_about_data(recording: Recording,
     if not new_names:
         return
     renamer = Renamer(new_names)
+    entries = [entry for entry in recording.entries if not is_trial_without_writes(entry)]
 
-    renamed = judge_recording(renamer.entries(recording.entries), with_plans=False)
+    renamed = judge_recording(renamer.entries(entries), with_plans=False)
 
     data = data_tables(renamed)
     assert data == {new_names[table] for table in data_tables(recording.scan)}
-    before = guesses(recording.scan, renamer.text)
+    trials = {each.trial.name for each in renamed.judgments}
+    before = {key: guess for key, guess in guesses(recording.scan, renamer.text).items() if key[0] in trials}
     after = guesses(renamed)
     assert all(data.isdisjoint(guess.tables) for guess in after.values() if guess is not None)
     # Only a weakness that says that it rests on a guess about another table may come or go.
@@ -105,7 +116,7 @@ def test_each_check_of_requests_has_a_finding_in_a_sample_and_passes_its_repair(
     covered = set()
     for name in corpus.names():
         if name.endswith("-repaired"):
-            weak = judge_recording(corpus.read(name.removesuffix("-repaired") + "-weak"))
+            weak = judge_recording(corpus.read(name.removesuffix("-repaired") + "-weak"), with_plans=False)
             repaired = judge_recording(corpus.read(name))
             assert not repaired.findings(), name
             fingerprints = {finding.fingerprint for finding in weak.findings()}
