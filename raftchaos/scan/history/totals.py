@@ -107,10 +107,8 @@ class TotalEffect:
     def _add_outside_write(self, write: Call, measure: Measure) -> None:
         # A client sends a script by its hash, but on a new connection as a whole.
         quantity = Quantity(measure, write.proxy, "EVAL" if is_script(write) else write.name)
-        if write.is_idempotent:
-            self._count(quantity, write, 0 if self.counts[quantity] else 1)
-        else:
-            self._count(quantity, write, 1)
+        is_harmless_repetition = write.is_idempotent and self.counts[quantity]
+        self._count(quantity, write, 0 if is_harmless_repetition else 1)
 
     def _add_change(self, write: Call, change: Change) -> None:
         rows = Quantity(Measure.ROWS, write.proxy, change.table)
