@@ -27,7 +27,6 @@ from typing import Final
 from raftchaos.common.records.record import Text
 from raftchaos.common.text import format_names
 from raftchaos.experiments.report.text import format_duration
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import CallKind, CallOutcome, CallProtocol
 from raftchaos.scan.checks.framework.check import (
     SERVICE_EXITED,
@@ -37,7 +36,7 @@ from raftchaos.scan.checks.framework.check import (
     Plan,
     Weakness,
 )
-from raftchaos.scan.checks.framework.lasting_change import LastingChange
+from raftchaos.scan.checks.framework.lasting_change import LastingChange, harm_of
 from raftchaos.scan.history.aftermath import Deviations, WrongResponse
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import may_write
@@ -190,7 +189,7 @@ def _judge_read_back(history: History, profile: RequestProfile, knowledge: Knowl
         return None
     if history.wrong_responses is None:
         return NOT_VISIBLE
-    return _cached(history, harms.MISLEADING_RESPONSE, "stale", history.wrong_responses, knowledge)
+    return _cached(history, "stale", history.wrong_responses, knowledge)
 
 
 def _judge_refill(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
@@ -199,7 +198,7 @@ def _judge_refill(history: History, profile: RequestProfile, knowledge: Knowledg
         return NOT_COMPARABLE
     if not history.wrong_responses:
         return None if history.has_response else Gap.NO_OUTCOME
-    return _cached(history, harms.STAYS_DOWN, "poisoned", history.wrong_responses, knowledge)
+    return _cached(history, "poisoned", history.wrong_responses, knowledge)
 
 
 def _judge_first_send(history: History, profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Judgment:
@@ -211,16 +210,16 @@ def _judge_first_send(history: History, profile: RequestProfile, call: DistinctC
         return NOT_COMPARABLE
     if paths := profile.content.missing_from(history.recovery.content):
         wrong = (WrongResponse(profile.name, profile.outcome, paths),)
-        weakness = _cached(history, harms.STAYS_DOWN, "poisoned", wrong, knowledge)
-        return replace(weakness, grace_seconds=knowledge.settings.recovery_seconds)
+        return replace(
+            _cached(history, "poisoned", wrong, knowledge), grace_seconds=knowledge.settings.recovery_seconds
+        )
     return NOT_COMPARABLE if profile.content.changed_in(history.recovery.content) else None
 
 
-def _cached(
-    history: History, harm: Severity, kind: str, responses: tuple[WrongResponse, ...], knowledge: Knowledge
-) -> Weakness:
+def _cached(history: History, kind: str, responses: tuple[WrongResponse, ...], knowledge: Knowledge) -> Weakness:
     deviations = Deviations(knowledge.settings.recovery_seconds, wrong_responses=responses)
-    return Weakness(harm, LastingChange(deviations, history.trial.faults[0].type), f"{history.trial.request}:{kind}")
+    evidence = LastingChange(deviations, history.trial.faults[0].type)
+    return Weakness(harm_of(deviations), evidence, f"{history.trial.request}:{kind}")
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:

@@ -14,6 +14,7 @@ from typing import Final
 from raftchaos.experiments.report.text import format_duration
 from raftchaos.experiments.results.scan_report import Criticality
 from raftchaos.scan.checks.framework.check import DeploymentCheck, Judgment, Weakness
+from raftchaos.scan.checks.framework.lasting_change import harm_of
 from raftchaos.scan.history.aftermath import CallOrigin
 from raftchaos.scan.history.deployments import DeploymentEvent, StartHistory
 from raftchaos.scan.model import harms
@@ -22,6 +23,7 @@ from raftchaos.scan.planning.deployments import SWEEP_FACTOR
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding
 from raftchaos.scan.wording.sentences import describe_deviations, describe_exit, without_backticks
 
+_CAUSES: Final = {CallOrigin.CONNECTION: "never_connects", CallOrigin.REQUEST: "work_skipped"}
 _TITLES: Final = {
     "never_connects": "No connection to {} after a start without it",
     "wrong_state": "Wrong responses after a start without {}",
@@ -31,14 +33,10 @@ _TITLES: Final = {
 
 
 def judge(history: StartHistory, settings: ScanSettings) -> Judgment:
-    grace_seconds = SWEEP_FACTOR * settings.recovery_seconds
-    if history.deviations.lacks(CallOrigin.CONNECTION):
-        return Weakness(harms.STAYS_DEGRADED, history, "never_connects", grace_seconds)
-    if history.deviations.lacks(CallOrigin.REQUEST):
-        return Weakness(harms.STAYS_DEGRADED, history, "work_skipped", grace_seconds)
-    if history.deviations:
-        cause = "wrong_state" if history.deviations.wrong_responses else "work_stopped"
-        return Weakness(harms.STAYS_DOWN, history, cause, grace_seconds)
+    if deviations := history.deviations:
+        causes = (_CAUSES.get(call.origin, "work_stopped") for call in deviations.missing_calls)
+        cause = next(causes, "wrong_state")
+        return Weakness(harm_of(deviations), history, cause, SWEEP_FACTOR * settings.recovery_seconds)
     if not history.came_up and history.trial.criticality is Criticality.OPTIONAL:
         # Requests that were not scanned may need the dependency.
         return Weakness(harms.PASSING_ERROR, history, "needs_optional", settings.recovery_seconds)
@@ -63,7 +61,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
         text=f"The service was started while {name} was down. {format_duration(history.waited_seconds)} after {name} "
         f"was back, {describe_deviations(history.deviations)}. A normal start cured that.",
         fix=f"If a call to {name} fails during the start, repeat it until it succeeds, or exit so that a supervisor "
-        "starts the service again.",
+        "starts the service again. If only a worker has exited, and has its own supervisor, accept the finding.",
     )
 
 

@@ -8,8 +8,9 @@ from msgspec.structs import replace
 
 from raftchaos.common.records.record import Text
 from raftchaos.experiments.report.text import format_duration
+from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.checks.framework.check import Evidence, Judgment, Weakness
-from raftchaos.scan.history.aftermath import Deviations, WrongResponse
+from raftchaos.scan.history.aftermath import CallOrigin, Deviations, WrongResponse
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import NotTested, Site
@@ -58,6 +59,14 @@ class LastingChange(Evidence, frozen=True, tag="lasting_change"):
         return cls(deviations, history.trial.faults[0].type, waits_in_process)
 
 
+def harm_of(deviations: Deviations) -> Severity:
+    """Rate what has outlasted a fault. A request that still succeeds is not down, whatever it leaves out."""
+    if deviations.lacks(CallOrigin.REQUEST, CallOrigin.CONNECTION):
+        return harms.STAYS_DEGRADED
+    is_down = deviations.missing_calls or not all(each.outcome.is_good for each in deviations.wrong_responses)
+    return harms.STAYS_DOWN if is_down else harms.MISLEADING_RESPONSE
+
+
 def judge_deviations(history: History, settings: ScanSettings, cause: str) -> Judgment:
     """Judge a history with deviations. Work that a restart does not bring back may have come to its own end."""
     deviations = history.recovery.deviations
@@ -65,7 +74,7 @@ def judge_deviations(history: History, settings: ScanSettings, cause: str) -> Ju
         return WORK_STOPPED
     longest_backoff = CIRCUIT_BREAKER_FACTOR * settings.recovery_seconds if deviations.missing_calls else 0.0
     grace_seconds = max(0.0, longest_backoff - deviations.waited_seconds)
-    return Weakness(harms.STAYS_DOWN, LastingChange.of(history), cause, grace_seconds)
+    return Weakness(harm_of(deviations), LastingChange.of(history), cause, grace_seconds)
 
 
 def describe_past_fault(fault_type: str, site: Site) -> str:

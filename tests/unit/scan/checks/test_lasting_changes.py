@@ -11,12 +11,13 @@ from raftchaos.experiments.report.text import format_duration
 from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.checks import background, leak, recovery, startup, swallowed_error
 from raftchaos.scan.checks.framework.check import Check, JobCheck, Judgment, Weakness
-from raftchaos.scan.checks.framework.lasting_change import WORK_STOPPED
+from raftchaos.scan.checks.framework.lasting_change import WORK_STOPPED, harm_of
 from raftchaos.scan.checks.framework.registry import select_checks
 from raftchaos.scan.engine.coverage import Coverage
 from raftchaos.scan.history.aftermath import CallOrigin, Deviations, MissingCall, RepeatedFailures, WrongResponse
 from raftchaos.scan.history.deployments import DeploymentTrial, StartHistory
 from raftchaos.scan.history.requests import History, Recovery
+from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, Site
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.model.trials import Trial
@@ -73,6 +74,19 @@ def test_one_check_judges_each_deviation_after_any_trial(
     trial: Trial, deviations: Deviations, expected: dict[str, object]
 ) -> None:
     assert causes(after(trial, deviations)) == expected
+
+
+@pytest.mark.parametrize(
+    ("deviations", "harm"),
+    [
+        (cured(JOB), harms.STAYS_DOWN),
+        (Deviations(10.0, wrong_responses=(WrongResponse(ORDER.name, bad()),)), harms.STAYS_DOWN),
+        (OTHER_CONTENT, harms.MISLEADING_RESPONSE),
+        (SKIPPED_WORK, harms.STAYS_DEGRADED),
+    ],
+)
+def test_a_service_whose_work_still_succeeds_is_not_down(deviations: Deviations, harm: object) -> None:
+    assert harm_of(deviations) is harm
 
 
 def test_a_response_that_a_fault_of_the_idle_service_has_changed_is_a_weakness() -> None:
