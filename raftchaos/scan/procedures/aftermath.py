@@ -88,7 +88,8 @@ class Aftermath:
     async def compare_later_work(self, name: str, seconds: float, sent_at: float | None = None) -> Deviations:
         """Send a request until the usual writes follow its response or its job, whatever their results.
 
-        One send proves little, since a broken connection may cost a job. A request that fails owes no work.
+        One send proves little, since a broken connection may cost a job. If the last send fails, it owes no work, and
+        is a wrong response instead.
 
         Args:
             sent_at: The time of a good send whose work may still come, if there is one.
@@ -96,18 +97,20 @@ class Aftermath:
         work = LaterWork.with_quick_jobs(self._knowledge.profiles[name])
         started_at = now()
         while work.writes:
-            is_owed = True
+            failure = None
             if sent_at is None:
                 response = await self._send(name)
                 sent_at = response.sent_at
-                is_owed = response.outcome.is_good
+                failure = None if response.outcome.is_good else WrongResponse(name, response.outcome)
             missing = await self._await_writes(name, work, sent_at)
             if not missing:
                 break
             if self._is_over(started_at + seconds):
                 self._tracer.expected_work.clear()  # The next trial need not wait for the same work.
+                if failure is not None:
+                    return Deviations(now() - started_at, wrong_responses=(failure,))
                 calls = tuple(MissingCall(CallOrigin.LATER_WORK, *key, name) for key in missing)
-                return Deviations(now() - started_at, calls) if is_owed else Deviations()
+                return Deviations(now() - started_at, calls)
             sent_at = None
         return Deviations()
 
@@ -168,9 +171,10 @@ class Aftermath:
         return await self.compare_background_calls(calls, seconds)
 
     async def compare_work_again(self, earlier: Deviations, seconds: float) -> Deviations:
-        """Wait for the work that was missing in an earlier comparison."""
+        """Wait for the work that was missing in an earlier comparison, and return only missing calls."""
         calls = [self._knowledge.background_calls[key] for key in background_keys(earlier)]
-        return await self.compare_work(requests_without_later_work(earlier), calls, seconds)
+        deviations = await self.compare_work(requests_without_later_work(earlier), calls, seconds)
+        return deviations if deviations.missing_calls else Deviations()
 
     # ---- Sending
 

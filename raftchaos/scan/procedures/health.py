@@ -291,6 +291,8 @@ class Health:
                 self._without_later_work.discard(name)
             elif (exit_code := self.exit_code()) is not None:
                 recovery = replace(recovery, exit_code=exit_code)
+            elif deviations.wrong_responses:  # The request has begun to fail again.
+                recovery = await self._send_until_recovered(name, limit, good_responses)
             else:
                 recovery = replace(recovery, deviations=deviations)
         self._note_recovery(name, recovery)

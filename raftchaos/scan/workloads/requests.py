@@ -454,9 +454,8 @@ class RequestWorkload(Workload[Check, Trial, History]):
             self._last_history = replace(last, recovery=replace(last.recovery, deviations=deviations))
             self._revisions.append(self._last_history)
         elif not upcoming or any(map(_may_restart_service, upcoming)):
-            await self._background.await_calls()
-        if not upcoming:
-            self._revisions += await self._background.find_causes()
+            history = await self._background.find_stop()
+            self._revisions += [] if history is None else [history]
 
     async def _examine_stopped_work(self, last: History) -> Deviations:
         """Return the later work that has newly stopped after a trial, and whether a restart brings it back."""

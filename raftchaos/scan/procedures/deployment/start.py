@@ -22,7 +22,7 @@ from raftchaos.scan.history.effects import count_calls
 from raftchaos.scan.history.essential_writes import essential_writes
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.model.content import StableContent
-from raftchaos.scan.model.profiles import CallKey
+from raftchaos.scan.model.profiles import CallKey, RequestProfile
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.planning.deployments import is_health_check
 from raftchaos.scan.procedures.aftermath import RESEND_PAUSE_SECONDS, background_keys
@@ -128,7 +128,7 @@ class StartProcedure:
             names = (profile.name for profile in profiles if self._service.health.has_later_work(profile.name))
             deviations = await self._aftermath.compare_work(names, self._aftermath.usual_background_calls(), seconds)
         if not deviations:
-            deviations = await self._compare_effects(reverted_at, seconds)
+            deviations = await self._compare_effects(profiles, reverted_at, seconds)
         if not self._is_running():  # A supervisor would now give it a normal start.
             return replace(history, exit_code=self._target.exit_code())
         history = replace(history, waited_seconds=now() - reverted_at)
@@ -167,11 +167,11 @@ class StartProcedure:
             await self._tracer.watch(RESEND_PAUSE_SECONDS)
         return Deviations()
 
-    async def _compare_effects(self, since: float, seconds: float) -> Deviations:
+    async def _compare_effects(self, profiles: Iterable[RequestProfile], since: float, seconds: float) -> Deviations:
         """Send each request until the service has at least tried its essential writes since some time."""
-        started_at = now()
         await self._tracer.refresh()
-        for profile in self._knowledge.working_profiles:
+        for profile in profiles:
+            started_at = now()
             keys = [write.key for write in essential_writes(profile, self._knowledge.classifier)]
             keys = [key for key in keys if key not in self._ceased_writes]
             while keys := [key for key in keys if key not in count_calls(self._tracer.calls_since(since))]:
@@ -202,7 +202,8 @@ class StartProcedure:
             dependency = deviations.missing_calls[0].dependency
             lasting = await self._compare_connection(dependency, started_at, now() - started_at + health.work_seconds)
         elif deviations.lacks(CallOrigin.REQUEST):
-            lasting = await self._compare_effects(started_at, health.work_seconds)
+            profiles = (self._knowledge.profiles[name] for name in dict.fromkeys(names))
+            lasting = await self._compare_effects(profiles, started_at, health.work_seconds)
             self._ceased_writes.update((call.dependency, call.name) for call in lasting.missing_calls)
         else:
             lasting = await self._aftermath.compare_work_again(deviations, health.work_seconds)
