@@ -12,7 +12,7 @@ process may not wait. So are two successes in place of any other refusal, which 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from http import HTTPStatus
 from typing import Final
@@ -41,9 +41,10 @@ from raftchaos.scan.history.classifier import words_of
 from raftchaos.scan.history.copies import SecondCopy, is_server_error
 from raftchaos.scan.history.effects import count_calls
 from raftchaos.scan.history.essential_writes import essential_writes
+from raftchaos.scan.history.stale_reads import StaleRead, find_stale_reads
 from raftchaos.scan.history.totals import Measure
-from raftchaos.scan.history.transactions import DATA_KINDS, may_write, returns_data, split_transactions
-from raftchaos.scan.history.writes import resource_of, stored_writes
+from raftchaos.scan.history.transactions import DATA_KINDS, may_write, split_transactions
+from raftchaos.scan.history.writes import resource_of
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, NotTested
 from raftchaos.scan.model.outcomes import OutcomeKind
@@ -106,8 +107,10 @@ def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
     second_status = comparison.baseline.second_status
     is_refused_in_sequence = (second_status or 0) >= HTTPStatus.BAD_REQUEST
     shared_write = _write_of_both_winners(comparison) if is_refused_in_sequence else None
-    stale_reads = _stale_reads(comparison)
-    anomalies.sort(key=lambda anomaly: _rank(anomaly, comparison, stale_reads))
+    stale_reads = find_stale_reads(comparison, held, history.hold.released_at)
+    # The check on which a request relies is among the reads that a second copy in sequence makes too.
+    checks = [each for each in stale_reads if call_key(each.read) in comparison.baseline.runs[-1].second_reads]
+    anomalies.sort(key=lambda anomaly: _rank(anomaly, comparison, checks))
     rejected = _rejected_call(comparison)
     is_overwrite = shared_write is not None and not (_is_insert(shared_write) and certain(anomalies))
     is_lost_edit = is_overwrite and second_status == HTTPStatus.PRECONDITION_FAILED
@@ -128,7 +131,8 @@ def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
         return note_on(comparison, [*anomalies, *lesser_anomalies])
     rejected_name = None if rejected is None else rejected.name
     evidence = structs.replace(weakness.evidence, rejected_call=rejected_name, is_lost_edit=is_lost_edit)
-    return _with_cause(replace(weakness, evidence=evidence), stale_reads, route_of(comparison.baseline.profile))
+    suspects = checks if certain(anomalies) else stale_reads
+    return _with_cause(replace(weakness, evidence=evidence), suspects, route_of(comparison.baseline.profile))
 
 
 def _has_met_lock(comparison: Comparison, released_at: float) -> bool:
@@ -200,49 +204,7 @@ def _rejected_call(comparison: Comparison) -> Call | None:
     )
 
 
-def _stale_reads(comparison: Comparison) -> dict[Call, Call]:
-    """Return the reads of a normal send that were stale in the race, each with the write that made it so.
-
-    Both copies have read a table before the first one had committed its next write to it. A second copy in sequence
-    makes that read too, or else it is not the check on which the request relies.
-    """
-    history = comparison.history
-    profile = comparison.baseline.profile
-    assert history.hold is not None, "the trial has taken effect"
-    first_calls = [call for call in history.trace if call.id < history.affected_calls[0].id]
-    second_calls = (call for call in history.trace[len(first_calls) :] if call.started_at < history.hold.released_at)
-    checks = comparison.baseline.runs[-1].second_reads.intersection(map(call_key, second_calls))
-    essential = {write.key for write in essential_writes(profile, comparison.baseline.classifier)}
-    # A plain SET is never essential, but may be all that a request stores.
-    writes = [write for write in stored_writes(profile.last_calls) if call_key(write) in essential or not essential]
-    committed = _usual_calls(writes, stored_writes(first_calls))
-    stale_reads = {}
-    for read in _usual_calls(profile.last_calls, first_calls):
-        if call_key(read) in checks and not (read.takes_lock and read.in_transaction):
-            write = next((write for write in writes if write.id > read.id and _may_read(read, write)), None)
-            if write is not None and write not in committed:
-                stale_reads[read] = write
-    return stale_reads
-
-
-def _usual_calls(usual_calls: Sequence[Call], calls: Sequence[Call]) -> list[Call]:
-    """Return those calls of a normal send that correspond to the first calls of a copy."""
-    remaining = count_calls(calls)
-    made = []
-    for call in usual_calls:
-        remaining[call_key(call)] -= 1
-        if remaining[call_key(call)] >= 0:
-            made.append(call)
-    return made
-
-
-def _may_read(read: Call, write: Call) -> bool:
-    """Return whether a read includes the table of a write."""
-    is_joined = read.proxy == write.proxy and not set(read.tables_read).isdisjoint(write.tables_written)
-    return not returns_data(write) and (is_joined or resource_of(read) == resource_of(write))
-
-
-def _rank(anomaly: Anomaly, comparison: Comparison, stale_reads: Iterable[Call]) -> tuple[int, bool, int]:
+def _rank(anomaly: Anomaly, comparison: Comparison, checks: Sequence[StaleRead]) -> tuple[int, bool, int]:
     """Return a key that puts the most telling anomaly first."""
     quantity = anomaly.quantity
     if anomaly.kind is not AnomalyKind.DUPLICATE:
@@ -251,16 +213,17 @@ def _rank(anomaly: Anomaly, comparison: Comparison, stale_reads: Iterable[Call])
         return (0, is_document, len(words_of(quantity.column or "")))
     # What precedes the last check only prepares the work, as an address does. An order is single, unlike its lines.
     write = usual_write(comparison.baseline.profile, quantity)
-    return (1, write is None or any(read.id > write.id for read in stale_reads), abs(anomaly.expected_count or 1))
+    return (1, write is None or any(check.read.id > write.id for check in checks), abs(anomaly.expected_count or 1))
 
 
-def _with_cause(weakness: Weakness, stale_reads: dict[Call, Call], route: str) -> Weakness:
+def _with_cause(weakness: Weakness, stale_reads: Sequence[StaleRead], route: str) -> Weakness:
     """Add the stale read, preferably of the table with the damage, and name that damage in the cause."""
     evidence = weakness.evidence
     assert isinstance(evidence, RepetitionAnomalies)
     own_table = None if weakness.call is None else resource_of(weakness.call)
-    read = max(stale_reads, key=lambda read: (resource_of(stale_reads[read]) == own_table, read.id), default=None)
-    change = None if read is None else stale_reads[read].change
+    candidates = [each for each in stale_reads if resource_of(each.write) == own_table] or stale_reads
+    stale = max(reversed(candidates), key=lambda each: each.certainty, default=None)
+    change = None if stale is None else stale.write.change
     changes = (change, None if weakness.call is None else weakness.call.change)
     lost_updates = (each.quantity for each in evidence.anomalies if each.kind is AnomalyKind.LOST_UPDATE)
     damage = structs.replace(
@@ -273,7 +236,8 @@ def _with_cause(weakness: Weakness, stale_reads: dict[Call, Call], route: str) -
         weakness,
         cause=f"{weakness.cause}:{'lost_edit' if evidence.is_lost_edit else name.replace(':', ' ')}",
         evidence=structs.replace(evidence, stale_operation=None if change is None else change.operation),
-        read=read,
+        # Of several joins, most probably concern other rows.
+        read=stale.read if stale is not None and (stale.certainty or len(candidates) == 1) else None,
         damage=damage,
     )
 

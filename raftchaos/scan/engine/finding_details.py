@@ -93,8 +93,8 @@ class DetailCollector:
     def details(self) -> dict[str, FindingDetails]:
         """Return the details of each finding, by its fingerprint."""
         return {
-            key: replace(self._details(history, self._stacks.get(key, ())), read_location=self._read_location(key))
-            for key, (history, _) in self._sightings.items()
+            key: replace(self._details(*sighting, self._stacks.get(key, ())), read_location=self._read_location(key))
+            for key, sighting in self._sightings.items()
         }
 
     def _read_location(self, fingerprint: str) -> SourceLine | None:
@@ -108,8 +108,8 @@ class DetailCollector:
         frames = [frame for frame in caller.frames if frame not in writer.frames]
         return next(iter(self._shown_location(list(map(self._inspector.source_line, frames)))), None)
 
-    def _details(self, history: AnyHistory, stacks: Sequence[Stack]) -> FindingDetails:
-        timeline, normal_timeline = self._workload.timelines(history)
+    def _details(self, history: AnyHistory, weakness: Weakness, stacks: Sequence[Stack]) -> FindingDetails:
+        timeline, normal_timeline = self._workload.timelines(history, weakness)
         lines = self._logs.lines(history.trial.key)
         location: list[SourceLine | None] = []
         logged_trace: list[SourceLine] = []

@@ -22,12 +22,12 @@ from raftchaos.scan.model.profiles import RequestProfile, call_key
 from raftchaos.scan.model.trials import Procedure
 
 
-def copies_timeline(history: History, profile: RequestProfile) -> tuple[TimelineEvent, ...]:
+def copies_timeline(history: History, profile: RequestProfile, stale_read: Call | None) -> tuple[TimelineEvent, ...]:
     """Return the writes, the ends of transactions and the responses, without the copies between first and last."""
     background_calls = _background_calls(history, profile)
     copies = {call: None if call in background_calls else _copy_of(call, history) for call in history.trace}
     events: list[tuple[float, TimelineEvent]] = []
-    for call in _shown_calls(history, profile, copies):
+    for call in _shown_calls(history, profile, copies, stale_read):
         at = call.started_at
         event = call_event(replace(call, statement="", status=None), history.sent_at)
         if call.fault_ids and history.hold is not None:
@@ -45,8 +45,10 @@ def copies_timeline(history: History, profile: RequestProfile) -> tuple[Timeline
     return tuple(with_counts([event for event in timed if event.copy in (None, 1, len(history.copies))]))
 
 
-def _shown_calls(history: History, profile: RequestProfile, copies: Mapping[Call, int | None]) -> list[Call]:
-    """Return the calls that change data and, for each copy, the first read of each table that the request writes."""
+def _shown_calls(
+    history: History, profile: RequestProfile, copies: Mapping[Call, int | None], stale_read: Call | None
+) -> list[Call]:
+    """Return the calls that change data, and each copy's first read of a written table, or a race's stale one."""
     written = {resource_of(write.example) for write in profile.effect if not returns_data(write.example)}
     shown_calls = {call for call in history.trace if call.fault_ids or call.takes_lock}
     for transaction in split_transactions(history.trace):
@@ -56,6 +58,9 @@ def _shown_calls(history: History, profile: RequestProfile, copies: Mapping[Call
             ends = (call for call in transaction.calls if call.kind in (CallKind.COMMIT, CallKind.ROLLBACK))
             shown_calls.update(writes, ends)
     reads = (call for call in reversed(history.trace) if returns_data(call) and resource_of(call) in written)
+    if history.hold is not None:
+        statement = None if stale_read is None else _statement_of(stale_read)
+        reads = (call for call in reversed(history.trace) if _statement_of(call) == statement)
     shown_calls.update({(copies[call], call.name): call for call in reads if copies[call] is not None}.values())
     return sorted(shown_calls, key=lambda call: call.id)
 

@@ -139,7 +139,9 @@ class Workload(ABC, Generic[CheckT, TrialT, HistoryT]):
 
     # ---- The result
 
-    def timelines(self, history: HistoryT) -> tuple[Sequence[TimelineEvent], Sequence[TimelineEvent]]:
+    def timelines(
+        self, history: HistoryT, weakness: Weakness
+    ) -> tuple[Sequence[TimelineEvent], Sequence[TimelineEvent]]:
         """Return the events of a trial, and those of the same work without faults."""
         return (), ()
 

@@ -8,7 +8,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftchaos.experiments.results.finding_details import TimelineEvent
-from raftchaos.scan.checks.framework.check import DeploymentCheck, Judgment
+from raftchaos.scan.checks.framework.check import DeploymentCheck, Judgment, Weakness
 from raftchaos.scan.evidence.timeline import normal_timeline
 from raftchaos.scan.history.deployments import (
     DeploymentEvent,
@@ -133,7 +133,9 @@ class DeploymentWorkload(Workload[DeploymentCheck, DeploymentTrial, DeploymentHi
         """Add the restarts of both phases."""
         return replace(result, restarts=tuple(self._service.health.needed_restarts))
 
-    def timelines(self, history: DeploymentHistory) -> tuple[Sequence[TimelineEvent], Sequence[TimelineEvent]]:
+    def timelines(
+        self, history: DeploymentHistory, weakness: Weakness
+    ) -> tuple[Sequence[TimelineEvent], Sequence[TimelineEvent]]:
         trial = history.trial
         if trial.site.event == DeploymentEvent.START:  # Its timeline ends with a normal start.
             return self._timelines[trial.key], ()

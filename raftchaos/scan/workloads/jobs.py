@@ -21,7 +21,7 @@ from raftchaos.experiments.results.finding_details import TimelineEvent
 from raftchaos.probes.jobs.errors import JobLedgerError
 from raftchaos.probes.jobs.tracker import JobTracker
 from raftchaos.proxy.results.calls import Call, CallOutcome
-from raftchaos.scan.checks.framework.check import JobCheck, Judgment
+from raftchaos.scan.checks.framework.check import JobCheck, Judgment, Weakness
 from raftchaos.scan.history.jobs import (
     ScannedWorker,
     WorkerFault,
@@ -182,7 +182,9 @@ class JobWorkload(Workload[JobCheck, WorkerTrial, WorkerTrialResult]):
     def judge(self, check: JobCheck, history: WorkerTrialResult) -> Judgment:
         return judge_worker(check, history, self._settings)
 
-    def timelines(self, history: WorkerTrialResult) -> tuple[Sequence[TimelineEvent], Sequence[TimelineEvent]]:
+    def timelines(
+        self, history: WorkerTrialResult, weakness: Weakness
+    ) -> tuple[Sequence[TimelineEvent], Sequence[TimelineEvent]]:
         """Return only the events of the trial. Its calls before the fault show how jobs are normally done."""
         return self._timelines[history.trial.key], ()
 

@@ -597,10 +597,12 @@ class RequestWorkload(Workload[Check, Trial, History]):
         )
         return DeploymentWorkload(service, self._service.target, stopped_by, self.assignment)
 
-    def timelines(self, history: History) -> tuple[Sequence[TimelineEvent], Sequence[TimelineEvent]]:
+    def timelines(
+        self, history: History, weakness: Weakness
+    ) -> tuple[Sequence[TimelineEvent], Sequence[TimelineEvent]]:
         request = history.trial.site.request
         if len(history.copies) > 1:
-            return copies_timeline(history, self._knowledge.profiles[request]), ()
+            return copies_timeline(history, self._knowledge.profiles[request], weakness.read), ()
         return trial_timeline(history), normal_timeline(self._knowledge.profiles[request], history) if request else ()
 
     def can_locate_between_trials(self, trial: Trial) -> bool:

@@ -16,8 +16,10 @@ from raftchaos.proxy.results.calls import (
     CallOutcome,
     CallProtocol,
     Change,
+    ConditionKind,
     ConstraintKind,
     ConstraintViolation,
+    RowCondition,
     ValueKind,
     WriteOperation,
 )
@@ -212,6 +214,58 @@ def test_only_a_stale_read_is_shown_and_decides_the_advice(
     weakness = race_at(calls, held, checks)
     assert (weakness.read and weakness.read.name) == (read and read.name)
     assert findings_of(weakness)[0].description.problem is problem
+
+
+def where(statement: Call, **values: str) -> Call:
+    """Return a statement that selects the rows with some values. An empty value stands for a test such as a range."""
+    table = statement.name.split()[1]
+    conditions = tuple(RowCondition(table, column, ConditionKind.EQUAL, value) for column, value in values.items())
+    return structs.replace(statement, conditions=conditions, tables_written=(table,) if statement.change else ())
+
+
+@pytest.mark.parametrize(
+    ("reads", "index"),
+    [
+        ([where(READ, id="7"), where(READ, id="8")], 0),
+        ([where(READ, id="7"), where(READ, owner="ann")], 0),
+        ([where(READ, id="8")], None),
+        ([where(READ, id="7", shop="b")], None),
+        ([where(READ, id="")], 0),
+        ([where(READ, age="1")], 0),
+        ([where(READ, owner="ann"), where(READ, owner="ann"), JOINED_READ], 1),
+        ([JOINED_READ, JOINED_READ], None),
+        ([structs.replace(JOINED_READ, conditions=where(READ, id="7").conditions), JOINED_READ], 0),
+        ([structs.replace(JOINED_READ, proxy="archive")], None),
+    ],
+)
+def test_the_read_that_most_surely_has_the_written_row_is_shown(reads: list[Call], index: int | None) -> None:
+    weakness = race_at([*reads, ORDER, where(CLOSE, id="7", shop="a", age="")], ORDER, reads)
+    assert (weakness.read and weakness.read.id) == index
+
+
+@pytest.mark.parametrize(("cart", "is_stale"), [("7", True), ("8", False)])
+def test_a_read_is_stale_only_if_it_would_find_the_new_row(cart: str, is_stale: bool) -> None:
+    calls = [where(FIND_ORDER, cart=cart), write("INSERT orders", cart=7)]
+    assert (race_at(calls, calls[1], calls[:1]).read is not None) is is_stale
+
+
+@pytest.mark.parametrize(("second", "after_release"), [([ORDER], []), ([], [FIND_ORDER, ORDER])])
+def test_a_read_is_not_stale_unless_the_second_copy_makes_it_before_the_release(
+    second: list[Call], after_release: list[Call]
+) -> None:
+    weakness = Service([FIND_ORDER, ORDER], [FIND_ORDER]).race(ORDER, second, (200, 200), after_release, [FIND_ORDER])
+    assert weakness.read is None
+
+
+def test_a_join_is_stale_while_the_change_to_any_of_its_tables_is_not_committed() -> None:
+    calls = [JOINED_READ, where(write("INSERT items")), where(CLOSE)]
+    assert race_at(calls, calls[2], calls[:1]).read.name == JOINED_READ.name
+
+
+def test_a_rejected_write_shows_the_read_that_it_has_relied_on() -> None:
+    calls = [READ, FIND_ORDER, ORDER, CLOSE]
+    weakness = Service(calls, second_status=409).race(REJECTED_ORDER, calls, (500, 200), (), calls[:2])
+    assert weakness.read.name == FIND_ORDER.name
 
 
 def test_a_database_without_locks_gets_no_advice_to_lock() -> None:

@@ -61,6 +61,7 @@ async def test_a_weakness_does_damage_and_is_found_until_it_is_repaired(
 @pytest.mark.parametrize(
     ("flow", "fingerprint"),
     [
+        pytest.param("register", "race_condition:POST /register:server_error", marks=pytest.mark.simulation),
         pytest.param("deposit", "race_condition:POST /deposit:lost_update accounts", marks=pytest.mark.simulation),
         pytest.param(
             "open_order check_out", "race_condition:POST /check_out:duplicate shipments", marks=pytest.mark.simulation

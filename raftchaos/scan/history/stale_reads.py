@@ -1,0 +1,73 @@
+"""The reads that were stale in a race: both copies made them before the first had committed its change to their rows.
+
+The trace has the conditions of a read, but not its result. So it often shows only that a read has the right table.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from raftchaos.proxy.results.calls import Call, WriteOperation
+from raftchaos.scan.history.anomalies import Comparison
+from raftchaos.scan.history.effects import count_calls
+from raftchaos.scan.history.essential_writes import essential_writes
+from raftchaos.scan.history.transactions import returns_data
+from raftchaos.scan.history.writes import resource_of, stored_writes
+from raftchaos.scan.model.profiles import call_key
+
+
+class StaleRead(NamedTuple):
+    """A read of a normal send, and the later write of the same send that makes it stale for another copy."""
+
+    read: Call
+    write: Call
+
+    @property
+    def certainty(self) -> int:
+        """2 if the read selects the row of the write, 1 if it selects from its table, and 0 if it only joins that."""
+        return 2 if _selects_row(self.read, self.write) else int(resource_of(self.read) == resource_of(self.write))
+
+
+def find_stale_reads(comparison: Comparison, held: Call, released_at: float) -> list[StaleRead]:
+    """Return the stale reads of a race in which the first copy was held at a call, in order."""
+    profile = comparison.baseline.profile
+    first_calls = [call for call in comparison.history.trace if call.id < held.id]
+    second_calls = [call for call in comparison.history.trace if call.id > held.id and call.started_at < released_at]
+    essential = {write.key for write in essential_writes(profile, comparison.baseline.classifier)}
+    # A plain SET is never essential, but may be all that a request stores.
+    writes = [write for write in stored_writes(profile.last_calls) if call_key(write) in essential or not essential]
+    committed = _usual_calls(writes, stored_writes(first_calls))
+    stale_reads = []
+    for read in filter(returns_data, _usual_calls(_usual_calls(profile.last_calls, first_calls), second_calls)):
+        later_writes = (write for write in reversed(writes) if write.id > read.id and _may_select_row(read, write))
+        next_writes = {resource_of(write): write for write in later_writes}.values()
+        if not (read.takes_lock and read.in_transaction):
+            stale_reads += [StaleRead(read, write) for write in next_writes if write not in committed]
+    return stale_reads
+
+
+def _usual_calls(usual_calls: Sequence[Call], calls: Sequence[Call]) -> list[Call]:
+    """Return those calls of a normal send that correspond to the first calls of a copy."""
+    remaining = count_calls(calls)
+    made = []
+    for call in usual_calls:
+        remaining[call_key(call)] -= 1
+        if remaining[call_key(call)] >= 0:
+            made.append(call)
+    return made
+
+
+def _may_select_row(read: Call, write: Call) -> bool:
+    is_joined = read.proxy == write.proxy and not set(read.tables_read).isdisjoint(write.tables_written)
+    return (is_joined or resource_of(read) == resource_of(write)) and _selects_row(read, write) is not False
+
+
+def _selects_row(read: Call, write: Call) -> bool | None:
+    """Return whether a read asks for the values that identify the row of a write, or None if it tests other columns."""
+    row = {(each.table, each.column): each.digest for each in write.conditions}
+    if write.change is not None and write.change.operation is WriteOperation.INSERT:
+        row = {(write.change.table, each.column): each.digest for each in write.change.assignments}
+    wanted = {((each.table, each.column), each.digest) for each in read.conditions if each.digest}
+    columns = {column for column, _ in wanted if row.get(column)}
+    return all((column, row[column]) in wanted for column in columns) if columns else None
