@@ -19,7 +19,7 @@ from typing import Final
 
 from msgspec import structs
 
-from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, ValueKind, WriteOperation
+from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, WriteOperation
 from raftchaos.scan.checks.framework.check import Judgment, Weakness
 from raftchaos.scan.checks.framework.repetition_check import (
     CATCH_UP_SECONDS,
@@ -89,6 +89,7 @@ _CONDITIONAL_WRITE_FIX: Final = (
 
 def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
     history = comparison.history
+    profile = comparison.baseline.profile
     assert history.hold is not None, "the trial has taken effect"
     if history.hold.second_copy is SecondCopy.NOT_STARTED:
         return Gap.ONE_AT_A_TIME
@@ -122,7 +123,8 @@ def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
     elif weaknesses:
         weakness = min(weaknesses, key=lambda each: severity_rank(each.severity))
     elif _has_unhandled_error(comparison, rejected) and not has_timed_out:
-        weakness = replace(weakness_of(comparison, (), harms.PASSING_ERROR), call=rejected)
+        usual_calls = (call for call in profile.last_calls if rejected and call_key(call) == call_key(rejected))
+        weakness = replace(weakness_of(comparison, (), harms.PASSING_ERROR), call=next(usual_calls, None))
     elif shared_write is not None:
         return BOTH_SUCCEEDED
     elif history.hold.second_copy is SecondCopy.WAITING and not _has_met_lock(comparison, history.hold.released_at):
@@ -132,7 +134,7 @@ def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
     rejected_name = None if rejected is None else rejected.name
     evidence = structs.replace(weakness.evidence, rejected_call=rejected_name, is_lost_edit=is_lost_edit)
     suspects = checks if certain(anomalies) else stale_reads
-    return _with_cause(replace(weakness, evidence=evidence), suspects, route_of(comparison.baseline.profile))
+    return _with_cause(replace(weakness, evidence=evidence), suspects, route_of(profile))
 
 
 def _has_met_lock(comparison: Comparison, released_at: float) -> bool:
@@ -171,12 +173,10 @@ def _write_of_both_winners(comparison: Comparison) -> Call | None:
     """Return a write that both successful copies have made, but in sequence only the first. Inserts come last."""
     if not all(copy.outcome.is_good for copy in comparison.history.copies):
         return None
-    profile = comparison.baseline.profile
     stored = count_calls(comparison.total.all_writes)
     serial = count_calls(comparison.baseline.runs[-1].twice.all_writes)
-    writes = (
-        write for write in essential_writes(profile, comparison.baseline.classifier) if not write.example.is_message
-    )
+    essential = essential_writes(comparison.baseline.profile, comparison.baseline.classifier)
+    writes = (write for write in essential if not write.example.is_message)
     shared = (each.example for each in writes if serial[each.key] < 2 * each.count <= stored[each.key])
     return min(shared, key=_is_insert, default=None)
 
@@ -190,18 +190,17 @@ def _has_unhandled_error(comparison: Comparison, rejected: Call | None) -> bool:
     if any(is_server_error(run.second_outcome) for run in comparison.baseline.runs):
         return False
     statuses = [copy.outcome.status for copy in comparison.history.copies if is_server_error(copy.outcome)]
-    violations = (call_key(call) for call in comparison.history.trace if call.violation is not None)
-    has_violation = rejected is not None and call_key(rejected) in violations
+    has_violation = rejected is not None and rejected.violation is not None
     return bool(statuses) if has_violation else HTTPStatus.INTERNAL_SERVER_ERROR in statuses
 
 
 def _rejected_call(comparison: Comparison) -> Call | None:
-    """Return the first call of a normal send that its database accepts there, but has rejected in the race."""
-    rejected = {call_key(call) for call in comparison.history.trace if call.outcome is CallOutcome.ERROR}
-    accepted = (call for call in comparison.baseline.profile.last_calls if call.outcome is CallOutcome.ANSWERED)
-    return next(
-        (call for call in accepted if call_key(call) in rejected and traits_of(call.protocol).is_database), None
+    """Return the first call that a database has rejected in the race, but accepts from a single copy."""
+    accepted = count_calls(
+        call for call in comparison.baseline.profile.last_calls if call.outcome is CallOutcome.ANSWERED
     )
+    errors = (call for call in comparison.history.trace if call.outcome is CallOutcome.ERROR)
+    return next((call for call in errors if accepted[call_key(call)] and traits_of(call.protocol).is_database), None)
 
 
 def _rank(anomaly: Anomaly, comparison: Comparison, checks: Sequence[StaleRead]) -> tuple[int, bool, int]:
@@ -209,8 +208,7 @@ def _rank(anomaly: Anomaly, comparison: Comparison, checks: Sequence[StaleRead])
     quantity = anomaly.quantity
     if anomaly.kind is not AnomalyKind.DUPLICATE:
         # Documents and totals are usually derived from a plain number, as `total_qty` is from `qty`.
-        is_document = comparison.total.values(quantity)[-1].kind is ValueKind.DOCUMENT
-        return (0, is_document, len(words_of(quantity.column or "")))
+        return (0, anomaly.is_document, len(words_of(quantity.column or "")))
     # What precedes the last check only prepares the work, as an address does. An order is single, unlike its lines.
     write = usual_write(comparison.baseline.profile, quantity)
     return (1, write is None or any(check.read.id > write.id for check in checks), abs(anomaly.expected_count or 1))
@@ -253,9 +251,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
             f"While one copy of the request was about to send {finding.site.call}, a second one ran, as after a double "
             "click.",
             f"Both {first}." if first == second else f"The first {first}, and the second {second}.",
-            "So one edit has overwritten the other, and is lost despite its precondition."
-            if evidence.is_lost_edit
-            else "",
+            "So an edit is lost: one overwrote the other, despite its precondition." if evidence.is_lost_edit else "",
             f"The database rejected {evidence.rejected_call}." if evidence.rejected_call else "",
             describe_anomalies(evidence.anomalies),
             f"One after the other, that did not happen, and the second {describe_outcome(evidence.serial_outcome)}.",
@@ -284,7 +280,7 @@ def _harm(evidence: RepetitionAnomalies) -> str:
 def _fix(evidence: RepetitionAnomalies, dependency: Dependency) -> Problem | str:
     """Return the problem for which the catalog may have code, or else the words of a fix."""
     first = next(iter(evidence.anomalies), None)
-    if first is not None and first.kind is AnomalyKind.LOST_UPDATE and not evidence.is_lost_edit:
+    if first is not None and first.kind is AnomalyKind.LOST_UPDATE and not (first.is_document or evidence.is_lost_edit):
         return Problem.ATOMIC_UPDATE
     if first is not None and first.quantity.measure is Measure.CALLS and first.kind is AnomalyKind.DUPLICATE:
         return Problem.IDEMPOTENCY_KEY

@@ -58,6 +58,8 @@ class Anomaly(Record, frozen=True, omit_defaults=True):
     expected_count: Integer | None = None
     is_doubtful: bool = False
     """Whether a sound service may cause it too, as with a log of attempts. It then gives only a note."""
+    is_document: bool = False
+    """Whether an update of an array or an object is lost. No increment can replace that."""
 
 
 def certain(anomalies: Iterable[Anomaly]) -> list[Anomaly]:
@@ -308,7 +310,8 @@ class Comparison:
             is_repeated = is_stale and all(_count_distinct(values) < _count_distinct(run) for run in serial)
             is_doubtful = not is_derived or column not in self._columns or self._follows_response(column)
             if not last.is_new_row and (is_repeated or (is_derived and _is_replaced(final, values))):
-                yield Anomaly(AnomalyKind.LOST_UPDATE, column, is_doubtful=is_doubtful)
+                is_document = last.kind is ValueKind.DOCUMENT
+                yield Anomaly(AnomalyKind.LOST_UPDATE, column, is_doubtful=is_doubtful, is_document=is_document)
             elif is_repeated and last.kind is ValueKind.NUMBER:
                 yield Anomaly(AnomalyKind.REPEATED_NUMBER, column, is_doubtful=is_doubtful)
 

@@ -85,10 +85,10 @@ def sign(database: psycopg.Connection, name: str) -> int:
     database.execute("INSERT INTO contracts VALUES (%s, 'new') ON CONFLICT DO NOTHING", [name])
     with database.transaction() if IS_REPAIRED else contextlib.nullcontext():
         if not is_new_contract(database, name):
-            return 409
+            return 410
         database.execute("INSERT INTO addresses VALUES (%s)", [name])
         if not is_new_contract(database, name):
-            return 409
+            return 410
         database.execute("INSERT INTO cards VALUES (%s)", [name])
         database.execute("UPDATE contracts SET state = 'signed' WHERE name = %s", [name])
     return 200
@@ -100,7 +100,7 @@ def amend(database: psycopg.Connection, name: str) -> int:
     database.execute("INSERT INTO contracts VALUES (%s, 'new') ON CONFLICT DO NOTHING", [name])
     with database.transaction() if IS_REPAIRED else contextlib.nullcontext():
         if not is_new_contract(database, name):
-            return 409
+            return 410
         ((count,),) = database.execute("SELECT count(*) FROM clauses WHERE name = %s", [name])
         database.execute("INSERT INTO clauses VALUES (%s, %s)", [name, count + 1])
         database.execute("UPDATE contracts SET state = 'amended' WHERE name = %s", [name])
@@ -124,7 +124,7 @@ def queue(database: psycopg.Connection, name: str) -> int:
     """Give two tickets the same number in a race."""
     query = "SELECT nextval('ticket_numbers')" if IS_REPAIRED else "SELECT count(*) + 1 FROM tickets"
     ((number,),) = database.execute(query)
-    database.execute("INSERT INTO tickets VALUES (%s, %s)", [name, number])
+    database.execute("INSERT INTO tickets (name, number) VALUES (%s, %s)", [name, number])
     return 201
 
 

@@ -268,6 +268,14 @@ def test_a_rejected_write_shows_the_read_that_it_has_relied_on() -> None:
     assert weakness.read.name == FIND_ORDER.name
 
 
+@pytest.mark.parametrize(
+    ("kind", "problem"), [(ValueKind.NUMBER, Problem.ATOMIC_UPDATE), (ValueKind.DOCUMENT, Problem.ROW_LOCK)]
+)
+def test_only_a_number_gets_the_advice_to_increment_it(kind: ValueKind, problem: Problem) -> None:
+    (finding,) = findings_of(lost_update(write("UPDATE carts", kind, items=1), write("UPDATE carts", kind, items=2)))
+    assert finding.description.problem is problem
+
+
 def test_a_database_without_locks_gets_no_advice_to_lock() -> None:
     (finding,) = findings_of(race_at([READ, ORDER, CLOSE], ORDER), protocol=CallProtocol.MONGODB)
     assert "lock" not in finding.description.fix.lower()
@@ -313,3 +321,9 @@ def test_a_violation_that_every_request_meets_does_not_explain_an_error() -> Non
     usual = structs.replace(REJECTED_ORDER, name="INSERT customers")
     unchanged = structs.replace(ORDER, rows_changed=0)
     assert Service([usual, ORDER]).race(unchanged, [usual, ORDER], (503, 200), (), [usual]) is None
+
+
+def test_a_violation_counts_although_its_aborted_transaction_makes_further_calls_fail() -> None:
+    failed_read = structs.replace(FIND_ORDER, outcome=CallOutcome.ERROR)
+    weakness = Service([FIND_ORDER, ORDER]).race(REJECTED_ORDER, [ORDER], (503, 200), [failed_read])
+    assert weakness.call.name == ORDER.name
