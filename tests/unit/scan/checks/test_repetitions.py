@@ -9,6 +9,8 @@ import pytest
 from msgspec import structs
 
 from raftchaos.experiments.report.scan.details import copies_lines
+from raftchaos.experiments.report.scan.excerpts import excerpt
+from raftchaos.experiments.results.finding_details import FindingDetails
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.probes.spec.http_requests import SequenceRequest
 from raftchaos.proxy.results.calls import Call, CallOutcome, CallProtocol, Change, WriteOperation
@@ -314,7 +316,8 @@ def test_the_calls_of_a_worker_belong_to_no_copy() -> None:
     work = [*sql_transaction(write("UPDATE orders"), "COMMIT", connection=3), MAIL]
     service = Service([ORDER, SHIPMENT], later=work)
     history = service.race_history(ORDER, [ORDER, SHIPMENT], after_release=[*work, SHIPMENT])
-    assert copies_lines(copies_timeline(history, service.profile, None)) == [
+    timeline = copies_timeline(history, service.profile, None)
+    assert copies_lines(excerpt(FindingDetails(timeline=timeline), "orders and shipments").timeline) == [
         "  first copy                             second copy",
         "                                         INSERT orders, INSERT shipments,",
         "                                         response: 200",

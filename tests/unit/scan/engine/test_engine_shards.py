@@ -23,9 +23,10 @@ from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.deployments import outages_of_other_shards
 from raftchaos.scan.planning.shards import WHOLE_SCAN, Shard, ShardAssignment
 from raftchaos.scan.results.merge import merge_results
-from raftchaos.scan.results.scan_result import CaseGroup, ScannedShard, ScanResult, Subject
+from raftchaos.scan.results.scan_result import CaseGroup, Damage, ScannedShard, ScanResult, Subject
 from raftchaos.scan.wording.summary import build_scan_report, merge_reports, with_result
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
+from tests.support.report.scan_results import TIMEOUT
 from tests.support.scan_traces import bad, call, good, knowledge_of, profile
 from tests.support.scanned_services import SETTINGS, Dependencies, Endpoint
 
@@ -169,3 +170,18 @@ def test_the_minimum_coverage_applies_to_all_shards_together() -> None:
 def test_the_shards_of_different_scans_are_refused(other: ScanResult) -> None:
     with pytest.raises(UsageError):
         merge_results([passing(1), other])
+
+
+@pytest.mark.parametrize(("column", "count"), [("carts.quantity", 1), ("carts.points", 2)])
+def test_the_findings_of_different_shards_are_joined_if_they_have_one_cause(column: str, count: int) -> None:
+    def result(number: int, lost_column: str) -> ScanResult:
+        site = Site(f"POST /{number}", "a", "UPDATE carts")
+        damage = Damage(tables=("carts",), origins=(site.request, lost_column))
+        finding = replace(TIMEOUT, fingerprint=site.request, sites=(site,), damage=damage)
+        case = Case(finding.check, site, CaseStatus.FINDING, fingerprints=(finding.fingerprint,))
+        return replace(passing(number), findings=(finding,), cases=(case,))
+
+    merged = merge_results([result(1, "carts.quantity"), result(2, column)])
+
+    assert len(merged.findings) == count
+    assert {case.fingerprints for case in merged.cases} == {(finding.fingerprint,) for finding in merged.findings}
