@@ -8,6 +8,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
+from raftchaos.proxy.calls.writes import HIDDEN_NAME
 from raftchaos.scan.checks.framework.check import Check, DeploymentCheck, JobCheck, Judgment, Weakness
 from raftchaos.scan.history.classifier import Classifier, tables_written_by
 from raftchaos.scan.history.deployments import DeploymentHistory
@@ -41,12 +42,12 @@ def judge_request(check: Check, history: History, knowledge: Knowledge) -> Judgm
     judgment = check.judge(history, profile, knowledge)
     if not isinstance(judgment, Weakness | NotTested):
         return judgment
-    writes = (call for call in (*profile.last_calls, *history.calls) if may_write(call))
+    writes = (call for call in (*profile.last_calls, *history.calls) if may_write(call) and not call.is_message)
     tables = (
         (table, knowledge.classifier.classify(write, profile, table))
         for write in writes
         for table in tables_written_by(write)
-        if table and (write.changes or traits_of(write.protocol).is_database)
+        if table not in ("", HIDDEN_NAME) and (write.changes or traits_of(write.protocol).is_database)
     )
     return with_guess(
         judgment,

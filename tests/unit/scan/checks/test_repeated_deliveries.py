@@ -8,11 +8,12 @@ from collections.abc import Sequence
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.proxy.results.calls import Call
+from raftchaos.proxy.results.calls import Call, Change, WriteOperation
 from raftchaos.scan.checks import duplicate_write
 from raftchaos.scan.checks.framework.check import Judgment
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.profiles import Background, RequestProfile
+from raftchaos.scan.workloads.judging import judge_request
 from tests.support.repeated_requests import ORDER, SHIPMENT, charge, write
 from tests.support.report.scan_results import finding
 from tests.support.scan_traces import RESET, call, good, interrupted, knowledge_of, profile, sql_transaction
@@ -85,3 +86,11 @@ def test_a_second_row_in_a_log_is_low_and_hides_no_second_order(writes: list[Cal
     unconfirmed = sql_transaction(*writes, call("postgresql", "COMMIT", **RESET), connection=2)
     weakness = after_lost_reply(profile("POST /orders", committed), unconfirmed + committed)
     assert (weakness.cause, weakness.severity) == (cause, severity)
+
+
+def test_a_queue_is_no_table_whose_role_a_finding_could_guess() -> None:
+    job = replace(JOB, change=Change(WriteOperation.INSERT, "jobs"))
+    request = profile("POST /orders", [job])
+    history = interrupted(request, [replace(job, **RESET), job], good(), fault="lose_reply")
+    judgment = judge_request(duplicate_write.CHECK, history, knowledge_of(request))
+    assert judgment == duplicate_write.CHECK.judge(history, request, knowledge_of(request))
