@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from string import ascii_letters, ascii_lowercase, ascii_uppercase
 from typing import Any
 
 import pytest
+from bson import Decimal128
 
 from raftchaos.proxy.calls.recorder import CallRecorder
 from raftchaos.proxy.results.calls import CallKind
@@ -30,7 +32,13 @@ POSTGRESQL = {
         "insert into t (k, a) values (1, 2), (3, 4) on conflict (k) do update set a = excluded.a",
         "insert into t (k, a) select * from unnest(array[1], array[2]) on conflict (k) do update set a = excluded.a",
         "delete from t where a < now()",
-        "delete from t using u where u.id = t.id and a in (select b from u limit 1)",
+        "delete from t using u where u.id = t.id and a in (select b from u)",
+        "insert into t (k, at) values (1, now()) on conflict (k) do update set at = excluded.at",
+        "insert into t (id, k) values (gen_random_uuid(), 1) on conflict (k) do update set k = excluded.k",
+        "insert into t (k, a) values ((select id from u), default) on conflict (k) do update set a = excluded.a",
+        "insert into t (k) values (1) on conflict (k) where deleted_at is null do update set a = 1",
+        "insert into t (k, at) select id, now() from u on conflict (k) do nothing",
+        "update t set a = 1 where id = 1; update t set a = 2 where id = 2",
         "truncate t",
         "with gone as (delete from u where id = 1) update t set a = 1",
         "begin; update t set a = 1; delete from u; commit",
@@ -66,6 +74,13 @@ POSTGRESQL = {
         "update t set s = 'run' where id in (select id from t where s in ('new', 'retry') limit 5) returning id",
         "update t set s = 'run' where id = (select id from t where s <> 'run' fetch first 1 row only)",
         "delete from t where id = (select id from t order by id limit 1)",
+        "delete from t where id in (select id from public.t limit 1)",
+        "update t set s = 'run' where id = (select id from public.t where s = 'new' limit 1)",
+        "insert into t (k) values ((select max(k) + 1 from t)) on conflict (k) do nothing",
+        "insert into t (k) values (now()) on conflict (k) do nothing",
+        "insert into t (k) select now() from u on conflict (k) do nothing",
+        "insert into t (k, d) values (1, true) on conflict (k) where not d do nothing",
+        "insert into t (k, d) values (1, 2) on conflict (k) where d is null do nothing",
         "insert into t values (1)",
         "insert into t (a) values (1) on conflict do nothing",
         "insert into t (a) values (1) on conflict (id) do nothing",
@@ -96,9 +111,18 @@ POSTGRESQL = {
                 "case when 7 = any(n) then n else array_append(n, 7) end",
                 "case when request = 'a' then n else n + 1 end, request = 'a'",
                 "m, m = 1",
-                "n - 'key'",
+                *("n - 'key'", "n - $1", "n || 'a=>1'::hstore", "n || ''", "concat(n, '')"),
             )
         ),
+        *(
+            f"insert into t (k, n) values (1, {value}) on conflict (k) do update set n = excluded.n"
+            for value in ("nextval('s')", "gen_random_uuid()", "(select max(n) + 1 from t)")
+        ),
+        "delete from t where id in (select id from a_view limit 1)",
+        "update t set s = 'run' where id = (select min(id) from a_view)",
+        "update t set a = b where id = 1; update t set b = 5 where id = 1",
+        "update t set a = 2 where a = 1; update t set a = 1 where a = 0",
+        "update t set a = 1; insert into t (k) values (1) on conflict (k) do nothing",
         "update t set a = 1 where id = (select id from t order by random() limit 1)",
         "update t set until = now() + interval '1 hour' where id = (select id from t where until < now() limit 1)",
         "update t set s = 'new' where id = (select id from t where s = 'new' limit 1)",
@@ -132,6 +156,7 @@ MYSQL = {
     None: [
         "insert into t (a) values (1) on duplicate key update a = values(a)",
         "replace into t (a) values (1)",
+        "update t set n = (@n := @n + 1)",
         "insert ignore into t (a) values (1) returning id",
         "load data infile 'a' into table t",
     ],
@@ -163,6 +188,8 @@ MONGODB_WRITES = {
         update({"sku": 1}, {"sku": 1, "name": "a"}),
         update({"_id": 1, "items.id": 2}, {"$set": {"items.$.count": 3}}),
         update({"sku": 1}, [{"$set": {"a": 1}}]),
+        update({"k": 1, "gone": {"$ne": True}}, {"$setOnInsert": {"k": 1, "a": 1}}, upsert=True),
+        {"update": "t", "updates": [{"q": {"k": 1}, "u": {"$set": dict.fromkeys(ascii_letters, 1)}}] * 50},
         modify({"_id": 1}, remove=True),
         {"delete": "t", "deletes": [{"q": {"a": 1}, "limit": 0}]},
     ],
@@ -176,11 +203,28 @@ MONGODB_WRITES = {
         update({"sku": 1}, {"name": "a"}, upsert=True),
         modify({"owner": None}, update={"$set": {"owner": 1}}),
         modify({"owner": {"$exists": False}}, update={"$set": {"owner": 1}}),
+        update({"k": 1, "done": {"$exists": False}}, {"$setOnInsert": {"done": 1}}, upsert=True),
+        update({"_id": 1}, {"$inc": {"n": Decimal128("0.5")}}),
         modify({}, remove=True),
         {"delete": "t", "deletes": [{"q": {"a": 1}, "limit": 1}]},
     ],
     None: [
         update({"_id": 1}, {"$rename": {"a": "b"}}),
+        *(
+            update(query, {"$set": {"x": 1}}, upsert=True)
+            for query in ({"k": 1, "at": {"$gt": 5}}, {"k": {"$in": [1, 2]}}, {"$or": [{"a": 1}, {"b": 1}]})
+        ),
+        update({"_id": 1}, {"$addToSet": {"items": {"_id": 2}}}),
+        update({"_id": 1}, {"$inc": {"n": Decimal128("0")}}),
+        update({"_id": 1}, [{"$set": {"n": {"$add": ["$n", 0]}}}]),
+        update({"_id": 1}, {"$push": {"a": {"$each": [1], "$slice": -1}}}),
+        # These exceed the limit on comparisons.
+        update({"$or": [{f"a{n}": 1} for n in range(60)]}, {"$set": {f"b{n}": 1 for n in range(60)}}),
+        {
+            "update": "t",
+            "updates": [{"q": dict.fromkeys(ascii_lowercase, 1), "u": {"$set": dict.fromkeys(ascii_uppercase, 1)}}]
+            * 10,
+        },
         update({"_id": 1}, [{"$set": {"a": "$b", "b": 1}}]),
         update({"until": {"$lt": 1}}, {"$set": {"until": 2}}),
         update({"$or": [{"owner": None}, {"b": 1}]}, {"$set": {"owner": 1}}),

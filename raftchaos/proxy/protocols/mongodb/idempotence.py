@@ -16,7 +16,9 @@ _STABLE_OPERATORS: Final = frozenset(
 )
 _ACCUMULATING_EXPRESSIONS: Final = frozenset({"$add", "$concat", "$concatArrays", "$multiply", "$subtract"})
 _MAX_COMPARISONS: Final = 2_000
-"""A statement with more pairs of a tested and an updated field counts as unknown, which bounds the time."""
+"""The pairs of a tested and an updated field that the statements of a command share. Beyond them, it is unknown."""
+_COMPARISONS_PER_FIELD: Final = 4
+"""Each statement may also compare this many pairs for each of its fields, so that a plain bulk write is decided."""
 
 
 class Statement(NamedTuple):
@@ -39,14 +41,15 @@ class _FieldUpdate(NamedTuple):
 
 def is_idempotent(statements: Sequence[Statement]) -> bool | None:
     """Return whether a repetition of some statements changes nothing, or None if there is no evidence for either."""
-    verdicts = set(map(_verdict, statements))
+    share = _MAX_COMPARISONS // max(len(statements), 1)
+    verdicts = {_verdict(statement, share) for statement in statements}
     if False in verdicts and len(statements) > 1:
         # The reply has one count for all statements, so it cannot show whether a single one has found a document.
-        return False if verdicts == {False} or any(map(_always_accumulates, statements)) else None
+        return False if verdicts == {False} or any(_always_accumulates(each, share) for each in statements) else None
     return None if None in verdicts else False not in verdicts
 
 
-def _verdict(statement: Statement) -> bool | None:
+def _verdict(statement: Statement, share: int) -> bool | None:
     tests = list(_tests(statement.query))
     has_id = any(path == "_id" and len(_required_values(test) or ()) == 1 for path, test in tests)
     if statement.update is None:
@@ -54,24 +57,59 @@ def _verdict(statement: Statement) -> bool | None:
     updates = _field_updates(statement)
     if any(map(_accumulates, updates)):
         return False
-    if not all(update.operator in _STABLE_OPERATORS for update in updates):
+    if not all(update.operator in _STABLE_OPERATORS for update in updates) or any(map(_may_add_new_item, updates)):
         return None
     # The operator `$` stands for the first item of an array that matches, so the document's ID does not fix it.
     chooses_item = any("$" in update.path.split(".") for update in updates)
     if not chooses_item and (has_id or not (statement.is_single or statement.upserts)):
         return True
-    if len(tests) * len(updates) > _MAX_COMPARISONS:
+    if _is_too_large(statement, updates, share):
         return None
+    may_insert = statement.upserts and not has_id
+    if may_insert:
+        updates = [each._replace(operator="$set") if each.operator == "$setOnInsert" else each for each in updates]
     still_matches = [_still_matches(path, test, update) for path, test in tests for update in updates]
     if False in still_matches:  # The repetition takes the next document, or inserts another one.
         return False
+    if may_insert and not _matches_new_document(statement.query):
+        return None
     is_reordered = any(_overlap(path, update.path) for path in statement.sort for update in updates)
     is_opaque = any(path.startswith("$") and _may_read(test, updates) for path, test in tests)
     return None if None in still_matches or is_reordered or is_opaque else True
 
 
-def _always_accumulates(statement: Statement) -> bool:
+def _is_too_large(statement: Statement, updates: Sequence[_FieldUpdate], share: int) -> bool:
+    """Return whether comparing each tested field with each updated one would take too long."""
+    count = len(statement.sort)
+    for path, test in _tests(statement.query):
+        alternatives = test if path.startswith("$") and isinstance(test, list) else ()
+        count += 1 + sum(1 for each in alternatives if isinstance(each, dict) for _ in _tests(each))
+    return count * len(updates) > share + _COMPARISONS_PER_FIELD * (count + len(updates))
+
+
+def _matches_new_document(query: Document) -> bool:
+    """Return whether a filter finds the document that an upsert makes of it, which gets only its equalities."""
+    if any(isinstance(test, dict) and "$elemMatch" in test for test in query.values()):
+        return False
+    for path, test in _tests(query):
+        accepts_missing_field = isinstance(test, dict) and test.keys() == {"$ne"} and test["$ne"] is not None
+        if path.startswith("$") or not (accepts_missing_field or len(_required_values(test) or ()) == 1):
+            return False
+    return True
+
+
+def _may_add_new_item(update: _FieldUpdate) -> bool:
+    """Return whether an update adds a document with an ID to a set. Mongoose makes a new ID for each attempt."""
+    if update.operator != "$addToSet" or not isinstance(update.argument, dict):
+        return False
+    items = update.argument.get("$each", [update.argument])
+    return isinstance(items, list) and any(isinstance(item, dict) and "_id" in item for item in items)
+
+
+def _always_accumulates(statement: Statement, share: int) -> bool:
     updates = [] if statement.update is None else _field_updates(statement)
+    if _is_too_large(statement, updates, share):
+        return False
     is_guarded = any(_overlap(path, update.path) for path, _ in _tests(statement.query) for update in updates)
     return any(map(_accumulates, updates)) and not is_guarded
 
@@ -101,7 +139,9 @@ def _stage_updates(stage: object) -> Iterator[_FieldUpdate]:
         operator, arguments = next(iter(value.items()), ("", None)) if isinstance(value, dict) else ("", None)
         is_accumulating = operator in _ACCUMULATING_EXPRESSIONS and isinstance(arguments, list)
         reads_itself = is_accumulating and any(_is_old_value(argument, path) for argument in arguments or ())
-        yield _FieldUpdate("$inc" if reads_itself else "", path, value)
+        neutral_values = (0, 1) if operator == "$multiply" else (0, "", [])
+        changes = reads_itself and sum(argument not in neutral_values for argument in arguments or ()) > 1
+        yield _FieldUpdate("$inc" if changes else "", path, value)
 
 
 def _is_old_value(expression: object, path: str) -> bool:
@@ -110,8 +150,11 @@ def _is_old_value(expression: object, path: str) -> bool:
 
 
 def _accumulates(update: _FieldUpdate) -> bool:
+    if hasattr(update.argument, "to_decimal"):  # That is a Decimal128. Its package is optional.
+        number = update.argument.to_decimal()
+        update = update._replace(argument=number if number.is_finite() else None)
     match update:
-        case ("$inc", _, 0) | ("$mul", _, 0 | 1) | ("$push", _, {"$each": []}):
+        case ("$inc", _, 0) | ("$mul", _, 0 | 1) | ("$push", _, {"$each": []} | {"$slice": -1 | 0 | 1}):
             return False
         case ("$inc" | "$mul" | "$pop" | "$push", _, _) | ("$bit", _, {"xor": _}):
             return True

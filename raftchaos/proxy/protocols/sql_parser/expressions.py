@@ -168,6 +168,11 @@ class WriteClauses(NamedTuple):
             else None
         )
 
+    def columns_read(self) -> frozenset[str]:
+        """Return the names of all columns that the write mentions, other than as the target of an assignment."""
+        targets = {id(value.parent.this) for _, value in self.assignments if isinstance(value.parent, exp.EQ)}
+        return frozenset(each.name.lower() for each in self.node.find_all(exp.Column) if id(each) not in targets)
+
     def operand(self, node: exp.Expr) -> Operand | None:
         """Return the operand that an expression is, or that it refers to in the first new row."""
         column = self.inserted_column(unwrap(node))

@@ -37,7 +37,6 @@ from raftchaos.proxy.protocols.sql_parser.expressions import (
     operand_of,
     qualifier_of,
     stored_tables,
-    table_name,
     unwrap,
 )
 from raftchaos.proxy.results.calls import ValueKind
@@ -48,12 +47,16 @@ _Premises = tuple[Premise, ...]
 
 _NULL: Final = Operand(writes.NULL)
 _ZERO: Final = Operand(writes.number_value(0))
+_EMPTY: Final = Operand(writes.text_value(b""))
 _ONE: Final = Operand(writes.number_value(1))
 _ADDITIONS: Final = (exp.Add, exp.Sub, exp.DateAdd, exp.DateSub, exp.BitwiseXor)
 _APPENDS: Final = (exp.Concat, exp.ConcatWs, exp.ArrayAppend, exp.ArrayPrepend, exp.ArrayConcat, exp.JSONArrayAppend)
 _BOUNDS: Final = (exp.Coalesce, exp.Least, exp.Greatest)
 _STABLE_OPERATIONS: Final = (*_BOUNDS, exp.And, exp.Or, exp.BitwiseAnd, exp.BitwiseOr, exp.ArrayRemove, exp.JSONSet)
 """The operations f for which f(f(x, c), c) = f(x, c)."""
+_CLOCKS: Final = frozenset(
+    {"clock_timestamp", "now", "statement_timestamp", "sysdate", "transaction_timestamp", "unix_timestamp"}
+)
 _THRESHOLD_TESTS: Final = (exp.LT, exp.LTE, exp.GT, exp.GTE, exp.Is)
 
 
@@ -106,7 +109,11 @@ def _differ(first: Operand, second: Operand, values: SlotValues) -> bool:
 
 
 def _may_be_amount(operand: Operand, values: SlotValues) -> bool:
-    return operand.evaluate(values).kind not in (ValueKind.CONSTANT, ValueKind.DOCUMENT)
+    return operand.evaluate(values).kind not in (ValueKind.CONSTANT, ValueKind.DOCUMENT, ValueKind.COMPUTED)
+
+
+def _may_have_text(operands: Sequence[Operand], values: SlotValues) -> bool:
+    return any(_may_differ(operand, _EMPTY, values) for operand in operands)
 
 
 def _is_scalar(operand: Operand, values: SlotValues) -> bool:
@@ -119,9 +126,8 @@ class _Analysis:
     def __init__(self, write: WriteClauses, tree: exp.Expr) -> None:
         self._write = write
         self._assigned = dict(write.assignments)
-        target_names = set(map(table_name, write.targets))
         others = [table for table in stored_tables(tree) if not any(table is target for target in write.targets)]
-        self._rereads = [table for table in others if table_name(table) in target_names]
+        self._rereads = [table for table in others if any(_may_be_same(table, each) for each in write.targets)]
         """The further references to the table that is changed."""
         self._foreign_qualifiers = {write.new_row_alias, *map(qualifier_of, others)}
         """The qualifiers of columns that the write does not change."""
@@ -147,11 +153,13 @@ class _Analysis:
         for premises in self._accumulations():
             yield Evidence(False, premises, not has_listed_rows or bool(conflict and conflict.args.get("where")))
         if source is None or has_listed_rows:
-            has_own_keys = bool(key_values) and all(each is not None and _is_repeatable(each) for each in key_values)
+            has_own_keys = bool(key_values) and all(each is not None and self._is_own_key(each) for each in key_values)
         else:
-            columns = {column.name.lower() for column in node.this.expressions}
-            has_own_keys = bool(keys) and columns >= set(keys) and not self._rereads and _is_repeatable(source)
-        if has_own_keys and self._has_stable_values():
+            columns = [column.name.lower() for column in node.this.expressions]
+            selected = dict(zip(columns, source.expressions, strict=False))
+            has_own_keys = bool(keys) and set(columns) >= set(keys) and not self._rereads and _is_repeatable(source)
+            has_own_keys = has_own_keys and all(self._is_own_key(selected.get(key, source)) for key in keys)
+        if has_own_keys and self._is_in_index() and self._copies_fixed_values() and self._has_stable_values():
             operands = filter(None, map(operand_of, key_values))
             yield Evidence(True, tuple(partial(_may_differ, operand, _NULL) for operand in operands))
         if not self._assigned:
@@ -169,17 +177,55 @@ class _Analysis:
             for test in conjuncts(query.args.get("where")):
                 if (falsified := self._falsification(test)) is not None:
                     yield from self._takes_next_rows(query, falsified)
-        if not choices and self._has_stable_values() and all(map(_is_repeatable, self._selection)):
+        if not choices and self._has_stable_values() and self._has_repeatable_selection():
             yield Evidence(True)
 
     def of_delete(self) -> Iterator[Evidence]:
         choices = self._choices()
         for query in filter(None, choices):
             yield from self._takes_next_rows(query, ())
-        if not choices and all(map(_is_repeatable, self._selection)):
+        if not choices and self._has_repeatable_selection():
             yield Evidence(True)
 
+    # ---- The new rows of an upsert
+
+    def _may_change(self, value: exp.Expr) -> bool:
+        """Return whether a value in a new row may differ in a repetition, other than by the time or a default."""
+        may_reread = bool(self._rereads) and value.find(exp.Query) is not None
+        return may_reread or not (is_default(value) or _is_repeatable(value))
+
+    def _is_own_key(self, value: exp.Expr) -> bool:
+        return not (self._may_change(value) or is_default(value) or any(map(_reads_clock, value.walk())))
+
+    def _copies_fixed_values(self) -> bool:
+        """Return whether the values that an upsert takes from its new rows are the same in a repetition."""
+        copied = {self._write.inserted_column(node) for _, value in self._write.assignments for node in value.walk()}
+        rows = self._write.new_rows
+        return not any(self._may_change(value) for row in rows for column, value in row.items() if column in copied)
+
+    def _is_in_index(self) -> bool:
+        """Return whether the new rows pass the condition of a partial index, such as `deleted_at IS NULL`."""
+        for test in conjuncts(self._write.node.args["conflict"].args.get("index_predicate")):
+            if not isinstance(test, exp.Is) or not isinstance(test.expression, exp.Null) or test.args.get("negate"):
+                return False
+            column = test.this.name.lower()
+            values = [row.get(column, exp.Null()) for row in self._write.new_rows]
+            if not isinstance(test.this, exp.Column) or not values or any(operand_of(each) != _NULL for each in values):
+                return False
+            if column in self._assigned and operand_of(self._assigned[column]) != _NULL:
+                return False
+        return True
+
     # ---- The choice of rows
+
+    def _has_repeatable_selection(self) -> bool:
+        """Return whether a repetition selects no further rows. A subquery that picks some rows may read a view."""
+        own_queries = {id(table.parent_select) for table in self._rereads}
+        queries = (query for clause in self._selection for query in clause.find_all(exp.Query))
+        picks_rows = any(
+            id(query) not in own_queries and (query.args.get("limit") or _selects_extreme(query)) for query in queries
+        )
+        return not picks_rows and all(map(_is_repeatable, self._selection))
 
     def _choices(self) -> list[exp.Expr | None]:
         """Return the queries in which one row of the table decides about another. None stands for a self-join."""
@@ -196,8 +242,7 @@ class _Analysis:
         """Yield the evidence that a query with a limit hands out rows. A batch that is not returned may be a purge."""
         limit = query.args.get("limit")
         size = limit and operand_of(limit.args.get("expression") or limit.args.get("count"))
-        is_extreme = any(isinstance(each.unalias(), exp.Min | exp.Max) for each in query.expressions)
-        if is_extreme or (limit and (self._write.node.args.get("returning") or size is None)):
+        if _selects_extreme(query) or (limit and (self._write.node.args.get("returning") or size is None)):
             yield Evidence(False, premises, needs_row_count=True)
         elif size is not None:
             yield Evidence(False, (*premises, partial(_are_equal, size, _ONE)), needs_row_count=True)
@@ -297,7 +342,12 @@ class _Analysis:
         if isinstance(node, exp.DPipe):  # It appends to a text or an array, but merges JSON objects.
             if isinstance(unwrap(others[0]), exp.Array):
                 return ()
-            return (partial(_is_scalar, amounts[0]),) if amounts else None
+            is_map = any(each.this is exp.DType.HSTORE for each in node.find_all(exp.DataType))
+            return (
+                (partial(_is_scalar, amounts[0]), partial(_may_have_text, amounts)) if amounts and not is_map else None
+            )
+        if isinstance(node, exp.Concat) and len(amounts) == len(others):
+            return (partial(_may_have_text, amounts),)
         return () if isinstance(node, (*_APPENDS, exp.Not, exp.Neg)) else None
 
     def _conditional_accumulation(self, node: exp.Expr, column: str) -> _Premises | None:
@@ -322,7 +372,28 @@ def _as_list(argument: object) -> list[exp.Expr]:
 
 def _is_repeatable(node: exp.Expr) -> bool:
     """Return whether an expression depends only on the data and the time."""
-    return not any(is_volatile(each) or is_unknown_function(each) or is_default(each) for each in node.walk())
+    return not any(
+        is_volatile(each)
+        or is_unknown_function(each)
+        or is_default(each)
+        or isinstance(each, exp.PropertyEQ)  # @a := 1
+        for each in node.walk()
+    )
+
+
+def _may_be_same(first: exp.Table, second: exp.Table) -> bool:
+    """Return whether two references may mean one table. Either may leave out the schema."""
+    schemas = {first.db.lower(), second.db.lower()} - {""}
+    return first.name.lower() == second.name.lower() and len(schemas) <= 1
+
+
+def _selects_extreme(query: exp.Expr) -> bool:
+    return any(isinstance(each.unalias(), exp.Min | exp.Max) for each in query.expressions)
+
+
+def _reads_clock(node: exp.Expr) -> bool:
+    clocks = (exp.CurrentTimestamp, exp.CurrentTime, exp.Localtimestamp, exp.UtcTimestamp)
+    return isinstance(node, clocks) or function_name(node) in _CLOCKS
 
 
 def _is_current_time(node: exp.Expr) -> bool:

@@ -113,14 +113,14 @@ def _is_idempotent(statements: Sequence[_BoundTemplate]) -> bool | None:
     table_writes = [(write, each) for each in statements for write in each.template.table_writes]
     has_unknown_statement = any(each.template.kind is CallKind.UNKNOWN for each in statements)
     verdicts = []
-    for write, (template, values) in table_writes:
-        others = [other for other, _ in table_writes if other is not write]
+    for position, (write, (template, values)) in enumerate(table_writes):
+        others = [other for other, _ in table_writes[:position] + table_writes[position + 1 :]]
         # The call's count is the sum of all of its writes.
         has_row_count = len(table_writes) == 1 and not has_unknown_statement
         has_row_count = has_row_count and template.row_count is not RowCount.MEANINGLESS
         is_idempotent = verdict(write.evidence, values, has_row_count=has_row_count)
         if is_idempotent:
-            is_fed = any(not set(other.tables).isdisjoint(template.tables_read) for other in others)
+            is_fed = any(_may_feed(other, write, template) for other in others)
             verdicts.append(None if is_fed else True)
         else:
             is_overwritten = any(_may_undo(other, write) for other in others)
@@ -128,6 +128,12 @@ def _is_idempotent(statements: Sequence[_BoundTemplate]) -> bool | None:
     if False in verdicts:
         return False
     return None if has_unknown_statement or None in verdicts else True
+
+
+def _may_feed(other: TableWrite, write: TableWrite, template: Template) -> bool:
+    """Return whether one write may change what another reads, which includes the rows of its own table."""
+    changes_input = (other.is_insert and not write.is_insert) or bool(other.columns_assigned & write.columns_read)
+    return not set(other.tables).isdisjoint((*template.tables_read, *(write.tables if changes_input else ())))
 
 
 def _may_undo(other: TableWrite, write: TableWrite) -> bool:

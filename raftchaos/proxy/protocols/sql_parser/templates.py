@@ -86,6 +86,9 @@ class TableWrite(NamedTuple):
     tables: tuple[str, ...]
     only_adds_rows: bool
     evidence: Sequence[Evidence]
+    is_insert: bool = False
+    columns_read: frozenset[str] = frozenset()
+    columns_assigned: frozenset[str] = frozenset()
 
 
 class Template(NamedTuple):
@@ -134,6 +137,9 @@ def _read_tree(tree: exp.Expr, *, mysql: bool, is_replace: bool) -> Template:
             tables=_names(write.targets),
             only_adds_rows=isinstance(write.node, exp.Insert) and not write.assignments and not is_replace,
             evidence=() if is_replace else evidence_for(write, tree),  # REPLACE depends on keys that it does not name.
+            is_insert=isinstance(write.node, exp.Insert),
+            columns_read=write.columns_read(),
+            columns_assigned=frozenset(column for column, _ in write.assignments),
         )
         for write in row_writes
     ]
