@@ -7,7 +7,7 @@ import re
 from enum import Enum, auto
 from typing import Any, Final, NamedTuple, Protocol
 
-from raftchaos.proxy.calls.destinations import recipient_in_body
+from raftchaos.proxy.calls.destinations import is_message_body, recipient_in_body
 from raftchaos.proxy.calls.value_search import ValueSearch
 from raftchaos.proxy.calls.writes import Access, Write
 from raftchaos.proxy.engine.commands import DOWNSTREAM
@@ -151,5 +151,6 @@ class ActiveCall:
         if self.reads_recipient and (recipient := recipient_in_body(data)):
             self.destinations = [recipient]
             self.reads_recipient = False
+            self.description = self.description._replace(is_message=is_message_body(data))
         if self.value_search is not None:
             self.value_search.feed(data)

@@ -23,7 +23,7 @@ from http import HTTPStatus
 from typing import Final
 
 from raftchaos.common.records.record import Count, Text
-from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol
+from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol, WriteOperation
 from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.effect_comparison import EffectComparison
 from raftchaos.scan.history.effects import count_calls, normal_transactions
@@ -149,7 +149,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     # Of the writes of one transaction, data comes before its log and its job.
     repetitions = sorted(
         comparison.repetitions(),
-        key=lambda each: (each.is_acknowledged, is_record(each.write), each.write.is_message),
+        key=lambda each: (each.is_acknowledged, is_record(each.write), _is_delivery(each.write, profile)),
     )
     for write, times_sent, is_acknowledged, is_certain in repetitions:
         if _is_idempotent(write, profile):
@@ -168,7 +168,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         severity = harms.RECORD_WRONG if is_record(write) else harms.DATA_DOUBLED
         has_key = bool(write.idempotency_key_digest)
         is_relayed = _comes_from_outbox(write, comparison, knowledge)
-        if not is_acknowledged and (write.is_message or is_relayed):
+        if not is_acknowledged and (_is_delivery(write, profile) or is_relayed):
             doubled = _stored_twice(comparison, write, knowledge)
             evidence = WriteRepeated(times_sent, has_key, is_delivery=True, doubled_write=doubled)
             return Weakness(harms.DATA_DOUBLED if doubled else harms.UNAVOIDABLE_DUPLICATE, evidence, write.name)
@@ -206,14 +206,23 @@ def _comes_from_outbox(write: Call, comparison: EffectComparison, knowledge: Kno
     return comparison.has_mark_among(marks)
 
 
+def _is_delivery(write: Call, profile: RequestProfile) -> bool:
+    """Return whether a write is a message, or goes to a table from which a worker deletes it after the response."""
+    later_writes = (usual.example for usual in profile.effect if usual.seconds_after_response is not None)
+    removals = (each for each in later_writes if each.change and each.change.operation is WriteOperation.DELETE)
+    is_queued = traits_of(write.protocol).is_database and resource_of(write) in map(resource_of, removals)
+    return write.is_message or is_queued
+
+
 def _stored_twice(comparison: EffectComparison, delivery: Call, knowledge: Knowledge) -> str | None:
     """Return the name of a write of data that has taken effect more often than usual after a repeated delivery."""
     profile = comparison.profile
     writes = (each for each in comparison.effects.stored if each.is_idempotent is False and not each.is_message)
     counts = count_calls({each.idempotency_key_digest or each.id: each for each in writes}.values())
     for usual in essential_writes(profile, knowledge.classifier):
-        is_data = usual.key != call_key(delivery) and not only_takes_number(usual.example, profile)
-        if is_data and counts[usual.key] > profile.all_calls[usual.key].max_count:
+        is_data = knowledge.classifier.classify(usual.example, profile).role is Role.DATA
+        is_work = resource_of(usual.example) != resource_of(delivery) and not only_takes_number(usual.example, profile)
+        if is_data and is_work and counts[usual.key] > profile.all_calls[usual.key].max_count:
             return usual.example.name
     return None
 

@@ -24,7 +24,7 @@ def is_script(call: Call) -> bool:
 
 def is_job(call: Call) -> bool:
     """Return whether a call hands a message to a program, rather than a mail to a person."""
-    return call.is_message and call.protocol is not CallProtocol.SMTP
+    return call.is_message and call.protocol is not CallProtocol.SMTP and not traits_of(call.protocol).is_http
 
 
 def is_outside_write(call: Call) -> bool:

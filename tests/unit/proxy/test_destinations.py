@@ -68,11 +68,33 @@ def test_a_destination_does_not_depend_on_the_content(
         b'{"from": "shop@example.org", "To": "Ann <Ann+1@example.org>"}',
         b'{"personalizations":[{"to":[{"email":"ann+1@example.org"}]}],"from":{"email":"shop@example.org"}}',
         b'{"reply_to": "shop@example.org", "to": ["ann+1@example.org"]}',
+        rb'{"to": "\"Ann\" \u003cann\u002B1@example.org\u003e"}',
+        b'{"channel": "web", "to" : [\n  {\n    "email" : "ann+1@example.org"}]}',
+        b"Action=SendEmail&Destination.ToAddresses.member.1=ann%2B1%40example.org",
         b"from=shop%40example.org&to=Ann+%3Cann%2B1%40example.org%3E&text=hello",
     ],
 )
 def test_the_recipient_of_a_mail_api_is_its_destination(body: bytes) -> None:
     assert traced(HTTP, post("mail", "/send", body)).destinations == (digest_of(b"ann+1@example.org"),)
+
+
+@pytest.mark.parametrize("body", [b'{"channel": "web"}', b'{"to": "2027-01-02"}', b"to=acct_1", rb'{"to": "\x"}'])
+def test_a_field_without_a_recipient_leaves_the_host_and_the_path(body: bytes) -> None:
+    assert traced(HTTP, post("api", "/send", body)).destinations == (digest_of(b"api/send"),)
+
+
+@pytest.mark.parametrize(
+    ("body", "is_message"),
+    [
+        (b'{"to": "ann@example.org", "subject": "Hello"}', True),
+        (b'{"channel": "#orders", "text": "Hello"}', True),
+        (b"To=%2B15550100&Body=Hello", True),
+        (b'{"to": "ann@example.org", "text": "Rent", "amount": 5}', False),
+        (b'{"to": "ann@example.org", "ticket": 7}', False),
+    ],
+)
+def test_a_text_for_a_recipient_is_a_message(body: bytes, is_message: bool) -> None:
+    assert traced(HTTP, post("api", "/send", body)).is_message == is_message
 
 
 def test_a_read_has_no_destination() -> None:

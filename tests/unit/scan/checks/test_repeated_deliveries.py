@@ -38,6 +38,7 @@ def after_lost_reply(request: RequestProfile, calls: Sequence[Call], polls: Sequ
         pytest.param([MARK], [MARK], None, id="the same state"),
         pytest.param([charge()], [charge()], "POST /charges", id="a second charge"),
         pytest.param([charge("a")], [charge("a")], None, id="the same key"),
+        pytest.param([write("INSERT job_attempts")], [write("INSERT job_attempts")], None, id="a record of each run"),
         pytest.param([write("INSERT job_logs")], [write("INSERT job_logs")], None, id="a log"),
     ],
 )
@@ -94,3 +95,12 @@ def test_a_queue_is_no_table_whose_role_a_finding_could_guess() -> None:
     history = interrupted(request, [replace(job, **RESET), job], good(), fault="lose_reply")
     judgment = judge_request(duplicate_write.CHECK, history, knowledge_of(request))
     assert judgment == duplicate_write.CHECK.judge(history, request, knowledge_of(request))
+
+
+@pytest.mark.parametrize(
+    ("later", "severity"), [("DELETE jobs", harms.UNAVOIDABLE_DUPLICATE), ("UPDATE jobs", harms.DATA_DOUBLED)]
+)
+def test_a_row_that_a_worker_deletes_is_a_job(later: str, severity: str) -> None:
+    job = write("INSERT jobs")
+    request = profile("POST /orders", [job], later=[write(later)])
+    assert after_lost_reply(request, [replace(job, **RESET), job, write(later), write(later)]).severity is severity
