@@ -86,6 +86,7 @@ class ActiveCall:
         "has_failed",
         "has_matched_rows",
         "has_rolled_back",
+        "has_unknown_fate",
         "id",
         "is_reply_complete",
         "outcome",
@@ -135,6 +136,7 @@ class ActiveCall:
         self.violation: ConstraintViolation | None = None
         self.takes_lock = False
         self.has_rolled_back = False
+        self.has_unknown_fate = False
         self.selected_by: list[CallFault] = []
         """The faults whose parameter `call` selects this call."""
         self.affected_by: list[CallFault] = []

@@ -163,6 +163,7 @@ class CallRecorder(TrafficFault):
             commits=description.commits,
             session=self._digest(description.session),
             has_rolled_back=call.has_rolled_back,
+            has_unknown_fate=call.has_unknown_fate,
             rows_changed=call.rows_changed,
             change=None if call.write is None else self._change(call.write),
             further_changes=tuple(map(self._change, call.further_writes)),

@@ -6,6 +6,7 @@ call's name, so that it selects the same call with and without a scan. For a sca
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -28,6 +29,9 @@ _MAX_CHANGE_ITEMS: Final = 4 * MAX_ASSIGNMENTS
 """The number of changes and assignments that are listed for one query. It bounds the size of a trace."""
 _WRITING_KINDS: Final = (CallKind.WRITE, CallKind.UNKNOWN)
 _ENDING_KINDS: Final = (CallKind.COMMIT, CallKind.ROLLBACK)
+_CHAIN: Final = re.compile(rb"\band\s+chain\b", re.IGNORECASE)
+"""The clause by which COMMIT and ROLLBACK begin the next transaction."""
+_ROLLBACK_VERBS: Final = ("rollback", "abort")
 _KINDS_BY_RANK: Final = (*_WRITING_KINDS, CallKind.READ, *_ENDING_KINDS, CallKind.BEGIN, CallKind.CONTROL)
 """A query gets the name and the kind of the statement that comes first in this order."""
 
@@ -46,7 +50,7 @@ class Query(NamedTuple):
 class SqlCall:
     """The call of one query. It assigns the counts in the reply to the query's statements."""
 
-    __slots__ = ("_counts", "_statements", "call", "leaves_transaction_open")
+    __slots__ = ("_counts", "_first_commit", "_statements", "call", "leaves_transaction_open")
 
     def __init__(self, calls: CallTracker, query: Query, content: bytes, now: float, *, in_transaction: bool) -> None:
         """Begin the call.
@@ -65,9 +69,14 @@ class SqlCall:
         self._statements: Sequence[StatementFacts] = facts.statements if facts else ()
         self._counts: list[int | None] = []
         kinds = [each.kind for each in self._statements or outlines]
-        boundaries = [kind for kind in kinds if kind in (CallKind.BEGIN, *_ENDING_KINDS)]
-        self.leaves_transaction_open = boundaries[-1] is CallKind.BEGIN if boundaries else in_transaction
+        begins = [
+            each.kind is CallKind.BEGIN or _CHAIN.search(each.sql) is not None
+            for each in outlines
+            if each.kind in (CallKind.BEGIN, *_ENDING_KINDS)
+        ]
+        self.leaves_transaction_open = begins[-1] if begins else in_transaction
         """Whether a transaction is open after the query, if it succeeds."""
+        self._first_commit = _first_commit(kinds, commits_each_write=mysql and not in_transaction)
         kind = _kind_of(kinds, outlines, leaves_transaction_open=self.leaves_transaction_open)
         has_data = kind in (*_WRITING_KINDS, CallKind.READ)
         commits = has_data and in_transaction and CallKind.COMMIT in kinds
@@ -86,6 +95,9 @@ class SqlCall:
         self.call = calls.begin(description, now, content)
         if self.call is not None and facts is not None:
             self._record(self.call, facts)
+            self.call.has_unknown_fate = kind is not CallKind.ROLLBACK and _hides_boundary(
+                kinds, outlines, leaves_transaction_open=self.leaves_transaction_open
+            )
         if mysql and any(each.verb == "call" for each in outlines):
             self._statements = ()  # A procedure may send any number of results.
 
@@ -103,6 +115,11 @@ class SqlCall:
         ):
             call.write = changes[0]
             call.further_writes = tuple(changes[1:])
+
+    def on_error(self) -> None:
+        """Handle that a statement has failed, after which the server skips the rest. Earlier ones may be permanent."""
+        if self.call is not None and self._first_commit is not None:
+            self.call.has_unknown_fate |= not self._statements or len(self._counts) > self._first_commit
 
     def on_result(self, count: int | None, *, has_rows: bool = False) -> None:
         """Handle the end of the reply to the next statement.
@@ -144,10 +161,37 @@ def _kind_of(
     has_final_rollback = [kinds[position] for position in endings] == [CallKind.ROLLBACK]
     if has_final_rollback and max(write_positions, default=-1) < endings[0]:
         return CallKind.ROLLBACK
-    is_partly_open = bool(endings) and leaves_transaction_open and max(write_positions, default=-1) > endings[-1]
-    if is_partly_open or (write_positions and any(each.verb in ("rollback", "abort") for each in outlines)):
+    is_partly_open = _is_partly_open(kinds, leaves_transaction_open=leaves_transaction_open)
+    if is_partly_open or (write_positions and any(each.verb in _ROLLBACK_VERBS for each in outlines)):
         return CallKind.UNKNOWN
     return min(kinds, key=_KINDS_BY_RANK.index)
+
+
+def _is_partly_open(kinds: Sequence[CallKind], *, leaves_transaction_open: bool) -> bool:
+    """Return whether a query ends a transaction, and then writes in another one that it leaves open."""
+    steps = [kind for kind in kinds if kind in (*_WRITING_KINDS, *_ENDING_KINDS)]
+    has_ending = any(kind in _ENDING_KINDS for kind in steps)
+    return leaves_transaction_open and has_ending and steps[-1] in _WRITING_KINDS
+
+
+def _hides_boundary(
+    kinds: Sequence[CallKind], outlines: Sequence[OutlinedStatement], *, leaves_transaction_open: bool
+) -> bool:
+    """Return whether a query has a rollback, a savepoint or a commit that its single call cannot show."""
+    verbs = {each.verb for each in outlines}
+    has_savepoint = leaves_transaction_open and not verbs.isdisjoint(("savepoint", "release"))
+    if len(outlines) > 1 and (has_savepoint or not verbs.isdisjoint(_ROLLBACK_VERBS)):
+        return True
+    return _is_partly_open(kinds, leaves_transaction_open=leaves_transaction_open)
+
+
+def _first_commit(kinds: Sequence[CallKind], *, commits_each_write: bool) -> int | None:
+    """Return the position of the first statement that makes writes permanent, unless it is the last of the query."""
+    for position, kind in enumerate(kinds[:-1]):
+        commits_each_write = commits_each_write and kind is not CallKind.BEGIN
+        if kind is CallKind.COMMIT or (commits_each_write and kind in _WRITING_KINDS):
+            return position
+    return None
 
 
 def _is_idempotent(kind: CallKind, facts: QueryFacts | None) -> bool | None:

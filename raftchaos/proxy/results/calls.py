@@ -235,6 +235,11 @@ class Call(Record, frozen=True, kw_only=True, omit_defaults=True):
     """A keyed hash that identifies the call's MongoDB transaction across connections, or "" if it has none."""
     has_rolled_back: bool = False
     """Whether the call's error has undone and ended its whole transaction, as a deadlock does in MySQL."""
+    has_unknown_fate: bool = False
+    """Whether the call leaves open which writes of its transaction are permanent.
+
+    Examples are `ROLLBACK; BEGIN; INSERT ...`, a query that fails after its COMMIT, and an Execute without its Sync.
+    """
     rows_changed: Count | None = None
     """The number of rows, documents, keys or members that a write has changed, or None if its reply does not prove one.
 

@@ -135,6 +135,8 @@ class Effects:
 def _result(transaction: Transaction, history: History) -> _Result:
     trial = history.trial
     commit = transaction.commit
+    if transaction.has_unknown_fate:
+        return _Result.UNKNOWN
     if commit is None or transaction.is_aborted or commit.outcome is CallOutcome.ERROR:
         return _Result.FAILED
     if commit.outcome is CallOutcome.ANSWERED:

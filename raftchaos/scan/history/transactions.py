@@ -41,6 +41,7 @@ class Transaction:
     """Whether no call has ended it. The trace does not show whether its connection was closed while idle."""
     is_aborted: bool = False
     """Whether PostgreSQL answers COMMIT by rolling back, because a statement has failed."""
+    has_unknown_fate: bool = False
     is_guarded: bool = False
     """Whether it began with Redis's WATCH, so that it fails if another client has changed what it read."""
     savepoints: list[int] = field(default_factory=list)
@@ -59,6 +60,7 @@ class Transaction:
     def add(self, call: Call) -> None:
         """Apply the next call of the transaction's connection."""
         self.calls.append(call)
+        self.has_unknown_fate |= call.has_unknown_fate
         name = call.name.upper()
         if call.kind is CallKind.COMMIT or call.commits:
             self.commit = call
@@ -76,7 +78,7 @@ class Transaction:
             self.savepoints.append(len(self.writes))
         elif name == "RELEASE":
             del self.savepoints[-1:]
-        elif name == "ROLLBACK":
+        elif name == "ROLLBACK" and not self.has_unknown_fate:
             del self.writes[max(self.savepoints, default=0) :]
             self.is_aborted = False
 
@@ -94,7 +96,7 @@ def split_transactions(calls: Iterable[Call]) -> list[Transaction]:
         if current is not None and is_outside and not current.is_guarded and not is_mongodb:
             current.is_open = False  # The server says so, as after a statement that commits implicitly.
         if is_outside and may_write(call):
-            result.append(Transaction([call], [call], call, is_open=False))
+            result.append(Transaction([call], [call], call, is_open=False, has_unknown_fate=call.has_unknown_fate))
         elif current is not None and (current.is_open or _repeats_commit(call, current)):
             current.add(call)
         elif call.in_transaction or call.kind in (CallKind.BEGIN, CallKind.COMMIT) or call.name.upper() == "WATCH":

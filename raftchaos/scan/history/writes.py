@@ -55,11 +55,8 @@ def transactions(calls: Iterable[Call]) -> list[tuple[Call, list[Call]]]:
 
     That is a COMMIT with the accepted writes of its transaction, or a write outside of a transaction with itself.
     """
-    return [
-        (transaction.commit, [] if transaction.is_aborted else transaction.writes)
-        for transaction in split_transactions(calls)
-        if transaction.commit is not None
-    ]
+    known = (each for each in split_transactions(calls) if not each.has_unknown_fate)
+    return [(each.commit, [] if each.is_aborted else each.writes) for each in known if each.commit is not None]
 
 
 def stored_writes(calls: Iterable[Call]) -> list[Call]:
@@ -69,12 +66,8 @@ def stored_writes(calls: Iterable[Call]) -> list[Call]:
 
 def confirmed_writes(calls: Iterable[Call]) -> list[Call]:
     """Return the writes (see `may_write`) that are confirmed as permanent, even if they changed nothing."""
-    return [
-        write
-        for final_call, writes in transactions(calls)
-        if final_call.outcome is CallOutcome.ANSWERED
-        for write in writes
-    ]
+    confirmed = (writes for final_call, writes in transactions(calls) if final_call.outcome is CallOutcome.ANSWERED)
+    return [write for writes in confirmed for write in writes]
 
 
 class CommitPoint(NamedTuple):

@@ -15,6 +15,7 @@ from raftchaos.proxy.protocols.mysql.codec import error_payload
 from raftchaos.proxy.protocols.sql_parser.templates import template_of
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, ConstraintKind, ConstraintViolation
 from raftchaos.scan.history.totals import TotalEffect
+from raftchaos.scan.history.transactions import split_transactions
 from raftchaos.scan.history.writes import stored_writes
 from tests.support.paths import REPOSITORY_ROOT
 from tests.support.protocols import mongodb_wire
@@ -179,6 +180,74 @@ def test_a_pipeline_is_one_transaction_up_to_its_sync(ending: bytes, stored_coun
     calls = sorted(recorder.take().calls, key=lambda call: call.id)
     assert [(call.in_transaction, call.commits) for call in calls] == [(True, False), (True, True), (False, False)]
     assert len(stored_writes(calls)) == stored_count
+
+
+FAILED = postgresql_message(b"E", b"C23505\0\0")
+
+
+def fates(recorder: CallRecorder) -> tuple[list[str], list[str]]:
+    """Return the tables of the writes that are stored, and of those whose fate is unknown."""
+    calls = sorted(recorder.take().calls, key=lambda call: call.id)
+    unknown = [write for each in split_transactions(calls) if each.has_unknown_fate for write in each.attempted_writes]
+    return [call.tables_written[0] for call in stored_writes(calls)], [call.tables_written[0] for call in unknown]
+
+
+@pytest.mark.parametrize(
+    ("queries", "stored", "unknown"),
+    [
+        ("begin | +a | rollback; begin; +b | commit", "", "a b"),
+        ("begin | +a | commit; begin; +b | rollback", "", "a b"),
+        ("begin | +a | savepoint s; +b fails | rollback to s | commit", "", "a b"),
+        ("begin | savepoint s | +a | release s; savepoint s | +b | rollback to s | commit", "", "a b"),
+        ("begin | savepoint o | +a | savepoint i | rollback to i; release i | rollback to o | commit", "", "a"),
+        ("begin; +a; commit; +b fails", "", "a"),
+        ("begin | +a | commit; select 1 / 0 fails", "", "a"),
+        ("+a; +b fails", "", ""),
+        ("begin; +a; commit fails", "", ""),
+        ("begin | +a | rollback; begin | +b | commit", "b", ""),
+        ("begin | +a | savepoint s | +b | rollback to s | commit", "a", ""),
+        ("begin | +a | commit and chain | +b | rollback", "a", ""),
+    ],
+)
+def test_a_query_that_hides_a_boundary_leaves_the_fate_unknown(queries: str, stored: str, unknown: str) -> None:
+    recorder = CallRecorder("p", b"key")
+    driver = POSTGRESQL.connect(recorder)
+    texts = queries.replace("+a", "insert into a values (1)").replace("+b", "insert into b values (1)").split(" | ")
+    for position, text in enumerate(texts, 1):
+        driver.client(query(text.removesuffix(" fails")))
+        status = READY_FOR_QUERY if position == len(texts) else b"Z\0\0\0\5T"
+        driver.service(INSERTED * text.count(";") + (FAILED if text.endswith(" fails") else INSERTED) + status)
+    assert fates(recorder) == (stored.split(), unknown.split())
+
+
+def test_a_chained_commit_in_a_pipeline_begins_a_transaction() -> None:
+    recorder = CallRecorder("p", b"key")
+    driver = POSTGRESQL.connect(recorder)
+    driver.client(query("begin") + query("commit and chain") + query(INSERT) + query("rollback"))
+    driver.service((INSERTED + b"Z\0\0\0\5T") * 3 + completed("ROLLBACK") + READY_FOR_QUERY)
+    assert fates(recorder) == ([], [])
+
+
+@pytest.mark.parametrize(("succeeded_count", "unknown"), [(0, []), (1, ["t"])])
+def test_mysql_commits_the_writes_before_an_error(succeeded_count: int, unknown: list[str]) -> None:
+    recorder = CallRecorder("p", b"key")
+    driver = MYSQL.connect(recorder)
+    driver.client(mysql_packet(f"\3{INSERT}; {INSERT}".encode()))
+    error = mysql_packet(error_payload(1062, "23000", "Duplicate entry"), 1 + succeeded_count)
+    driver.service(mysql_ok(1, status=10) * succeeded_count + error)
+    assert fates(recorder) == ([], unknown)
+
+
+@pytest.mark.parametrize("reply", [READY_FOR_QUERY, FAILED + READY_FOR_QUERY, b""])
+def test_a_flushed_write_is_stored_only_once_its_sync_succeeds(reply: bytes) -> None:
+    recorder = CallRecorder("p", b"key")
+    driver = POSTGRESQL.connect(recorder)
+    driver.client(prepare(INSERT.encode()) + execute() + postgresql_message(b"H"))
+    driver.service(INSERTED)
+    if reply:
+        driver.client(SYNC)
+        driver.service(reply)
+    assert fates(recorder) == ((["t"], []) if reply == READY_FOR_QUERY else ([], ["t"]))
 
 
 def test_each_command_of_a_mysql_batch_has_its_own_reply() -> None:

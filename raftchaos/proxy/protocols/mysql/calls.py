@@ -181,6 +181,8 @@ class MySqlCalls:
             call.has_failed = True
             call.has_rolled_back = payload.startswith(codec.DEADLOCK)
             call.violation = _read_violation(payload)
+            if query is not None:
+                query.on_error()
         elif call is not None and query is not None and is_ok:
             call.has_matched_rows = call.has_matched_rows or _MATCHED_ROWS.match(payload) is not None
             query.on_result(min(codec.read_integer(payload, 1)[0], _MAX_ROWS))

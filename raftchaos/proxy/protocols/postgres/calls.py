@@ -75,6 +75,8 @@ class _ExpectedReply:
     ends_with_ready: bool
     """Whether the reply ends with ReadyForQuery. Otherwise, it is the reply to an Execute without a Sync."""
     query: SqlCall | None = None
+    answered_call: ActiveCall | None = None
+    """For a Sync, the call that it commits, if that has got its reply before. An error sets it to None."""
 
 
 class _MessageStartReader:
@@ -205,6 +207,7 @@ class PostgresCalls:
         if call is None:
             return
         if self._implicit_call is not None:
+            self._implicit_call.has_unknown_fate = False
             self._revise(self._implicit_call, in_transaction=True)
             self._revise(call, in_transaction=call.description.kind is not CallKind.BEGIN)
         has_ended = call.description.kind in (CallKind.COMMIT, CallKind.ROLLBACK)
@@ -226,6 +229,7 @@ class PostgresCalls:
         self._expected_replies.append(_ExpectedReply(None, ends_with_ready))
 
     def _on_sync(self) -> None:
+        last_call = self._implicit_call
         self._end_implicit_transaction()
         self._awaits_execute = False
         if self._expected_replies and not self._expected_replies[-1].ends_with_ready:
@@ -233,6 +237,7 @@ class PostgresCalls:
         # The server ignores the Sync that a client sends before the data of a COPY, so the one after it adds no reply.
         elif not (self._has_ended_copy and self._expected_replies):
             self._expect_untracked_reply(ends_with_ready=True)
+            self._expected_replies[-1].answered_call = last_call
 
     # ---- Replies
 
@@ -265,9 +270,13 @@ class PostgresCalls:
             return False
         reply = self._expected_replies[0]
         kind = message[:1]
-        if kind == BackendType.ERROR and reply.call is not None:
-            reply.call.has_failed = True
-            reply.call.violation = read_violation(message)
+        if kind == BackendType.ERROR:
+            reply.answered_call = None
+            if reply.call is not None:
+                reply.call.has_failed = True
+                reply.call.violation = read_violation(message)
+            if reply.query is not None:
+                reply.query.on_error()
         elif kind == BackendType.COMMAND_COMPLETE and reply.query is not None:
             changed_rows = _CHANGED_ROWS.match(message, HEADER_BYTES)
             reply.query.on_result(int(changed_rows[1]) if changed_rows else None)
@@ -282,7 +291,12 @@ class PostgresCalls:
             self._calls.complete(reply.call, now)
             if message[:1] == BackendType.ERROR:
                 self._fail_skipped_calls()
+            elif reply.call is not None and reply.call is self._implicit_call:
+                reply.call.has_unknown_fate = True  # The client has sent Flush, and only its Sync will commit.
             return
+        if reply.answered_call is not None:
+            reply.answered_call.has_unknown_fate = False
+            self._calls.report_change(reply.answered_call)
         # If ReadyForQuery comes while an Execute still awaits its reply, the server has skipped all up to the Sync.
         self._calls.complete(reply.call, now, failed=not reply.ends_with_ready)
         while not reply.ends_with_ready and self._expected_replies:
