@@ -58,7 +58,7 @@ _COMMENT: Final = re.compile(rb"/\*(?!M?!).*?(?:\*/|\Z)|--[^\n]*", re.DOTALL)
 _SESSION_CONTROL: Final = re.compile(
     rb"[\s;]*+\Z"  # Pools check a connection with an empty statement,
     rb"|\s*+select\s++1[\s;]*+\Z"  # or with a constant.
-    rb"|\s*+select\s++pg_advisory_unlock_all\b"  # asyncpg's pool resets a connection with this.
+    rb"|\s*+select\s++pg_advisory_unlock_all\(\)[\s;]*+\Z"  # asyncpg's pool resets a connection with this.
     rb"|\s*+rollback\s++(?:(?:work|transaction)\s++)?to\b",  # This does not end the transaction.
     re.IGNORECASE,
 )

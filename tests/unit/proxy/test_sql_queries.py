@@ -12,7 +12,9 @@ import pytest
 from raftchaos.proxy.calls.recorder import CallRecorder
 from raftchaos.proxy.engine.commands import DOWNSTREAM
 from raftchaos.proxy.protocols.mysql.codec import error_payload
+from raftchaos.proxy.protocols.sql_parser.queries import read_query
 from raftchaos.proxy.protocols.sql_parser.templates import template_of
+from raftchaos.proxy.protocols.sql_statements import outline_statements
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, ConstraintKind, ConstraintViolation
 from raftchaos.scan.history.totals import TotalEffect
 from raftchaos.scan.history.transactions import split_transactions
@@ -66,6 +68,51 @@ def test_the_tables_of_a_query(sql: str, read: str, written: str) -> None:
     call = record(sql)
     assert (set(call.tables_read), set(call.tables_written)) == (set(read.split()), set(written.split()))
     assert (call.kind is CallKind.WRITE) == bool(written)
+
+
+@pytest.mark.parametrize(
+    ("sql", "mysql", "kind"),
+    [
+        ("select pg_notify('a', 'b')", False, CallKind.UNKNOWN),
+        ("select to_archive(5)", False, CallKind.UNKNOWN),
+        ("select current_order_close(5)", False, CallKind.UNKNOWN),
+        ("select public.log(5)", False, CallKind.UNKNOWN),
+        ("select * from queue.left(5, 1)", False, CallKind.UNKNOWN),
+        ("select pg_advisory_unlock_all(), charge(1)", False, CallKind.UNKNOWN),
+        ("explain analyze select charge(1)", False, CallKind.UNKNOWN),
+        ("set @a = charge(1)", True, CallKind.UNKNOWN),
+        ("set @@session.sql_mode = concat(@@sql_mode, ',ANSI')", True, CallKind.CONTROL),
+        ("explain select charge(1)", False, CallKind.READ),
+        ("select pg_catalog.version(), current_setting('a'), current_schema(), to_char(a, 'Y')", False, CallKind.READ),
+        ("select to_date(a, 'Y'), to_timestamp(1), date_trunc('day', a), date_part('day', a)", False, CallKind.READ),
+        ("select to_days(a), date_format(a, '%Y'), date_sub(a, interval 1 day), current_user()", True, CallKind.READ),
+        ("select similarity(unaccent(a), $1) from t where a like $1 escape $2", False, CallKind.READ),
+        ("select a from t where a like ? escape ?", True, CallKind.READ),
+        ("select a from t where match (a) against (? in boolean mode)", True, CallKind.READ),
+        ("select 1st, 1e3, 0x1f from 2fa_codes", True, CallKind.READ),
+    ],
+)
+def test_only_a_query_with_known_functions_is_a_read(sql: str, mysql: bool, kind: CallKind) -> None:
+    assert record(sql, mysql=mysql).kind is kind
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "UPDATE LOW_PRIORITY t SET a = 1",
+        "/* a */ update /*+ b */ low_priority ignore t set a = 1",
+        "DELETE QUICK FROM t",
+        "delete ignore from t",
+        "delete low_priority quick ignore from t",
+        "INSERT HIGH_PRIORITY INTO t VALUES (1)",
+        "insert delayed ignore into t values (1)",
+        "replace low_priority into t values (1)",
+    ],
+)
+def test_a_modifier_of_mysql_is_no_table(sql: str) -> None:
+    call = record(sql, mysql=True)
+    assert (call.name.split()[1:], call.tables_written, call.tables_read) == (["t"], ("t",), ())
+    assert [change.table for change in call.changes] == ["t"]
 
 
 def test_a_condition_has_the_digest_of_an_equal_assignment() -> None:
@@ -298,7 +345,10 @@ def test_a_statement_that_was_cut_before_the_scan_is_unknown_and_names_no_table(
     [
         pytest.param(f"'{'x' * 300_000}'", id="bytes"),
         pytest.param("x" * 70_000, id="characters"),
-        pytest.param(f"array[{'1,' * 5_100}1]", id="values"),
+        pytest.param(f"array[{'1,' * 20_100}1]", id="values"),
+        pytest.param(f"a{' + 1' * 85}", id="operations"),
+        pytest.param(f"b{' or b' * 610}", id="height"),
+        pytest.param("(select 1 from u join v join w join x join y join z)", id="joins"),
         pytest.param(f"array[{'b,' * 6_100}b]", id="tokens"),
         pytest.param(f"{'(' * 30}1{')' * 30}", id="depth"),
         pytest.param(f"1 from u{', u' * 64}", id="tables"),
@@ -308,6 +358,26 @@ def test_a_statement_that_was_cut_before_the_scan_is_unknown_and_names_no_table(
 def test_a_write_beyond_a_limit_is_unknown(value: str) -> None:
     call = record(f"update t set a = {value}")
     assert (call.name, call.kind, call.is_idempotent, call.change) == ("UPDATE t", CallKind.WRITE, None, None)
+
+
+@pytest.mark.parametrize("mysql", [False, True])
+def test_a_bulk_insert_is_read_by_its_first_rows(mysql: bool) -> None:
+    template_of.cache_clear()
+    for count in (3, 1_000):
+        rows = ", ".join(["(1, 'a', null, default, now(), 2, 3, 4, 5)"] * count)
+        sql = f"insert into t (a, b, c, d, e, f, g, h, i) values {rows} returning id"
+        facts = read_query(
+            outline_statements(sql.encode(), mysql=mysql, is_complete=True), mysql=mysql, read_parameters=None
+        )
+        write = facts.statements[0].write
+        assert write is not None
+        assert (facts.is_idempotent, write.item_count, write.returns_result) == (False, count, True)
+    assert template_of.cache_info().misses == 1
+
+
+def test_a_select_is_read_by_the_start_of_a_long_list() -> None:
+    call = record(f"select a from t where id in ({', '.join(map(str, range(7_000)))}) and b = 1")
+    assert (call.kind, conditions(call)) == (CallKind.READ, [*["t.id:equal"] * 8, "t.b:equal"])
 
 
 def test_statements_that_differ_only_in_values_are_parsed_once() -> None:

@@ -139,7 +139,7 @@ def _stage_updates(stage: object) -> Iterator[_FieldUpdate]:
         operator, arguments = next(iter(value.items()), ("", None)) if isinstance(value, dict) else ("", None)
         is_accumulating = operator in _ACCUMULATING_EXPRESSIONS and isinstance(arguments, list)
         reads_itself = is_accumulating and any(_is_old_value(argument, path) for argument in arguments or ())
-        neutral_values = (0, 1) if operator == "$multiply" else (0, "", [])
+        neutral_values: tuple[object, ...] = (0, 1) if operator == "$multiply" else (0, "", [])
         changes = reads_itself and sum(argument not in neutral_values for argument in arguments or ()) > 1
         yield _FieldUpdate("$inc" if changes else "", path, value)
 

@@ -16,7 +16,7 @@ from raftchaos.proxy.calls.writes import COMPUTED, Value, opaque_value, text_val
 
 FIRST_SLOT: Final = 1000
 """The number of the first slot. It tells slots from the small numbers that sqlglot adds as default arguments."""
-_MAX_SLOTS: Final = 5_000
+_MAX_SLOTS: Final = 20_000
 
 # No group has a possessive quantifier, since Python before 3.11.5 matches those wrongly if they contain a lookahead.
 _WORD: Final = rb"[a-z_\x80-\xff][\w$\x80-\xff]*+"
@@ -29,6 +29,7 @@ _POSTGRESQL_TOKENS: Final = rb"""
     | (?P<code>(?:(?![ebnx]')%(word)s | "[^"]*+" | (?!--|/\*|\.\d)[^\w'"$\x80-\xff])+)"""
 _MYSQL_TOKENS: Final = rb"""
     (?P<comment>(?:--(?=\s)|\#)[^\n]*+|/\*M?!\d*+|/\*.*?\*/|\*/(?!\*)|%(charset)s) | (?P<placeholder>\?)
+    | (?P<name>(?!0[xb]|\d++e[-+]?\d)\d++%(word)s)
     | n?(?P<quote>['"])(?P<escaped>(?:[^'"\\]++|\\.|(?P=quote){2}|(?!(?P=quote))['"])*)(?P=quote) %(common)s
     | (?P<code>(?:(?![bnx]'|%(charset)s)%(word)s | `[^`]*+` | (?!--\s|/\*|\*/(?!\*)|\.\d)[^\w'"`?\#\x80-\xff])+)"""
 """MySQL executes the content of a comment that begins with `/*!`, so only its delimiters count as a comment."""
@@ -37,6 +38,19 @@ _TOKEN: Final = {
     mysql: re.compile(tokens % _PARTS, re.DOTALL | re.IGNORECASE | re.VERBOSE)
     for mysql, tokens in ((False, _POSTGRESQL_TOKENS), (True, _MYSQL_TOKENS))
 }
+_TEXT_POSITION: Final = re.compile(rb"\b(?:escape|against\s?\()\Z", re.IGNORECASE)
+"""The code after which sqlglot accepts a text, but no number."""
+_ROW: Final = r"\((?:[^()]|\([\s\d,]*+\))*\)"
+_FURTHER_ROWS: Final = re.compile(
+    rf"insert\s[^()]*?(?:\([^()]*+\)\s*+)?\bvalues\s*+{_ROW}\s*+,\s*+{_ROW}"
+    rf"(?P<rest>(?:\s*+,\s*+{_ROW})+)\s*+(?:returning\b|\Z)",
+    re.IGNORECASE,
+)
+"""The rows of a plain INSERT after its second, if they have no subquery. Of them, only the number matters."""
+_FURTHER_VALUES: Final = re.compile(
+    r"(\bin\s*+\((?:\s*+'?\d++'?[\w: ]*+,){15}\s*+'?\d++'?[\w: ]*+)(?:,\s*+'?\d++'?[\w: ]*+)+(?=\))", re.IGNORECASE
+)
+"""A list of values after IN. Those after the 16th, which follow the group, change no fact of a SELECT."""
 _ESCAPE: Final = re.compile(rb"\\(.)|'(')", re.DOTALL)
 _ESCAPED_BYTES: Final = {b"0": b"\0", b"b": b"\b", b"n": b"\n", b"r": b"\r", b"t": b"\t", b"Z": b"\x1a"}
 
@@ -48,6 +62,8 @@ class SeparatedStatement(NamedTuple):
     """The text without comments, in which each value is a literal that holds the number of its slot."""
     slots: Sequence[re.Match[bytes] | int]
     """For each slot, the literal, or the position of the parameter from 0."""
+    omitted_rows: int = 0
+    """The number of rows of an INSERT that the shape leaves out."""
 
     @property
     def parameter_count(self) -> int:
@@ -82,13 +98,21 @@ def separate_values(sql: bytes, *, mysql: bool) -> SeparatedStatement | None:
             return None
         offset = token.end()
         kind = token.lastgroup
-        if kind in ("code", "comment"):
-            pieces.append(token[0] if kind == "code" else b" ")
+        if kind in ("code", "name", "comment"):
+            pieces.append(b" " if kind == "comment" else token[0])
             continue
         is_text = kind in ("escaped", "string", "verbatim")
+        if kind in ("parameter", "placeholder") and pieces:
+            is_text = _TEXT_POSITION.search(pieces[-1].rstrip()[-len(b" against (") :]) is not None
         pieces.append((b" '%d' " if is_text else b" %d ") % (FIRST_SLOT + len(slots)))
         if kind == "parameter":
             slots.append(int(token[kind]) - 1)
         else:
             slots.append(next(placeholders) if kind == "placeholder" else token)
-    return SeparatedStatement(b"".join(pieces).decode(errors="replace").strip("; \t\r\n"), slots)
+    shape = b"".join(pieces).decode(errors="replace").strip("; \t\r\n")
+    if shape[: len("select")].lower() == "select":
+        return SeparatedStatement(_FURTHER_VALUES.sub(r"\1", shape), slots)
+    if (rows := _FURTHER_ROWS.match(shape)) is None:
+        return SeparatedStatement(shape, slots)
+    short_shape = shape[: rows.start("rest")] + shape[rows.end("rest") :]
+    return SeparatedStatement(short_shape, slots, omitted_rows=len(re.findall(_ROW, rows["rest"])))

@@ -58,13 +58,18 @@ def read_query(
     bound = []
     remaining_length = MAX_SHAPE_LENGTH
     for statement in statements:
-        is_parsed = statement.is_complete and statement.verb in _PARSED_VERBS and statement.kind is not CallKind.CONTROL
+        has_data = statement.verb in _PARSED_VERBS and statement.kind is not CallKind.CONTROL
+        may_call_function = mysql and statement.verb == "set" and b"(" in statement.sql
+        is_parsed = statement.is_complete and (has_data or may_call_function)
         separated = separate_values(statement.sql, mysql=mysql) if is_parsed and remaining_length >= 0 else None
         remaining_length -= len(separated.shape) if separated else 0
         template = template_of(separated.shape, mysql=mysql) if separated and remaining_length >= 0 else None
         if separated is None or template is None:
             bound.append(_BoundTemplate(_from_keywords(statement, mysql=mysql), _no_values))
             continue
+        if template.change and template.change.write.item_count and separated.omitted_rows:
+            write = template.change.write._replace(item_count=template.change.write.item_count + separated.omitted_rows)
+            template = template._replace(change=template.change._replace(write=write))
         needs_parameters = read_parameters is not None and (template.conditions or template.table_writes)
         parameters = read_parameters(separated.parameter_count) if read_parameters and needs_parameters else ()
         bound.append(_BoundTemplate(template, partial(separated.value, parameters)))
@@ -100,12 +105,19 @@ def _from_keywords(statement: OutlinedStatement, *, mysql: bool) -> Template:
     if statement.verb == "execute":  # The reply shows what the prepared statement was.
         return Template(CallKind.UNKNOWN, row_count=RowCount.MEANINGLESS if mysql else RowCount.EXACT)
     is_explained_write = statement.verb == "explain" and any(
-        write_command(each.text) for each in split_statements(statement.sql, mysql=mysql)
+        write_command(each.text) or _may_run_function(each.text)
+        for each in split_statements(statement.sql, mysql=mysql)
     )
     is_unread = statement.kind is CallKind.READ and statement.verb in _PARSED_VERBS
     if is_explained_write or is_unread or not statement.is_complete:
         return Template(CallKind.UNKNOWN, tables_read=tables if is_unread else ())
     return Template(statement.kind, takes_lock=statement.verb == "lock")
+
+
+def _may_run_function(explain: str) -> bool:
+    """Return whether the `Statement.text` of an EXPLAIN executes a query in which a function may be called."""
+    options, _, query = explain.partition("select")
+    return "analy" in options and "(" in query  # PostgreSQL accepts ANALYZE and ANALYSE.
 
 
 def _is_idempotent(statements: Sequence[_BoundTemplate]) -> bool | None:

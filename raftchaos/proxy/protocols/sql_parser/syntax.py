@@ -21,6 +21,15 @@ MAX_SHAPE_LENGTH: Final = 64 * 1024
 """The number of characters that are parsed for one query. A SELECT of 1,500 columns is shorter."""
 _MAX_TOKENS: Final = 12_000  # They take about 0.15 s, for which other connections wait.
 _MAX_DEPTH: Final = 24  # sqlglot needs about 25 of Python's 1,000 stack frames for each parenthesis.
+_MAX_TREE_HEIGHT: Final = 600
+_MAX_NESTED_OPERATIONS: Final = 80
+"""The analysis visits an operand again for each operation around it. AND, OR and UNION count only for the height."""
+_MAX_JOINS_WITHOUT_CONDITION: Final = 4  # The parser reads all that follows such a join twice.
+_OPEN_JOIN_CHANGES: Final = {
+    TokenType.JOIN: 1,
+    TokenType.STRAIGHT_JOIN: 1,
+    **dict.fromkeys((TokenType.ON, TokenType.USING, TokenType.CROSS, TokenType.NATURAL), -1),
+}
 _NODES_PER_TOKEN: Final = 8
 """A tree has fewer nodes than tokens, but the parser backtracks, and the nodes that it discards count too."""
 _DEPTH_CHANGES: Final = {
@@ -49,8 +58,22 @@ def parse_shape(shape: str, *, mysql: bool) -> exp.Expr | None:
         depths = itertools.accumulate(_DEPTH_CHANGES.get(token.token_type, 0) for token in tokens)
         if len(tokens) > _MAX_TOKENS or max(depths, default=0) > _MAX_DEPTH:
             return None
+        if sum(_OPEN_JOIN_CHANGES.get(token.token_type, 0) for token in tokens) > _MAX_JOINS_WITHOUT_CONDITION:
+            return None
         [tree] = dialect.parser(max_nodes=_NODES_PER_TOKEN * len(tokens)).parse(tokens, text)
     except Exception as error:  # noqa: BLE001 - On unexpected input, sqlglot also raises built-in errors.
         log.debug("An SQL statement counts as unknown, because the parser raised %s.", type(error).__name__)
         return None
-    return tree
+    return None if tree is None or _is_too_high(tree) else tree
+
+
+def _is_too_high(tree: exp.Expr) -> bool:
+    """Return whether a tree exceeds a limit on its height, as a long chain of operators does without parentheses."""
+    pending = [(tree, 0, 0)]
+    while pending:
+        node, height, operations = pending.pop()
+        if height > _MAX_TREE_HEIGHT or operations > _MAX_NESTED_OPERATIONS:
+            return True
+        operations += not isinstance(node, exp.Connector | exp.SetOperation)
+        pending += ((child, height + 1, operations) for child in node.iter_expressions())
+    return False

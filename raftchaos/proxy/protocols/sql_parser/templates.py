@@ -107,8 +107,12 @@ class Template(NamedTuple):
 
 @functools.lru_cache(_CACHED_SHAPES)
 def template_of(shape: str, *, mysql: bool) -> Template | None:
-    """Return the template of a query, INSERT, REPLACE, UPDATE, DELETE, MERGE, COPY or TRUNCATE, or else None."""
+    """Return the template of a query, INSERT, REPLACE, UPDATE, DELETE, MERGE, COPY, TRUNCATE or SET, or else None."""
     tree = parse_shape(shape, mysql=mysql)
+    if isinstance(tree, exp.Set):
+        return Template(
+            CallKind.UNKNOWN if any(map(expressions.is_unknown_function, tree.walk())) else CallKind.CONTROL
+        )
     if not isinstance(tree, (exp.Query, exp.Values, exp.Copy, exp.TruncateTable, *_ROW_WRITES)):
         return None
     write_count = sum(1 for _ in tree.find_all(*_ROW_WRITES))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from raftchaos.proxy.results.calls import CallOutcome
 from raftchaos.scan.history.deployments import DeploymentHistory, DeploymentTrial
 from raftchaos.scan.history.effects import Effects
 from raftchaos.scan.history.jobs import WorkerFault, WorkerTrial, WorkerTrialResult
@@ -16,6 +17,16 @@ def test_only_a_reset_proves_that_a_write_without_a_reply_was_not_stored(fault: 
     request = profile("POST /orders", [call("postgresql", "INSERT orders")])
     history = interrupted(request, [call("postgresql", "INSERT orders", **RESET)], bad(), fault=fault)
     assert Effects.of(history).may_have_stored is may_have_stored
+
+
+@pytest.mark.parametrize("has_unknown_fate", [False, True])
+def test_a_failed_query_may_have_committed_its_first_statements(has_unknown_fate: bool) -> None:
+    request = profile("POST /orders", [call("postgresql", "INSERT orders")])
+    query = call(
+        "postgresql", "INSERT orders", **{**RESET, "outcome": CallOutcome.ERROR}, has_unknown_fate=has_unknown_fate
+    )
+    effects = Effects.of(interrupted(request, [query], bad(), fault="latency"))
+    assert (effects.stored, effects.may_have_stored) == ([], has_unknown_fate)
 
 
 @pytest.mark.parametrize(("is_idle", "gap"), [(True, None), (False, Gap.NO_BACKLOG)])
