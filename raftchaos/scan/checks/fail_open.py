@@ -162,7 +162,7 @@ def _judge_refusal(
     is_proven = bool(writes) or (usual_status in _ACCESS_REFUSALS and has_fetched_data)
     if not is_proven or profile.outcome.is_rate_limited or status == HTTPStatus.ACCEPTED:
         return MAY_FAIL_OPEN
-    severity = harms.DATA_CONTRADICTORY if writes else harms.MISLEADING_RESPONSE
+    severity = harms.DATA_CONTRADICTORY if writes else harms.DATA_EXPOSED
     return Weakness(severity, RefusalSkipped(usual_status, status, names_of(writes)), profile.name)
 
 

@@ -18,6 +18,8 @@ DATA_DOUBLED: Final = Severity.HIGH
 """A user's data is stored or changed twice. That includes what another service keeps, such as a charge."""
 DATA_CONTRADICTORY: Final = Severity.HIGH
 """The parts of a user's data contradict each other, or the response that the user got."""
+DATA_EXPOSED: Final = Severity.HIGH
+"""A client that is normally refused access gets data."""
 STAYS_DOWN: Final = Severity.HIGH
 """The service, a worker or a background task does not do its work again after the fault."""
 
@@ -26,7 +28,7 @@ SIDE_EFFECT_WRONG: Final = Severity.MEDIUM
 WORK_UNEVEN: Final = Severity.MEDIUM
 """A request is blocked, or does only a part of its work twice or without protection. No data is shown to be wrong."""
 MISLEADING_RESPONSE: Final = Severity.MEDIUM
-"""The data is sound, but a response is outdated or empty, has a wrong status, or shows what it should refuse."""
+"""The data is sound, but a response is outdated or empty, or has a wrong status."""
 STAYS_DEGRADED: Final = Severity.MEDIUM
 """The service keeps working after the fault, but without some of its dependencies or resources."""
 FAULT_AMPLIFIED: Final = Severity.MEDIUM

@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 from multidict import CIMultiDict
 
+from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.probes.http.response import HttpResponse
 from raftchaos.scan.checks import duplicate_write, fail_open, partial_write, swallowed_error
 from raftchaos.scan.history.claims import Claim, claim_of
@@ -20,7 +21,19 @@ from raftchaos.scan.model.profiles import WARM_SENDS, Background, learn_profile
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.workloads.http.content import UsualContent
 from tests.support.proxy.changes import record
-from tests.support.scan_traces import RESET, bad, call, good, in_sequence, interrupted, judged, profile, sample, traits
+from tests.support.scan_traces import (
+    RESET,
+    bad,
+    call,
+    good,
+    in_sequence,
+    interrupted,
+    judged,
+    knowledge_of,
+    profile,
+    sample,
+    traits,
+)
 
 LOOKUP = call("payments", "GET /users/*")
 FAILED_LOOKUP = call("payments", "GET /users/*", **RESET)
@@ -255,6 +268,8 @@ def test_a_refused_request_stays_refused(usual_status, status, writes, expected)
     request = profile("POST /bookings", [LOOKUP], usual_status)
     history = interrupted(request, [FAILED_LOOKUP, *writes], bad(status))
     assert isinstance(judged(fail_open.CHECK, request, history), expected)
+    if expected is fail_open.RefusalSkipped:
+        assert fail_open.judge(history, request, knowledge_of(request)).severity is Severity.HIGH
 
 
 @pytest.mark.parametrize(
