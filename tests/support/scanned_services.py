@@ -16,6 +16,7 @@ from typing import Any
 import aiohttp
 from msgspec.structs import replace
 
+from raftchaos.common.network.http_client import http_session
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.experiments.validation.trial_faults import parse_trial_fault
 from raftchaos.proxy.control.scan_messages import ScanCommand
@@ -91,7 +92,7 @@ class Dependencies:
     async def connect(self, name: str) -> bool:
         """Call a dependency on a new connection, as a service does at its start. Return whether that succeeded."""
         with contextlib.suppress(aiohttp.ClientError):
-            async with aiohttp.request("GET", f"http://{self._addresses[name]}/setup") as response:
+            async with http_session() as session, session.get(f"http://{self._addresses[name]}/setup") as response:
                 return response.ok
         return False
 
