@@ -24,7 +24,7 @@ _MAX_DEPTH: Final = 24  # sqlglot needs about 25 of Python's 1,000 stack frames 
 _MAX_TREE_HEIGHT: Final = 600
 _MAX_NESTED_OPERATIONS: Final = 80
 """The analysis visits an operand again for each operation around it. AND, OR and UNION count only for the height."""
-_MAX_JOINS_WITHOUT_CONDITION: Final = 4  # The parser reads all that follows such a join twice.
+_MAX_JOINS_WITHOUT_CONDITION: Final = 4  # ORMs write none, and hand-written queries few.
 _OPEN_JOIN_CHANGES: Final = {
     TokenType.JOIN: 1,
     TokenType.STRAIGHT_JOIN: 1,
