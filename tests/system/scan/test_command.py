@@ -363,6 +363,7 @@ def test_init_saves_its_scan_and_an_experiment_with_a_verdict(project: Project) 
     assert "verdict passed" in project.type(run_experiment)
 
 
+@pytest.mark.usefixtures("runtime_folder")
 async def test_an_assistant_runs_only_the_saved_scan(project: Project) -> None:
     settings = {"command": project.service, "url": f"{project.origin}/account", "check": "wrong_status"}
     file = project.folder / "chaos" / "scan.yaml"
@@ -396,7 +397,7 @@ def test_a_finding_below_the_chosen_severity_is_shown_but_passes(project: Projec
 
 @pytest.fixture
 def runtime_folder(project: Project) -> Iterator[Path]:
-    """A runtime folder in which the project does not see `running_peer`."""
+    """A runtime folder in which the project sees neither `running_peer` nor the peer of the pytest plugin."""
     with tempfile.TemporaryDirectory(dir="/tmp") as folder:
         project.environment[RUNTIME_DIR_VARIABLE] = folder
         yield Path(folder)
