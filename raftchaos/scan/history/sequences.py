@@ -1,7 +1,7 @@
 """Recognizes the *sequences* of a request: the counters from which it takes a number, as for a ticket or an invoice.
 
-Like those of a database, they may have gaps, so a further step is no damage. The evidence is that the request goes on
-to store a number in another table. The trace has no results, so that number is matched in one of two ways:
+Like those of a database, they may have gaps, so a further step is no damage. The evidence is that the request then
+stores a number in another table. The trace has no results, so that number is matched in one of two ways:
 
 - The counter grows by one, and is read back. The number differs in each send if all share the counter, and is the same
   in each if every send has a counter of its own.

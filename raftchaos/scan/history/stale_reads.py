@@ -68,6 +68,6 @@ def _selects_row(read: Call, write: Call) -> bool | None:
     row = {(each.table, each.column): each.digest for each in write.conditions}
     if write.change is not None and write.change.operation is WriteOperation.INSERT:
         row = {(write.change.table, each.column): each.digest for each in write.change.assignments}
-    wanted = {((each.table, each.column), each.digest) for each in read.conditions if each.digest}
-    columns = {column for column, _ in wanted if row.get(column)}
-    return all((column, row[column]) in wanted for column in columns) if columns else None
+    read_values = {((each.table, each.column), each.digest) for each in read.conditions if each.digest}
+    columns = {column for column, _ in read_values if row.get(column)}
+    return all((column, row[column]) in read_values for column in columns) if columns else None

@@ -55,8 +55,8 @@ def transactions(calls: Iterable[Call]) -> list[tuple[Call, list[Call]]]:
 
     That is a COMMIT with the accepted writes of its transaction, or a write outside of a transaction with itself.
     """
-    known = (each for each in split_transactions(calls) if not each.has_unknown_fate)
-    return [(each.commit, [] if each.is_aborted else each.writes) for each in known if each.commit is not None]
+    decided = (each for each in split_transactions(calls) if not each.has_unknown_fate)
+    return [(each.commit, [] if each.is_aborted else each.writes) for each in decided if each.commit is not None]
 
 
 def stored_writes(calls: Iterable[Call]) -> list[Call]:

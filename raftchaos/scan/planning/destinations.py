@@ -35,7 +35,7 @@ _ELSEWHERE: Final = " (elsewhere)"
 
 
 class Destinations:
-    """What a scan has learned about the destinations of outside writes."""
+    """The usual destinations of outside writes, and the alerts, as a scan has learned them."""
 
     def __init__(self) -> None:
         self._usual: dict[str, dict[CallKey, frozenset[str]]] = {}
@@ -75,12 +75,14 @@ class Destinations:
         usual = self._usual.get(profile.name, {})
 
         def attributed(calls: Iterable[Call]) -> tuple[Call, ...]:
-            kept = (call for call in calls if call.id not in unusual_ids or not self._is_alert(call, history, profile))
+            without_alerts = (
+                call for call in calls if call.id not in unusual_ids or not self._is_alert(call, history, profile)
+            )
             return tuple(
                 structs.replace(call, name=call.name + _ELSEWHERE)
                 if call.id in unusual_ids and call_key(call) in usual
                 else call
-                for call in kept
+                for call in without_alerts
             )
 
         return replace(history, calls=attributed(history.calls), trace=attributed(history.trace))

@@ -16,16 +16,16 @@ from raftchaos.scan.results.scan_result import Finding, Variant, harm_rank
 
 def join_same_cause(findings: Sequence[Finding]) -> list[Finding]:
     """Return the findings that no other one includes, in their order. Of two equal ones, the first stays."""
-    kept: dict[str, Finding] = {}
+    joined: dict[str, Finding] = {}
     for finding in sorted(
         findings, key=lambda each: (harm_rank(each.severity, each.damage), -len(_involved_tables(each)))
     ):
-        worse = next((other for other in kept.values() if _includes(other, finding)), None)
+        worse = next((other for other in joined.values() if _includes(other, finding)), None)
         if worse is None:
-            kept[finding.fingerprint] = finding
+            joined[finding.fingerprint] = finding
         else:
-            kept[worse.fingerprint] = _with_variant(worse, finding)
-    return [kept[finding.fingerprint] for finding in findings if finding.fingerprint in kept]
+            joined[worse.fingerprint] = _with_variant(worse, finding)
+    return [joined[finding.fingerprint] for finding in findings if finding.fingerprint in joined]
 
 
 def with_joined_fingerprints(cases: Sequence[Case], findings: Sequence[Finding]) -> tuple[Case, ...]:

@@ -79,9 +79,9 @@ def build_scan_report(
     """
     findings = [_describe(finding, accepting_entry(finding.fingerprint, accepted)) for finding in result.findings]
     findings.sort(key=lambda finding: (finding.accepted is not None, list(Severity).index(finding.severity)))
-    found = [finding.fingerprint for finding in findings]
-    found += [variant.fingerprint for finding in result.findings for variant in finding.variants]
-    found_fingerprints = {name for fingerprint in found for name in accepting_fingerprints(fingerprint)}
+    fingerprints = [finding.fingerprint for finding in findings]
+    fingerprints += [variant.fingerprint for finding in result.findings for variant in finding.variants]
+    found_fingerprints = {name for fingerprint in fingerprints for name in accepting_fingerprints(fingerprint)}
     tolerated_severities = () if result.is_replay else list(Severity)[list(Severity).index(fail_on) + 1 :]
     counts = _count_results(result, findings, tolerated_severities)
     summary = paragraph(_summary(result, findings), _describe_restarts(result.restarts))

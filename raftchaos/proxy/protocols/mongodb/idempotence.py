@@ -22,7 +22,7 @@ _COMPARISONS_PER_FIELD: Final = 4
 
 
 class Statement(NamedTuple):
-    """One update or deletion."""
+    """A single update or deletion."""
 
     query: Document
     update: Any
@@ -223,4 +223,4 @@ def _overlap(first: str, second: str) -> bool:
         [part for part in path.split(".") if not part.startswith("$") and not part.isdecimal()]
         for path in (first, second)
     )
-    return bool(first_fields) and all(one == other for one, other in zip(first_fields, second_fields, strict=False))
+    return bool(first_fields) and all(left == right for left, right in zip(first_fields, second_fields, strict=False))

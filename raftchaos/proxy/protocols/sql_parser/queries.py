@@ -23,7 +23,7 @@ _PARSED_VERBS: Final = frozenset(
 
 
 class StatementFacts(NamedTuple):
-    """What one statement does in one call."""
+    """The facts of one statement in one call."""
 
     kind: CallKind
     write: Write | None
@@ -31,7 +31,7 @@ class StatementFacts(NamedTuple):
 
 
 class QueryFacts(NamedTuple):
-    """What the statements of one call do."""
+    """The facts of all statements of one call."""
 
     statements: Sequence[StatementFacts]
     is_idempotent: bool | None

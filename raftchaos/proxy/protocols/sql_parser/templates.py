@@ -81,7 +81,7 @@ class ConditionTemplate(NamedTuple):
 
 
 class TableWrite(NamedTuple):
-    """One write of a statement. There are several only with WITH."""
+    """A write of a statement. There are several only with WITH."""
 
     tables: tuple[str, ...]
     only_adds_rows: bool
@@ -92,7 +92,7 @@ class TableWrite(NamedTuple):
 
 
 class Template(NamedTuple):
-    """What all statements of one shape have in common."""
+    """The facts that all statements of one shape share."""
 
     kind: CallKind
     tables_read: tuple[str, ...] = ()
@@ -279,9 +279,9 @@ def _read_conditions(nodes: Sequence[exp.Expr], tables: Sequence[exp.Table]) -> 
             kind = ConditionKind.ORDER if isinstance(test, _ORDER_TESTS) else ConditionKind.OTHER
             for column in test.walk(bfs=False, prune=lambda node: isinstance(node, exp.Query)):
                 if isinstance(column, exp.Column) and _is_column_name(column.name):
-                    place = (_table_of(column, tables_by_scope), column.name.lower())
-                    equalities = [ConditionTemplate(*place, ConditionKind.EQUAL, operand) for operand in operands]
-                    yield from equalities or [ConditionTemplate(*place, kind)]
+                    column_key = (_table_of(column, tables_by_scope), column.name.lower())
+                    equalities = [ConditionTemplate(*column_key, ConditionKind.EQUAL, operand) for operand in operands]
+                    yield from equalities or [ConditionTemplate(*column_key, kind)]
 
 
 def _equal_operands(test: exp.Expr) -> list[Operand]:
