@@ -3,7 +3,7 @@
 1. The user's options.
 2. Evidence. What reading requests write too is bookkeeping: a whole table if they set at least half of its columns, as
    with the state of a login, and otherwise only those columns, as with a count of views. A table that any request reads
-   or updates holds data, unless reading requests write it, or it is named like sessions or a cache and its rows expire.
+   or updates holds data, unless reading requests write it, or both its name and its columns are those of a cache.
 3. A guess from the name. This module has all words from which the checks guess what a write is for.
 """
 
@@ -25,8 +25,8 @@ from raftchaos.scan.model.roles import Basis, Classification, Role, TableOverrid
 # Each group is named after a `Role`, and is sought in the words of a name. With `$`, only the last word counts:
 # `order_events` are events, but `event_tickets` are not.
 _TABLE_WORDS: Final = re.compile(
-    r"\b(?P<bookkeeping>cache|sessions?|(audit|change|event|access|activity|request)?logs?|logentry|audits?"
-    r"|histor(y|ies)|activit(y|ies)|seen|visits|metrics?|stats|statistics|analytics|track|telemetry|traces)\b"
+    r"\b(?P<bookkeeping>(object)?caches?|sessions?|(audit|change|event|access|activity|request)?logs?|logentry"
+    r"|audits?|histor(y|ies)|activit(y|ies)|seen|visits|metrics?|stats|statistics|analytics|track|telemetry|traces)\b"
     r"|\b(?P<attempts>(web)?hook|historical|rate( ?limit|$)"
     r"|(attempts?|tries|retries|events?|requests?|inbox|locks?|trail|versions?|revisions?)$)"
     r"|(?P<history>(?<!ex)changes?$)"
@@ -40,6 +40,8 @@ _COLUMN_WORDS: Final = re.compile(
     r"|(?P<failure>error|fail|\bretry|attempt|stale|pending|\bcheck(ed)?( at)?$)"
     r"|(?P<arbitrary_number>(\b(id|ms|ref)|seconds|duration|elapsed|latency|code|token|reference)$)"
 )
+_CACHE_WORDS: Final = re.compile(r"(caches?|sessions?)\b")
+_OPAQUE_VALUE_WORDS: Final = re.compile(r"\b(data|value|val|payload|blob|bytes|sess|session|vars)$")
 _QUERY_WORDS: Final = re.compile(
     r"\b(search|msearch|query|graphql|find|filter|list|lookup|get|mget|count|check|verify|validate|introspect|token"
     r"|login|auth|preview|render|embeddings)\b"
@@ -72,6 +74,14 @@ def sets_deadline(write: Call) -> bool:
     assignments = (each for change in write.changes for each in change.assignments)
     columns = (each.column for each in assignments if each.kind is not ValueKind.CONSTANT)
     return any(_guess(_COLUMN_WORDS, column) is Role.DEADLINE for column in columns)
+
+
+def _is_cache_entry(write: Call) -> bool:
+    """Return whether a table is named like sessions or a cache, and gets an expiry or a serialized value."""
+    values = (each for change in write.changes for each in change.assignments)
+    texts = (each.column for each in values if each.kind in (ValueKind.CONSTANT, ValueKind.DOCUMENT))
+    has_entry = sets_deadline(write) or any(_OPAQUE_VALUE_WORDS.search(" ".join(words_of(each))) for each in texts)
+    return has_entry and _CACHE_WORDS.search(" ".join(words_of(table_of(write)))) is not None
 
 
 def table_of(call: Call) -> str:
@@ -131,14 +141,13 @@ class Classifier:
         targets = (_targets(write, table) for write in writes for table in tables_written_by(write))
         of_readers = frozenset(itertools.chain.from_iterable(targets))
         all_columns = _count_set_columns(calls)
-        # Django's reading requests only read its sessions, so nothing but their expiry supports their name.
-        expiring_tables = map(table_of, filter(sets_deadline, calls))
-        sessions = {table for table in expiring_tables if _guess(_TABLE_WORDS, table).may_be_lost}
+        # In Django and Rails, reading requests only read the sessions, so only their columns support their name.
+        caches = set(map(table_of, filter(_is_cache_entry, calls)))
         effects = {frozenset((write.key, table_of(write.example)) for write in each.effect) for each in profiles}
         writers = Counter(write for effect in effects for write in effect)
         return cls(
             overrides=overrides,
-            data_tables=tables_used_by(calls) - {table for _, table, _ in of_readers} - sessions,
+            data_tables=tables_used_by(calls) - {table for _, table, _ in of_readers} - caches,
             writes_of_readers=of_readers,
             tables_of_readers=frozenset(
                 table for table, count in _count_set_columns(writes).items() if 2 * count >= all_columns[table]

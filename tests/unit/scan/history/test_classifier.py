@@ -86,6 +86,26 @@ def test_sessions_that_expire_are_no_data_although_reading_requests_only_read_th
     assert classify(write("UPDATE offers", ValueKind.TIME, state="a", expire_date=9), reader) == DATA_BY_EVIDENCE
 
 
+@pytest.mark.parametrize(
+    ("entry", "expected"),
+    [
+        (write("UPDATE sessions", data="BAh7", updated_at="now"), GUESSED_LOG),
+        (write("INSERT solid_cache_entries", key="a", value="b", byte_size=2), GUESSED_LOG),
+        (write("INSERT objectcache", keyname="a", value="b"), GUESSED_LOG),
+        (write("INSERT SPRING_SESSION_ATTRIBUTES", ATTRIBUTE_BYTES="b"), GUESSED_LOG),
+        (write("UPDATE sessions", title="Keynote", seats=9), DATA_BY_EVIDENCE),
+        (write("UPDATE sessions", value=90), DATA_BY_EVIDENCE),
+        (write("UPDATE settings", value="dark"), DATA_BY_EVIDENCE),
+        (write("UPDATE activities", ValueKind.TIME, data="a", deadline=9), DATA_BY_EVIDENCE),
+    ],
+)
+def test_a_table_that_is_read_is_a_cache_only_if_its_name_and_its_columns_agree(
+    entry: Call, expected: Classification
+) -> None:
+    reader = profile("GET /cart", [call("postgresql", f"SELECT {entry.name.split()[1]}")])
+    assert classify(entry, reader) == expected
+
+
 def test_a_query_with_several_writes_has_the_role_of_the_most_important() -> None:
     assert classify(structs.replace(NEW_LOG, tables_written=("logs", "orders"))).role is Role.DATA
 
