@@ -9,11 +9,11 @@ After any trial, the writes of the request and its jobs are compared with those 
   its idempotency key shows that it creates something. If a job is not retried within about two seconds, it is not
   tested.
 
-Not a finding: a write that its protocol makes idempotent, the same idempotency key, a repetition that the dependency
-rejects or that changes nothing, a first attempt that was never committed, and a job that its worker queues again. A
-call that may only read, such as a POST whose name suggests a query, is not tested. Neither is a write of unknown
-idempotence, such as `MERGE`, nor a skipped number, nor a second call with other content, which may report the failure,
-unless the failed call follows it again.
+Not a finding: a write that its protocol makes idempotent, an upsert of the same key, the same idempotency key, a
+repetition that the dependency rejects or that changes nothing, a first attempt that was never committed, and a job that
+its worker queues again. A call that may only read, such as a POST whose name suggests a query, is not tested. Neither
+is a write of unknown idempotence, such as `REPLACE`, nor an upsert with new values and an unknown key, nor a skipped
+number, nor a second call with other content, which may report the failure, unless the failed call follows it again.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from typing import Final
 from raftchaos.common.records.record import Count, Text
 from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol, WriteOperation
 from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
-from raftchaos.scan.history.effect_comparison import EffectComparison
+from raftchaos.scan.history.effect_comparison import EffectComparison, may_add_row
 from raftchaos.scan.history.effects import count_calls, normal_transactions
 from raftchaos.scan.history.essential_writes import essential_writes, is_live_notification
 from raftchaos.scan.history.later_work import LaterWork
@@ -114,10 +114,8 @@ def _succeeds_without_reply(profile: RequestProfile, call: DistinctCall, knowled
 
 
 def _is_idempotent(write: Call, profile: RequestProfile) -> bool:
-    """Return whether a retry changes nothing. After WATCH, it computes even a SET from the first attempt's result."""
-    # An insert that skips its own key adds a row if the retry has a new key. Its count shows that.
-    may_get_new_key = write.rows_changed and [change.is_conditional for change in write.changes] == [True]
-    return bool(write.is_idempotent) and not may_get_new_key and not _is_guarded(write, profile)
+    """Return whether any retry changes nothing. One may have a new key or, after WATCH, a newly computed value."""
+    return bool(write.is_idempotent) and not may_add_row(write) and not _is_guarded(write, profile)
 
 
 def _is_unknown(write: Call) -> bool:

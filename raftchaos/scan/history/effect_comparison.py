@@ -118,9 +118,8 @@ class EffectComparison:
             if repeat is None or surplus <= 0:
                 continue
             if write in unconfirmed:
-                yield Repetition(
-                    write, 1 + surplus, is_acknowledged=False, is_certain=not self._replaces(write, repeat)
-                )
+                is_certain = not self._replaces(write, repeat) and not _may_have_same_key(write, repeat)
+                yield Repetition(write, 1 + surplus, is_acknowledged=False, is_certain=is_certain)
             elif not is_job(write) or repeat.started_at < self.history.responded_at:  # A worker queues its retries.
                 is_alike = repeat.destinations == write.destinations and self._starts_over(repeat)
                 is_certain = repeat.digest == write.digest or is_alike
@@ -145,9 +144,9 @@ class EffectComparison:
             if call_key(call) == call_key(write) and any(call.id > failure_id for failure_id in failure_ids)
             if call.outcome in (CallOutcome.ANSWERED, CallOutcome.ERROR) and not call.fault_ids
         ]
-        if identical := [call for call in namesakes if call.digest == write.digest]:
-            return [] if write.is_idempotent else identical
-        return namesakes[:1]
+        if write.is_idempotent and any(_has_same_key(write, call) for call in namesakes):
+            return []
+        return [call for call in namesakes if call.digest == write.digest] or namesakes[:1]
 
     def _starts_over(self, repeat: Call) -> bool:
         """Return whether the failed call has followed a repeated write again, which a handler of errors does not do."""
@@ -155,6 +154,31 @@ class EffectComparison:
         failed = [call for call in self._failed_calls if call.is_message or call_key(call) != call_key(repeat)]
         purposes = {_purpose_of(call) for call in failed if call.kind in (CallKind.READ, CallKind.WRITE)}
         return any(call.id > repeat.id and _purpose_of(call) in purposes for call in self.history.calls)
+
+
+def may_add_row(write: Call) -> bool:
+    """Return whether a write may have added a row. An upsert is therefore idempotent only if a retry keeps its key."""
+    operations = {change.operation for change in write.changes}
+    only_changes_rows = bool(operations) and operations <= {WriteOperation.UPDATE, WriteOperation.DELETE}
+    return traits_of(write.protocol).is_database and write.rows_changed != 0 and not only_changes_rows
+
+
+def _keys_of(write: Call) -> list[str]:
+    """Return the digest of the row of each change, which is "" if unknown. In MongoDB, an ID alone selects it."""
+    ids = [test.digest for test in write.conditions if test.column == "_id" and test.digest]
+    return [ids[0] if ids and change.row_digest else change.row_digest for change in write.changes] or [""]
+
+
+def _has_same_key(write: Call, other: Call) -> bool:
+    is_known_upsert = may_add_row(write) and all(_keys_of(write))
+    return write.digest == other.digest or (is_known_upsert and _keys_of(write) == _keys_of(other))
+
+
+def _may_have_same_key(write: Call, repeat: Call) -> bool:
+    """Return whether neither its key nor its count shows that an upsert with new content has added another row."""
+    has_inserted = bool(repeat.rows_changed) and [each.operation for each in repeat.changes] == [WriteOperation.INSERT]
+    has_new_key = len(repeat.changes) == 1 and all(_keys_of(write) + _keys_of(repeat))
+    return bool(write.is_idempotent) and may_add_row(write) and not (has_inserted or has_new_key)
 
 
 def _is_mark(call: Call) -> bool:
