@@ -23,7 +23,7 @@ from http import HTTPStatus
 from typing import Final
 
 from raftchaos.common.records.record import Count, Text
-from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol, WriteOperation
+from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol
 from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.effect_comparison import EffectComparison, may_add_row
 from raftchaos.scan.history.effects import count_calls, normal_transactions
@@ -147,7 +147,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     # Of the writes of one transaction, data comes before its log and its job.
     repetitions = sorted(
         comparison.repetitions(),
-        key=lambda each: (each.is_acknowledged, is_record(each.write), _is_delivery(each.write, profile)),
+        key=lambda each: (each.is_acknowledged, is_record(each.write), _is_delivery(each.write, profile, knowledge)),
     )
     for write, times_sent, is_acknowledged, is_certain in repetitions:
         if _is_idempotent(write, profile):
@@ -166,7 +166,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         severity = harms.RECORD_WRONG if is_record(write) else harms.DATA_DOUBLED
         has_key = bool(write.idempotency_key_digest)
         is_relayed = _comes_from_outbox(write, comparison, knowledge)
-        if not is_acknowledged and (_is_delivery(write, profile) or is_relayed):
+        if not is_acknowledged and (_is_delivery(write, profile, knowledge) or is_relayed):
             doubled = _stored_twice(comparison, write, knowledge)
             evidence = WriteRepeated(times_sent, has_key, is_delivery=True, doubled_write=doubled)
             return Weakness(harms.DATA_DOUBLED if doubled else harms.UNAVOIDABLE_DUPLICATE, evidence, write.name)
@@ -204,12 +204,9 @@ def _comes_from_outbox(write: Call, comparison: EffectComparison, knowledge: Kno
     return comparison.has_mark_among(marks)
 
 
-def _is_delivery(write: Call, profile: RequestProfile) -> bool:
-    """Return whether a write is a message, or goes to a table from which a worker deletes it after the response."""
-    later_writes = (usual.example for usual in profile.effect if usual.seconds_after_response is not None)
-    removals = (each for each in later_writes if each.change and each.change.operation is WriteOperation.DELETE)
-    is_queued = traits_of(write.protocol).is_database and resource_of(write) in map(resource_of, removals)
-    return write.is_message or is_queued
+def _is_delivery(write: Call, profile: RequestProfile, knowledge: Knowledge) -> bool:
+    """Return whether a write is a message, or goes to a queue in a database."""
+    return write.is_message or knowledge.classifier.classify(write, profile).role is Role.QUEUE
 
 
 def _stored_twice(comparison: EffectComparison, delivery: Call, knowledge: Knowledge) -> str | None:

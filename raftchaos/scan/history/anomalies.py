@@ -308,7 +308,8 @@ class Comparison:
             # After a fresh read, both copies may rightly have computed the same total.
             is_stale = final is not None or (is_derived and not self._has_read_since(held, released_at, last.write))
             is_repeated = is_stale and all(_count_distinct(values) < _count_distinct(run) for run in serial)
-            is_doubtful = not is_derived or column not in self._columns or self._follows_response(column)
+            is_doubtful = not is_derived or self.baseline.is_incidental(column) or self._follows_response(column)
+            is_doubtful = is_doubtful or self.baseline.role_of(column) is Role.QUEUE
             if not last.is_new_row and (is_repeated or (is_derived and _is_replaced(final, values))):
                 is_document = last.kind is ValueKind.DOCUMENT
                 yield Anomaly(AnomalyKind.LOST_UPDATE, column, is_doubtful=is_doubtful, is_document=is_document)

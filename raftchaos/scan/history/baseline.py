@@ -113,7 +113,7 @@ class Baseline:
         overrides: TableOverrides = NO_OVERRIDES,
     ) -> Baseline:
         """Return a baseline without runs. `profiles` are those of all requests, in order."""
-        classifier = Classifier.of(profiles, overrides)
+        classifier = Classifier.of(profiles, background, overrides)
         own_keys = {call_key(each) for each in profile.last_calls if not classifier.is_write_of_readers(each)}
         writes = [write for write in profile.last_calls if call_key(write) not in own_keys]
         writes += stored_writes(background.calls)
@@ -173,12 +173,12 @@ class Baseline:
         return self.once.writes[quantity][0]
 
     def role_of(self, quantity: Quantity) -> Role:
-        """Return the role of a quantity. A column has its own, unless its whole table is incidental."""
+        """Return the role of a quantity. A column has its own, unless its whole table is incidental or a queue."""
         if quantity not in self.once.writes:
             return self.classifier.classify_table(quantity.name, self.profile).role
         table = None if quantity.is_outside else quantity.name
         role = self.classifier.classify(self.first_write(quantity), self.profile, table).role
-        if quantity.column is None or role.is_incidental:
+        if quantity.column is None or role.is_incidental or role is Role.QUEUE:
             return role
         return self.classifier.classify_column(quantity.name, quantity.column).role
 
@@ -187,8 +187,9 @@ class Baseline:
         return self.role_of(quantity).is_incidental
 
     def may_grow(self, quantity: Quantity) -> bool:
-        """Return whether each attempt may add to a quantity, because it is incidental, or a sequence with gaps."""
-        return (*quantity.table, quantity.column) in self.profile.sequences or self.is_incidental(quantity)
+        """Return whether each attempt may add to a quantity, as to a log, a queue, or a sequence with gaps."""
+        is_sequence = (*quantity.table, quantity.column) in self.profile.sequences
+        return is_sequence or self.is_incidental(quantity) or self.role_of(quantity) is Role.QUEUE
 
     def is_history(self, quantity: Quantity) -> bool:
         """Return whether a quantity is a history of changes."""

@@ -4,6 +4,7 @@
 2. Evidence. What reading requests write too is bookkeeping: a whole table if they set at least half of its columns, as
    with the state of a login, and otherwise only those columns, as with a count of views. A table that any request reads
    or updates holds data, unless reading requests write it, or both its name and its columns are those of a cache.
+   A table from which a worker deletes or claims the rows that requests insert is a queue.
 3. A guess from the name. This module has all words from which the checks guess what a write is for.
 """
 
@@ -17,8 +18,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from raftchaos.proxy.results.calls import Call, CallKind, ValueKind
-from raftchaos.scan.model.profiles import CallKey, RequestProfile, call_key
+from raftchaos.proxy.results.calls import Call, CallKind, ValueKind, WriteOperation
+from raftchaos.scan.model.profiles import Background, CallKey, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.roles import Basis, Classification, Role, TableOverrides
 
@@ -29,6 +30,7 @@ _TABLE_WORDS: Final = re.compile(
     r"|audits?|histor(y|ies)|activit(y|ies)|seen|visits|metrics?|stats|statistics|analytics|track|telemetry|traces)\b"
     r"|\b(?P<attempts>(web)?hook|historical|rate( ?limit|$)"
     r"|(attempts?|tries|retries|events?|requests?|inbox|locks?|trail|versions?|revisions?)$)"
+    r"|\b(?P<queue>(jobs?|queue|outbox)$|(job|task|queue).*(run|result|record|execution|meta)s?$)"
     r"|(?P<history>(?<!ex)changes?$)"
 )
 _COLUMN_WORDS: Final = re.compile(
@@ -104,6 +106,26 @@ def tables_used_by(calls: Iterable[Call]) -> frozenset[str]:
     return frozenset(tables)
 
 
+def _tables_changed_by(calls: Iterable[Call], operation: WriteOperation) -> set[str]:
+    changes = (change for call in calls if traits_of(call.protocol).is_database for change in call.changes)
+    return {change.table for change in changes if change.operation is operation}
+
+
+def _queues_of(profile: RequestProfile, profiles: Sequence[RequestProfile], background: Background) -> set[str]:
+    """Return the tables in which a request inserts rows that a worker then deletes, or finds by itself and claims.
+
+    A worker may also claim orders, so that counts only for a table which the other requests do not use.
+    """
+    inserted = _tables_changed_by(profile.calls_until_response, WriteOperation.INSERT)
+    later = profile.last_calls[len(profile.calls_until_response) :]
+    polls = [*background.calls, *([] if any(call.is_message for call in profile.calls_until_response) else later)]
+    claimed = set(tables_used_by(call for call in polls if call.takes_lock))
+    claimed |= tables_used_by(background.calls) & _tables_changed_by(later, WriteOperation.UPDATE)
+    for calls in (other.calls_until_response for other in profiles if claimed & inserted):
+        claimed -= tables_used_by(calls) - _tables_changed_by(calls, WriteOperation.INSERT)
+    return inserted & (claimed | _tables_changed_by(later, WriteOperation.DELETE))
+
+
 def _targets(write: Call, table: str) -> set[tuple[CallKey, str, str | None]]:
     """Return what tells a write from others: its key and its table, alone and with each column of its content."""
     changes = (each for each in write.changes if each.table == table and traits_of(write.protocol).is_database)
@@ -132,27 +154,33 @@ class Classifier:
     """The tables in which reading requests set at least half of the columns that any request sets."""
     shared_tables: frozenset[str] = frozenset()
     """The tables that many different requests write. Without any evidence, they are taken for a history of changes."""
+    queues: frozenset[str] = frozenset()
 
     @classmethod
-    def of(cls, profiles: Sequence[RequestProfile], overrides: TableOverrides) -> Classifier:
+    def of(cls, profiles: Sequence[RequestProfile], background: Background, overrides: TableOverrides) -> Classifier:
         """Collect the evidence from the regular calls of all requests, which are the same in each shard and replay."""
         calls = [call for profile in profiles for call in profile.last_calls]
+        request_calls = (call for profile in profiles for call in profile.calls_until_response)
         writes = [write.example for profile in profiles if not profile.writes for write in profile.effect]
         targets = (_targets(write, table) for write in writes for table in tables_written_by(write))
         of_readers = frozenset(itertools.chain.from_iterable(targets))
         all_columns = _count_set_columns(calls)
         # In Django and Rails, reading requests only read the sessions, so only their columns support their name.
         caches = set(map(table_of, filter(_is_cache_entry, calls)))
+        # A worker reads and updates its own tables too, so that does not contradict their names.
+        of_workers = tables_used_by(calls) - tables_used_by(request_calls)
+        of_queues = {table for table in of_workers if _guess(_TABLE_WORDS, table) is Role.QUEUE}
         effects = {frozenset((write.key, table_of(write.example)) for write in each.effect) for each in profiles}
         writers = Counter(write for effect in effects for write in effect)
         return cls(
             overrides=overrides,
-            data_tables=tables_used_by(calls) - {table for _, table, _ in of_readers} - caches,
+            data_tables=tables_used_by(calls) - {table for _, table, _ in of_readers} - caches - of_queues,
             writes_of_readers=of_readers,
             tables_of_readers=frozenset(
                 table for table, count in _count_set_columns(writes).items() if 2 * count >= all_columns[table]
             ),
             shared_tables=frozenset(table for (_, table), count in writers.items() if count >= _MIN_HISTORY_WRITERS),
+            queues=frozenset(table for each in profiles for table in _queues_of(each, profiles, background)),
         )
 
     def classify_table(self, table: str, request: RequestProfile | None = None) -> Classification:
@@ -161,6 +189,8 @@ class Classifier:
             return Classification(role, Basis.OPTION)
         if table in self.tables_of_readers:
             return Classification(Role.BOOKKEEPING, Basis.EVIDENCE)
+        if table in self.queues:
+            return Classification(Role.QUEUE, Basis.EVIDENCE)
         if table in self.data_tables:
             return Classification(Role.DATA, Basis.EVIDENCE)
         # The name of a webhook only says how it arrives.

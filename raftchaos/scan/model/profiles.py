@@ -250,6 +250,11 @@ class RequestProfile(RequestTraits):
         """The regular calls, and then the others. Every check is asked about each of them."""
         return {call.key: call for call in (*self.calls, *self.other_calls)}
 
+    @property
+    def calls_until_response(self) -> tuple[Call, ...]:
+        """The beginning of `last_calls`, without the work that follows the response."""
+        return tuple(call for call in self.last_calls if call.started_at <= self.last_responded_at)
+
     def is_first_call(self, call: DistinctCall) -> bool:
         """Return whether a call is the first of `all_calls` that goes to its dependency."""
         return call == next(other for other in self.all_calls.values() if other.dependency == call.dependency)

@@ -24,6 +24,8 @@ class Role(StrEnum):
     """A column which records that some work has failed, or is still to be done."""
     ARBITRARY_NUMBER = "arbitrary_number"
     """A column whose number does not build on the one before, such as an ID or a duration."""
+    QUEUE = "queue"
+    """A table of jobs, or of their runs. Losing a job matters, but a second one does only by what its worker stores."""
     HISTORY = "history"
     """A table that lists the changes of other tables. A wrong row in it matters little."""
     DATA = "data"

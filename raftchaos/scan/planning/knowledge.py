@@ -97,7 +97,7 @@ class Knowledge:
     @cached_property
     def classifier(self) -> Classifier:
         """Tells the writes of data from those of logs and the like."""
-        return Classifier.of(self.working_profiles, self.settings.tables)
+        return Classifier.of(self.working_profiles, self.background, self.settings.tables)
 
     def with_overrides(self, overrides: TableOverrides, request: str) -> Knowledge:
         """Return a view for judging a trial of one request as if the user had named other tables. Do not change it."""

@@ -81,7 +81,7 @@ def describe_guess(guess: TableGuess) -> str:
         return f"The rows in {names} count as data, as they are read or updated. If they are not, pass `{options}`"
     if guess.is_data:
         return f"The scan only guesses that the rows in {names} are data. If they are a log, pass `{options}`"
-    return f"The scan only guesses that the rows in {names} are a log or a history. If they are data, pass `{options}`"
+    return f"The scan only guesses that the rows in {names} are a log or the like. If they are data, pass `{options}`"
 
 
 def paragraph(*sentences: str) -> str:

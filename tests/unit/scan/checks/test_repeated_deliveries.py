@@ -98,9 +98,9 @@ def test_a_queue_is_no_table_whose_role_a_finding_could_guess() -> None:
 
 
 @pytest.mark.parametrize(
-    ("later", "severity"), [("DELETE jobs", harms.UNAVOIDABLE_DUPLICATE), ("UPDATE jobs", harms.DATA_DOUBLED)]
+    ("later", "severity"), [("DELETE work", harms.UNAVOIDABLE_DUPLICATE), ("UPDATE work", harms.DATA_DOUBLED)]
 )
 def test_a_row_that_a_worker_deletes_is_a_job(later: str, severity: str) -> None:
-    job = write("INSERT jobs")
+    job = write("INSERT work")
     request = profile("POST /orders", [job], later=[write(later)])
     assert after_lost_reply(request, [replace(job, **RESET), job, write(later), write(later)]).severity is severity

@@ -9,7 +9,7 @@ from msgspec import structs
 
 from raftchaos.proxy.results.calls import Call, CallProtocol, ValueKind, WriteOperation
 from raftchaos.scan.history.classifier import Classifier
-from raftchaos.scan.model.profiles import RequestProfile
+from raftchaos.scan.model.profiles import Background, RequestProfile
 from raftchaos.scan.model.roles import NO_OVERRIDES, Basis, Classification, Role, TableOverrides
 from tests.support.repeated_requests import write
 from tests.support.scan_traces import call, profile
@@ -24,7 +24,7 @@ GUESSED_LOG = Classification(Role.BOOKKEEPING, Basis.GUESS)
 
 def classify(call: Call, *others: RequestProfile, overrides: TableOverrides = NO_OVERRIDES) -> Classification:
     request = profile("POST /checkout", [call])
-    return Classifier.of([request, *others], overrides).classify(call, request)
+    return Classifier.of([request, *others], Background(), overrides).classify(call, request)
 
 
 @pytest.mark.parametrize(
@@ -106,6 +106,11 @@ def test_a_table_that_is_read_is_a_cache_only_if_its_name_and_its_columns_agree(
     assert classify(entry, reader) == expected
 
 
+@pytest.mark.parametrize("column", ["val", "payload", "blob", "sess", "session", "session_vars"])
+def test_the_columns_in_which_libraries_store_a_session(column: str) -> None:
+    assert classify(write("UPDATE sessions", **{column: "a"})) == GUESSED_LOG
+
+
 def test_a_query_with_several_writes_has_the_role_of_the_most_important() -> None:
     assert classify(structs.replace(NEW_LOG, tables_written=("logs", "orders"))).role is Role.DATA
 
@@ -149,10 +154,13 @@ def test_an_option_changes_the_role_of_a_column_only_if_it_names_that(pattern: s
 
 TABLES = {
     Role.BOOKKEEPING: """audit_events audits activities histories auditlog changelog eventlog accesslog activitylog
-        requestlog shop_logentry""",
+        requestlog shop_logentry caches""",
     Role.ATTEMPTS: "order_events webhook_deliveries hook_payloads rate rate_limits",
+    Role.QUEUE: """job delayed_jobs mail_queue outbox job_record task_runs celery_taskmeta celery_taskresult
+        solid_queue_ready_executions""",
     Role.HISTORY: "wiki_pagechange",
-    Role.DATA: "deliveries event_tickets events.registrations request_items rate_plans exchanges catalogs blog_posts",
+    Role.DATA: """deliveries event_tickets events.registrations request_items rate_plans exchanges catalogs blog_posts
+        tasks job_applications payroll_runs""",
 }
 COLUMNS = {
     Role.BOOKKEEPING: "updated_at modified_by changed_on updated_unix date_modified lastSeenAt",
