@@ -15,8 +15,13 @@ from tests.support.proxy.changes import record
 from tests.support.proxy.conversations import MONGODB
 
 NEXT_FREE = "select id from t where owner is null limit 1 for update skip locked"
+MERGE = "merge into t using {} on t.k = s.k {} when not matched then insert (k, a) values (s.k, s.a)"
+ROW = "(values (1, 2)) as s (k, a)"
 POSTGRESQL = {
     True: [
+        MERGE.format(ROW, "when matched then update set a = s.a"),
+        MERGE.format("(select 1::int as k, 2 as a) s", ""),
+        "insert into t (k, a) values (1, 2) on conflict on constraint k do update set a = 1",
         "update t set a = 1, b = now(), c = lower('X'), d = e + 1 where id = 1 and a = 0",
         "update t set a = greatest(a, 1), b = coalesce(b, 1), c = c | 4, d = array_remove(d, 1), e = e",
         "update t set a = jsonb_set(a, '{k}', '1')",
@@ -88,6 +93,7 @@ POSTGRESQL = {
         "insert into t (a) select 1 where not exists (select from t where b = 1)",
         "insert into t (k, a) values (gen_random_uuid(), 1) on conflict (k) do update set a = 1",
         "insert into t (k, n) values (1, 1) on conflict (k) do update set n = t.n + excluded.n",
+        MERGE.format(ROW, "when matched then update set a = t.a + s.a"),
         "copy t from stdin (format binary)",
         "with new as (insert into t values (1) returning id) insert into u select id from new",
         "with new as (update t set n = n + 1 where id = 1 returning n) select n from new",
@@ -129,6 +135,11 @@ POSTGRESQL = {
         "delete from t where id in (select id from t where a < now() limit 1000)",
         "insert into t (a) values (1) on conflict (id) do update set a = 1",
         "insert into t (a) values (1) on conflict on constraint k do update set a = 1",
+        MERGE.format(ROW, "when matched then delete"),
+        MERGE.format(ROW, "and t.a = 5"),
+        MERGE.format(ROW, "when matched and t.a = 1 then update set a = t.a + 1"),
+        MERGE.format("(select k, a from u) s", ""),
+        MERGE.format("(select gen_random_uuid() as k, 2 as a) s", ""),
         "merge into t using u on t.id = u.id when matched then update set a = 1",
         "with new as (insert into u values (1) on conflict do nothing returning id)"
         " update t set n = n + 1 where exists (select from new)",
@@ -139,7 +150,13 @@ POSTGRESQL = {
     ],
 }
 MYSQL = {
-    True: ["update t set a = 1 where id = 1 limit 1", "update t join u on u.id = t.u set t.a = u.a", "delete t from t"],
+    True: [
+        "insert into t (a) values (1) on duplicate key update a = values(a)",
+        "insert into t (k, a) values (1, 2) as new on duplicate key update a = new.a, b = now()",
+        "update t set a = 1 where id = 1 limit 1",
+        "update t join u on u.id = t.u set t.a = u.a",
+        "delete t from t",
+    ],
     False: [
         "update t set n = ifnull(n, 0) + 1",
         "update t set n = last_insert_id(n + 1)",
@@ -154,7 +171,11 @@ MYSQL = {
         "insert into t (n) values (1) on duplicate key update n = n + values(n)",
     ],
     None: [
-        "insert into t (a) values (1) on duplicate key update a = values(a)",
+        *(
+            f"insert into t (k, a) values ({key}, 1) on duplicate key update a = 1"
+            for key in ("uuid()", "null", "default", "now()")
+        ),
+        "insert into t (k) values (1) on duplicate key update k = 2",
         "replace into t (a) values (1)",
         "update t set n = (@n := @n + 1)",
         "insert ignore into t (a) values (1) returning id",

@@ -79,6 +79,22 @@ def test_the_tables_of_a_query(sql: str, read: str, written: str) -> None:
         ("select public.log(5)", False, CallKind.UNKNOWN),
         ("select * from queue.left(5, 1)", False, CallKind.UNKNOWN),
         ("select pg_advisory_unlock_all(), charge(1)", False, CallKind.UNKNOWN),
+        *(
+            (f"select {call}", mysql, CallKind.UNKNOWN)
+            for mysql in (False, True)
+            for call in ("transform(a, 1)", "add_months(a, 1)", "json_import(1)", "max_by(a, 1)", "app.floor(1)")
+        ),
+        ("select sleep(1)", False, CallKind.UNKNOWN),
+        ("select nextval('orders')", True, CallKind.UNKNOWN),
+        ('select "app"."count"(1)', False, CallKind.UNKNOWN),
+        ("select * from app.unnest(1)", False, CallKind.UNKNOWN),
+        ("select count(*) filter (where a in (1)), max(a) over (order by b) from t as x (a, b)", False, CallKind.READ),
+        (
+            "select array(select 1), a::numeric(5, 2) from t where exists (select 1) and a = any($1)",
+            False,
+            CallKind.READ,
+        ),
+        ("select if(a, 1, 2), ifnull(a, 1), group_concat(a), year(a) from t use index (i)", True, CallKind.READ),
         ("explain analyze select charge(1)", False, CallKind.UNKNOWN),
         ("set @a = charge(1)", True, CallKind.UNKNOWN),
         ("set @@session.sql_mode = concat(@@sql_mode, ',ANSI')", True, CallKind.CONTROL),
@@ -132,6 +148,12 @@ def test_the_collections_and_conditions_of_mongodb() -> None:
     assert (read.tables_read, conditions(read)) == (("a", "b", "c"), ["a.sku:equal", "a.n:order"])
     assert (write.tables_written, write.conditions) == (("a",), read.conditions[:1])
     assert write.changes[0].returns_result
+
+
+def test_the_nested_keys_of_a_filter_stay_in_the_proxy() -> None:
+    recorder = CallRecorder("p", b"key")
+    MONGODB.connect(recorder).client(mongodb_wire.message({"find": "a", "filter": {"members.alice": {"$gt": 0}}}))
+    assert conditions(recorder.take().calls[-1]) == ["a.members.*:order"]
 
 
 @pytest.mark.parametrize(

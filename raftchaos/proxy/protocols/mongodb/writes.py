@@ -134,15 +134,17 @@ def _conditions(collection: str, query: object) -> Iterator[ColumnTest]:
             if path.startswith("$"):
                 pending += _documents(test) if path in ("$and", "$or") else []
                 continue
+            field, is_nested, _ = path.partition(".")
+            column = _column(field) + (f".{HIDDEN_NAME}" if is_nested else "")  # The keys of a map may be data.
             is_operator = isinstance(test, dict) and next(iter(test), "").startswith("$")
             for operator, argument in test.items() if is_operator else [("$eq", test)]:
                 values = {"$eq": [argument], "$in": argument}.get(operator)
                 if isinstance(values, list):
                     for value in values[:_MAX_LISTED_VALUES]:
-                        yield ColumnTest(collection, _column(path), ConditionKind.EQUAL, _value(value).fingerprint)
+                        yield ColumnTest(collection, column, ConditionKind.EQUAL, _value(value).fingerprint)
                 else:
                     kind = ConditionKind.ORDER if operator in _ORDER_OPERATORS else ConditionKind.OTHER
-                    yield ColumnTest(collection, _column(path), kind)
+                    yield ColumnTest(collection, column, kind)
 
 
 def _assigned_value(operator: str, argument: Any) -> Value:

@@ -7,10 +7,10 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Final, NamedTuple
 
 from sqlglot import exp
-from sqlglot.parsers.postgres import PostgresParser
 
 from raftchaos.proxy.calls import writes
 from raftchaos.proxy.calls.writes import Value
+from raftchaos.proxy.protocols.sql_parser.syntax import UNKNOWN_FUNCTION
 from raftchaos.proxy.results.calls import ValueKind
 
 SlotValues = Callable[[int], Value]
@@ -22,24 +22,6 @@ _KIND_BY_TYPE: Final = {
     **dict.fromkeys((exp.DType.BOOLEAN, exp.DType.VARBINARY, exp.DType.UUID), ValueKind.CONSTANT),
 }
 _VOLATILE_FUNCTIONS: Final = frozenset({"nextval", "uuid_generate_v4", "uuid_short", "uuidv4", "uuidv7"})
-_BUILT_IN_PREFIX: Final = re.compile(r"(?:pg|jsonb?|array|regexp|st|ts)_")
-_WRITING_BUILT_INS: Final = frozenset({"pg_logical_emit_message", "pg_notify"})
-_BUILT_IN_SCHEMAS: Final = ("", "pg_catalog", "information_schema")
-_BUILT_IN_NAMES: Final = _VOLATILE_FUNCTIONS | {
-    *("age", "all", "any", "cardinality", "clock_timestamp", "col_description", "connection_id", "currval"),
-    *("field", "find_in_set", "format_type", "found_rows", "get_lock", "hashtext", "hashtextextended", "isnull"),
-    *("last_insert_id", "lastval", "now", "obj_description", "octet_length", "phraseto_tsquery"),
-    *("plainto_tsquery", "quote_ident", "release_lock", "row", "row_count", "row_to_json", "set_config"),
-    *("setweight", "sleep", "some", "statement_timestamp", "sysdate", "timezone", "transaction_timestamp"),
-    *("unix_timestamp", "value", "values", "websearch_to_tsquery"),
-    *("bit_and", "bit_count", "bit_length", "bit_or", "bit_xor", "bool_and", "bool_or", "current_database"),
-    *("current_query", "current_role", "current_schema", "current_schemas", "current_setting", "date_bin"),
-    *("date_part", "has_schema_privilege", "has_table_privilege", "inet_server_addr", "make_interval", "similarity"),
-    *("to_ascii", "to_hex", "to_json", "to_jsonb", "to_regclass", "to_regproc", "to_regtype", "to_seconds"),
-    *("to_tsquery", "to_tsvector", "txid_current", "unaccent", "utc_date", "utc_time", "utc_timestamp"),
-    "word_similarity",
-}
-"""The common functions of PostgreSQL and MySQL that change no table, and for which sqlglot has no class."""
 
 
 class Operand(NamedTuple):
@@ -112,20 +94,7 @@ def function_name(node: exp.Expr) -> str | None:
 
 def is_unknown_function(node: exp.Expr) -> bool:
     """Return whether a node calls a function that may be the application's own, and may therefore write."""
-    name = function_name(node)
-    if isinstance(node, exp.Func) and (name in _WRITING_BUILT_INS or _schema_of(node) not in _BUILT_IN_SCHEMAS):
-        return True
-    if name is None or name.upper() in PostgresParser.FUNCTIONS:  # With a schema, as in `pg_catalog.version()`.
-        return False
-    return name not in _BUILT_IN_NAMES and not _BUILT_IN_PREFIX.match(name)
-
-
-def _schema_of(function: exp.Expr) -> str:
-    """Return the schema that precedes the name of a function, or ""."""
-    parent = function.parent
-    if isinstance(parent, exp.Dot) and function.arg_key == "expression":
-        return str(parent.this.name).lower()
-    return parent.db.lower() if isinstance(parent, exp.Table) else ""
+    return bool(node.meta_get(UNKNOWN_FUNCTION))
 
 
 def is_volatile(node: exp.Expr) -> bool:

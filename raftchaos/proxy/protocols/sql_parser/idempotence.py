@@ -6,6 +6,7 @@ The schema is unknown, and so are triggers and rules. A write gets a verdict onl
 |---|---|---|
 | `INSERT`, `COPY FROM` | no | Each row that it adds is a further one. |
 | `ON CONFLICT (key)` with a key from the client | yes | A repetition meets the first row, and must then be stable. |
+| `ON DUPLICATE KEY` with values from the client | yes | The same, since the key is taken to be among those values. |
 | `SET n = n + 1`, `LEAST(n + 1, 9)`, `array_append(a, 1)` | no | The new value *accumulates* on the old one. |
 | `SET a = 1, b = GREATEST(b, 2)` | yes | The new values are *stable*: computed from themselves, they stay the same. |
 | `SET owner = 1 WHERE owner IS NULL LIMIT 1` | no | It *claims* a row, and a repetition takes the next. |
@@ -150,6 +151,8 @@ class _Analysis:
         key_values = [row.get(key) for row in self._write.new_rows for key in keys]
         if any(value is not None and any(map(is_volatile, value.walk())) for value in key_values):
             yield Evidence(False)
+        if not keys:
+            key_values = [row.get(key) for row in self._write.new_rows for key in self._possible_keys()]
         for premises in self._accumulations():
             yield Evidence(False, premises, not has_listed_rows or bool(conflict and conflict.args.get("where")))
         if source is None or has_listed_rows:
@@ -188,6 +191,15 @@ class _Analysis:
             yield Evidence(True)
 
     # ---- The new rows of an upsert
+
+    def _possible_keys(self) -> list[str]:
+        """Return the columns that may be the key of an upsert which names none.
+
+        They are those that it does not update or, since some ORMs update all, those that get their inserted values.
+        """
+        columns = [column.name.lower() for column in self._write.node.this.expressions] if self._assigned else []
+        copied = [column for column, value in self._write.assignments if self._write.inserted_column(value) == column]
+        return [column for column in columns if column not in self._assigned] or copied
 
     def _may_change(self, value: exp.Expr) -> bool:
         """Return whether a value in a new row may differ in a repetition, other than by the time or a default."""

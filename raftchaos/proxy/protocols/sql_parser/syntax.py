@@ -8,17 +8,22 @@ from __future__ import annotations
 import itertools
 import logging
 import re
+from collections.abc import Sequence
 from typing import Final
 
-from sqlglot import TokenType, exp
+from sqlglot import Token, TokenType, exp
 from sqlglot.dialects.mysql import MySQL
 from sqlglot.dialects.postgres import Postgres
+
+from raftchaos.proxy.protocols.sql_parser.functions import is_built_in
 
 log = logging.getLogger(__name__)
 logging.getLogger("sqlglot").disabled = True  # Its warnings quote the statement.
 
 MAX_SHAPE_LENGTH: Final = 64 * 1024
 """The number of characters that are parsed for one query. A SELECT of 1,500 columns is shorter."""
+UNKNOWN_FUNCTION: Final = "unknown_function"
+"""The key in the `meta` of a node that calls a function which is not built in."""
 _MAX_TOKENS: Final = 12_000  # They take about 0.15 s, for which other connections wait.
 _MAX_DEPTH: Final = 24  # sqlglot needs about 25 of Python's 1,000 stack frames for each parenthesis.
 _MAX_TREE_HEIGHT: Final = 600
@@ -64,7 +69,30 @@ def parse_shape(shape: str, *, mysql: bool) -> exp.Expr | None:
     except Exception as error:  # noqa: BLE001 - On unexpected input, sqlglot also raises built-in errors.
         log.debug("An SQL statement counts as unknown, because the parser raised %s.", type(error).__name__)
         return None
-    return None if tree is None or _is_too_high(tree) else tree
+    if tree is None or _is_too_high(tree):
+        return None
+    _mark_unknown_functions(tree, tokens, mysql=mysql)
+    return tree
+
+
+def _mark_unknown_functions(tree: exp.Expr, tokens: Sequence[Token], *, mysql: bool) -> None:
+    """Mark the calls of functions that are not built in. Only the tokens show the names as they were written."""
+    names = {}
+    for position, (token, following) in enumerate(itertools.pairwise(tokens)):
+        if following.token_type is not TokenType.L_PAREN:
+            continue
+        has_schema = position > 1 and tokens[position - 1].token_type is TokenType.DOT
+        is_in_own_schema = has_schema and tokens[position - 2].text.lower() != "pg_catalog"
+        if is_in_own_schema or not is_built_in(token.text.lower(), mysql=mysql):
+            names[token.start] = token.text.upper()
+    # The node of a function with a syntax of its own has no position, so any such node may be the one.
+    parsers = _DIALECTS[mysql].parser_class.FUNCTION_PARSERS
+    has_special_name = not parsers.keys().isdisjoint(names.values())
+    for node in tree.walk():
+        start = node.meta_get("start")
+        may_be_special = has_special_name and start is None and isinstance(node, exp.Func)
+        if may_be_special or (start in names and not isinstance(node, exp.Identifier)):
+            node.meta[UNKNOWN_FUNCTION] = True
 
 
 def _is_too_high(tree: exp.Expr) -> bool:

@@ -19,6 +19,7 @@ from raftchaos.proxy.calls.writes import MAX_ASSIGNMENTS, MAX_CONDITIONS, Column
 from raftchaos.proxy.protocols.sql_parser import expressions
 from raftchaos.proxy.protocols.sql_parser.expressions import Operand, SlotValues, WriteClauses, operand_of, table_name
 from raftchaos.proxy.protocols.sql_parser.idempotence import Evidence, evidence_for
+from raftchaos.proxy.protocols.sql_parser.merge import as_upsert
 from raftchaos.proxy.protocols.sql_parser.syntax import parse_shape
 from raftchaos.proxy.results.calls import CallKind, ConditionKind, WriteOperation
 
@@ -119,6 +120,8 @@ def template_of(shape: str, *, mysql: bool) -> Template | None:
     if write_count and (write_count > _MAX_WRITES or sum(1 for _ in tree.find_all(exp.Table)) > _MAX_TABLES_OF_WRITE):
         return None
     try:
+        if isinstance(tree, exp.Merge):
+            tree = as_upsert(tree) or tree
         template = _read_tree(tree, mysql=mysql, is_replace=shape[: len("replace")].lower() == "replace")
     except Exception as error:  # noqa: BLE001 - sqlglot also makes trees of invalid SQL, such as `UPDATE t SET 1`.
         log.debug("An SQL statement counts as unknown, because reading its tree raised %s.", type(error).__name__)
