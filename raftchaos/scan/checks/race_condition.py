@@ -26,7 +26,6 @@ from raftchaos.scan.checks.framework.repetition_check import (
     RepetitionAnomalies,
     note_on,
     repetition_check,
-    usual_write,
     weakness_of,
 )
 from raftchaos.scan.checks.framework.repetition_wording import (
@@ -35,7 +34,7 @@ from raftchaos.scan.checks.framework.repetition_wording import (
     repeated_action,
     subject_of,
 )
-from raftchaos.scan.history.anomalies import Anomaly, AnomalyKind, Comparison, certain, doubted
+from raftchaos.scan.history.anomalies import Anomaly, AnomalyKind, Comparison, certain, doubted, usual_write
 from raftchaos.scan.history.baseline import route_of
 from raftchaos.scan.history.classifier import words_of
 from raftchaos.scan.history.copies import SecondCopy, is_server_error

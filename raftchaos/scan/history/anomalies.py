@@ -23,9 +23,9 @@ from raftchaos.scan.history.effects import Effects, normal_transactions
 from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect, WrittenValue
-from raftchaos.scan.history.writes import is_job, resource_of
-from raftchaos.scan.model.profiles import call_key
-from raftchaos.scan.model.roles import Role
+from raftchaos.scan.history.writes import is_job, resource_of, stored_writes
+from raftchaos.scan.model.profiles import RequestProfile, call_key
+from raftchaos.scan.model.roles import Basis, Role
 from raftchaos.scan.model.trials import Procedure
 
 _DERIVED_KINDS: Final = (ValueKind.NUMBER, ValueKind.DOCUMENT)
@@ -70,6 +70,14 @@ def certain(anomalies: Iterable[Anomaly]) -> list[Anomaly]:
 def doubted(anomalies: Iterable[Anomaly], is_doubtful: Callable[[Quantity], bool]) -> list[Anomaly]:
     """Return anomalies, of which those with the selected quantities have become doubtful."""
     return [replace(each, is_doubtful=each.is_doubtful or is_doubtful(each.quantity)) for each in anomalies]
+
+
+def usual_write(profile: RequestProfile, quantity: Quantity) -> Call | None:
+    """Return the write of a normal send that determines a quantity."""
+    writes = TotalEffect(stored_writes(profile.last_calls)).writes.get(quantity)
+    if not writes:
+        return None
+    return writes[-1] if quantity.measure is Measure.VALUE else writes[0]
 
 
 class Comparison:
@@ -215,6 +223,29 @@ class Comparison:
                 return True
             is_inserted = is_inserted or quantity in effect.counts
         return False
+
+    def is_unused_row(self, anomaly: Anomaly) -> bool:
+        """Return whether a failed copy has left only a row that prepares the work, as an address prepares an order.
+
+        No request uses its table, and a later row is not duplicated. That one is the result of the request if reading
+        requests show it, or if the check that refuses a second copy lies between the two.
+        """
+        baseline = self.baseline
+        rows = anomaly.quantity
+        failures = [copy.outcome.status for copy in self.history.copies if not copy.outcome.is_good]
+        is_surplus = anomaly.kind is AnomalyKind.DUPLICATE and rows.measure is Measure.ROWS and bool(failures)
+        write = usual_write(baseline.profile, rows)
+        if not is_surplus or write is None or baseline.classifier.classify_table(rows.name).basis is not Basis.GUESS:
+            return False
+        calls = [call for call in baseline.profile.last_calls if call.id > write.id]
+        is_refused = baseline.second_status in failures
+        checks = [call.id for call in calls if is_refused and call_key(call) in baseline.runs[-1].second_reads]
+        later = TotalEffect(stored_writes(calls))
+        return any(
+            other.name in baseline.classifier.shown_tables or any(check < later.writes[other][0].id for check in checks)
+            for other, count in later.counts.items()
+            if other.measure is Measure.ROWS and other != rows and self.total.counts[other] == count > 0
+        )
 
     def _follows_response(self, quantity: Quantity) -> bool:
         return call_key(self.baseline.once.writes[quantity][-1]) in LaterWork.of(self.baseline.profile).writes

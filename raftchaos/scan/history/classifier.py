@@ -155,6 +155,8 @@ class Classifier:
     shared_tables: frozenset[str] = frozenset()
     """The tables that many different requests write. Without any evidence, they are taken for a history of changes."""
     queues: frozenset[str] = frozenset()
+    shown_tables: frozenset[str] = frozenset()
+    """The tables that reading requests use."""
 
     @classmethod
     def of(cls, profiles: Sequence[RequestProfile], background: Background, overrides: TableOverrides) -> Classifier:
@@ -181,6 +183,7 @@ class Classifier:
             ),
             shared_tables=frozenset(table for (_, table), count in writers.items() if count >= _MIN_HISTORY_WRITERS),
             queues=frozenset(table for each in profiles for table in _queues_of(each, profiles, background)),
+            shown_tables=tables_used_by(call for each in profiles if not each.writes for call in each.last_calls),
         )
 
     def classify_table(self, table: str, request: RequestProfile | None = None) -> Classification:

@@ -38,6 +38,8 @@ UNAVOIDABLE_DUPLICATE: Final = Severity.LOW
 """Delivery is at least once, as for a mail or a job after a lost reply, or from an outbox. Nothing is stored twice."""
 RECORD_WRONG: Final = Severity.LOW
 """The data is sound, but a record about it is not, such as a history of changes or a count of views."""
+UNUSED_ROW: Final = Severity.LOW
+"""The data is sound, but an attempt that failed has left a row that nothing reads or refers to."""
 PASSING_ERROR: Final = Severity.LOW
 """The data is sound, and the error ends by itself: with the next attempt, or with an outage that it need not share."""
 SLOW: Final = Severity.LOW

@@ -8,9 +8,9 @@ from typing import Final
 
 from raftchaos.common.records.record import Finite, Text
 from raftchaos.experiments.results.scan_report import Severity
-from raftchaos.proxy.results.calls import Call, WriteOperation
+from raftchaos.proxy.results.calls import WriteOperation
 from raftchaos.scan.checks.framework.check import SERVICE_EXITED, Check, Evidence, Judgment, Weakness
-from raftchaos.scan.history.anomalies import Anomaly, AnomalyKind, Comparison
+from raftchaos.scan.history.anomalies import Anomaly, AnomalyKind, Comparison, usual_write
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect
 from raftchaos.scan.history.writes import is_job, stored_writes
@@ -155,15 +155,9 @@ def weakness_of(
 def _severity_of(anomaly: Anomaly, comparison: Comparison) -> Severity:
     if comparison.baseline.is_history(anomaly.quantity):
         return harms.RECORD_WRONG
+    if comparison.is_unused_row(anomaly):
+        return harms.UNUSED_ROW
     return harms.SIDE_EFFECT_WRONG if anomaly.quantity.measure is Measure.MESSAGES else harms.DATA_CONTRADICTORY
-
-
-def usual_write(profile: RequestProfile, quantity: Quantity) -> Call | None:
-    """Return the write of a normal send that determines a quantity."""
-    writes = TotalEffect(stored_writes(profile.last_calls)).writes.get(quantity)
-    if not writes:
-        return None
-    return writes[-1] if quantity.measure is Measure.VALUE else writes[0]
 
 
 def is_expected_again(comparison: Comparison, quantity: Quantity) -> bool:

@@ -26,6 +26,9 @@ from raftchaos.proxy.results.calls import (
 from raftchaos.scan.checks import race_condition
 from raftchaos.scan.checks.framework.check import Judgment, Weakness
 from raftchaos.scan.engine.coverage import Coverage
+from raftchaos.scan.history.classifier import Classifier
+from raftchaos.scan.model.profiles import Background
+from raftchaos.scan.model.roles import NO_OVERRIDES
 from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.results.replay_id import Replay
@@ -76,6 +79,33 @@ def test_an_unused_row_joins_the_second_order_that_has_the_same_cause() -> None:
     (finding,) = findings_of(*unused_address_and_second_order())
     assert finding.fingerprint == "race_condition:POST /checkout:duplicate orders"
     assert "duplicate rows in addresses" in build_scan_report(ScanResult(findings=(finding,))).findings[0].text
+
+
+def test_an_unused_row_alone_is_low() -> None:
+    assert [findings_of(each)[0].severity for each in unused_address_and_second_order()] == [
+        Severity.LOW,
+        Severity.HIGH,
+    ]
+
+
+@pytest.mark.parametrize(
+    "calls",
+    [[READ, ORDER, READ, CLOSE], [READ, ORDER, CLOSE, SHIPMENT], [READ, FIND_ORDER, ORDER, READ, SHIPMENT]],
+    ids=["no later row", "no later check", "the table is read"],
+)
+def test_the_row_of_a_refused_copy_may_be_a_second_order(calls: list[Call]) -> None:
+    weakness = Service(calls, second_status=409).race(ORDER, calls, (409, 200), [READ])
+    assert weakness.severity is Severity.HIGH
+
+
+@pytest.mark.parametrize(
+    ("shown", "severity"), [(["orders"], Severity.LOW), (["orders", "addresses"], Severity.HIGH), ([], Severity.HIGH)]
+)
+def test_a_row_is_unused_if_the_flow_shows_only_a_later_one(shown: list[str], severity: Severity) -> None:
+    service = Service([ADDRESS, ORDER], second_status=409)
+    reader = profile("GET /orders", [call("postgresql", f"SELECT {table}") for table in shown])
+    service.baseline.classifier = Classifier.of([service.profile, reader], Background(), NO_OVERRIDES)
+    assert service.retry([ADDRESS, ORDER], [ADDRESS, ORDER]).severity is severity
 
 
 def test_a_finding_shows_its_trial_with_the_most_damage() -> None:
