@@ -31,7 +31,6 @@ from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.background import BackgroundCall
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding
-from raftchaos.scan.wording.sentences import without_backticks
 from raftchaos.scan.wording.workers import describe_trials, queue_label
 
 _CALL_OF_REQUEST: Final = NotApplicable("call_of_request", "the check tests the calls between requests")
@@ -73,7 +72,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
-    name = without_backticks(dependency.name)
+    name = dependency.name
     title = f"A failed background call to {name} does lasting damage"
     fix = "Catch errors inside the background loop, keep the last good result, and try again in the next round."
     if finding.cause == "subscription":

@@ -28,14 +28,7 @@ from raftchaos.common.records.record import Text
 from raftchaos.common.text import format_names
 from raftchaos.experiments.report.text import format_duration
 from raftchaos.proxy.results.calls import CallKind, CallOutcome, CallProtocol
-from raftchaos.scan.checks.framework.check import (
-    SERVICE_EXITED,
-    Check,
-    Evidence,
-    Judgment,
-    Plan,
-    Weakness,
-)
+from raftchaos.scan.checks.framework.check import SERVICE_EXITED, Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.checks.framework.lasting_change import LastingChange, harm_of
 from raftchaos.scan.history.aftermath import Deviations, WrongResponse
 from raftchaos.scan.history.requests import History
@@ -50,7 +43,7 @@ from raftchaos.scan.planning import faults, interruptions
 from raftchaos.scan.planning.irregular_calls import forced_misses
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
-from raftchaos.scan.wording.sentences import describe_deviations, describe_outcome, request_label, without_backticks
+from raftchaos.scan.wording.sentences import describe_deviations, describe_outcome, request_label
 
 _NAME: Final = "cache"
 _NO_CALL_OF_CACHE: Final = NotApplicable("no_call_of_cache", "the call neither reads, updates nor fills a cache")
@@ -224,10 +217,10 @@ def _cached(history: History, kind: str, responses: tuple[WrongResponse, ...], k
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
     request = request_label(finding.site.request)
-    name = without_backticks(dependency.name)
+    name = dependency.name
     evidence: CacheRequired | LastingChange = finding.evidence
     if isinstance(evidence, CacheRequired):
-        source = without_backticks(evidence.source)
+        source = evidence.source
         return Description(
             title=f"No fallback for the cache {name}",
             text=f"When the scan forced a cache miss, {request} read from {source} and succeeded. But with {name} "
@@ -239,14 +232,14 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
     if finding.cause.endswith(":stale"):
         readers = format_names([request_label(response.request) for response in evidence.deviations.wrong_responses])
         return Description(
-            title=f"Stale cache in {name}: {without_backticks(finding.site.request)}",
+            title=f"Stale cache in {name}: {finding.site.request}",
             text=f"When {finding.site.call} failed, {request} succeeded, but {readers} still returned the old value "
             f"{afterwards}.",
             fix="Let the request fail if the entry cannot be updated, or let entries expire soon.",
             problem=Problem.STALE_CACHE,
         )
     return Description(
-        title=f"Poisoned cache when {name} fails: {without_backticks(finding.site.request)}",
+        title=f"Poisoned cache when {name} fails: {finding.site.request}",
         text=f"When {finding.site.call} failed during a cache miss, {describe_deviations(evidence.deviations)} "
         f"{afterwards}.",
         fix="Write to the cache only after the call has succeeded.",

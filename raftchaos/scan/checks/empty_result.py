@@ -28,7 +28,7 @@ from raftchaos.scan.model.trials import Procedure, Stage, Trial
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding
-from raftchaos.scan.wording.sentences import request_label, without_backticks
+from raftchaos.scan.wording.sentences import request_label
 
 _NAME: Final = "empty_result"
 _TRUNCATED_BYTES: Final = 1
@@ -119,7 +119,7 @@ def _judge_cut_reply(
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
-    name = without_backticks(dependency.name)
+    name = dependency.name
     evidence: EmptySuccess = finding.evidence
     response = f"{request_label(finding.site.request)} got {evidence.status}"
     if evidence.kept_bytes is None:

@@ -38,7 +38,7 @@ from raftchaos.scan.model.roles import Role
 from raftchaos.scan.planning import faults, interruptions
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding
-from raftchaos.scan.wording.sentences import describe_outcome, request_label, without_backticks
+from raftchaos.scan.wording.sentences import describe_outcome, request_label
 
 _API_PREFIX: Final = re.compile(r"api|rest|v\d.*|\*")
 _ACCESS_REFUSALS: Final = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
@@ -194,8 +194,8 @@ def _judge_unusual_writes(
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
     request = request_label(finding.site.request)
-    subject = without_backticks(finding.site.request)
-    name = without_backticks(dependency.name)
+    subject = finding.site.request
+    name = dependency.name
     failure = f"When {finding.site.call or 'a call'} failed at {name}"
     evidence: UnusualWrite | RefusalSkipped | OverwrittenWithoutCopy = finding.evidence
     match evidence:

@@ -16,14 +16,7 @@ from raftchaos.common.records.record import Count, Finite
 from raftchaos.experiments.report.text import count_of, format_duration
 from raftchaos.proxy.results.calls import CallKind, CallOutcome, CallProtocol
 from raftchaos.proxy.spec.trials import TrialFault
-from raftchaos.scan.checks.framework.check import (
-    SERVICE_EXITED,
-    Check,
-    Evidence,
-    Judgment,
-    Plan,
-    Weakness,
-)
+from raftchaos.scan.checks.framework.check import SERVICE_EXITED, Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import may_write
 from raftchaos.scan.history.writes import NOT_A_WRITE
@@ -35,7 +28,7 @@ from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.trials import Procedure, Stage, Trial
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
-from raftchaos.scan.wording.sentences import describe_outcome, request_label, without_backticks
+from raftchaos.scan.wording.sentences import describe_outcome, request_label
 
 _NAME: Final = "failover"
 _MIN_REFUSALS: Final = 3
@@ -104,7 +97,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
-    name = without_backticks(dependency.name)
+    name = dependency.name
     evidence: StaysOnReplica = finding.evidence
     return Description(
         title=f"Writes keep failing after a failover of {name}",

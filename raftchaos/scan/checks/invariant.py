@@ -24,7 +24,7 @@ from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning import faults, interruptions
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding
-from raftchaos.scan.wording.sentences import describe_outcome, request_label, without_backticks
+from raftchaos.scan.wording.sentences import describe_outcome, request_label
 
 _RESTORE_DATA: Final = "Restore the data before you scan again."
 _TRANSACTION_FIX: Final = f"Put the writes that belong together into one transaction. {_RESTORE_DATA}"
@@ -74,18 +74,18 @@ def _judge_verification(verification: Verification, evidence: Record, cause: str
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
     request = request_label(finding.site.request)
-    name = without_backticks(dependency.name)
+    name = dependency.name
     evidence: InvariantBroken = finding.evidence
     if evidence.is_repetition:
         return Description(
-            title=f"Broken invariant when a request comes twice: {without_backticks(finding.cause)}",
+            title=f"Broken invariant when a request comes twice: {finding.cause}",
             text=f"The scan sent the same {request} more than once. Your verification, which had succeeded until then, "
             f"{describe_outcome(evidence.verification)}.",
             fix=f"Make the request safe to repeat, even while it runs. {_RESTORE_DATA}",
         )
     fault = "got no reply" if evidence.has_lost_reply else "failed"
     return Description(
-        title=f"Broken invariant when {name} fails: {without_backticks(finding.cause)}",
+        title=f"Broken invariant when {name} fails: {finding.cause}",
         text=f"When {finding.site.call or 'a call'} {fault}, {request} {describe_outcome(evidence.outcome)}. Your "
         f"verification, which had succeeded until then, {describe_outcome(evidence.verification)}.",
         fix=_TRANSACTION_FIX,
@@ -93,7 +93,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
 
 
 def describe_deployment(finding: Finding, dependency: Dependency) -> Description:
-    trial = without_backticks(finding.evidence.trial.name)
+    trial = finding.evidence.trial.name
     return Description(
         title=f"Broken invariant in a deployment: {trial}",
         text=f'Your verification had succeeded until the trial "{trial}". '

@@ -35,7 +35,7 @@ from raftchaos.scan.model.trials import Procedure
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding
-from raftchaos.scan.wording.sentences import format_times, precise_duration, request_label, without_backticks
+from raftchaos.scan.wording.sentences import format_times, precise_duration, request_label
 
 NO_INDEPENDENT_REQUEST: Final = NotTested(
     "no_independent_request", "add a request that does not use the dependency, such as a health check"
@@ -92,7 +92,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
     request = request_label(finding.site.request)
-    name = without_backticks(dependency.name)
+    name = dependency.name
     evidence: OtherRequestsBlocked = finding.evidence
     blocked = format_names([request_label(blocked_name) for blocked_name in evidence.blocked_requests])
     subject = "it does" if len(evidence.blocked_requests) == 1 else "they do"

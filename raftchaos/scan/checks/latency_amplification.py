@@ -18,14 +18,7 @@ from raftchaos.common.records.record import Count, Finite, Text
 from raftchaos.experiments.report import fixes
 from raftchaos.proxy.results.calls import Call, CallKind
 from raftchaos.proxy.spec.trials import TrialFault
-from raftchaos.scan.checks.framework.check import (
-    WHOLE_DEPENDENCY,
-    Check,
-    Evidence,
-    Judgment,
-    Plan,
-    Weakness,
-)
+from raftchaos.scan.checks.framework.check import WHOLE_DEPENDENCY, Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
@@ -34,7 +27,7 @@ from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.trials import Stage, Trial
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding
-from raftchaos.scan.wording.sentences import precise_duration, request_label, without_backticks
+from raftchaos.scan.wording.sentences import precise_duration, request_label
 
 _MIN_SEQUENTIAL_CALLS: Final = 20
 """The length of a sequence that makes a finding. Ordinary requests that use an ORM make up to about 15 calls."""
@@ -133,11 +126,11 @@ def _longest_sequence(calls: Iterable[Call]) -> int:
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
     request = request_label(finding.site.request)
-    name = without_backticks(dependency.name)
+    name = dependency.name
     evidence: SequentialCalls = finding.evidence
     unit = traits_of(dependency.protocol).call_unit
     return Description(
-        title=f"Amplified latency of {name}: {without_backticks(finding.cause)}",
+        title=f"Amplified latency of {name}: {finding.cause}",
         text=f"{request} makes {evidence.calls} {unit} to {name} in sequence, which turn a delay of "
         f"{precise_duration(evidence.added_latency_seconds)} into "
         f"{precise_duration(evidence.slowed_seconds - evidence.normal_seconds)}. "

@@ -19,14 +19,7 @@ from raftchaos.common.records.record import Count, Texts
 from raftchaos.common.text import format_names
 from raftchaos.experiments.report.text import count_of, format_duration
 from raftchaos.proxy.results.calls import CallKind
-from raftchaos.scan.checks.framework.check import (
-    SERVICE_EXITED,
-    Check,
-    Evidence,
-    Judgment,
-    Plan,
-    Weakness,
-)
+from raftchaos.scan.checks.framework.check import SERVICE_EXITED, Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.checks.framework.lasting_change import LastingChange
 from raftchaos.scan.history.effects import count_calls, has_abandoned_transaction, names_of
 from raftchaos.scan.history.requests import History
@@ -41,7 +34,7 @@ from raftchaos.scan.model.trials import Procedure, Stage
 from raftchaos.scan.planning import faults, interruptions
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
-from raftchaos.scan.wording.sentences import describe_deviations, describe_outcome, request_label, without_backticks
+from raftchaos.scan.wording.sentences import describe_deviations, describe_outcome, request_label
 
 _NAME: Final = "leak"
 _MIN_LEAKED_CONNECTIONS: Final = 32
@@ -113,7 +106,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
     request = request_label(finding.site.request)
-    name = without_backticks(dependency.name)
+    name = dependency.name
     evidence: LastingChange | ConnectionsLeaked = finding.evidence
     if isinstance(evidence, ConnectionsLeaked):
         title = f"Failed calls to {name} leak connections"
@@ -191,7 +184,7 @@ def judge_transaction(history: History, profile: RequestProfile, knowledge: Know
 
 def describe_transaction(finding: Finding, dependency: Dependency) -> Description:
     request = request_label(finding.site.request)
-    name = without_backticks(dependency.name)
+    name = dependency.name
     evidence: TransactionInherited = finding.evidence
     fault = f"{finding.site.call or name} failed"
     if evidence.has_late_reply:

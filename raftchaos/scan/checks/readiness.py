@@ -17,7 +17,7 @@ from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding
-from raftchaos.scan.wording.sentences import describe_outcome, request_label, without_backticks
+from raftchaos.scan.wording.sentences import describe_outcome, request_label
 
 
 def judge(history: ReadinessHistory, settings: ScanSettings) -> Judgment:
@@ -34,7 +34,7 @@ def judge(history: ReadinessHistory, settings: ScanSettings) -> Judgment:
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
     history: ReadinessHistory = finding.evidence
-    name = without_backticks(dependency.name)
+    name = dependency.name
     readiness = f"{request_label(finding.site.request)} {describe_outcome(history.readiness)}"
     request = f"{request_label(history.trial.request)} {describe_outcome(history.outcome)}"
     if finding.cause == "needs_optional":

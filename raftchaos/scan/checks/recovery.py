@@ -38,13 +38,7 @@ from raftchaos.scan.model.settings import WorkerSettings
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
-from raftchaos.scan.wording.sentences import (
-    describe_exit,
-    describe_outcome,
-    precise_duration,
-    request_label,
-    without_backticks,
-)
+from raftchaos.scan.wording.sentences import describe_exit, describe_outcome, precise_duration, request_label
 from raftchaos.scan.wording.workers import describe_trials, job_fix, queue_label, share_of_jobs
 
 _MIN_FAILED_REQUESTS: Final = 3
@@ -148,7 +142,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
-    name = without_backticks(dependency.name)
+    name = dependency.name
     evidence: LaterRequestsFailed | LastingChange | ServiceExited = finding.evidence
     fault = describe_past_fault(evidence.fault_type, finding.site)
     if isinstance(evidence, ServiceExited):
@@ -176,7 +170,7 @@ def _fix(evidence: LastingChange, dependency: str) -> str:
     deviations = evidence.deviations
     if deviations.lock_dependency is not None:
         return (
-            f"Look for a lock in {without_backticks(deviations.lock_dependency)} that the failed request has left "
+            f"Look for a lock in {deviations.lock_dependency} that the failed request has left "
             "behind. Release it on every path, even if the call that takes it fails, since that may have taken effect. "
             "Remove the lock before you scan again."
         )

@@ -31,7 +31,7 @@ from raftchaos.scan.model.trials import Stage
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding
-from raftchaos.scan.wording.sentences import precise_duration, request_label, without_backticks
+from raftchaos.scan.wording.sentences import precise_duration, request_label
 
 _MIN_ATTEMPTS: Final = 8
 """The number of attempts that make a storm. Common clients try up to five times, and two layers of three make nine."""
@@ -159,7 +159,7 @@ def _judge_retry_after(history: History, profile: RequestProfile) -> Weakness | 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
     request = request_label(finding.site.request)
-    name = without_backticks(dependency.name)
+    name = dependency.name
     evidence: RapidRetries | RetryAfterIgnored = finding.evidence
     call = finding.site.call
     if isinstance(evidence, RetryAfterIgnored):

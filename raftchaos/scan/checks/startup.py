@@ -21,7 +21,7 @@ from raftchaos.scan.model import harms
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning.deployments import SWEEP_FACTOR
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding
-from raftchaos.scan.wording.sentences import describe_deviations, describe_exit, without_backticks
+from raftchaos.scan.wording.sentences import describe_deviations, describe_exit
 
 _CAUSES: Final = {CallOrigin.CONNECTION: "never_connects", CallOrigin.REQUEST: "work_skipped"}
 _TITLES: Final = {
@@ -45,7 +45,7 @@ def judge(history: StartHistory, settings: ScanSettings) -> Judgment:
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
     history: StartHistory = finding.evidence
-    name = without_backticks(dependency.name)
+    name = dependency.name
     if finding.cause == "needs_optional":
         symptom = f"did not come up within {format_duration(history.outage_seconds)}"
         if history.exit_code is not None:

@@ -24,7 +24,7 @@ from raftchaos.scan.model.trials import Procedure, Stage
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
-from raftchaos.scan.wording.sentences import paragraph, request_label, without_backticks
+from raftchaos.scan.wording.sentences import paragraph, request_label
 
 
 class StillWaiting(Evidence, frozen=True, tag="still_waiting"):
@@ -90,7 +90,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
     request = request_label(finding.site.request)
-    name = without_backticks(dependency.name)
+    name = dependency.name
     evidence: StillWaiting = finding.evidence
     awaited = f"a new connection to {name}" if evidence.is_connecting else name
     if finding.site.call:

@@ -23,7 +23,7 @@ from raftchaos.scan.model.trials import Procedure
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding
-from raftchaos.scan.wording.sentences import request_label, without_backticks
+from raftchaos.scan.wording.sentences import request_label
 
 _RETRYABLE_STATUSES: Final = frozenset(
     {HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.FAILED_DEPENDENCY, HTTPStatus.TOO_MANY_REQUESTS}
@@ -62,7 +62,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
     request = request_label(finding.site.request)
-    name = without_backticks(dependency.name)
+    name = dependency.name
     evidence: MisleadingStatus = finding.evidence
     fault = f"When {finding.site.call} failed at {name}" if finding.site.call else f"With {name} down"
     return Description(

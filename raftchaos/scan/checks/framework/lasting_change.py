@@ -17,7 +17,7 @@ from raftchaos.scan.model.cases import NotTested, Site
 from raftchaos.scan.model.outcomes import OutcomeKind
 from raftchaos.scan.model.settings import CIRCUIT_BREAKER_FACTOR, ScanSettings
 from raftchaos.scan.results.scan_result import Finding
-from raftchaos.scan.wording.sentences import describe_deviations, request_label, without_backticks
+from raftchaos.scan.wording.sentences import describe_deviations, request_label
 
 WORK_STOPPED: Final = NotTested(
     "later_work_stopped",
@@ -83,7 +83,7 @@ def describe_past_fault(fault_type: str, site: Site) -> str:
     if fault_type == "reset_peer" and not site.call:
         fault = "a short outage of {}"
     occasion = request_label(site.request) if site.request else "a pause between requests"
-    return f"{fault.format(without_backticks(site.dependency))} during {occasion}"
+    return f"{fault.format(site.dependency)} during {occasion}"
 
 
 def describe_lasting_change(finding: Finding) -> str:
