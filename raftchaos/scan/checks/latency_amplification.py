@@ -44,16 +44,12 @@ class SequentialCalls(Evidence, frozen=True, tag="sequential_calls"):
     calls: Count
     added_latency_seconds: Finite
     """The delay that was added to each call."""
-    normal_seconds: Finite
-    slowed_seconds: Finite
     repeated_call: Text
     repetitions: Count
 
 
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
-    calls = [
-        other for other in profile.all_calls.values() if other.dependency == call.dependency and not other.is_setup
-    ]
+    calls = [each for each in profile.all_calls.values() if each.dependency == call.dependency and not each.is_setup]
     if not profile.is_first_call(call):
         yield WHOLE_DEPENDENCY
     elif all(other.max_count < _MIN_REPETITIONS for other in calls):
@@ -74,25 +70,13 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     if not trial.has_fault("latency") or trial.call:
         return None
     calls = [call for call in history.calls if call.proxy == trial.dependency and profile.distinct_call(call)]
-    # Calls after the response do not delay it.
-    responded_at = history.sent_at + history.seconds
-    calls = [call for call in calls if call.started_at < responded_at]
+    calls = [call for call in calls if call.started_at < history.responded_at]  # Later ones do not delay it.
     length = _longest_sequence(calls)
     repeated = _most_repeated(calls)
     if length < _MIN_SEQUENTIAL_CALLS or _longest_sequence(repeated) < _MIN_REPETITIONS:
         return None if history.outcome.is_good else _ENDED_EARLY
-    # The learned time can be much too long, because it was measured while the service was still warming up.
-    seconds_without_delay = max(history.seconds - length * _ADDED_LATENCY_SECONDS, 0.0)
-    normal_seconds = min(profile.seconds, seconds_without_delay)
     typical = repeated[len(repeated) // 2]  # The first and the last may be outside of the loop.
-    evidence = SequentialCalls(
-        calls=length,
-        added_latency_seconds=_ADDED_LATENCY_SECONDS,
-        normal_seconds=normal_seconds,
-        slowed_seconds=history.seconds,
-        repeated_call=typical.name,
-        repetitions=len(repeated),
-    )
+    evidence = SequentialCalls(length, _ADDED_LATENCY_SECONDS, repeated_call=typical.name, repetitions=len(repeated))
     return Weakness(harms.SLOW, evidence, profile.name, call=typical)
 
 
@@ -133,7 +117,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
         title=f"Amplified latency of {name}: {finding.cause}",
         text=f"{request} makes {evidence.calls} {unit} to {name} in sequence, which turn a delay of "
         f"{precise_duration(evidence.added_latency_seconds)} into "
-        f"{precise_duration(evidence.slowed_seconds - evidence.normal_seconds)}. "
+        f"{precise_duration(evidence.calls * evidence.added_latency_seconds)}. "
         f"{evidence.repetitions} of them are {evidence.repeated_call}.",
         fix=fixes.make_fewer_calls(name, unit),
     )

@@ -92,7 +92,7 @@ FINDINGS = (
     finding(
         "latency_amplification",
         "postgresql",
-        SequentialCalls(45, 0.02, 0.03, 0.93, "SELECT prices", 40),
+        SequentialCalls(45, 0.02, "SELECT prices", 40),
     ),
 )
 

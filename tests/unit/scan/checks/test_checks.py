@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import functools
 
 import pytest
@@ -415,13 +414,6 @@ def test_many_different_statements_are_no_finding():
     request = profile("GET /orders", queries)
     (trial,) = planned(latency_amplification, request)
     assert not evidence(latency_amplification, request, trial, seconds=1.0, calls=in_sequence(queries, 0.0, 0.02))
-
-
-def test_latency_amplification_is_found_although_the_service_was_slow_while_it_was_learned():
-    request = dataclasses.replace(profile("GET /catalog", [QUERY] * 45), seconds=0.8)
-    (trial,) = planned(latency_amplification, request)
-    result = evidence(latency_amplification, request, trial, seconds=1.0, calls=in_sequence([QUERY] * 45, 0.0, 0.02))
-    assert (result.calls, result.normal_seconds) == (45, pytest.approx(0.1))
 
 
 def test_a_few_queries_are_not_slowed():
