@@ -23,7 +23,7 @@ from raftchaos.scan.history.jobs import WorkerFault, WorkerTrialResult
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import NotApplicable, NotTested
-from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
+from raftchaos.scan.model.profiles import RequestProfile
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.settings import WorkerSettings
 from raftchaos.scan.model.trials import Procedure
@@ -40,10 +40,6 @@ TOO_RARE: Final = NotTested(
 
 
 # ---- Services
-
-
-def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
-    yield _CALL_OF_REQUEST
 
 
 def plan_background(call: BackgroundCall, knowledge: Knowledge) -> Plan:
@@ -72,11 +68,10 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
-    name = dependency.name
-    title = f"A failed background call to {name} does lasting damage"
+    title = f"A failed background call to {dependency.name} does lasting damage"
     fix = "Catch errors inside the background loop, keep the last good result, and try again in the next round."
     if finding.cause == "subscription":
-        title = f"A subscription at {name} is not renewed"
+        title = f"A subscription at {dependency.name} is not renewed"
         fix = "When the subscriber's connection ends, connect and subscribe again, with a pause, until it works."
     return Description(title=title, text=describe_lasting_change(finding), fix=fix)
 
@@ -84,7 +79,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
 CHECK = Check(
     name="background",
     summary="After a fault, subscriptions, background calls and responses are as before.",
-    plan=plan,
+    plan=lambda profile, call, knowledge: [_CALL_OF_REQUEST],
     plan_background=plan_background,
     judge=judge,
     describe=describe,

@@ -116,10 +116,8 @@ def _plan_invalidation(profile: RequestProfile, call: DistinctCall, knowledge: K
             past = knowledge.past.get(failure.key)
             if past is None or not past.outcome.is_good:  # Only a failure that is ignored needs a closer look.
                 yield failure
-            elif readers:
-                yield interruptions.read_back(failure, readers)
             else:
-                yield NOT_VISIBLE
+                yield interruptions.read_back(failure, readers) if readers else NOT_VISIBLE
 
 
 def _plan_source(profile: RequestProfile, call: DistinctCall) -> Plan:
@@ -142,13 +140,15 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     call = profile.all_calls.get((trial.dependency, trial.call))
     if call is not None and call.occurrence is Occurrence.AFTER_START:
         return _judge_first_send(history, profile, call, knowledge)
-    if trial.procedure is Procedure.REFILL:
-        return _judge_refill(history, profile, knowledge)
-    if trial.only_for == _NAME:
+    wrong = history.wrong_responses  # It is None if no responses could be compared.
+    if trial.procedure is Procedure.REFILL and wrong != ():
+        return _cached(history, "poisoned", wrong, knowledge) if wrong else NOT_COMPARABLE
+    if trial.procedure is Procedure.SEND and trial.only_for == _NAME:
         return _judge_forced_miss(history, profile, knowledge)
-    if not history.has_response:
-        return Gap.NO_OUTCOME
-    return _judge_read_back(history, profile, knowledge) if trial.procedure is Procedure.READ_BACK else None
+    is_confirmed = history.outcome.is_good and history.outcome.status != HTTPStatus.ACCEPTED
+    if trial.procedure is Procedure.READ_BACK and is_confirmed and wrong != ():
+        return _cached(history, "stale", wrong, knowledge) if wrong else NOT_VISIBLE
+    return None if history.has_response else Gap.NO_OUTCOME
 
 
 def _judge_forced_miss(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
@@ -176,24 +176,6 @@ def _judge_forced_miss(history: History, profile: RequestProfile, knowledge: Kno
     return Weakness(harms.PASSING_ERROR, CacheRequired(source, outage.outcome), "no_fallback")
 
 
-def _judge_read_back(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
-    """Judge what other requests have returned after a failed invalidation."""
-    if not history.outcome.is_good or history.outcome.status == HTTPStatus.ACCEPTED or history.wrong_responses == ():
-        return None
-    if history.wrong_responses is None:
-        return NOT_VISIBLE
-    return _cached(history, "stale", history.wrong_responses, knowledge)
-
-
-def _judge_refill(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
-    """Judge the responses that have followed a miss in Redis during which the source failed."""
-    if history.wrong_responses is None:
-        return NOT_COMPARABLE
-    if not history.wrong_responses:
-        return None if history.has_response else Gap.NO_OUTCOME
-    return _cached(history, "poisoned", history.wrong_responses, knowledge)
-
-
 def _judge_first_send(history: History, profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Judgment:
     """Judge a cache in the service's memory. A value that has merely changed may be due to the restart."""
     later_calls = (*history.calls, *history.later_calls)
@@ -202,10 +184,8 @@ def _judge_first_send(history: History, profile: RequestProfile, call: DistinctC
     if not history.recovery.is_complete:
         return NOT_COMPARABLE
     if paths := profile.content.missing_from(history.recovery.content):
-        wrong = (WrongResponse(profile.name, profile.outcome, paths),)
-        return replace(
-            _cached(history, "poisoned", wrong, knowledge), grace_seconds=knowledge.settings.recovery_seconds
-        )
+        weakness = _cached(history, "poisoned", (WrongResponse(profile.name, profile.outcome, paths),), knowledge)
+        return replace(weakness, grace_seconds=knowledge.settings.recovery_seconds)
     return NOT_COMPARABLE if profile.content.changed_in(history.recovery.content) else None
 
 
@@ -220,13 +200,12 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
     name = dependency.name
     evidence: CacheRequired | LastingChange = finding.evidence
     if isinstance(evidence, CacheRequired):
-        source = evidence.source
         return Description(
             title=f"No fallback for the cache {name}",
-            text=f"When the scan forced a cache miss, {request} read from {source} and succeeded. But with {name} "
-            f"down, it {describe_outcome(evidence.outcome)}.",
-            fix=f"Treat an error of {name} as a miss, and ignore a failure to store the value, provided that {source} "
-            "can bear the load.",
+            text=f"When the scan forced a cache miss, {request} read from {evidence.source} and succeeded. But with "
+            f"{name} down, it {describe_outcome(evidence.outcome)}.",
+            fix=f"Treat an error of {name} as a miss, and ignore a failure to store the value, provided that "
+            f"{evidence.source} can bear the load.",
         )
     afterwards = f"{format_duration(evidence.deviations.waited_seconds)} after {name} was back"
     if finding.cause.endswith(":stale"):

@@ -22,7 +22,6 @@ from raftchaos.scan.history.writes import surely_writes
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.model.content import Content, StableContent
-from raftchaos.scan.model.outcomes import OutcomeKind
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
 from raftchaos.scan.model.trials import Procedure, Stage, Trial
 from raftchaos.scan.planning import faults
@@ -68,7 +67,7 @@ def _cut_reply(profile: RequestProfile, call: DistinctCall, kept_bytes: int) -> 
 def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
     trial = history.trial
     call = profile.all_calls.get((trial.dependency, trial.call))
-    if history.outcome.kind is OutcomeKind.NO_RESPONSE:
+    if not history.has_response:
         return Gap.NO_OUTCOME
     if call is None or trial.stage is not Stage.LASTING_FAILURE or trial.procedure is not Procedure.SEND:
         return None
@@ -82,11 +81,13 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     missing.intersection_update(history.recovery.content.hashes)
     if not missing:
         return Gap.NOT_REPRODUCED
+    evidence = EmptySuccess(history.outcome.status, len(missing), trial.faults[0].parameters.get("keepBytes"))
     if trial.only_for == _NAME:
-        return _judge_cut_reply(history, profile, call, len(missing), knowledge)
+        doubt = _doubt_about_cut_reply(profile, call, knowledge)
+        return doubt or Weakness(harms.MISLEADING_RESPONSE, evidence, "broken_reply")
     if not _is_empty(content, history.recovery.content) or surely_writes(call.example, profile):
         return MAY_BE_DEGRADED
-    return Weakness(harms.MISLEADING_RESPONSE, EmptySuccess(history.outcome.status, len(missing)), "failure")
+    return Weakness(harms.MISLEADING_RESPONSE, evidence, "failure")
 
 
 def _announces_failure(content: Content, usual: StableContent) -> bool:
@@ -101,21 +102,16 @@ def _is_empty(content: Content, normal: Content) -> bool:
     return not content.text_paths and (content.number_paths == content.zero_paths or has_zero_total)
 
 
-def _judge_cut_reply(
-    history: History, profile: RequestProfile, call: DistinctCall, missing_values: int, knowledge: Knowledge
-) -> Judgment:
-    """Judge a success after a cut reply. It is a weakness only if the request needs the call, and parses its reply."""
+def _doubt_about_cut_reply(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> NotTested | None:
+    """Return why a success after a cut reply may be right: the request may neither need the call nor parse it."""
     failure = knowledge.past.get(faults.lasting_failures(profile, call)[0].key)
     if failure is None or failure.outcome.is_good:
         return MAY_BE_DEGRADED
     truncation = knowledge.past.get(_cut_reply(profile, call, _TRUNCATED_BYTES).key)
-    if truncation is None or (
-        truncation.outcome.is_good and not profile.content.missing_from(truncation.outcome.content)
-    ):
+    if truncation is None:
         return MAY_BE_VALID
-    kept_bytes = history.trial.faults[0].parameters["keepBytes"]
-    evidence = EmptySuccess(history.outcome.status, missing_values, kept_bytes)
-    return Weakness(harms.MISLEADING_RESPONSE, evidence, "broken_reply")
+    is_parsed = not truncation.outcome.is_good or profile.content.missing_from(truncation.outcome.content)
+    return None if is_parsed else MAY_BE_VALID
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:

@@ -77,8 +77,7 @@ class OverwrittenWithoutCopy(Evidence, frozen=True, tag="overwritten_without_cop
 
 
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
-    may_change_data = profile.writes or bool(profile.effect)
-    if _is_read(call.example) and (may_change_data or profile.is_refused):
+    if _is_read(call.example) and (profile.writes or profile.effect or profile.is_refused):
         yield from interruptions.failed_reads(profile, call)
     elif call.is_regular and any(_overwrites_beside(later, call.example) for later in profile.last_calls):
         yield from faults.lasting_failures(profile, call)
@@ -194,14 +193,13 @@ def _judge_unusual_writes(
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
     request = request_label(finding.site.request)
-    subject = finding.site.request
     name = dependency.name
     failure = f"When {finding.site.call or 'a call'} failed at {name}"
     evidence: UnusualWrite | RefusalSkipped | OverwrittenWithoutCopy = finding.evidence
     match evidence:
         case UnusualWrite():
             return Description(
-                title=f"A failure of {name} changes data: {subject}",
+                title=f"A failure of {name} changes data: {finding.site.request}",
                 text=f"{failure}, {request} stored {evidence.write} in a way that no normal run does, and "
                 f"{describe_outcome(evidence.outcome)}.",
                 fix="Tell an error from the answer that nothing was found, and change nothing after an error. If the "
@@ -210,13 +208,13 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
         case RefusalSkipped():
             writes = f", and stored {format_names(evidence.writes)}" if evidence.writes else ""
             return Description(
-                title=f"A failure of {name} lets a refused request through: {subject}",
+                title=f"A failure of {name} lets a refused request through: {finding.site.request}",
                 text=f"{failure}, {request} got {evidence.status} (normally {evidence.usual_status}){writes}.",
                 fix="Let the request fail with 503 if the call that decides about it fails.",
             )
         case OverwrittenWithoutCopy():
             return Description(
-                title=f"Data is overwritten after a failed write to {name}: {subject}",
+                title=f"Data is overwritten after a failed write to {name}: {finding.site.request}",
                 text=f"{failure}, {request} still sent {evidence.write}, and {describe_outcome(evidence.outcome)}.",
                 fix="If the failed write keeps the old data, let the request fail before it destroys that. Otherwise "
                 "accept the finding.",

@@ -74,20 +74,18 @@ def _judge_verification(verification: Verification, evidence: Record, cause: str
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
     request = request_label(finding.site.request)
-    name = dependency.name
     evidence: InvariantBroken = finding.evidence
+    result = f"Your verification, which had succeeded until then, {describe_outcome(evidence.verification)}."
     if evidence.is_repetition:
         return Description(
             title=f"Broken invariant when a request comes twice: {finding.cause}",
-            text=f"The scan sent the same {request} more than once. Your verification, which had succeeded until then, "
-            f"{describe_outcome(evidence.verification)}.",
+            text=f"The scan sent the same {request} more than once. {result}",
             fix=f"Make the request safe to repeat, even while it runs. {_RESTORE_DATA}",
         )
     fault = "got no reply" if evidence.has_lost_reply else "failed"
     return Description(
-        title=f"Broken invariant when {name} fails: {finding.cause}",
-        text=f"When {finding.site.call or 'a call'} {fault}, {request} {describe_outcome(evidence.outcome)}. Your "
-        f"verification, which had succeeded until then, {describe_outcome(evidence.verification)}.",
+        title=f"Broken invariant when {dependency.name} fails: {finding.cause}",
+        text=f"When {finding.site.call or 'a call'} {fault}, {request} {describe_outcome(evidence.outcome)}. {result}",
         fix=_TRANSACTION_FIX,
     )
 

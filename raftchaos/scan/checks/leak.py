@@ -17,7 +17,7 @@ from typing import Final
 
 from raftchaos.common.records.record import Count, Texts
 from raftchaos.common.text import format_names
-from raftchaos.experiments.report.text import count_of, format_duration
+from raftchaos.experiments.report.text import format_duration
 from raftchaos.proxy.results.calls import CallKind
 from raftchaos.scan.checks.framework.check import SERVICE_EXITED, Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.checks.framework.lasting_change import LastingChange
@@ -105,23 +105,17 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
-    request = request_label(finding.site.request)
     name = dependency.name
+    failures = f"failures of {finding.site.call} at {name}"
+    fix = "Release the connection, the response and any slot of a semaphore on every path, as with `finally`."
     evidence: LastingChange | ConnectionsLeaked = finding.evidence
     if isinstance(evidence, ConnectionsLeaked):
-        title = f"Failed calls to {name} leak connections"
-        failures = count_of(evidence.failed_calls, "failure")
-        symptom = f"{request} had left {evidence.added_connections} more connections open"
-    else:
-        title = f"Repeated errors of {name} exhaust the service"
-        failures = "many failures"
-        waited = format_duration(evidence.deviations.waited_seconds)
-        symptom = f"{describe_deviations(evidence.deviations)}, {waited} after {name} had recovered"
-    return Description(
-        title=title,
-        text=f"After {failures} of {finding.site.call} at {name}, {symptom}.",
-        fix="Release the connection, the response and any slot of a semaphore on every path, as with `finally`.",
-    )
+        leak = f"{request_label(finding.site.request)} had left {evidence.added_connections} more connections open"
+        text = f"After {evidence.failed_calls} {failures}, {leak}."
+        return Description(f"Failed calls to {name} leak connections", text, fix)
+    waited = format_duration(evidence.deviations.waited_seconds)
+    text = f"After many {failures}, {describe_deviations(evidence.deviations)}, {waited} after {name} had recovered."
+    return Description(f"Repeated errors of {name} exhaust the service", text, fix)
 
 
 CHECK = Check(
@@ -184,18 +178,17 @@ def judge_transaction(history: History, profile: RequestProfile, knowledge: Know
 
 def describe_transaction(finding: Finding, dependency: Dependency) -> Description:
     request = request_label(finding.site.request)
-    name = dependency.name
     evidence: TransactionInherited = finding.evidence
-    fault = f"{finding.site.call or name} failed"
+    fault = f"{finding.site.call or dependency.name} failed"
     if evidence.has_late_reply:
         fault = f"the reply to {finding.site.call} came after the client's timeout"
     result = f"committed its {format_names(evidence.committed)}" if evidence.committed else "ran within it"
     return Description(
-        title=f"Leaked transaction when {name} fails",
+        title=f"Leaked transaction when {dependency.name} fails",
         text=f"When {fault}, {request} {describe_outcome(evidence.outcome)} and left its transaction open. "
         f"The next user of the connection {result}.",
-        fix=f"No ROLLBACK reached {name} before the connection was used again. Send ROLLBACK on every path that "
-        "does not commit, and close the connection unless that succeeds.",
+        fix=f"No ROLLBACK reached {dependency.name} before the connection was used again. Send ROLLBACK on every "
+        "path that does not commit, and close the connection unless that succeeds.",
         problem=Problem.LEAKED_TRANSACTION,
     )
 

@@ -99,9 +99,8 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
 def _first_to_keep_silent_connection(dependency: str, knowledge: Knowledge) -> str | None:
     """Return the first request that failed on a held call, but left its connection open and may use it again."""
     for past in knowledge.held_call_trials:
-        if not past.has_pending_call or past.trial.dependency != dependency:
-            continue
-        if not past.outcome.is_good and past.outcome.kind is not OutcomeKind.NO_RESPONSE:
+        has_failed = past.outcome.kind not in (OutcomeKind.GOOD, OutcomeKind.NO_RESPONSE)
+        if has_failed and past.has_pending_call and past.trial.dependency == dependency:
             return past.trial.request
     return None
 
@@ -146,15 +145,12 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
     evidence: LaterRequestsFailed | LastingChange | ServiceExited = finding.evidence
     fault = describe_past_fault(evidence.fault_type, finding.site)
     if isinstance(evidence, ServiceExited):
-        lacks_listener = finding.details.has_unhandled_error_event
-        return Description(
-            title=f"The service exits after a fault at {name}",
-            text=f"After {fault}, the service {describe_exit(evidence.exit_code)}.",
-            fix="Add a listener for the `error` event that ended the process."
-            if lacks_listener
-            else fixes.keep_running(name),
-            problem=Problem.UNHANDLED_ERROR_EVENT if lacks_listener else None,
-        )
+        title = f"The service exits after a fault at {name}"
+        text = f"After {fault}, the service {describe_exit(evidence.exit_code)}."
+        if finding.details.has_unhandled_error_event:
+            fix = "Add a listener for the `error` event that ended the process."
+            return Description(title, text, fix, Problem.UNHANDLED_ERROR_EVENT)
+        return Description(title, text, fixes.keep_running(name))
     title = f"Poor recovery from a fault at {name}: {_CAUSES[finding.cause]}"
     if isinstance(evidence, LastingChange):
         return Description(title, describe_lasting_change(finding), _fix(evidence, name))
@@ -224,12 +220,8 @@ def judge_worker(history: WorkerTrialResult, settings: WorkerSettings) -> Judgme
 def describe_worker(finding: Finding, dependency: Dependency) -> Description:
     result: WorkerTrialResult = finding.evidence
     if result.worker is WorkerState.EXITED:
-        return describe_trials(finding, "The worker exits", _exit_symptom, *_exit_fix(result, dependency))
-    return describe_trials(finding, "The worker takes no more jobs", _stall_symptom, *_stall_fix(result, dependency))
-
-
-def _exit_symptom(result: WorkerTrialResult) -> str:
-    return f"the worker {describe_exit(result.exit_code or 0)}"
+        return describe_trials(finding, "The worker exits", _symptom, *_exit_fix(result, dependency))
+    return describe_trials(finding, "The worker takes no more jobs", _symptom, *_stall_fix(result, dependency))
 
 
 def _exit_fix(result: WorkerTrialResult, dependency: Dependency) -> list[str]:
@@ -240,7 +232,9 @@ def _exit_fix(result: WorkerTrialResult, dependency: Dependency) -> list[str]:
     return [*fix, "If a supervisor restarts the worker, accept the finding."]
 
 
-def _stall_symptom(result: WorkerTrialResult) -> str:
+def _symptom(result: WorkerTrialResult) -> str:
+    if result.worker is WorkerState.EXITED:
+        return f"the worker {describe_exit(result.exit_code or 0)}"
     text = f"the worker kept running, but left new jobs waiting for up to {format_duration(result.waited_seconds)}"
     return f"{text}, and {share_of_jobs(result.not_done, result)} not done" if result.not_done else text
 
@@ -248,11 +242,10 @@ def _stall_symptom(result: WorkerTrialResult) -> str:
 def _stall_fix(result: WorkerTrialResult, dependency: Dependency) -> list[str]:
     if result.is_outside_queue:
         return job_fix(result, dependency)
-    trial = result.trial
     name = queue_label(dependency)
-    if trial.fault is WorkerFault.HALF_OPEN:
+    if result.trial.fault is WorkerFault.HALF_OPEN:
         return [f"Give every call to {name} a timeout, including the blocking fetch, and reconnect when it expires."]
-    if not trial.dependency:
+    if not result.trial.dependency:
         return ["Let the locks and leases of a dead worker expire, so that its successor can take jobs."]
     return [
         f"After any error from {name}, reconnect and start consuming again, with a limited backoff. Let the "

@@ -87,15 +87,14 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         return None
     failing_call = profile.all_calls.get((trial.dependency, trial.call))
     is_connecting = failing_call is None or failing_call.is_setup
-    if is_connecting:
-        attempts = [call for call in calls if call.kind is CallKind.CONNECT]
-    else:
-        attempts = _repeated_calls(calls, profile)
+    connects = [call for call in calls if call.kind is CallKind.CONNECT]
+    attempts = connects if is_connecting else _repeated_calls(calls, profile)
     if len(attempts) < _MIN_ATTEMPTS or statistics.median(_pauses(attempts, calls)) >= _MIN_PAUSE_SECONDS:
         return None
     if is_connecting and knowledge.background.uses(trial.dependency):
         return Gap.UNATTRIBUTED_CALL
-    if is_connecting and not _has_excess_connections(attempts, profile.calls_to(trial.dependency)):
+    usual_connections = _CONNECTIONS_PER_CALL * sum(call.max_count for call in profile.calls_to(trial.dependency))
+    if is_connecting and (not usual_connections or len(attempts) < _MIN_ATTEMPTS * usual_connections):
         return _MAY_BE_SEPARATE_CALLS
     duration = attempts[-1].started_at - attempts[0].started_at
     return Weakness(harms.FAULT_AMPLIFIED, RapidRetries(len(attempts), duration), "rapid_retries")
@@ -119,12 +118,6 @@ def _repeated_calls(calls: Sequence[Call], profile: RequestProfile) -> list[Call
         repetitions >= _MIN_ATTEMPTS * normal.max_repetitions or len(attempts) >= _MIN_ATTEMPTS * normal.max_count
     )
     return attempts if is_storm else []
-
-
-def _has_excess_connections(attempts: Sequence[Call], normal_calls: Sequence[DistinctCall]) -> bool:
-    """Return whether there are far more attempts to connect than the request has calls."""
-    expected = _CONNECTIONS_PER_CALL * sum(call.max_count for call in normal_calls)
-    return expected > 0 and len(attempts) >= _MIN_ATTEMPTS * expected
 
 
 def _pauses(attempts: Sequence[Call], calls: Sequence[Call]) -> list[float]:

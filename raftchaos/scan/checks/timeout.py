@@ -17,7 +17,6 @@ from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Pla
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, NotTested
-from raftchaos.scan.model.outcomes import OutcomeKind
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.trials import Procedure, Stage
@@ -44,32 +43,28 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
         yield Gap.NOT_SAMPLED
     else:
         yield from faults.held_calls(profile, call)
-        if (
-            not profile.is_batch_job
-            and profile.is_first_call(call)
-            and _timeouts_may_add_up(profile, call.dependency, knowledge)
-        ):
+        if profile.is_first_call(call) and _timeouts_may_add_up(profile, call.dependency, knowledge):
             yield faults.hang(profile, call.dependency)
 
 
 def _timeouts_may_add_up(profile: RequestProfile, dependency: str, knowledge: Knowledge) -> bool:
     """Return whether each call has a timeout, but the request tries so often that it may still wait too long."""
+    if profile.is_batch_job:
+        return False
     past_trials = knowledge.past_trials(profile.name, dependency)
     held = [past for past in past_trials if past.trial.procedure is Procedure.HOLD]
     # A request that needs the dependency, yet survives a held call, has tried again. It may do so without limit.
     is_required = any(past.trial.stage is Stage.OUTAGE and not past.outcome.is_good for past in past_trials)
     if is_required and any(past.outcome.is_good for past in held):
         return True
-    waits = [past.seconds for past in held]
-    attempts = [past.affected_calls for past in past_trials if past.trial.has_fault("reset_peer")]
-    if not waits or not attempts:
-        return False
-    return max(waits) < knowledge.settings.timeout_seconds <= max(waits) * max(attempts)
+    wait = max((past.seconds for past in held), default=0.0)
+    attempts = max((past.affected_calls for past in past_trials if past.trial.has_fault("reset_peer")), default=0)
+    return wait < knowledge.settings.timeout_seconds <= wait * attempts
 
 
 def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
     trial = history.trial
-    if history.outcome.kind is not OutcomeKind.NO_RESPONSE:
+    if history.has_response:
         return None
     if history.seconds < knowledge.settings.timeout_seconds + profile.seconds:
         return Gap.NO_OUTCOME

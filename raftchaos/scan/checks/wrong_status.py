@@ -17,7 +17,6 @@ from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Pla
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap
-from raftchaos.scan.model.outcomes import OutcomeKind
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
 from raftchaos.scan.model.trials import Procedure
 from raftchaos.scan.planning import faults
@@ -46,7 +45,7 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
 
 
 def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
-    if history.outcome.kind is OutcomeKind.NO_RESPONSE:
+    if not history.has_response:
         return Gap.NO_OUTCOME
     status = history.outcome.status
     normal_status = profile.outcome.status
