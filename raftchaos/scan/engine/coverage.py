@@ -23,7 +23,7 @@ from raftchaos.scan.model.cases import AnyTrial, Case, Exemption, Gap, NotApplic
 from raftchaos.scan.results.replay_id import Replay
 from raftchaos.scan.results.same_cause import join_same_cause
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, harm_rank, severity_rank
-from raftchaos.scan.wording.sentences import describe_guess
+from raftchaos.scan.wording.sentences import describe_guess, without_backticks
 
 
 def fingerprint(check: BaseCheck, trial: AnyTrial, weakness: Weakness) -> str:
@@ -211,6 +211,7 @@ def _finding(
     )
     by_name = {dependency.name: dependency for dependency in dependencies}
     dependency = by_name.get(finding.dependency, Dependency(finding.dependency, protocol=""))
+    dependency = replace(dependency, name=without_backticks(dependency.name))  # In a fix, backticks enclose code.
     fallback = Description(finding.fingerprint, check.summary, "Correct the check's `describe`, which has failed.")
     description = errors.call(check, lambda: check.describe(finding, dependency), fallback)
     if weakness.guess is not None:

@@ -9,7 +9,7 @@ from raftchaos.experiments.report.text import count_of, format_count
 from raftchaos.experiments.results.scan_report import TrialTable
 from raftchaos.scan.history.jobs import WorkerFault, WorkerState, WorkerTrialResult
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, ScanResult
-from raftchaos.scan.wording.sentences import paragraph, site_label, without_backticks
+from raftchaos.scan.wording.sentences import paragraph, site_label
 
 _EVENTS: Final = {
     WorkerFault.RESTART: "a restart of {}",
@@ -52,12 +52,12 @@ def share_of_jobs(count: int, result: WorkerTrialResult) -> str:
 
 def queue_label(dependency: Dependency) -> str:
     """Return the name of a dependency for use in a fix. The trials that end the worker have none."""
-    return without_backticks(dependency.name) or "the queue"
+    return dependency.name or "the queue"
 
 
 def job_fix(result: WorkerTrialResult, dependency: Dependency) -> list[str]:
     """Return the sentences of the fix for a fault at a dependency that only jobs use."""
-    name = without_backticks(dependency.name)
+    name = dependency.name
     sentences = [
         f"The jobs call {name}, but do not come from it. Let the queue retry a job that has failed, with a new "
         "connection and for longer than an outage lasts, as with `autoretry_for` in Celery."
