@@ -38,14 +38,15 @@ NO_WORKER: Final = NotTested(
 
 def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
     history = comparison.history
-    if not history.outcome.is_good or history.affected_calls[0].outcome is not CallOutcome.ANSWERED:
+    held = history.affected_calls[0]
+    if not history.outcome.is_good or held.outcome is not CallOutcome.ANSWERED:
         return UNKNOWN_RESULT
     assert history.hold is not None, "the trial has taken effect"
     if not any(is_job(call) and call.started_at < history.hold.released_at for call in history.trace):
         return None
-    missing = comparison.missing()
+    missing = comparison.missing() or comparison.missing_job_writes(held, history.hold.released_at)
     if certain(missing):
-        return replace(weakness_of(comparison, certain(missing), grace_seconds=settings.recovery_seconds), call=None)
+        return replace(weakness_of(comparison, missing, grace_seconds=settings.recovery_seconds), call=None)
     has_later_work = any(write.seconds_after_response is not None for write in comparison.baseline.profile.effect)
     return note_on(comparison, missing) if has_later_work else NO_WORKER
 

@@ -21,20 +21,14 @@ from msgspec import structs
 
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, WriteOperation
 from raftchaos.scan.checks.framework.check import Judgment, Weakness
-from raftchaos.scan.checks.framework.repetition_check import (
-    CATCH_UP_SECONDS,
-    RepetitionAnomalies,
-    note_on,
-    repetition_check,
-    weakness_of,
-)
+from raftchaos.scan.checks.framework.repetition_check import RepetitionAnomalies, note_on, repetition_check, weakness_of
 from raftchaos.scan.checks.framework.repetition_wording import (
     IDEMPOTENCY_KEY_FIX,
     describe_anomalies,
     repeated_action,
     subject_of,
 )
-from raftchaos.scan.history.anomalies import Anomaly, AnomalyKind, Comparison, certain, doubted, usual_write
+from raftchaos.scan.history.anomalies import Anomaly, AnomalyKind, Comparison, certain, doubted
 from raftchaos.scan.history.baseline import route_of
 from raftchaos.scan.history.classifier import words_of
 from raftchaos.scan.history.copies import SecondCopy, is_server_error
@@ -93,7 +87,6 @@ def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
     if history.hold.second_copy is SecondCopy.NOT_STARTED:
         return Gap.ONE_AT_A_TIME
     held = history.affected_calls[0]
-    has_timed_out = any(call.outcome is CallOutcome.CLIENT_CLOSED for call in history.trace)
     if history.responded_at < history.hold.released_at or held.outcome is CallOutcome.CLIENT_CLOSED:
         return GAVE_UP
     outcomes = [copy.outcome for copy in history.copies]
@@ -103,7 +96,7 @@ def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
     if not all(outcome.is_good for outcome in outcomes):  # The loser may keep a record of its attempt.
         anomalies = doubted(anomalies, comparison.is_pending_record)
     missing = comparison.missing() if any(outcome.is_good for outcome in outcomes) else []
-    lesser_anomalies = [*comparison.unusual_rows(), *comparison.unbalanced(), *missing]
+    lesser_anomalies = [*comparison.unbalanced(), *missing]
     second_status = comparison.baseline.second_status
     is_refused_in_sequence = (second_status or 0) >= HTTPStatus.BAD_REQUEST
     shared_write = _write_of_both_winners(comparison) if is_refused_in_sequence else None
@@ -114,14 +107,14 @@ def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
     rejected = _rejected_call(comparison)
     is_overwrite = shared_write is not None and not (_is_insert(shared_write) and certain(anomalies))
     is_lost_edit = is_overwrite and second_status == HTTPStatus.PRECONDITION_FAILED
-    weaknesses = [weakness_of(comparison, certain(anomalies))] if certain(anomalies) else []
+    weaknesses = [weakness_of(comparison, anomalies)] if certain(anomalies) else []
     if certain(lesser_anomalies):
-        weaknesses.append(weakness_of(comparison, certain(lesser_anomalies), harms.WORK_UNEVEN, CATCH_UP_SECONDS))
+        weaknesses.append(weakness_of(comparison, lesser_anomalies, harms.WORK_UNEVEN))
     if is_lost_edit:
-        weakness = replace(weakness_of(comparison, certain(anomalies)), severity=harms.DATA_LOST, call=shared_write)
+        weakness = replace(weakness_of(comparison, anomalies), severity=harms.DATA_LOST, call=shared_write)
     elif weaknesses:
         weakness = min(weaknesses, key=lambda each: severity_rank(each.severity))
-    elif _has_unhandled_error(comparison, rejected) and not has_timed_out:
+    elif _has_unhandled_error(comparison, rejected):
         usual_calls = (call for call in profile.last_calls if rejected and call_key(call) == call_key(rejected))
         weakness = replace(weakness_of(comparison, (), harms.PASSING_ERROR), call=next(usual_calls, None))
     elif shared_write is not None:
@@ -186,7 +179,8 @@ def _is_insert(write: Call) -> bool:
 
 def _has_unhandled_error(comparison: Comparison, rejected: Call | None) -> bool:
     """Return whether only a race causes a server error. Without a violation, a status such as 503 asks for a retry."""
-    if any(is_server_error(run.second_outcome) for run in comparison.baseline.runs):
+    has_timed_out = any(call.outcome is CallOutcome.CLIENT_CLOSED for call in comparison.history.trace)
+    if has_timed_out or any(is_server_error(run.second_outcome) for run in comparison.baseline.runs):
         return False
     statuses = [copy.outcome.status for copy in comparison.history.copies if is_server_error(copy.outcome)]
     has_violation = rejected is not None and rejected.violation is not None
@@ -209,7 +203,7 @@ def _rank(anomaly: Anomaly, comparison: Comparison, checks: Sequence[StaleRead])
         # Documents and totals are usually derived from a plain number, as `total_qty` is from `qty`.
         return (0, anomaly.is_document, len(words_of(quantity.column or "")))
     # What precedes the last check only prepares the work, as an address does. An order is single, unlike its lines.
-    write = usual_write(comparison.baseline.profile, quantity)
+    write = comparison.baseline.usual_write(quantity)
     return (1, write is None or any(check.read.id > write.id for check in checks), abs(anomaly.expected_count or 1))
 
 

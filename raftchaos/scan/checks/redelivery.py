@@ -41,7 +41,7 @@ def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
 
     anomalies = doubted(comparison.duplicates(1), may_be_intended)
     if certain(anomalies):
-        return weakness_of(comparison, certain(anomalies))
+        return weakness_of(comparison, anomalies)
     second = comparison.history.copies[-1].outcome
     if baseline.second_status == second.status == HTTPStatus.INTERNAL_SERVER_ERROR:
         return weakness_of(comparison, (), harms.PASSING_ERROR)

@@ -16,13 +16,7 @@ from typing import Final
 from raftchaos.common.records.record import Texts
 from raftchaos.common.text import format_names
 from raftchaos.scan.checks.framework.check import Evidence, Judgment, Weakness
-from raftchaos.scan.checks.framework.repetition_check import (
-    CATCH_UP_SECONDS,
-    RepetitionAnomalies,
-    note_on,
-    repetition_check,
-    weakness_of,
-)
+from raftchaos.scan.checks.framework.repetition_check import RepetitionAnomalies, note_on, repetition_check, weakness_of
 from raftchaos.scan.checks.framework.repetition_wording import describe_anomalies, repeated_action
 from raftchaos.scan.history.anomalies import AnomalyKind, Comparison, certain, doubted
 from raftchaos.scan.history.effects import Effects, names_of
@@ -53,7 +47,7 @@ def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
     missing = doubted(comparison.missing(), lambda _: _returns_to_savepoint(history))
     anomalies = [*comparison.duplicates(1), *missing]
     if certain(anomalies):
-        weakness = weakness_of(comparison, certain(anomalies), grace_seconds=CATCH_UP_SECONDS)
+        weakness = weakness_of(comparison, anomalies)
         return replace(weakness, symptom_of=("swallowed_error", "partial_write") if certain(missing) else ())
     profile = comparison.baseline.profile
     single_keys = {call_key(call) for call in profile.last_calls if not call.in_transaction}

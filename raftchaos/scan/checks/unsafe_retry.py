@@ -18,34 +18,32 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from functools import partial
 from http import HTTPStatus
 from typing import Final
 
+from raftchaos.experiments.report.text import format_duration
 from raftchaos.proxy.results.calls import Call, CallOutcome, ConditionKind
 from raftchaos.scan.checks.framework.check import Judgment, Weakness
-from raftchaos.scan.checks.framework.repetition_check import (
-    CATCH_UP_SECONDS,
-    RepetitionAnomalies,
-    is_expected_again,
-    note_on,
-    repetition_check,
-    weakness_of,
+from raftchaos.scan.checks.framework.repetition_check import RepetitionAnomalies, note_on, repetition_check, weakness_of
+from raftchaos.scan.checks.framework.repetition_wording import (
+    AFTER_COMMIT_FIX,
+    IDEMPOTENCY_KEY_FIX,
+    describe_anomalies,
+    repeated_action,
 )
-from raftchaos.scan.checks.framework.repetition_wording import describe_retry
-from raftchaos.scan.history.anomalies import Comparison, certain, doubted
+from raftchaos.scan.history.anomalies import AnomalyKind, Comparison, certain, doubted
 from raftchaos.scan.history.baseline import MAX_LEASE_SECONDS
 from raftchaos.scan.history.classifier import sets_deadline
 from raftchaos.scan.history.copies import is_accepted, is_temporary_failure
 from raftchaos.scan.history.effects import Effects
-from raftchaos.scan.history.totals import TotalEffect
+from raftchaos.scan.history.totals import Measure, TotalEffect
 from raftchaos.scan.history.writes import resource_of
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import NotApplicable, NotTested
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning import repetitions
-from raftchaos.scan.results.scan_result import Dependency, Description, Finding
-from raftchaos.scan.wording.sentences import describe_outcome
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
+from raftchaos.scan.wording.sentences import describe_outcome, paragraph, request_label, without_backticks
 
 _ERASING_COMMANDS: Final = ("DROP", "TRUNCATE", "FLUSH")
 
@@ -80,21 +78,19 @@ def judge_retry(comparison: Comparison, settings: ScanSettings) -> Judgment:
             return STILL_PENDING
         if not is_accepted(last) and (excuse := _excuse_for_refusal(comparison)) is not None:
             return excuse
-        grace_seconds = settings.recovery_seconds if is_temporary_failure(last) else CATCH_UP_SECONDS
+        grace_seconds = settings.recovery_seconds if is_temporary_failure(last) else 0.0
         # What blocks the retries may still expire after the scan has stopped waiting.
-        weakness = weakness_of(
-            comparison, certain(missing), harms.WORK_UNEVEN if is_blocked else harms.DATA_LOST, grace_seconds
-        )
+        weakness = weakness_of(comparison, missing, harms.WORK_UNEVEN if is_blocked else harms.DATA_LOST, grace_seconds)
         if comparison.history.affected_calls[0].is_message:  # Its error is what the service has to handle.
             weakness = replace(weakness, call=None)
         return replace(weakness, cause=f"{weakness.cause}:unfinished", symptom_of=("partial_write",))
 
-    duplicates = doubted(comparison.duplicates(len(copies)), partial(is_expected_again, comparison))
+    duplicates = doubted(comparison.duplicates(len(copies)), comparison.is_expected_again)
     unbalanced = comparison.unbalanced()
     if certain(duplicates):
-        weakness = weakness_of(comparison, certain(duplicates))
+        weakness = weakness_of(comparison, duplicates)
     elif certain(unbalanced):
-        weakness = weakness_of(comparison, unbalanced, harms.WORK_UNEVEN, CATCH_UP_SECONDS)
+        weakness = weakness_of(comparison, unbalanced, harms.WORK_UNEVEN)
     else:
         return note_on(comparison, [*missing, *duplicates, *unbalanced])
     is_outside = all(anomaly.quantity.is_outside for anomaly in certain([*duplicates, *unbalanced]))
@@ -154,12 +150,50 @@ def judge_crash(comparison: Comparison, settings: ScanSettings) -> Judgment:
 def describe(finding: Finding, dependency: Dependency) -> Description:
     evidence: RepetitionAnomalies = finding.evidence
     call = finding.site.call
-    if evidence.fault_type == "blackhole":  # It holds the reply until the service is killed.
-        interruption = f"The service was killed after the request had sent {call} to {dependency.name}."
-        return describe_retry(finding, "A retry after a crash", interruption)
     failure = "got no reply from" if evidence.fault_type == "lose_reply" else "failed at"
-    outcome = describe_outcome(evidence.outcomes[0])
-    return describe_retry(finding, "A retry", f"When {call} {failure} {dependency.name}, the request {outcome}.")
+    interruption = f"When {call} {failure} {dependency.name}, the request {describe_outcome(evidence.outcomes[0])}."
+    is_crash = evidence.fault_type == "blackhole"  # It holds the reply until the service is killed.
+    if is_crash:
+        interruption = f"The service was killed after the request had sent {call} to {dependency.name}."
+    request = without_backticks(request_label(finding.site.request))
+    last = evidence.outcomes[-1]
+    first = next(iter(evidence.anomalies), None)
+    reaction = f"Sent again, it {describe_outcome(last)}."
+    fix = "Make the writes that belong together in one transaction, so that a failure leaves none of them."
+    problem: Problem | None = Problem.SINGLE_TRANSACTION
+    advised = None if first is None else first.quantity.dependency
+    if first is None or first.kind in (AnomalyKind.MISSING, AnomalyKind.OVERWRITTEN):
+        harm = "does not finish the work"
+        if is_temporary_failure(last):
+            reaction = f"Its retries still {describe_outcome(last)} after {format_duration(evidence.watched_seconds)}."
+        if first is None or (is_temporary_failure(last) and last.status != evidence.serial_outcome.status):
+            harm = "stays blocked"
+            fix += " If the request first takes a lock, or claims its idempotency key, let that expire soon."
+            problem = None
+        elif finding.dependency != first.quantity.dependency or first.quantity.is_outside:
+            fix = (
+                "No transaction spans both servers. Let a retry continue where the first attempt has stopped, or write "
+                "the outside call to an outbox table in the same transaction as the data, and let a worker send it."
+            )
+            problem = None
+    elif first.kind is AnomalyKind.UNBALANCED:
+        harm = "repeats only a part of the work"
+    else:
+        harm = f"duplicates {repeated_action(first.quantity)}"
+        if first.quantity.measure is Measure.CALLS:
+            fix = IDEMPOTENCY_KEY_FIX
+            problem = Problem.IDEMPOTENCY_KEY
+        elif first.quantity.measure is Measure.MESSAGES:
+            fix = AFTER_COMMIT_FIX
+            problem = Problem.EFFECT_AFTER_COMMIT
+            advised = None
+    return Description(
+        title=f"{'A retry after a crash' if is_crash else 'A retry'} {harm}: {request}",
+        text=paragraph(interruption, reaction, describe_anomalies(evidence.anomalies)),
+        fix=fix,
+        problem=problem,
+        advised_dependency=advised,
+    )
 
 
 CHECK = repetition_check(

@@ -24,7 +24,7 @@ from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect, WrittenValue
 from raftchaos.scan.history.writes import is_job, resource_of, stored_writes
-from raftchaos.scan.model.profiles import RequestProfile, call_key
+from raftchaos.scan.model.profiles import call_key
 from raftchaos.scan.model.roles import Basis, Role
 from raftchaos.scan.model.trials import Procedure
 
@@ -72,14 +72,6 @@ def doubted(anomalies: Iterable[Anomaly], is_doubtful: Callable[[Quantity], bool
     return [replace(each, is_doubtful=each.is_doubtful or is_doubtful(each.quantity)) for each in anomalies]
 
 
-def usual_write(profile: RequestProfile, quantity: Quantity) -> Call | None:
-    """Return the write of a normal send that determines a quantity."""
-    writes = TotalEffect(stored_writes(profile.last_calls)).writes.get(quantity)
-    if not writes:
-        return None
-    return writes[-1] if quantity.measure is Measure.VALUE else writes[0]
-
-
 class Comparison:
     """The total effect of a trial beside the baseline of its request."""
 
@@ -120,14 +112,6 @@ class Comparison:
             if self._is_applied_again(column, copy_count):
                 yield Anomaly(AnomalyKind.DUPLICATE, column, is_doubtful=self.baseline.may_grow(column))
 
-    def unusual_rows(self) -> Iterator[Anomaly]:
-        """Yield the new rows in the tables that serial runs only update."""
-        for table in dict.fromkeys(column.table for column in self._columns):
-            rows = Quantity(Measure.ROWS, *table)
-            is_usual = any(rows in run.twice.writes or rows in run.twice.uncountable for run in self.baseline.runs)
-            if self.total.counts[rows] > 0 and not is_usual:
-                yield Anomaly(AnomalyKind.DUPLICATE, rows, self.total.counts[rows], 0)
-
     def has_stored_data(self, effect: TotalEffect) -> bool:
         """Return whether some writes include any of the request's own data in a database."""
         own = (each for each in (*self._usual_counts, *self._columns) if not self.baseline.is_incidental(each))
@@ -151,35 +135,25 @@ class Comparison:
         anomalies += [Anomaly(AnomalyKind.OVERWRITTEN, column) for column in self._columns if self._is_undone(column)]
         anomalies.sort(key=lambda anomaly: self.baseline.once.writes[anomaly.quantity][-1].id)
         if self.history.trial.procedure is Procedure.COMMIT_LATE:
-            return anomalies or self._missing_job_writes()
+            return anomalies
         anomalies = doubted(anomalies, self._follows_response)
         return [anomaly for anomaly in anomalies if anomaly.quantity not in self._optional]
 
-    def _missing_job_writes(self) -> list[Anomaly]:
+    def missing_job_writes(self, held: Call, released_at: float) -> list[Anomaly]:
         """Return what has followed the job in only some serial runs, if a worker has looked for its data too early.
 
         A worker that sometimes overtakes the commit without any fault has no work on which all runs agree.
         """
-        hold = self.history.hold
-        if hold is None or not self.history.affected_calls:
-            return []
-        held = self.history.affected_calls[0]
+        baseline = self.baseline
         trace = self.history.trace
         tables = {resource_of(call) for call in trace if call.id <= held.id and call.kind is CallKind.WRITE}
-        early_calls = (
-            call for call in trace if call.connection != held.connection and call.started_at < hold.released_at
-        )
-        if not any(call.proxy == held.proxy and resource_of(call) in tables for call in early_calls):
+        early_calls = (call for call in trace if call.started_at < released_at and call.proxy == held.proxy)
+        if not any(call.connection != held.connection and resource_of(call) in tables for call in early_calls):
             return []
-        known_keys = self.baseline.foreign_writes.union(map(call_key, self.total.all_writes))
-        absent = TotalEffect(
-            write
-            for run in self.baseline.runs
-            for write in run.writes_after_jobs()
-            if call_key(write) not in known_keys
-            and not self.baseline.classifier.classify(write, self.baseline.profile).role.may_be_lost
-        )
-        return [Anomaly(AnomalyKind.MISSING, quantity, 0, 1) for quantity in absent.writes]
+        known_keys = baseline.foreign_writes.union(map(call_key, self.total.all_writes))
+        writes = (each for run in baseline.runs for each in run.writes_after_jobs() if call_key(each) not in known_keys)
+        absent = (each for each in writes if not baseline.classifier.classify(each, baseline.profile).role.may_be_lost)
+        return [Anomaly(AnomalyKind.MISSING, quantity, 0, 1) for quantity in TotalEffect(absent).writes]
 
     def unbalanced(self) -> list[Anomaly]:
         """Return a quantity that was doubled and one that was not, if two copies in sequence double both."""
@@ -234,7 +208,7 @@ class Comparison:
         rows = anomaly.quantity
         failures = [copy.outcome.status for copy in self.history.copies if not copy.outcome.is_good]
         is_surplus = anomaly.kind is AnomalyKind.DUPLICATE and rows.measure is Measure.ROWS and bool(failures)
-        write = usual_write(baseline.profile, rows)
+        write = baseline.usual_write(rows)
         if not is_surplus or write is None or baseline.classifier.classify_table(rows.name).basis is not Basis.GUESS:
             return False
         calls = [call for call in baseline.profile.last_calls if call.id > write.id]
@@ -246,6 +220,17 @@ class Comparison:
             for other, count in later.counts.items()
             if other.measure is Measure.ROWS and other != rows and self.total.counts[other] == count > 0
         )
+
+    def is_expected_again(self, quantity: Quantity) -> bool:
+        """Return whether even a careful service repeats a write when its request is retried."""
+        if quantity.measure is not Measure.MESSAGES:
+            is_best_effort = quantity in self.baseline.optional and quantity.measure is Measure.COUNTER
+            return is_best_effort or self.is_pending_record(quantity)
+        # A message about committed data is delivered at least once: sending it and recording that are two steps.
+        message = self.total.writes[quantity][0]
+        earlier_calls = (call for call in self.history.trace if call.id < message.id)
+        is_unconfirmed = message.proxy == self.history.trial.dependency
+        return is_unconfirmed or self.has_stored_data(TotalEffect(stored_writes(earlier_calls)))
 
     def _follows_response(self, quantity: Quantity) -> bool:
         return call_key(self.baseline.once.writes[quantity][-1]) in LaterWork.of(self.baseline.profile).writes

@@ -172,6 +172,11 @@ class Baseline:
         """Return the first write of a quantity that a single copy has."""
         return self.once.writes[quantity][0]
 
+    def usual_write(self, quantity: Quantity) -> Call | None:
+        """Return the write of the profile that determines a quantity. The report can show the line of such a call."""
+        writes = TotalEffect(stored_writes(self.profile.last_calls)).writes[quantity]
+        return next(reversed(writes) if quantity.measure is Measure.VALUE else iter(writes), None)
+
     def role_of(self, quantity: Quantity) -> Role:
         """Return the role of a quantity. A column has its own, unless its whole table is incidental or a queue."""
         if quantity not in self.once.writes:
@@ -190,10 +195,6 @@ class Baseline:
         """Return whether each attempt may add to a quantity, as to a log, a queue, or a sequence with gaps."""
         is_sequence = (*quantity.table, quantity.column) in self.profile.sequences
         return is_sequence or self.is_incidental(quantity) or self.role_of(quantity) is Role.QUEUE
-
-    def is_history(self, quantity: Quantity) -> bool:
-        """Return whether a quantity is a history of changes."""
-        return self.role_of(quantity) is Role.HISTORY
 
     def _is_own(self, quantity: Quantity) -> bool:
         """Return whether every run has a quantity as lasting data of this request."""

@@ -10,22 +10,24 @@ from raftchaos.common.records.record import Finite, Text
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import WriteOperation
 from raftchaos.scan.checks.framework.check import SERVICE_EXITED, Check, Evidence, Judgment, Weakness
-from raftchaos.scan.history.anomalies import Anomaly, AnomalyKind, Comparison, usual_write
+from raftchaos.scan.history.anomalies import Anomaly, AnomalyKind, Comparison, certain
 from raftchaos.scan.history.requests import History
-from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect
-from raftchaos.scan.history.writes import is_job, stored_writes
+from raftchaos.scan.history.totals import Measure
+from raftchaos.scan.history.writes import is_job
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, NotTested
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import RequestProfile
+from raftchaos.scan.model.roles import Role
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.model.trials import Procedure
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Damage, Dependency, Description, Finding, severity_rank
 
-CATCH_UP_SECONDS: Final = 3.0
+_CATCH_UP_SECONDS: Final = 3.0
 """How long a reproduction waits for background work to complete what a request has left unfinished."""
+_UNFINISHED_KINDS: Final = (AnomalyKind.MISSING, AnomalyKind.UNBALANCED, AnomalyKind.OVERWRITTEN)
 _DOUBTFUL_DIFFERENCE: Final = "may_be_harmless_difference"
 _TOLERATED_DIFFERENCE: Final = "tolerated_difference"
 
@@ -96,13 +98,7 @@ def note_on(comparison: Comparison, anomalies: Sequence[Anomaly]) -> NotTested |
     """Return the note that doubtful anomalies get in place of a finding, or None if there are none."""
     if not anomalies:
         return None
-    is_tolerated_imbalance = _is_tolerated_imbalance(anomalies)
-    undecided = [
-        anomaly
-        for anomaly in anomalies
-        if not (is_tolerated_imbalance and anomaly.kind is AnomalyKind.UNBALANCED)
-        and not _is_tolerated(anomaly, comparison)
-    ]
+    undecided = [anomaly for anomaly in anomalies if not _is_tolerated(anomaly, comparison)]
     name = (undecided or anomalies)[0].quantity.name
     return NotTested(
         _DOUBTFUL_DIFFERENCE if undecided else _TOLERATED_DIFFERENCE,
@@ -111,21 +107,16 @@ def note_on(comparison: Comparison, anomalies: Sequence[Anomaly]) -> NotTested |
     )
 
 
-def _is_tolerated_imbalance(anomalies: Sequence[Anomaly]) -> bool:
-    """Return whether an outside write does not match the rest, unless there is a call too many, such as a charge."""
-    unbalanced = [anomaly for anomaly in anomalies if anomaly.kind is AnomalyKind.UNBALANCED]
-    doubled = (anomaly.quantity for anomaly in unbalanced if anomaly.count == anomaly.expected_count)
-    has_repeated_call = any(quantity.measure is Measure.CALLS for quantity in doubled)
-    return any(anomaly.quantity.is_outside for anomaly in unbalanced) and not has_repeated_call
-
-
 def _is_tolerated(anomaly: Anomaly, comparison: Comparison) -> bool:
     """Return whether an anomaly is a finding in no run: as in a log, a sequence, or what any retry repeats."""
     quantity = anomaly.quantity
+    if anomaly.kind is AnomalyKind.UNBALANCED:  # An outside write may lag behind, but a charge must not be doubled.
+        doubled, single = (each.quantity for each in comparison.unbalanced())
+        return (doubled.is_outside or single.is_outside) and doubled.measure is not Measure.CALLS
     if anomaly.kind is AnomalyKind.DUPLICATE:
         is_resent = comparison.history.trial.procedure in (Procedure.RETRY, Procedure.CRASH, Procedure.REDELIVER)
         is_expected = is_job(comparison.baseline.first_write(quantity)) or comparison.baseline.may_grow(quantity)
-        return is_expected or (is_resent and is_expected_again(comparison, quantity))
+        return is_expected or (is_resent and comparison.is_expected_again(quantity))
     return comparison.baseline.is_incidental(quantity)
 
 
@@ -135,10 +126,11 @@ def weakness_of(
     max_severity: Severity = harms.DATA_LOST,
     grace_seconds: float = 0.0,
 ) -> Weakness:
-    """Return a weakness at the write of the most severe anomaly. Without any, it has `max_severity`."""
+    """Return a weakness at the write of the most severe certain anomaly. Without any, it has `max_severity`."""
     history = comparison.history
-    profile = comparison.baseline.profile
-    anomalies = sorted(anomalies, key=lambda anomaly: severity_rank(_severity_of(anomaly, comparison)))
+    anomalies = sorted(certain(anomalies), key=lambda anomaly: severity_rank(_severity_of(anomaly, comparison)))
+    if any(anomaly.kind in _UNFINISHED_KINDS for anomaly in anomalies):
+        grace_seconds = grace_seconds or _CATCH_UP_SECONDS
     severity = max([max_severity, *(_severity_of(anomaly, comparison) for anomaly in anomalies[:1])], key=severity_rank)
     evidence = RepetitionAnomalies(
         anomalies=tuple(anomalies),
@@ -147,26 +139,14 @@ def weakness_of(
         fault_type=next((fault.type for fault in history.trial.faults), None),
         watched_seconds=grace_seconds,
     )
-    call = usual_write(profile, anomalies[0].quantity) if anomalies else None
+    call = comparison.baseline.usual_write(anomalies[0].quantity) if anomalies else None
     damage = Damage(tuple(dict.fromkeys(anomaly.quantity.name for anomaly in anomalies)))
     return Weakness(severity, evidence, comparison.baseline.action, grace_seconds, call=call, damage=damage)
 
 
 def _severity_of(anomaly: Anomaly, comparison: Comparison) -> Severity:
-    if comparison.baseline.is_history(anomaly.quantity):
+    if comparison.baseline.role_of(anomaly.quantity) is Role.HISTORY:
         return harms.RECORD_WRONG
     if comparison.is_unused_row(anomaly):
         return harms.UNUSED_ROW
     return harms.SIDE_EFFECT_WRONG if anomaly.quantity.measure is Measure.MESSAGES else harms.DATA_CONTRADICTORY
-
-
-def is_expected_again(comparison: Comparison, quantity: Quantity) -> bool:
-    """Return whether even a careful service repeats a write when its request is retried."""
-    if quantity.measure is not Measure.MESSAGES:
-        is_best_effort = quantity in comparison.baseline.optional and quantity.measure is Measure.COUNTER
-        return is_best_effort or comparison.is_pending_record(quantity)
-    # A message about committed data is delivered at least once: sending it and recording that are two steps.
-    message = comparison.total.writes[quantity][0]
-    earlier_calls = (call for call in comparison.history.trace if call.id < message.id)
-    is_unconfirmed = message.proxy == comparison.history.trial.dependency
-    return is_unconfirmed or comparison.has_stored_data(TotalEffect(stored_writes(earlier_calls)))

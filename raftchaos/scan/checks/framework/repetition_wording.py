@@ -6,14 +6,11 @@ from collections.abc import Sequence
 from typing import Final, assert_never
 
 from raftchaos.common.text import format_names
-from raftchaos.experiments.report.text import count_of, format_duration
+from raftchaos.experiments.report.text import count_of
 from raftchaos.proxy.results.calls import SMTP_MESSAGE_CALL
-from raftchaos.scan.checks.framework.repetition_check import RepetitionAnomalies
 from raftchaos.scan.history.anomalies import Anomaly, AnomalyKind
-from raftchaos.scan.history.copies import is_temporary_failure
 from raftchaos.scan.history.totals import Measure, Quantity
-from raftchaos.scan.results.scan_result import Description, Finding, Problem
-from raftchaos.scan.wording.sentences import describe_outcome, paragraph, request_label, without_backticks
+from raftchaos.scan.wording.sentences import without_backticks
 
 IDEMPOTENCY_KEY_FIX: Final = (
     "Give the call an idempotency key that is the same in every attempt, such as the ID of the order."
@@ -90,52 +87,3 @@ def _amount(anomaly: Anomaly) -> str:
         return count_of(count, "mail")
     noun = "call" if quantity.measure is Measure.CALLS else "message"
     return f"{count_of(count, noun)} to {quantity.dependency} ({quantity.name})"
-
-
-def describe_retry(finding: Finding, retry: str, interruption: str) -> Description:
-    """Describe the result of `judge_retry`.
-
-    Args:
-        retry: The subject of the title, such as "A retry".
-        interruption: The sentence that says how the first copy has ended.
-    """
-    evidence: RepetitionAnomalies = finding.evidence
-    request = without_backticks(request_label(finding.site.request))
-    last = evidence.outcomes[-1]
-    first = next(iter(evidence.anomalies), None)
-    reaction = f"Sent again, it {describe_outcome(last)}."
-    fix = "Make the writes that belong together in one transaction, so that a failure leaves none of them."
-    problem: Problem | None = Problem.SINGLE_TRANSACTION
-    dependency = None if first is None else first.quantity.dependency
-    if first is None or first.kind in (AnomalyKind.MISSING, AnomalyKind.OVERWRITTEN):
-        harm = "does not finish the work"
-        if is_temporary_failure(last):
-            reaction = f"Its retries still {describe_outcome(last)} after {format_duration(evidence.watched_seconds)}."
-        if first is None or (is_temporary_failure(last) and last.status != evidence.serial_outcome.status):
-            harm = "stays blocked"
-            fix += " If the request first takes a lock, or claims its idempotency key, let that expire soon."
-            problem = None
-        elif finding.dependency != first.quantity.dependency or first.quantity.is_outside:
-            fix = (
-                "No transaction spans both servers. Let a retry continue where the first attempt has stopped, or write "
-                "the outside call to an outbox table in the same transaction as the data, and let a worker send it."
-            )
-            problem = None
-    elif first.kind is AnomalyKind.UNBALANCED:
-        harm = "repeats only a part of the work"
-    else:
-        harm = f"duplicates {repeated_action(first.quantity)}"
-        if first.quantity.measure is Measure.CALLS:
-            fix = IDEMPOTENCY_KEY_FIX
-            problem = Problem.IDEMPOTENCY_KEY
-        elif first.quantity.measure is Measure.MESSAGES:
-            fix = AFTER_COMMIT_FIX
-            problem = Problem.EFFECT_AFTER_COMMIT
-            dependency = None
-    return Description(
-        title=f"{retry} {harm}: {request}",
-        text=paragraph(interruption, reaction, describe_anomalies(evidence.anomalies)),
-        fix=fix,
-        problem=problem,
-        advised_dependency=dependency,
-    )

@@ -8,7 +8,7 @@ import pytest
 from msgspec import structs
 
 from raftchaos.proxy.results.calls import Call, CallKind, Change, WriteOperation
-from raftchaos.scan.checks import redelivery, unsafe_retry
+from raftchaos.scan.checks import redelivery, transaction_conflict, unsafe_retry
 from raftchaos.scan.history.anomalies import AnomalyKind
 from raftchaos.scan.history.baseline import Baseline
 from raftchaos.scan.model.cases import NotTested
@@ -99,6 +99,13 @@ def test_the_retry_of_a_transaction_must_not_build_on_objects_that_the_first_att
     assert service.conflict(aborted + sql_transaction(READ, balance(90), "COMMIT")) is None
     judgment = service.conflict(aborted + sql_transaction(balance(80), "COMMIT"))
     assert anomalies(judgment) == [(AnomalyKind.DUPLICATE, "accounts")]
+
+
+def test_the_retry_of_a_transaction_must_begin_a_new_one() -> None:
+    service = Service(sql_transaction(ORDER, SHIPMENT, "COMMIT"))
+    aborted = sql_transaction(ORDER, structs.replace(SHIPMENT, **REJECTED), "ROLLBACK")
+    judgment = service.conflict([*aborted, ORDER, SHIPMENT])
+    assert judgment.evidence == transaction_conflict.RetriedWithoutTransaction((ORDER.name, SHIPMENT.name))
 
 
 def test_only_a_savepoint_shows_that_a_part_of_a_transaction_is_optional() -> None:
