@@ -28,7 +28,6 @@ from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Pla
 from raftchaos.scan.history.effect_comparison import EffectComparison, may_add_row
 from raftchaos.scan.history.effects import count_calls, normal_transactions
 from raftchaos.scan.history.essential_writes import essential_writes, is_live_notification
-from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.sequences import only_takes_number
 from raftchaos.scan.history.transactions import DATA_KINDS
@@ -76,11 +75,9 @@ class WriteRepeated(Evidence, frozen=True, tag="write_repeated"):
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
     if _follows_outside_write(call, profile):
         yield from faults.resets(profile, call)
-    points = (
-        _IDEMPOTENT
-        if call.kind is CallKind.WRITE and _is_always_idempotent(call, profile)
-        else commit_points(profile, call)
-    )
+    namesakes = (other for other in (call.example, *profile.last_calls) if call_key(other) == call.key)
+    is_idempotent = call.kind is CallKind.WRITE and all(_is_idempotent(other, profile) for other in namesakes)
+    points = _IDEMPOTENT if is_idempotent else commit_points(profile, call)
     if not isinstance(points, list):
         yield points
         return
@@ -127,12 +124,6 @@ def _is_guarded(write: Call, profile: RequestProfile) -> bool:
     """Return whether a write belongs to a Redis transaction that normally follows WATCH."""
     guarded_writes = (each for group in normal_transactions(profile) if group.is_guarded for each in group.writes)
     return write.in_transaction and call_key(write) in map(call_key, guarded_writes)
-
-
-def _is_always_idempotent(call: DistinctCall, profile: RequestProfile) -> bool:
-    """Return whether all of the request's writes with the name of a call are idempotent."""
-    namesakes = (other for other in (call.example, *profile.last_calls) if call_key(other) == call.key)
-    return all(_is_idempotent(other, profile) for other in namesakes)
 
 
 def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
@@ -197,7 +188,8 @@ def _comes_from_outbox(write: Call, comparison: EffectComparison, knowledge: Kno
     profile = comparison.profile
     marks = [call for call in profile.last_calls if comparison.has_failed(call)]
     if write.fault_ids:  # Without a reply, a relay does not get as far as the mark. A request is no relay.
-        is_later = is_outside_write(write) and call_key(write) in LaterWork.of(profile).writes
+        later_keys = {usual.key for usual in profile.effect if usual.seconds_after_response is not None}
+        is_later = is_outside_write(write) and call_key(write) in later_keys
         marks = [call for call in profile.last_calls if is_later and call.started_at > profile.last_responded_at]
     if not write.is_message:
         marks = [mark for mark in marks if mark.name.upper().startswith("DELETE") or resource_of(mark) in polled]

@@ -25,6 +25,7 @@ a text that only the fault causes may report the error, except to the sender of 
 from __future__ import annotations
 
 import itertools
+from dataclasses import replace
 from enum import StrEnum
 from http import HTTPStatus
 from typing import Final
@@ -39,7 +40,7 @@ from raftchaos.scan.history.aftermath import CallOrigin
 from raftchaos.scan.history.claims import Claim, claim_of
 from raftchaos.scan.history.classifier import Classifier
 from raftchaos.scan.history.effect_comparison import EffectComparison
-from raftchaos.scan.history.effects import count_calls, names_of, usual_counts
+from raftchaos.scan.history.effects import count_calls, names_of
 from raftchaos.scan.history.essential_writes import essential_writes
 from raftchaos.scan.history.jobs import WorkerTrialResult
 from raftchaos.scan.history.requests import History
@@ -116,7 +117,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     if claim is Claim.NO_SUCCESS or (len(trial.faults) > 1 and trial.dependency in profile.dependencies):
         return None
     comparison = EffectComparison(history, profile, essential_writes(profile, knowledge.classifier))
-    unconfirmed = usual_counts(profile) - count_calls(comparison.effects.stored)
+    unconfirmed = replace(comparison.effects, unknown=()).missing(profile)
     if not comparison.is_meaningful or not unconfirmed:
         return None
     loss, writes = _loss_of(comparison, knowledge)

@@ -46,10 +46,7 @@ class DeploymentTrial(Record, frozen=True):
         """A value that is equal for equal trials."""
         return pack(self.site)
 
-    @property
-    def replay_key(self) -> bytes:
-        """The same as `key`."""
-        return self.key
+    replay_key = key
 
 
 class DeploymentHistory(Record, frozen=True, kw_only=True):

@@ -11,7 +11,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
-from enum import Enum, auto
 
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome
 from raftchaos.scan.history.requests import History
@@ -87,17 +86,6 @@ def seconds_after_response(sample: Sample) -> dict[CallKey, float]:
     return delays
 
 
-def usual_counts(profile: RequestProfile) -> Counter[CallKey]:
-    """Count the writes of a request's usual effect."""
-    return Counter({write.key: write.count for write in profile.effect})
-
-
-class _Result(Enum):
-    COMMITTED = auto()
-    FAILED = auto()
-    UNKNOWN = auto()
-
-
 @dataclass(frozen=True)
 class Effects:
     """The writing transactions of one send, by their results."""
@@ -110,11 +98,13 @@ class Effects:
     def of(cls, history: History) -> Effects:
         """Return the effects of a trial's request."""
         own_ids = {call.id for call in history.calls}
-        by_result: dict[_Result, list[Transaction]] = {result: [] for result in _Result}
-        for transaction in split_transactions(history.trace or history.calls):
-            if any(write.id in own_ids for write in transaction.attempted_writes):
-                by_result[_result(transaction, history)].append(transaction)
-        return cls(*map(tuple, by_result.values()))
+        transactions = split_transactions(history.trace or history.calls)
+        own = [each for each in transactions if any(write.id in own_ids for write in each.attempted_writes)]
+        return cls(
+            committed=tuple(each for each in own if _is_committed(each, history)),
+            failed=tuple(each for each in own if _is_committed(each, history) is False),
+            unknown=tuple(each for each in own if _is_committed(each, history) is None),
+        )
 
     @property
     def stored(self) -> list[Call]:
@@ -129,26 +119,28 @@ class Effects:
     def missing(self, profile: RequestProfile) -> Counter[CallKey]:
         """Count the writes of the usual effect that were certainly not committed, or that changed no row."""
         writes = (write for transaction in (*self.committed, *self.unknown) for write in transaction.writes)
-        return usual_counts(profile) - count_calls(write for write in writes if write.rows_changed != 0)
+        usual_counts = Counter({write.key: write.count for write in profile.effect})
+        return usual_counts - count_calls(write for write in writes if write.rows_changed != 0)
 
 
-def _result(transaction: Transaction, history: History) -> _Result:
+def _is_committed(transaction: Transaction, history: History) -> bool | None:
+    """Return whether the writes of a transaction are permanent, or None if the trace does not show that."""
     trial = history.trial
     commit = transaction.commit
     if transaction.has_unknown_fate:
-        return _Result.UNKNOWN
+        return None
     if commit is None or transaction.is_aborted or commit.outcome is CallOutcome.ERROR:
-        return _Result.FAILED
+        return False
     if commit.outcome is CallOutcome.ANSWERED:
-        return _Result.COMMITTED
+        return True
     key = (trial.dependency, trial.call)
     # A fault also cuts off the calls that are pipelined with the one that it has selected.
     selected = [call for call in history.trace or history.calls if call.fault_ids and call_key(call) == key]
     if commit in selected and trial.has_fault("lose_reply", "blackhole"):
-        return _Result.COMMITTED
+        return True
     is_behind_reset = any(call.connection == commit.connection and call.id <= commit.id for call in selected)
     is_behind_reset |= not trial.call and bool(commit.fault_ids)  # An outage begins before the send.
-    return _Result.FAILED if trial.has_fault("reset_peer") and is_behind_reset else _Result.UNKNOWN
+    return False if trial.has_fault("reset_peer") and is_behind_reset else None
 
 
 def count_calls(calls: Iterable[Call]) -> Counter[CallKey]:
@@ -168,12 +160,9 @@ def normal_transactions(profile: RequestProfile) -> list[Transaction]:
 
 def left_behind(history: History, profile: RequestProfile) -> list[Call]:
     """Return what a failed request has stored, if that is only a part of its usual writes."""
-    if not profile.writes or not history.has_failed or not history.trial.sends_once:
-        return []
     effects = Effects.of(history)
-    if not effects.missing(profile):
-        return []
-    return [write for write in effects.stored if surely_writes(write, profile)]
+    is_partial = history.has_failed and history.trial.sends_once and profile.writes and effects.missing(profile)
+    return [write for write in effects.stored if surely_writes(write, profile)] if is_partial else []
 
 
 def has_abandoned_transaction(history: History) -> bool:

@@ -82,9 +82,7 @@ class WorkerTrial(Record, frozen=True):
         """A value that is equal for equal trials."""
         return pack(self)
 
-    @property
-    def replay_key(self) -> bytes:
-        return self.key
+    replay_key = key
 
     @property
     def site(self) -> Site:

@@ -40,21 +40,15 @@ class LaterWork(NamedTuple):
         """Return the part of a request's usual effect that follows its response."""
         writes = [write for write in profile.effect if write.seconds_after_response is not None]
         seconds = max((write.seconds_after_response or 0.0 for write in writes), default=0.0)
-        return cls(Counter({write.key: write.count for write in writes}), seconds)
-
-    @classmethod
-    def to_await(cls, profile: RequestProfile) -> LaterWork:
-        """Return the later work without the notifications before its end, whose count may include a heartbeat."""
-        work = cls.of(profile)
-        for write in profile.effect:
-            if is_live_notification(write.example) and write.seconds_after_response != work.seconds:
-                del work.writes[write.key]
-        return work
+        # The count of a notification may include a heartbeat, so it matters only if the work ends with it.
+        ending = [write for write in writes if write.seconds_after_response == seconds]
+        counted = (write for write in writes if write in ending or not is_live_notification(write.example))
+        return cls(Counter({write.key: write.count for write in counted}), seconds)
 
     @classmethod
     def with_quick_jobs(cls, profile: RequestProfile) -> LaterWork:
         """Return the later work and all writes after the first job, since a worker may finish before the response."""
-        work = cls.to_await(profile)
+        work = cls.of(profile)
         after_job = list(itertools.dropwhile(lambda write: not is_job(write.example), profile.effect))[1:]
         after_job = [write for write in after_job if not is_live_notification(write.example)]
         counts = Counter({write.key: write.count for write in after_job if write.example.kind is CallKind.WRITE})

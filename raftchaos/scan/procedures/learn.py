@@ -141,7 +141,7 @@ async def learn(
         await asyncio.sleep(0)  # The same event loop renews the lease.
         cold_calls = tuple(first_calls.get(traits.name, ()))
         knowledge.observe(NormalSends(traits=traits, samples=tuple(samples), first_calls=cold_calls))
-        tracer.expected_work.usual[traits.name] = LaterWork.to_await(knowledge.profiles[traits.name])
+        tracer.expected_work.usual[traits.name] = LaterWork.of(knowledge.profiles[traits.name])
 
 
 def _traits_of(request: ScanRequest) -> RequestTraits:

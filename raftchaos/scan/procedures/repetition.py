@@ -185,7 +185,7 @@ class Repetition:
 
     async def _wait_for_later_work(self) -> None:
         """Wait for the later work of each copy that has made the usual writes. A recognized duplicate causes none."""
-        work = LaterWork.to_await(self._profile)
+        work = LaterWork.of(self._profile)
         job_seconds = _JOB_SECONDS if any(map(is_job, self._profile.last_calls)) else 0.0
         await self._tracer.watch(max(self._profile.trailing_seconds, 2 * work.seconds, job_seconds))
         await self._tracer.refresh()
