@@ -19,7 +19,7 @@ from raftchaos.scan.model.cases import NotTested
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning.deployments import SWEEP_FACTOR
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding
-from raftchaos.scan.wording.sentences import request_label, without_backticks
+from raftchaos.scan.wording.sentences import request_label
 
 _MAY_RESUME_LATER: Final = NotTested(
     "may_resume_later",
@@ -41,7 +41,7 @@ def judge(history: RestartHistory, settings: ScanSettings) -> Judgment:
 def describe(finding: Finding, dependency: Dependency) -> Description:
     history: RestartHistory = finding.evidence
     return Description(
-        title=f"A restart abandons accepted work: {without_backticks(finding.cause)}",
+        title=f"A restart abandons accepted work: {finding.cause}",
         text=f"{request_label(history.trial.request)} got 202, which {history.last_write} normally follows. When the "
         "service was restarted in between, the work was neither finished nor marked as failed within "
         f"{format_duration(history.waited_seconds)}.",

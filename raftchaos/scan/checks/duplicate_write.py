@@ -41,7 +41,7 @@ from raftchaos.scan.model.trials import Procedure
 from raftchaos.scan.planning import faults, interruptions
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
-from raftchaos.scan.wording.sentences import format_times, paragraph, request_label, without_backticks
+from raftchaos.scan.wording.sentences import format_times, paragraph, request_label
 
 MAY_BE_REPEATABLE: Final = NotTested(
     "may_be_repeatable",
@@ -216,13 +216,12 @@ def _stored_twice(comparison: EffectComparison, delivery: Call, knowledge: Knowl
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
     request = request_label(finding.site.request)
-    name = without_backticks(dependency.name)
+    name = dependency.name
     evidence: WriteRepeated = finding.evidence
     if evidence.acknowledged_write is not None:
         failure = f"{finding.site.call} failed at {name}" if finding.site.call else f"{name} was unavailable"
         return Description(
-            title=f"A failure of {name} repeats {without_backticks(evidence.acknowledged_write)}: "
-            f"{without_backticks(finding.site.request)}",
+            title=f"A failure of {name} repeats {evidence.acknowledged_write}: {finding.site.request}",
             text=f"When {failure}, {request} or its job sent {evidence.acknowledged_write} "
             f"{format_times(evidence.times_sent)}, although the first one had been acknowledged.",
             fix="Retry only the call that has failed, or make this write last, or use the same idempotency key in "
@@ -231,7 +230,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
     detail = "with a different idempotency key" if evidence.has_changed_key else "without an idempotency key"
     if dependency.protocol != CallProtocol.HTTP:
         detail = f"and {name} accepted it each time"
-    title = f"Duplicate write to {name}: {without_backticks(finding.cause)}"
+    title = f"Duplicate write to {name}: {finding.cause}"
     repetition = f"{finding.site.call} {format_times(evidence.times_sent)}"
     text = f"After a lost reply from {name}, {request} sent {repetition}, {detail}."
     if evidence.is_delivery:

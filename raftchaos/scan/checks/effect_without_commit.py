@@ -30,7 +30,7 @@ from raftchaos.scan.model.trials import Stage, Trial
 from raftchaos.scan.planning import faults, interruptions
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
-from raftchaos.scan.wording.sentences import request_label, without_backticks
+from raftchaos.scan.wording.sentences import request_label
 
 MAY_BE_HARMLESS: Final = NotTested(
     "may_be_harmless",
@@ -138,7 +138,6 @@ def _announces_success(effect: Call, trial: Trial, knowledge: Knowledge) -> bool
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
     request = request_label(finding.site.request)
-    name = without_backticks(dependency.name)
     evidence: EffectNotRecorded = finding.evidence
     verb = "had already sent"
     fix = (
@@ -149,9 +148,9 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
         verb = "still sent"
         fix = "Make the call only once COMMIT has succeeded."
     return Description(
-        title=f"Effect without a commit to {name}: {without_backticks(finding.cause)}",
-        text=f"When {finding.site.call} failed at {name}, {request} {verb} {evidence.call} to {evidence.dependency}. "
-        "It stored no record of that call, and did not undo it.",
+        title=f"Effect without a commit to {dependency.name}: {finding.cause}",
+        text=f"When {finding.site.call} failed at {dependency.name}, {request} {verb} {evidence.call} to "
+        f"{evidence.dependency}. It stored no record of that call, and did not undo it.",
         fix=fix,
         problem=Problem.EFFECT_AFTER_FAILED_COMMIT if evidence.follows_commit else None,
     )

@@ -28,7 +28,7 @@ from raftchaos.scan.model.cases import NotTested
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
-from raftchaos.scan.wording.sentences import describe_outcome, paragraph, request_label, without_backticks
+from raftchaos.scan.wording.sentences import describe_outcome, paragraph, request_label
 
 NO_WORKER: Final = NotTested(
     "no_worker",
@@ -53,9 +53,8 @@ def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
     evidence: RepetitionAnomalies = finding.evidence
-    request = without_backticks(request_label(finding.site.request))
     return Description(
-        title=f"A job is lost if the commit is slow: {request}",
+        title=f"A job is lost if the commit is slow: {request_label(finding.site.request)}",
         text=paragraph(
             f"The request sends a job before {finding.site.call}. When that reached {dependency.name} late, the "
             f"request {describe_outcome(evidence.outcomes[0])}, but its work was not done within "

@@ -27,7 +27,7 @@ from raftchaos.scan.model.trials import Stage
 from raftchaos.scan.planning import faults, interruptions
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
-from raftchaos.scan.wording.sentences import describe_outcome, request_label, without_backticks
+from raftchaos.scan.wording.sentences import describe_outcome, request_label
 
 MAY_BE_FOLLOW_UP: Final = NotTested(
     "may_be_follow_up",
@@ -88,10 +88,10 @@ def _is_original(write: Call, comparison: EffectComparison) -> bool:
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
     request = request_label(finding.site.request)
-    name = without_backticks(dependency.name)
+    name = dependency.name
     evidence: WrittenAfterFailure = finding.evidence
     return Description(
-        title=f"Late write to {name}: {without_backticks(finding.cause)}",
+        title=f"Late write to {name}: {finding.cause}",
         text=f"{request} {describe_outcome(evidence.outcome)} while {name} was failing. After that response, the "
         f"service still sent {evidence.call}, and {name} accepted it.",
         fix="When a request gives up, cancel its retries and the writes that it has queued.",

@@ -46,7 +46,7 @@ from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem, severity_rank
-from raftchaos.scan.wording.sentences import describe_outcome, paragraph, request_label, without_backticks
+from raftchaos.scan.wording.sentences import describe_outcome, paragraph, request_label
 
 GAVE_UP: Final = NotTested(
     "gave_up", "a copy ended while the scan held a call, so the two did not overlap. Raise the service's timeouts"
@@ -235,11 +235,10 @@ def _with_cause(weakness: Weakness, stale_reads: Sequence[StaleRead], route: str
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
     evidence: RepetitionAnomalies = finding.evidence
-    request = without_backticks(request_label(finding.site.request))
     first, second = map(describe_outcome, evidence.outcomes)
     fix = _fix(evidence, dependency)
     return Description(
-        title=f"Two requests at once {_harm(evidence)}: {request}",
+        title=f"Two requests at once {_harm(evidence)}: {request_label(finding.site.request)}",
         text=paragraph(
             f"While one copy of the request was about to send {finding.site.call}, a second one ran, as after a double "
             "click.",

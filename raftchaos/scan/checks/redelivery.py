@@ -22,7 +22,7 @@ from raftchaos.scan.model.cases import NotTested
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
-from raftchaos.scan.wording.sentences import describe_outcome, paragraph, request_label, without_backticks
+from raftchaos.scan.wording.sentences import describe_outcome, paragraph, request_label
 
 SECOND_DELIVERY_FAILED: Final = NotTested(
     "second_delivery_failed", "a second delivery got a server error or no response. Look at the service's log"
@@ -50,10 +50,9 @@ def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
     evidence: RepetitionAnomalies = finding.evidence
-    request = without_backticks(request_label(finding.site.request))
     harm = f"duplicates {repeated_action(evidence.anomalies[0].quantity)}" if evidence.anomalies else "gets status 500"
     return Description(
-        title=f"A second delivery {harm}: {request}",
+        title=f"A second delivery {harm}: {request_label(finding.site.request)}",
         text=paragraph(
             "After its success, the request was sent again with the same idempotency key or webhook ID, and "
             f"{describe_outcome(evidence.outcomes[-1])}.",

@@ -55,7 +55,7 @@ from raftchaos.scan.planning import faults, interruptions
 from raftchaos.scan.planning.deployments import is_health_check
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
-from raftchaos.scan.wording.sentences import describe_outcome, request_label, without_backticks
+from raftchaos.scan.wording.sentences import describe_outcome, request_label
 from raftchaos.scan.wording.workers import queue_label
 
 MAY_BE_BEST_EFFORT: Final = NotTested(
@@ -156,10 +156,9 @@ def _loss_of(comparison: EffectComparison, knowledge: Knowledge) -> tuple[Loss, 
     """Return how the request has lost writes that it stands for, and those writes. There may be none."""
     history = comparison.history
     profile = comparison.profile
+    is_later_work = any(call.started_at > history.responded_at for call in history.affected_calls[:1])
     # The work may begin just before the client has its response, so the normal run counts too.
-    is_later_work = any(call.started_at > history.responded_at for call in history.affected_calls[:1]) or all(
-        call.started_at > profile.last_responded_at for call in profile.last_calls if comparison.has_failed(call)
-    )
+    is_later_work = is_later_work or not any(map(comparison.has_failed, profile.calls_until_response))
     if _is_accepted(profile) and is_later_work and not comparison.later_writes:
         return Loss.ABANDONED_WORK, [write.example for write in comparison.missing]
     if not _lacks_purpose(comparison, knowledge):
@@ -189,14 +188,14 @@ def _lacks_purpose(comparison: EffectComparison, knowledge: Knowledge) -> bool:
     # Unless the status promises a new row, an INSERT that follows stored data may only announce it.
     is_creation = comparison.profile.outcome.status == HTTPStatus.CREATED
     candidates = itertools.takewhile(lambda write: is_creation or write in absent, essential)
-    first_inserts = [write for write in candidates if _is_insert(write.example)][:1]
+    first_inserts = [write for write in candidates if _always_adds_row(write.example)][:1]
     needed = [write for write in first_inserts if write.seconds_after_response is None]
     outside = (write for write in failed if is_outside_write(write.example))
     needed += (write for write in outside if knowledge.needs(comparison.profile.name, write.example, "reset_peer"))
     return lacks_data or any(write in failed for write in needed)
 
 
-def _is_insert(write: Call) -> bool:
+def _always_adds_row(write: Call) -> bool:
     is_insert = traits_of(write.protocol).is_database and write.name.upper().startswith("INSERT")
     return is_insert and write.is_idempotent is False and not any(change.is_conditional for change in write.changes)
 
@@ -229,7 +228,7 @@ def _may_be_shown_later(comparison: EffectComparison, knowledge: Knowledge) -> b
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
     evidence: EffectMissing = finding.evidence
-    name = without_backticks(dependency.name)
+    name = dependency.name
     title = f"Swallowed error from {name}"
     result = f"{format_names(evidence.writes)} did not take effect"
     if evidence.waited_seconds >= 1:  # A shorter wait is no limit for work in the background.
@@ -252,7 +251,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
             result = "COMMIT was answered with ROLLBACK"
             fix = "Any error aborts a PostgreSQL transaction. Let it fail the request, or roll back to a savepoint."
         case Loss.SKIPPED_OUTSIDE_WRITE:
-            title = f"A failure of {name} loses {without_backticks(evidence.writes[0])}"
+            title = f"A failure of {name} loses {evidence.writes[0]}"
             fix = (
                 "Retry the call that has failed, or store what is to be sent in the request's own transaction, and "
                 "send it from there (an outbox). If it may be lost, accept the finding."
@@ -267,7 +266,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
     site = finding.site
     failure = f"When {site.call} failed at {name}" if site.call else f"When {name} was unavailable"
     return Description(
-        title=f"{title}: {without_backticks(site.request)}",
+        title=f"{title}: {site.request}",
         text=f"{failure}, {request_label(site.request)} still {describe_outcome(evidence.outcome)}, but {result}.",
         fix=fix,
         problem=problem,

@@ -27,7 +27,7 @@ from raftchaos.scan.model.profiles import call_key
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
-from raftchaos.scan.wording.sentences import request_label, without_backticks
+from raftchaos.scan.wording.sentences import request_label
 
 NOTHING_STORED: Final = NotTested(
     "nothing_stored", "the request succeeded without its aborted transaction. Make sure that those writes are optional"
@@ -69,7 +69,6 @@ def _returns_to_savepoint(history: History) -> bool:
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
     evidence: RepetitionAnomalies | RetriedWithoutTransaction = finding.evidence
-    request = without_backticks(request_label(finding.site.request))
     fix = "Begin each attempt with a new transaction, and load the objects that it changes within the attempt."
     problem: Problem | None = Problem.TRANSACTION_RETRY
     if isinstance(evidence, RetriedWithoutTransaction):
@@ -85,7 +84,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
             fix = "A rollback does not undo that call, so move it out of the code that is retried."
             problem = None
     return Description(
-        title=f"A transaction conflict {harm}: {request}",
+        title=f"A transaction conflict {harm}: {request_label(finding.site.request)}",
         text=f"When {dependency.name} aborted the transaction at {finding.site.call}, as after a deadlock, the request "
         f"still succeeded. {result}",
         fix=fix,

@@ -43,7 +43,7 @@ from raftchaos.scan.model.cases import NotApplicable, NotTested
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
-from raftchaos.scan.wording.sentences import describe_outcome, paragraph, request_label, without_backticks
+from raftchaos.scan.wording.sentences import describe_outcome, paragraph, request_label
 
 _ERASING_COMMANDS: Final = ("DROP", "TRUNCATE", "FLUSH")
 
@@ -155,7 +155,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
     is_crash = evidence.fault_type == "blackhole"  # It holds the reply until the service is killed.
     if is_crash:
         interruption = f"The service was killed after the request had sent {call} to {dependency.name}."
-    request = without_backticks(request_label(finding.site.request))
+    request = request_label(finding.site.request)
     last = evidence.outcomes[-1]
     first = next(iter(evidence.anomalies), None)
     reaction = f"Sent again, it {describe_outcome(last)}."

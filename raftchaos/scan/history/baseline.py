@@ -41,15 +41,15 @@ def agreed(values: Iterable[_Value]) -> _Value | None:
     return distinct.pop() if len(distinct) == 1 else None
 
 
-def _leased_rows(writes: Sequence[Call]) -> set[tuple[str, str]]:
-    """Return the tables and the digests of the rows that get a deadline, and that a later write releases."""
-    rows = set()
-    for claim in filter(sets_deadline, writes):
-        same_table = (write for write in writes if resource_of(write) == resource_of(claim) and write.id > claim.id)
-        if releases := [write for write in same_table if not sets_deadline(write)]:
+def _leases(writes: Sequence[Call]) -> Iterator[tuple[str, str, float]]:
+    """Yield the table, the row digest and the duration of each new key, and of each deadline that is released again."""
+    for claim in writes:
+        if (change := claim.change) is not None and change.operation is WriteOperation.INSERT and change.ttl_seconds:
+            yield change.table, change.row_digest, change.ttl_seconds
+        later = (write for write in writes if resource_of(write) == resource_of(claim) and write.id > claim.id)
+        if sets_deadline(claim) and (releases := [write for write in later if not sets_deadline(write)]):
             changes = (write.change for write in (claim, *releases) if write.change is not None)
-            rows |= {(change.table, change.row_digest) for change in changes if change.row_digest}
-    return rows
+            yield from ((change.table, change.row_digest, MAX_LEASE_SECONDS) for change in changes)
 
 
 class SerialRun(NamedTuple):
@@ -156,16 +156,8 @@ class Baseline:
 
         The trace does not have the value of a column, so a lease in a table counts as the longest possible one.
         """
-        rows = Counter(row for run in self.runs for row in _leased_rows(run.once.all_writes))
-        if any(count >= MIN_SERIAL_RUNS for count in rows.values()):
-            return MAX_LEASE_SECONDS
-        changes = (write.change for run in self.runs for write in run.once.all_writes if write.change is not None)
-        claims = Counter(
-            (change.row_digest, change.ttl_seconds or 0.0)
-            for change in changes
-            if change.operation is WriteOperation.INSERT and change.row_digest
-        )
-        durations = (seconds for (_, seconds), count in claims.items() if count >= MIN_SERIAL_RUNS)
+        leases = Counter(lease for run in self.runs for lease in set(_leases(run.once.all_writes)))
+        durations = (seconds for (_, row, seconds), count in leases.items() if row and count >= MIN_SERIAL_RUNS)
         return max((seconds for seconds in durations if seconds <= MAX_LEASE_SECONDS), default=0.0)
 
     def first_write(self, quantity: Quantity) -> Call:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import itertools
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from raftchaos.proxy.results.calls import Call, CallKind
@@ -17,7 +17,7 @@ from raftchaos.scan.history.effects import count_calls
 from raftchaos.scan.history.essential_writes import is_live_notification
 from raftchaos.scan.history.requests import Response
 from raftchaos.scan.history.writes import is_job, stored_writes
-from raftchaos.scan.model.profiles import CallKey, RequestProfile
+from raftchaos.scan.model.profiles import CallKey, RequestProfile, call_key
 
 _RETRY_SECONDS: Final = 2.0
 """Normal runs do not reveal the pause before a retry. This covers the common first backoff of one second."""
@@ -91,15 +91,9 @@ class ExpectedWork:
             self.overdue.discard(name)
             if not self.usual[name].is_attempted_in(call for call in calls if call.started_at >= sent_at):
                 self.overdue.add(name)
-        writes = stored_writes(calls)
-        for key, (total_count, latest) in self._owed_writes().items():
-            latest_count = self.usual[latest.request].writes[key]
-            if total_count == latest_count:
-                continue
-            if count_calls(writes)[key] >= total_count:
-                self._batched_series[key] = 0
-            elif _count_since(writes, key, latest.sent_at) >= latest_count:
-                self._batched_series[key] += 1
+        for key, send_count, missing_of_all, missing_of_latest in self._shortfalls(calls):
+            if send_count > 1 and not (missing_of_all and missing_of_latest):
+                self._batched_series[key] = self._batched_series[key] + 1 if missing_of_all else 0
         self.clear()
 
     @property
@@ -114,25 +108,18 @@ class ExpectedWork:
 
     def count_missing(self, calls: Iterable[Call]) -> int:
         """Return the number of expected writes that are not among the calls."""
+        return sum(
+            missing_of_latest if self._batched_series[key] >= _MIN_BATCHED_SERIES else missing_of_all
+            for key, _, missing_of_all, missing_of_latest in self._shortfalls(calls)
+        )
+
+    def _shortfalls(self, calls: Iterable[Call]) -> Iterator[tuple[CallKey, int, int, int]]:
+        """Yield each expected write, the number of its sends, and how often it is missing for all and for the last."""
         writes = stored_writes(calls)
-        missing_count = 0
-        for key, (total_count, latest) in self._owed_writes().items():
-            if self._batched_series[key] >= _MIN_BATCHED_SERIES:
-                shortfall = self.usual[latest.request].writes[key] - _count_since(writes, key, latest.sent_at)
-            else:
-                shortfall = total_count - count_calls(writes)[key]
-            missing_count += max(0, shortfall)
-        return missing_count
-
-    def _owed_writes(self) -> dict[CallKey, tuple[int, Response]]:
-        """Return how often each write is due without batching, and the latest of the sends that cause it."""
-        counts: Counter[CallKey] = Counter()
-        latest: dict[CallKey, Response] = {}
-        for response in sorted(self._responses, key=lambda response: response.sent_at):
-            counts += self.usual[response.request].writes
-            latest |= dict.fromkeys(self.usual[response.request].writes, response)
-        return {key: (count, latest[key]) for key, count in counts.items()}
-
-
-def _count_since(writes: Iterable[Call], key: CallKey, start: float) -> int:
-    return count_calls(write for write in writes if write.started_at >= start)[key]
+        for key in {key for response in self._responses for key in self.usual[response.request].writes}:
+            times = [write.started_at for write in writes if call_key(write) == key]
+            owed = ((response.sent_at, self.usual[response.request].writes[key]) for response in self._responses)
+            sends = sorted((sent_at, count) for sent_at, count in owed if count)
+            last_sent_at, last_count = sends[-1]
+            missing_of_all = max(0, sum(count for _, count in sends) - len(times))
+            yield key, len(sends), missing_of_all, max(0, last_count - sum(time >= last_sent_at for time in times))

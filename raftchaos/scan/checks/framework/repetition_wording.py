@@ -10,7 +10,6 @@ from raftchaos.experiments.report.text import count_of
 from raftchaos.proxy.results.calls import SMTP_MESSAGE_CALL
 from raftchaos.scan.history.anomalies import Anomaly, AnomalyKind
 from raftchaos.scan.history.totals import Measure, Quantity
-from raftchaos.scan.wording.sentences import without_backticks
 
 IDEMPOTENCY_KEY_FIX: Final = (
     "Give the call an idempotency key that is the same in every attempt, such as the ID of the order."
@@ -28,7 +27,7 @@ def subject_of(quantity: Quantity) -> str:
         return "a mail" if quantity.name == SMTP_MESSAGE_CALL else f"a message to {quantity.dependency}"
     if quantity.name == "*":
         return f"a key of {quantity.dependency}"
-    return without_backticks(quantity.name if quantity.column is None else f"{quantity.name}.{quantity.column}")
+    return quantity.name if quantity.column is None else f"{quantity.name}.{quantity.column}"
 
 
 def repeated_action(quantity: Quantity) -> str:
