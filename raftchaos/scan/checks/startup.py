@@ -4,7 +4,8 @@ It is a weakness if a response stays wrong after the outage, or a connection, a 
 subscription stays away, although a normal start cures that. So is a failed start without an optional dependency.
 
 Not a finding: waiting for a required dependency, or exiting so that a supervisor tries again. Neither is a value that
-any start changes, that keeps changing, or that is refreshed within six times `--timeout`.
+any start changes, that keeps changing, or that is refreshed within six times `--timeout`. If a worker that is a
+program of its own exits, the case is not tested.
 """
 
 from __future__ import annotations
@@ -61,7 +62,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
         text=f"The service was started while {name} was down. {format_duration(history.waited_seconds)} after {name} "
         f"was back, {describe_deviations(history.deviations)}. A normal start cured that.",
         fix=f"If a call to {name} fails during the start, repeat it until it succeeds, or exit so that a supervisor "
-        "starts the service again. If only a worker has exited, and has its own supervisor, accept the finding.",
+        "starts the service again.",
     )
 
 

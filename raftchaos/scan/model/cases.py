@@ -101,6 +101,8 @@ class Gap(StrEnum):
     """No write followed a response with status 202, or none so late that a restart could precede it."""
     CHANGES_AT_START = "changes_at_start"
     """Responses change at every start, each time in other places."""
+    PROGRAM_EXITED = "program_exited"
+    """One of several programs has exited at a start, which is sound if a supervisor starts it again."""
     UNUSED_BY_JOBS = "unused_by_jobs"
     """The worker connected to the dependency, but did not call it while it did jobs."""
     NO_EFFECT = "no_effect"

@@ -55,6 +55,9 @@ class ServiceTarget(Target, Lifecycle, Protocol):
     async def development_server(self) -> str | None:
         """Return the name of the running server if it is known not to be meant for production, or None."""
 
+    async def count_programs(self) -> int:
+        """Return the number of distinct command lines that are running. In a container, each process counts."""
+
     def expire_sessions(self) -> None:
         """Make the requests log in again when they are next prepared, as they do after each start."""
 

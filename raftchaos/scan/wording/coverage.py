@@ -103,6 +103,7 @@ _GAPS: Final = {
     Gap.NO_LATER_WRITE: "the scan saw no work after the response that a restart could interrupt. If a worker does "
     "it, scan that with `--enqueue`",
     Gap.CHANGES_AT_START: "the responses also change after a normal start",
+    Gap.PROGRAM_EXITED: "a worker exited at the start. Make sure that a supervisor starts it again",
     Gap.UNUSED_BY_JOBS: "the worker did not call it while it did jobs",
     Gap.NO_EFFECT: "the worker made no call that the fault affects",
     Gap.NO_BACKLOG: "the worker was faster than the producer. Let each job sleep for 50 ms",

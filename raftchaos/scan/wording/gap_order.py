@@ -47,6 +47,7 @@ REASONS: Final[dict[Importance, tuple[str, ...]]] = {
     Importance.NO_REMEDY: (
         Gap.CALL_NOT_HIT,
         Gap.CHANGES_AT_START,
+        Gap.PROGRAM_EXITED,
         Gap.NO_EFFECT,
         Gap.UNREADABLE_PROTOCOL,
         Gap.UNUSED_BY_JOBS,

@@ -118,6 +118,9 @@ class Shop:
     async def development_server(self) -> None:
         """Return None, because this is no development server."""
 
+    async def count_programs(self) -> int:
+        return 1
+
     def prepare_signal(self) -> None:
         """Do nothing, because there are no processes to find."""
 

@@ -140,7 +140,12 @@ class StartProcedure:
         for call in deviations.missing_calls[:1]:
             self._tracer.add_milestone(f"no {call.name} at {call.dependency}")
         self._tracer.add_milestone("normal start, for comparison")
+        program_count = await self._target.count_programs()
         cured = await self._cured_by_normal_start(deviations)
+        is_only_background = not cured.wrong_responses and not cured.lacks(CallOrigin.REQUEST)
+        if cured and is_only_background and program_count < await self._target.count_programs():
+            # The command of a scan often starts a worker without the supervisor that it has in production.
+            return replace(history, gap=Gap.PROGRAM_EXITED)
         # Without a cure, the parts that follow the deviation have not been examined.
         return replace(history, deviations=cured) if cured else replace(history, gap=Gap.CHANGES_AT_START)
 

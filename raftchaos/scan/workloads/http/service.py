@@ -65,6 +65,9 @@ class RestartableService:
         header = await readiness.server_header(self._origins[0])
         return find_development_server(header, await self._command.command_lines())
 
+    async def count_programs(self) -> int:
+        return len(set(map(tuple, await self._command.command_lines())) - {()})
+
     def expire_sessions(self) -> None:
         for request in self._requests:
             request.session.may_have_expired = True

@@ -12,6 +12,7 @@ from raftchaos.experiments.state.statuses import Verdict
 from raftchaos.scan.checks.framework.check import Check, DeploymentCheck
 from raftchaos.scan.checks.framework.lasting_change import WORK_STOPPED
 from raftchaos.scan.checks.framework.registry import select_checks
+from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.results.replay_id import Replay
 from raftchaos.scan.results.scan_result import Finding, ScanResult
 from raftchaos.scan.wording.summary import build_scan_report
@@ -36,6 +37,7 @@ class BusyService:
         self._has_worker = False
         self._may_order = True
         self.weakness: str | None = None
+        self.is_worker_a_program = False
         self.remaining_polls = 1_000_000
         """These are not renewed by a start, like the steps of a migration."""
 
@@ -106,6 +108,9 @@ class BusyService:
     async def development_server(self) -> None:
         """Return None, because this is no development server."""
 
+    async def count_programs(self) -> int:
+        return 2 if self.is_worker_a_program and self._has_worker else 1
+
     def prepare_signal(self) -> None:
         """Do nothing, because there are no processes to find."""
 
@@ -139,6 +144,14 @@ async def test_work_that_stops_until_a_restart_replays_until_it_is_repaired(
     assert (await service.scan(check, replay=finding)).has_replayed_finding
     service.weakness = None
     assert build_scan_report(await service.scan(check, replay=finding)).verdict is Verdict.PASSED
+
+
+async def test_a_worker_that_exits_at_the_start_is_left_to_its_supervisor(service: BusyService) -> None:
+    service.weakness = "a failed start stops the worker"
+    service.is_worker_a_program = True
+    result = await service.scan("startup")
+    assert not result.findings
+    assert Gap.PROGRAM_EXITED in [case.reason for case in result.cases]
 
 
 async def test_a_poller_that_an_outage_has_met_by_chance_gets_the_trial_of_the_idle_service(
