@@ -2,7 +2,8 @@
 
 A wait for a whole period after every trial would take most of a scan. So the scan only notes which trials have run
 since each call was last seen. It waits for the calls before a restart would hide their absence, and at the end. If one
-stays away until a restart, those trials run again, each followed by the wait.
+stays away until a restart, those trials run again, each followed by the wait. A scan that ends before this wait
+or this search has not tested those calls.
 """
 
 from __future__ import annotations
@@ -41,9 +42,12 @@ class BackgroundWatch:
         """For each call, the trials since the one during which it was last seen."""
         self._stopped_calls: set[CallKey] = set()
         """The calls that have stopped once. Waiting for them again would show nothing new."""
+        self._noted_at = 0.0
+        """The time from which a call shows that the suspects have not stopped it."""
 
     def note_trials(self, trials: Sequence[Trial]) -> None:
         """Take trials into account that have just run, and whose faults have affected anything."""
+        self._noted_at = now()
         trials = [trial for trial in trials if trial.faults]
         calls = [call for call in self._aftermath.usual_background_calls() if call.key not in self._stopped_calls]
         absent = self._tracer.background.absent(calls, self._tracer.calls_since(0.0)) if calls else []
@@ -57,6 +61,13 @@ class BackgroundWatch:
         self._stopped_calls |= keys
         self._suspects = {key: trials for key, trials in self._suspects.items() if key not in keys}
 
+    def undecided_calls(self) -> set[CallKey]:
+        """Return the calls that have stopped once, or that have not been seen since a trial that may stop them."""
+        usual = self._aftermath.usual_background_calls()
+        suspected = [call for call in usual if self._suspects.get(call.key)]
+        absent = self._tracer.background.absent(suspected, self._tracer.calls_since(self._noted_at))
+        return {call.key for call in usual if call in absent or call.key in self._stopped_calls}
+
     async def find_stop(self) -> History | None:
         """Wait for the calls that a trial may have stopped. If only a restart brings one back, search for that trial.
 
@@ -65,9 +76,10 @@ class BackgroundWatch:
             deviations without their cure, which keeps its cases from passing. None if no restart was needed.
         """
         suspects = self._suspects
-        self._suspects = {}
+        self._noted_at = now()
         calls = [call for call in self._aftermath.usual_background_calls() if suspects.get(call.key)]
         deviations = await self._aftermath.compare_background_calls(calls, self._knowledge.settings.recovery_seconds)
+        self._suspects = {}  # The scan may run out of time during the wait.
         if not deviations or self._health.exit_code() is not None:
             return None
         self._stopped_calls.update(background_keys(deviations))

@@ -13,6 +13,7 @@ import msgspec
 
 from raftchaos.common.errors import FaultRefused, UsageError
 from raftchaos.experiments.results.finding_details import TimelineEvent
+from raftchaos.experiments.results.scan_report import CaseStatus
 from raftchaos.proxy.results.calls import Call, CallKind
 from raftchaos.scan.checks.framework.check import Check, Judgment, Plan, Weakness
 from raftchaos.scan.evidence.copies_timeline import copies_timeline
@@ -21,7 +22,7 @@ from raftchaos.scan.evidence.timeline import normal_timeline, trial_timeline
 from raftchaos.scan.history.aftermath import Deviations
 from raftchaos.scan.history.effects import Effects
 from raftchaos.scan.history.requests import History, Recovery
-from raftchaos.scan.model.cases import Exemption, Gap, NotApplicable, NotTested, ScanStopped, Site
+from raftchaos.scan.model.cases import Case, Exemption, Gap, NotApplicable, NotTested, ScanStopped, Site
 from raftchaos.scan.model.outcomes import OutcomeKind
 from raftchaos.scan.model.profiles import Occurrence, RequestProfile
 from raftchaos.scan.model.settings import ScanSettings
@@ -532,7 +533,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
         profile = self._knowledge.profiles[history.trial.request]
         if control.trace and not history.trial.context:
             self._knowledge.observe(ControlSend(profile.name, control.trace))
-        if history.trial.traces_one_send and history.outcome.is_good:
+        if history.trace and history.outcome.is_good:
             # The context, or the scan's own writes, may change what a normal run does, as when they fill a quota.
             missing_writes = Effects.of(history).missing(profile)
             if missing_writes and missing_writes <= Effects.of(control).missing(profile):
@@ -635,7 +636,15 @@ class RequestWorkload(Workload[Check, Trial, History]):
 
     def complete(self, result: ScanResult) -> ScanResult:
         requests = (request for request in self._scanned_requests() if self.assignment.owns_request(request.name))
-        return msgspec.structs.replace(result, requests=tuple(requests), restarts=tuple(self._health.needed_restarts))
+        undecided = {Site("", *key) for key in self._background.undecided_calls()} if result.stopped_by else ()
+        cases = (
+            Case(case.check, case.site, CaseStatus.NOT_TESTED, reason=result.stopped_by)
+            if result.stopped_by and case.status is CaseStatus.PASSED and case.site in undecided
+            else case
+            for case in result.cases
+        )
+        restarts = tuple(self._health.needed_restarts)
+        return msgspec.structs.replace(result, cases=tuple(cases), requests=tuple(requests), restarts=restarts)
 
     def _leftover(self, request: str) -> Leftover | None:
         trials = [past for past in self._knowledge.past_of_request(request) if past.left_behind]

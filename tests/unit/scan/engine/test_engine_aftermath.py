@@ -67,7 +67,13 @@ class BusyService:
                 return
             await asyncio.sleep(PERIOD_SECONDS)
 
-    async def scan(self, *only: str, skip: Sequence[str] = (), replay: Finding | None = None) -> ScanResult:
+    async def scan(
+        self,
+        *only: str,
+        skip: Sequence[str] = (),
+        replay: Finding | None = None,
+        budget_seconds: float = SETTINGS.budget_seconds,
+    ) -> ScanResult:
         await self.start()
         await asyncio.sleep(PERIOD_SECONDS)
         selection = select_checks((Check, DeploymentCheck), only=only, skip=skip)
@@ -75,7 +81,7 @@ class BusyService:
         workload = RequestWorkload(self._dependencies, service, SETTINGS)
         checks = (*selection.checks, *selection.observers)
         selected = None if replay is None else Replay.parse(replay.replay)
-        return await ServicePhases(workload, checks, SETTINGS.budget_seconds, replay=selected).run()
+        return await ServicePhases(workload, checks, budget_seconds, replay=selected).run()
 
     # ---- The process
 
@@ -199,6 +205,18 @@ async def test_a_restart_whose_cause_does_not_show_again_keeps_a_case_from_passi
     result = await service.scan("retry_storm")
     assert (result.findings, len(result.restarts)) == ((), 1)
     assert ("background", WORK_STOPPED.code) in {(case.check, case.reason) for case in result.not_tested}
+
+
+async def test_a_poller_that_stops_just_before_the_time_runs_out_is_not_tested(service: BusyService) -> None:
+    polls = service.remaining_polls
+    complete = await service.scan("background")
+    assert "background" in {case.check for case in complete.passed}
+
+    service.remaining_polls = polls - service.remaining_polls - 4  # These would follow the last trial.
+    result = await service.scan("background", budget_seconds=complete.duration_seconds + 1)
+
+    assert result.stopped_by is Gap.OUT_OF_TIME
+    assert "background" not in {case.check for case in result.passed}
 
 
 async def test_a_poller_that_comes_to_its_own_end_is_not_reported(service: BusyService) -> None:
