@@ -75,6 +75,7 @@ class WriteRepeated(Evidence, frozen=True, tag="write_repeated"):
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
     if _follows_outside_write(call, profile):
         yield from faults.resets(profile, call)
+    yield from _late_replies(profile, call, knowledge)
     namesakes = (other for other in (call.example, *profile.last_calls) if call_key(other) == call.key)
     is_idempotent = call.kind is CallKind.WRITE and all(_is_idempotent(other, profile) for other in namesakes)
     points = _IDEMPOTENT if is_idempotent else commit_points(profile, call)
@@ -89,9 +90,7 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
         else:
             lost_reply = partial(faults.single_failure, profile, point.call, "lose_reply", {}, **point.selector)
             yield from [lost_reply()] if point.selector else faults.at_each_position(point.call, lost_reply)
-            if _succeeds_without_reply(profile, point.call, knowledge):
-                first = next(each for each in profile.last_calls if call_key(each) == point.call.key)
-                yield interruptions.late_reply(profile, first)
+            yield from _late_replies(profile, point.call, knowledge)
 
 
 def _follows_outside_write(call: DistinctCall, profile: RequestProfile) -> bool:
@@ -102,12 +101,13 @@ def _follows_outside_write(call: DistinctCall, profile: RequestProfile) -> bool:
     return call.kind in (*DATA_KINDS, CallKind.COMMIT) and call.key in map(call_key, later_calls)
 
 
-def _succeeds_without_reply(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> bool:
-    """Return whether the request has got over a held call, perhaps by a retry that only a timeout causes."""
-    return profile.writes and any(
-        past.trial.procedure is Procedure.HOLD and past.trial.call == call.name and past.outcome.is_good
-        for past in knowledge.past_trials(profile.name, call.dependency)
-    )
+def _late_replies(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
+    """Yield the trial that shows how a request has got over a held call, as by a retry that only a timeout causes."""
+    holds = (past for past in knowledge.past_at_call(call.dependency, call.name) if past.trial.request == profile.name)
+    if profile.writes and any(past.trial.procedure is Procedure.HOLD and past.outcome.is_good for past in holds):
+        yield from [
+            interruptions.late_reply(profile, each) for each in profile.last_calls if call_key(each) == call.key
+        ][:1]
 
 
 def _is_idempotent(write: Call, profile: RequestProfile) -> bool:
@@ -128,7 +128,7 @@ def _is_guarded(write: Call, profile: RequestProfile) -> bool:
 
 def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
     comparison = EffectComparison(history, profile)
-    if not comparison.is_meaningful:
+    if not comparison.is_comparable:
         return None
     judgment: Judgment = None if history.has_response else Gap.NO_OUTCOME
     if any(surely_writes(write, profile) for write in comparison.writes_of_failed_job()):

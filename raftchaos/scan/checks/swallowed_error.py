@@ -118,7 +118,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         return None
     comparison = EffectComparison(history, profile, essential_writes(profile, knowledge.classifier))
     unconfirmed = replace(comparison.effects, unknown=()).missing(profile)
-    if not comparison.is_meaningful or not unconfirmed:
+    if not comparison.is_comparable or not unconfirmed:
         return None
     loss, writes = _loss_of(comparison, knowledge)
     if not writes or comparison.has_reaction_among(comparison.effects.stored) or comparison.is_made_up_later():
@@ -129,7 +129,8 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         return MAY_BE_SHOWN_LATER
     # Later work may be retried after a pause, and a client may keep its writes until it has reconnected.
     may_follow = _is_accepted(profile) or any(write.seconds_after_response for write in comparison.missing)
-    grace_seconds = knowledge.settings.recovery_seconds if may_follow or not trial.call else BACKGROUND_WORK_SECONDS
+    may_reconnect = not trial.call or not trial.traces_one_send
+    grace_seconds = knowledge.settings.recovery_seconds if may_follow or may_reconnect else BACKGROUND_WORK_SECONDS
     waited_seconds = max(0.0, history.watched_until - history.responded_at)
     evidence = EffectMissing(loss, history.outcome, names_of(writes), waited_seconds)
     if loss is Loss.SKIPPED_OUTSIDE_WRITE:

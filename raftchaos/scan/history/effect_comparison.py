@@ -2,6 +2,10 @@
 
 It reads the trace, and not the kind of fault. So a reset, an error reply, an outage, the first send after a start and a
 forced cache miss are judged alike. For the trials that send a request twice, see `anomalies`.
+
+After a reconnect or a failover, it covers a request without later work, which could belong to another send. A failover
+also needs a first send that succeeds. Calls cannot be attributed while requests overlap, as in a saturation and with
+held calls. A writing request that gets over a held call therefore has that trial again, alone.
 """
 
 from __future__ import annotations
@@ -15,6 +19,7 @@ from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import is_job, is_outside_write, resource_of, stored_writes
 from raftchaos.scan.model.profiles import SETUP_KINDS, RequestProfile, UsualWrite, call_key
 from raftchaos.scan.model.protocols import traits_of
+from raftchaos.scan.model.trials import Procedure
 
 
 class Repetition(NamedTuple):
@@ -51,6 +56,11 @@ class EffectComparison:
 
     @property
     def is_meaningful(self) -> bool:
+        """Whether the trial `is_comparable`, and has sent the request only once."""
+        return self.history.trial.traces_one_send and self.is_comparable
+
+    @property
+    def is_comparable(self) -> bool:
         """Whether the trace is that of one send, from which the usual effect can be expected.
 
         After a forged reply, such as a miss, a service may rightly do less, unless that has only come from a cache.
@@ -59,7 +69,11 @@ class EffectComparison:
         further_calls = [call for call in self.history.calls if not self.profile.distinct_call(call)]
         reads_source = any(call.kind is CallKind.READ and call.proxy != trial.dependency for call in further_calls)
         is_real = not trial.only_for or trial.context or (reads_source and any(map(self._is_refill, further_calls)))
-        return trial.traces_one_send and self.history.has_all_calls and bool(is_real)
+        if not trial.traces_one_send:
+            has_later_work = any(write.seconds_after_response is not None for write in self.profile.effect)
+            sends_in_turn = trial.procedure in (Procedure.SEND, Procedure.KEEP_SENDING)
+            is_real = self.history.trace and sends_in_turn and not has_later_work
+        return self.history.has_all_calls and bool(is_real)
 
     def _is_refill(self, call: Call) -> bool:
         is_set = call.protocol is CallProtocol.REDIS and call.kind is CallKind.WRITE and not call.is_message

@@ -71,6 +71,7 @@ class TrialRunner:
         self._warm_up = warm_up
         self._saturation = Saturation(tracer, knowledge)
         self.idle_service = IdleService(tracer, health, knowledge)
+        self._burst_count = 0
         self._filled_pools: set[str] = set()
         """The dependencies that have had an outage while their connection pools were full."""
         self.recovered_step: str | None = None
@@ -100,8 +101,7 @@ class TrialRunner:
             reads = CachedResponses(self._requests, self._tracer, self._knowledge, self._health.aftermath)
             history = await reads.run(trial, lambda: self._send_once(trial, grace_seconds))
         elif trial.procedure is Procedure.KEEP_SENDING:
-            history = await self._keep_sending(trial)
-            await self._tracer.watch(grace_seconds)
+            history = await self._keep_sending(trial, grace_seconds)
         else:
             history = await self._send_once(trial, grace_seconds)
         # The user's verification must see what the fault has left, and not what a repetition makes of that.
@@ -265,6 +265,7 @@ class TrialRunner:
     async def send_burst(self, profile: RequestProfile, dependency: str) -> Outcome:
         """Send a request many times at once, so that its calls to a dependency overlap. Return the worst outcome."""
         timeout = self._knowledge.settings.timeout_seconds + CONCURRENT_REQUESTS * profile.seconds
+        self._burst_count += 1
         delays = await self._tracer.inject([brief_delay(dependency, CONCURRENT_REQUESTS)])
         async with Sends(self._tracer) as sends:
             burst = [sends.start(self._requests[profile.name], timeout) for _ in range(CONCURRENT_REQUESTS)]
@@ -369,11 +370,16 @@ class TrialRunner:
         own_calls = self._knowledge.profiles[trial.request].own_calls(affected, self._knowledge.background)
         return not faults or any(call.started_at >= sent_at for call in own_calls)
 
-    async def _keep_sending(self, trial: Trial) -> History:
-        """Send a request under its faults until it succeeds. A step is retried while its flow waits."""
+    async def _keep_sending(self, trial: Trial, grace_seconds: float) -> History:
+        """Send a request under its faults until it succeeds. A step is retried while its flow waits.
+
+        The history has a trace only if there was a single send.
+        """
         profile = self._knowledge.profiles[trial.request]
         settings = self._knowledge.settings
         await self._reopen_pool(trial)
+        await self._tracer.look_for(self._requests[trial.request].unique_values)
+        earlier_bursts = self._burst_count
         faults = await self._tracer.inject(trial.faults)
         started_at = now()
         spares_new_connections = any(fault.spares_new_connections for fault in faults)
@@ -396,7 +402,9 @@ class TrialRunner:
                 await self._tracer.watch(_SEND_PAUSE_SECONDS)
         seconds = now() - started_at
         await self._tracer.revert_all()
-        calls = profile.own_calls(self._tracer.calls_since(started_at), self._knowledge.background)
+        await self._tracer.watch(grace_seconds)
+        trace = tuple(self._tracer.calls_since(started_at))
+        calls = profile.own_calls(trace, self._knowledge.background)
         took_effect = self._took_effect(trial, faults, started_at)
         if spares_new_connections:  # Avoiding the fault is the correct reaction.
             took_effect = any(call.proxy == trial.dependency for call in calls)
@@ -407,6 +415,9 @@ class TrialRunner:
             seconds=seconds,
             took_effect=took_effect,
             calls=calls,
+            sent_at=started_at,
+            trace=() if failed_sends or self._burst_count > earlier_bursts else trace,
+            watched_until=now(),
             failed_sends=failed_sends,
             keeps_old_connection=keeps_old_connection,
         )

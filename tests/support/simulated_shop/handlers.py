@@ -429,6 +429,17 @@ async def subscribe(request: Request) -> int:
     return 200
 
 
+@_handler(f"{_succeeded('enroll')} EXCEPT SELECT name FROM orders")
+async def enroll(request: Request) -> int:
+    """Report every error, except that a lookup takes too long."""
+    try:
+        await request.sql("SELECT name FROM members WHERE name = ?")
+    except CallFailed as error:
+        return 200 if isinstance(error.__cause__, TimeoutError) and not request.is_repaired else 503
+    await request.sql(_INSERT_ORDER)
+    return 200
+
+
 @_handler(_HALF_ORDER)
 async def hurry(request: Request) -> int:
     """Stop waiting for a statement, and return the connection to the pool within its transaction."""

@@ -82,7 +82,7 @@ class SimulatedShop:
             workload = RequestWorkload(
                 self._dependencies, Service(requests, self.service, verifier=verifier), _SETTINGS
             )
-            selection = select_checks(Check, only=checks if replay is None else [replay.check])
+            selection = select_checks(Check, only=checks if replay is None else [*checks, replay.check])
             engine = Engine(
                 workload,
                 (*selection.checks, *selection.observers),

@@ -83,6 +83,14 @@ def test_a_mail_beside_a_row_is_needed_if_its_reset_fails_the_request(after_rese
     assert verdict(swallowed_error.CHECK, history, knowledge) == expected
 
 
+@pytest.mark.parametrize(("later", "expected"), [([], Severity.HIGH), ([MAIL], None)])
+def test_a_reconnect_is_compared_unless_an_earlier_send_may_still_work(later: list[Call], expected: object) -> None:
+    request = profile("POST /orders", [INSERT], later=later)
+    trial = replace(faults.outage(request, ["postgresql"]), call="connect", preparation=Preparation.RECONNECT)
+    history = success(trial, [refused("postgresql")])
+    assert verdict(swallowed_error.CHECK, replace(history, trace=history.calls), knowledge_of(request)) == expected
+
+
 def test_a_first_insert_that_has_not_failed_itself_may_be_optional() -> None:
     request = profile("POST /orders", [QUERY, INSERT, CHARGE])
     history = interrupted(request, [reset(QUERY), CHARGE], good())
@@ -152,7 +160,7 @@ def test_a_forged_miss_must_not_lose_the_effect_if_redis_is_a_cache(after_miss: 
         ({"preparation": Preparation.RESTART}, Severity.HIGH),
         ({"procedure": Procedure.REFILL, "context": (FORGED_MISS,), "only_for": "cache"}, Severity.HIGH),
         ({"procedure": Procedure.SATURATE}, None),
-        ({"preparation": Preparation.RECONNECT}, None),
+        ({"procedure": Procedure.KEEP_SENDING, "only_for": "failover"}, Severity.HIGH),
     ],
 )
 def test_each_trial_with_the_trace_of_one_send_is_judged(changes: dict[str, object], expected: object) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import pytest
 
+from raftchaos.scan.checks import recovery
 from raftchaos.scan.checks.framework.check import Check
 from raftchaos.scan.checks.framework.registry import select_checks
 from raftchaos.scan.model.cases import Gap
@@ -87,6 +88,35 @@ async def test_the_replay_of_a_finding_does_damage_and_fails_until_it_is_repaire
     await shop.repair()
 
     assert_sound(shop, flow, await shop.scan(flow, replay=finding))
+
+
+@pytest.mark.parametrize(
+    ("planner", "trial"),
+    [
+        ("timeout", "reply_late POST /enroll: blackhole at database (name=SELECT members, count=1)"),
+        ("timeout", "send POST /enroll: blackhole at database (name=login)"),
+        ("recovery", "keep_sending POST /enroll: half_open at database"),
+    ],
+    ids=["held call", "reconnect", "failover"],
+)
+@pytest.mark.simulation
+async def test_the_effect_is_compared_in_the_trials_of_other_checks(
+    shop: SimulatedShop, monkeypatch: pytest.MonkeyPatch, planner: str, trial: str
+) -> None:
+    # The shop closes a silent connection, which normally makes the failover needless.
+    monkeypatch.setattr(recovery, "_first_to_keep_silent_connection", lambda *_: "POST /enroll")
+    checks = [planner, "duplicate_write", "swallowed_error"]
+    result = await shop.scan("enroll", checks)
+    (finding,) = result.findings
+    assert finding.fingerprint == "swallowed_error:database:POST /enroll"
+    assert any(trial in case.trials for case in result.cases if case.fingerprints)
+    assert shop.damaged_names("enroll")
+    await shop.service.restart()  # The replay must see the login.
+    assert (await shop.scan("enroll", checks, replay=finding)).has_replayed_finding
+
+    await shop.repair()
+
+    assert_sound(shop, "enroll", await shop.scan("enroll", checks, replay=finding))
 
 
 @pytest.mark.parametrize(
