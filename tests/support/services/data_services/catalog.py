@@ -216,6 +216,7 @@ SERVICES = (
     DataService("caught-error", "swallowed_error"),
     DataService("iovalkey-watch", "partial_write"),
     DataService("glide-watch", "partial_write", "python_services.py"),
+    DataService("upsert-new-key", "duplicate_write", "python_services.py", only_check="duplicate_write"),
     DataService("pottery", "duplicate_write", "python_services.py"),
     DataService("ignored-invalidation", "cache", methods=("POST", "GET")),
     DataService("cached-failure", "cache", methods=("GET",)),

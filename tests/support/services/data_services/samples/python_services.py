@@ -6,10 +6,12 @@ import asyncio
 import contextlib
 import sys
 import threading
+import time
+import uuid
 from collections.abc import Callable
 from typing import Any
 
-from serving import REDIS_PORT, REDIS_SETTINGS, REPAIRED, TIMEOUT_SECONDS, redis_client, serve
+from serving import DATABASE, REDIS_PORT, REDIS_SETTINGS, REPAIRED, TIMEOUT_SECONDS, redis_client, serve
 
 QUEUE_LENGTH = 2000
 """More items than a scan takes."""
@@ -84,7 +86,36 @@ def glide_service() -> Handler:
     return deposit_in_time
 
 
+def upsert_service() -> Handler:
+    import psycopg
+
+    upsert = "INSERT INTO purchases (id, state) VALUES (%s, %s) ON CONFLICT (id) DO UPDATE SET state = excluded.state"
+    merge = (
+        "MERGE INTO outbox USING (VALUES (%s)) AS new (id) ON outbox.id = new.id "
+        "WHEN NOT MATCHED THEN INSERT (id) VALUES (new.id)"
+    )
+
+    def store(statement: str, make_values: Callable[[str], tuple[str, ...]]) -> None:
+        key = str(uuid.uuid4())
+        for is_last_attempt in (False, True):
+            try:
+                with psycopg.connect(**DATABASE, autocommit=True) as connection:
+                    connection.execute(statement, make_values(key if REPAIRED else str(uuid.uuid4())))
+            except psycopg.OperationalError:
+                if is_last_attempt:
+                    raise
+            else:
+                return
+
+    def purchase() -> None:
+        store(upsert, lambda key: (key, f"paid at {time.time()}"))
+        store(merge, lambda key: (key,))
+
+    return purchase
+
+
 SERVICES = {
+    "upsert-new-key": upsert_service,
     "pottery": pottery_service,
     "glide-watch": glide_service,
 }
