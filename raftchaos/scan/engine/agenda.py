@@ -49,6 +49,11 @@ class Agenda:
         del self.pending[trial.key]
         self._finished.add(trial.key)
 
+    def reopen(self, trial: AnyTrial) -> None:
+        """Record that a trial must run again."""
+        self._finished.discard(trial.key)
+        self.pending[trial.key] = trial
+
     def planners_of(self, trial: AnyTrial) -> tuple[str, ...]:
         """Return the names of the checks that have asked for a trial."""
         return tuple(self._planners[trial.key])

@@ -77,6 +77,11 @@ class Coverage:
         if isinstance(judgment, Weakness) or judgment in (Gap.NOT_REPRODUCED, WORK_STOPPED):
             self._charge_to_cases(check.name, trial)
 
+    def withdraw(self, check: str, trial: AnyTrial) -> None:
+        """Forget that a check has passed a trial."""
+        if self._judgments.get((check, trial.key)) is None:
+            self._judgments.pop((check, trial.key), None)
+
     def _charge_to_cases(self, check: str, trial: AnyTrial) -> None:
         """Keep the cases at a trial's site from passing, if none of them has planned the trial."""
         if (check, trial.site) in self._plans and trial.key in self._plans[check, trial.site].trials:

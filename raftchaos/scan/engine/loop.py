@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import logging
 from collections import Counter
 from collections.abc import Callable, Coroutine, Iterable, Sequence
@@ -109,6 +110,7 @@ class Engine:
         except ScanStopped as stop:
             stopped_by = stop.reason
         self._announce_findings()
+        self._withdraw_recoveries([*self._workload.take_suspects(), *self._workload.unverified_trials()])
         if stopped_by is not None:  # The trials that would have followed must count as not tested.
             await self._agenda.plan()
         cases = self._coverage.cases(stopped_by or Gap.CANCELLED)
@@ -164,8 +166,6 @@ class Engine:
                     await self._run_batch(batch)
                     await self._locate_new_findings()
                     self._announce_findings()
-            if not self._agenda.is_decided():
-                await self._judge_late_damage(())
         except ScanStopped as stop:
             return stop.reason
         except ScanEnded:
@@ -202,18 +202,34 @@ class Engine:
 
     async def _next_batch(self) -> Sequence[AnyTrial]:
         await asyncio.sleep(0)  # Thousands of trials in a row may need no run, and the lease must still be renewed.
+        self._reopen_suspects()
         if not self._agenda.pending:
             await self._agenda.plan()
+        if not self._agenda.pending and not self._agenda.is_decided():
+            await self._judge_late_damage(())
+            self._reopen_suspects()
         return self._workload.next_batch(self._agenda.pending) if self._agenda.pending else ()
 
+    def _reopen_suspects(self) -> None:
+        suspects = self._workload.take_suspects()
+        self._withdraw_recoveries(suspects)
+        for trial in suspects:
+            self._agenda.reopen(trial)
+
+    def _withdraw_recoveries(self, trials: Iterable[AnyTrial]) -> None:
+        """Keep trials from counting as passed by the checks of the aftermath, until they have been judged again."""
+        for trial, check in itertools.product(trials, self._aftermath_checks):
+            self._coverage.withdraw(check, trial)
+
     def _conclude_if_known(self, trial: AnyTrial) -> bool:
-        """Judge a trial without running it, if its history is known and shows no weakness. Return whether it was."""
+        """Judge a trial without running it, if its history is known and shows nothing new. Return whether it was."""
         history = self._workload.known_history(trial)
         if history is None:
             return False
         self._on_history(history, Occasion.TRIAL)
         judgments = [(check, self._judge(check, history)) for check in self._agenda.judges_of(trial)]
-        if any(isinstance(judgment, Weakness) for _, judgment in judgments):
+        weaknesses = [(check, judgment) for check, judgment in judgments if isinstance(judgment, Weakness)]
+        if not all(self._coverage.is_known(fingerprint(check, trial, each), each) for check, each in weaknesses):
             return False
         for check, judgment in judgments:
             self._record(check, history, judgment)
@@ -307,6 +323,8 @@ class Engine:
         return self._coverage.errors.call(check, lambda: self._workload.judge(check, history), Gap.CHECK_FAILED)
 
     def _record(self, check: BaseCheck, history: AnyHistory, judgment: Judgment) -> None:
+        if judgment is Gap.NOT_REPRODUCED:
+            self._workload.note_unconfirmed_weakness(history.trial)
         if not isinstance(judgment, Weakness):
             self._coverage.conclude(check, history.trial, judgment or history.gap)
             return

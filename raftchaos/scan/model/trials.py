@@ -14,6 +14,17 @@ from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.model.cases import Site
 
 
+class Phase(IntEnum):
+    """The parts of a scan of requests, in the order in which they run."""
+
+    COMMIT_POINTS = auto()
+    """Each commit and outside write is raced, failed and retried."""
+    DEPENDENCIES = auto()
+    """Each dependency hangs, is down and fails over."""
+    CALLS = auto()
+    """Each other call gets a reset and an error reply."""
+
+
 class Stage(IntEnum):
     """The weight of a fault. Among trials of equal value, those run first that are quick and do the least damage."""
 

@@ -4,7 +4,8 @@
 - `irregular_calls` adds the calls that only some sends make, and `shared_calls` finds those that many requests make.
 - `destinations` tells a request's outside writes from alerts, and from other writes of the same name.
 - `faults`, `interruptions` and `repetitions` build the trials that checks choose from.
-- `schedule` puts them in order, and `shards` divides them among several scans.
+- `paths` compares an attempt with a clean run, and `known_results` recognizes a trial that equals an earlier one.
+- `schedule` puts the trials in order, and `shards` divides them among several scans.
 - `matrix` determines which dependencies a request needs, by the search in `minimal_sets`.
 - `worker_trials` plans the trials of a worker, and `deployments` those of starts and stops.
 """

@@ -44,8 +44,15 @@ def at_each_statement(
         yield faults.single_failure(profile, call, "reset_peer", {}, **selector)
         if error := _statement_error(call):
             yield faults.single_failure(profile, call, error.type, error.parameters, **selector)
-        if statement.kind is not CallKind.READ:  # For a read, neither side can tell this from a reset.
+        if not _is_lost_reply_like_reset(statement):
             yield faults.single_failure(profile, call, "lose_reply", {}, **selector)
+
+
+def _is_lost_reply_like_reset(statement: Call) -> bool:
+    """Return whether neither side can tell the two apart: at a read, or where the server rolls the statement back."""
+    is_rolled_back = statement.in_transaction and traits_of(statement.protocol).is_sql
+    may_commit = statement.kind is CallKind.COMMIT or statement.commits or statement.has_unknown_fate
+    return statement.kind is CallKind.READ or (is_rolled_back and not may_commit)
 
 
 def lasting_failures(profile: RequestProfile, call: DistinctCall, **selector: str) -> list[Trial]:

@@ -3,22 +3,20 @@
 If a call has failed once and the request has not made it again, a lasting failure would have met nothing else. That is
 no guess about similar code: the trace shows that both faults select the same calls.
 
-The checks then judge the earlier history. The trial runs after all if one of them sees a weakness, in a replay, and
+The checks then judge the earlier history. The trial runs after all if one of them sees a new weakness, in a replay, and
 with `--verify`, which sees more than the trace does.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
 from raftchaos.common.records.record import pack
-from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.history.requests import History
-from raftchaos.scan.model.profiles import call_key
 from raftchaos.scan.model.trials import Preparation, Procedure, Trial
+from raftchaos.scan.planning.paths import selected_calls
 
 _MAX_CALLS: Final = 200_000
 """The number of calls in all histories that are kept, which take about 80 MB."""
@@ -49,8 +47,8 @@ class KnownResults:
         """Return the history that a trial would have, or None if it has to run."""
         key = _key_without_position(trial)
         for history in () if key is None else self._histories.get(key, ()):
-            selected = _selected_calls(trial, history.trace)
-            is_same_experiment = selected == _selected_calls(history.trial, history.trace)
+            selected = selected_calls(trial, history.trace)
+            is_same_experiment = selected == selected_calls(history.trial, history.trace)
             if selected and is_same_experiment and all(call.fault_ids for call in selected):
                 return replace(history, trial=trial)
         return None
@@ -66,13 +64,3 @@ def _key_without_position(trial: Trial) -> bytes | None:
     if parameters.pop("call", {}).get("name") != trial.call:
         return None
     return pack((trial.site, fault.type, parameters))
-
-
-def _selected_calls(trial: Trial, trace: Sequence[Call]) -> list[Call]:
-    selector = trial.faults[0].parameters["call"]
-    namesakes = [
-        call
-        for call in trace
-        if call_key(call) == (trial.dependency, trial.call) and selector.get("after") in (None, call.previous_name)
-    ]
-    return namesakes[selector.get("number", 1) - 1 :][: selector.get("count")]

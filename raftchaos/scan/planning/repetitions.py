@@ -111,14 +111,21 @@ def races(profile: RequestProfile) -> Iterator[Trial]:
             has_new_state = False
 
 
-def failed_commits(profile: RequestProfile) -> Iterator[Trial]:
+def failed_commits(profile: RequestProfile, before: Trial | None = None) -> Iterator[Trial]:
     """Yield the trials in which a commit or an outside write is reset, however often the service tries it.
 
     They also show which writes are optional. The last commit comes first, because the failure of an earlier one can
     only be judged with that knowledge.
+
+    Args:
+        before: Limits the trials to those that this one needs. A SELECT of a function stores nothing countable.
     """
-    for commit, _ in reversed(_commits(profile)):
-        yield _trial(profile, commit, Procedure.RETRY, "reset_peer", is_lasting=True)
+    for commit, transaction in reversed(_commits(profile)):
+        trial = _trial(profile, commit, Procedure.RETRY, "reset_peer", is_lasting=True)
+        if trial == before:
+            return
+        if before is None or not all(map(returns_data, transaction.writes)):
+            yield trial
 
 
 def retries(profile: RequestProfile) -> Iterator[Trial]:

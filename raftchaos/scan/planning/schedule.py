@@ -1,251 +1,260 @@
-"""The order in which the trials of a scan run. Whenever a scan stops, it has done its most valuable part.
+"""The order in which the trials of requests run. Whenever a scan stops, it has done its most valuable part.
 
-The trials at commits and outside writes come first, then one reset, one outage and one held call for each dependency,
-and then the rest from mild to heavy. So a single failure may follow a heavier fault, after which a slow recovery could
-be a circuit breaker. If that happens, the service is restarted, and the failure is tried again.
+The three phases follow each other. Within a phase, a flow gets a trial at the nearest step that has one, so that a
+single run serves many. At one step, the trials that store nothing come first, because the step can then be sent again.
 """
 
 from __future__ import annotations
 
 import itertools
-from collections import Counter, deque
-from collections.abc import Sequence
+from collections import Counter, defaultdict
+from collections.abc import Callable, Sequence
 from enum import IntEnum, auto
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
-from raftchaos.proxy.results.calls import CallProtocol
+from raftchaos.proxy.results.calls import Call, CallProtocol
 from raftchaos.scan.history.effects import normal_transactions
-from raftchaos.scan.history.transactions import Transaction
-from raftchaos.scan.model.profiles import RequestKind, RequestProfile, call_key
+from raftchaos.scan.history.transactions import DATA_KINDS, Transaction, returns_data
+from raftchaos.scan.model.profiles import RequestProfile
 from raftchaos.scan.model.protocols import traits_of
-from raftchaos.scan.model.trials import Preparation, Procedure, Stage, Trial
+from raftchaos.scan.model.trials import Phase, Preparation, Procedure, Stage, Trial
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.shared_calls import fails_housekeeping_call
+from raftchaos.scan.planning.paths import can_share_run, faulted_call
 
-_FIRST_HELD_CALLS: Final = 8
-"""The held calls of a request that keep their turn. They take a timeout each if the service cannot overlap them."""
 _MAX_OVERLAPPING_TRIALS: Final = 24
 """The number of trials whose calls are held at once. Each needs two faults, and a session allows 64."""
 
 
-class _Priority(IntEnum):
-    """The groups of trials, from the first to the last. An outside write counts as a commit."""
+class _Group(IntEnum):
+    """The groups of trials, from the first to the last."""
 
-    COMMIT = auto()
-    """A commit fails. This takes milliseconds, unless the request is a step of a flow."""
-    RETRY = auto()
-    """The request comes again after a failed commit, or after its success. That shows the most for each run."""
-    RACE = auto()
-    """A second copy or a worker overtakes the request."""
-    COMMIT_OF_STEP = auto()
-    OTHER_REPETITION = auto()
+    COMMIT_POINT = auto()
+    POSSIBLE_COMMIT_POINT = auto()
+    """The call may only read, as a SELECT of a function, or it keeps a cache or a job queue in order."""
+    CRASH = auto()
+    CALL_BEFORE_DEPENDENCIES = auto()
+    """Without a restart, a slow recovery after a heavier fault could not be told from a circuit breaker."""
     FIRST_RESET = auto()
     """A finding shows its first trial. One at a single call has a line of code, which an outage often lacks."""
     FIRST_OUTAGE = auto()
-    FIRST_HELD_CALL = auto()
-    """Each dependency gets these three early, since all requests usually share its client and its timeout."""
-    CRASH = auto()
-    OTHER = auto()
+    FIRST_SLOW_FAULT = auto()
+    """A dependency hangs or fails over."""
+    CALL = auto()
+    SLOW_CALL = auto()
+    """The trial needs a run of its own, or takes seconds."""
+    COLD_CALL = auto()
+    """The trial needs a restart."""
 
 
-_REPETITION_PRIORITIES: Final = {
-    Procedure.REDELIVER: _Priority.RETRY,
-    Procedure.RACE: _Priority.RACE,
-    Procedure.COMMIT_LATE: _Priority.RACE,
-    Procedure.CRASH: _Priority.CRASH,
+_PHASES: Final = {
+    _Group.COMMIT_POINT: Phase.COMMIT_POINTS,
+    _Group.POSSIBLE_COMMIT_POINT: Phase.COMMIT_POINTS,
+    _Group.CRASH: Phase.COMMIT_POINTS,
+    _Group.FIRST_RESET: Phase.DEPENDENCIES,
+    _Group.FIRST_OUTAGE: Phase.DEPENDENCIES,
+    _Group.FIRST_SLOW_FAULT: Phase.DEPENDENCIES,
 }
 
 
 class _Rank(NamedTuple):
-    """The key by which trials are sorted. Those with the same rank keep the order in which they were planned."""
+    """The key by which the trials of one group are sorted."""
 
-    is_last: bool
-    is_deferred: bool
-    """Whether the trial is slow, or unlikely to show anything new."""
-    priority: _Priority
+    is_plain: bool
+    """Whether the trial sends its request only once. Races and retries find the most."""
+    turn: int
+    """The position among the repetitions of the request, so that each request gets a race before any gets two."""
+    request: int
+    stores_data: bool
+    call: int
     stage: Stage
-    is_housekeeping: bool
-    position: tuple[int, ...]
-    """The order among the trials that repeat a request."""
+    is_error_reply: bool
+
+
+class _Queue(NamedTuple):
+    """The key of the trials that are postponed together."""
+
+    group: _Group
+    request: str
+    dependency: str
 
 
 class Schedule:
-    """A queue of the pending trials of requests. Each trial is ranked once.
+    """The queues of the pending trials.
 
     Args:
-        can_restart: Whether a restart can undo the damage of a heavy fault. If not, the quick failures all come first.
+        can_restart: Whether a restart can undo the damage of a heavy fault. If not, the quick failures precede those.
     """
 
     def __init__(self, knowledge: Knowledge, *, can_restart: bool = True) -> None:
-        self._can_restart = can_restart
-        self._transactions: dict[str, list[Transaction]] = {}
         self._knowledge = knowledge
-        self._queue: deque[Trial] = deque()
+        self._can_restart = can_restart
+        self._queues: defaultdict[_Queue, list[Trial]] = defaultdict(list)
+        """The trials of each queue, with the next one at the end."""
+        self._groups: dict[bytes, _Group] = {}
         self._ranks: dict[bytes, _Rank] = {}
+        self._transactions: dict[str, list[Transaction]] = {}
         self._turns: dict[bytes, int] = {}
-        """The position of each trial among those with the same request, dependency and stage."""
-        self._similar_trials: Counter[tuple[str, str, Stage]] = Counter()
-        self._groups: dict[bytes, int] = {}
-        """Held calls overlap only within a group."""
-        self._positions: dict[bytes, tuple[int, ...]] = {}
-        self._first_trials: set[tuple[str, _Priority]] = set()
-        """The dependencies whose first reset, outage or held call has been chosen."""
+        self._first_trials: set[tuple[str, _Group, Procedure]] = set()
+        """The kinds of trial that each dependency gets in the second phase."""
+        self._rounds: dict[bytes, int] = {}
+        """Held calls overlap only within a round."""
         self._fatal_targets: set[tuple[str, str]] = set()
 
-    def next_batch(self, pending: dict[bytes, Trial]) -> list[Trial]:
+    def next_batch(self, pending: dict[bytes, Trial], distance: Callable[[str], Any] = lambda name: 0) -> list[Trial]:
         """Return the next trial, or several whose held calls may overlap.
 
         Args:
             pending: At least one trial, by its key. Those that are new since the previous call come last.
+            distance: Returns a key that sorts requests by the work that it takes to reach them now.
         """
-        new_keys = list(itertools.takewhile(lambda key: key not in self._ranks, reversed(pending)))
-        if new_keys:
-            self._add([pending[key] for key in reversed(new_keys)])
-        while self._queue[0].key not in pending:
-            self._queue.popleft()
-        first = self._queue[0]
-        if first.stage is not Stage.HELD_CALL:
-            return [first]
-        # Further held calls take no further time, whatever their priority is.
-        overlapping = [
-            trial
-            for trial in self._queue
-            if trial.stage is Stage.HELD_CALL
-            and trial.key in pending
-            and self._rank(trial).is_deferred == self._rank(first).is_deferred
-            and self._groups.get(trial.key) == self._groups.get(first.key)
-        ]
-        overlapping.sort(key=lambda trial: (self._rank(trial).priority, self._launch_rank(trial)))
-        return sorted(overlapping[:_MAX_OVERLAPPING_TRIALS], key=self._launch_rank)
+        self._add_new(pending)
+        for queue, trials in list(self._queues.items()):
+            while trials and trials[-1].key not in pending:
+                trials.pop()
+            if not trials:
+                del self._queues[queue]
+        first = min(
+            (trials[-1] for trials in self._queues.values()),
+            key=lambda trial: (self._priority(trial), distance(trial.request), self._ranks[trial.key]),
+        )
+        return self._overlapping_with(first, pending) if first.stage is Stage.HELD_CALL else [first]
 
-    def is_first_of_dependency(self, trial: Trial) -> bool:
-        """Return whether a trial is the outage or the held call that its dependency gets early."""
-        return self._ranks[trial.key].priority in (_Priority.FIRST_OUTAGE, _Priority.FIRST_HELD_CALL)
+    def phase_of(self, trial: Trial) -> Phase:
+        """Return the phase of a pending trial."""
+        self._add_new({trial.key: trial})
+        return _PHASES.get(self._groups[trial.key], Phase.CALLS)
 
     def separate(self, batch: Sequence[Trial]) -> None:
         """Keep trials that have disturbed each other apart: by dependency or, if they have only one, in two halves."""
         dependencies = list(dict.fromkeys(trial.dependency for trial in batch))
-        first_group = 1 + max(self._groups.values(), default=0)
+        first_round = 1 + max(self._rounds.values(), default=0)
         for position, trial in enumerate(batch):
             part = dependencies.index(trial.dependency) if len(dependencies) > 1 else 2 * position // len(batch)
-            self._groups[trial.key] = first_group + part
+            self._rounds[trial.key] = first_round + part
 
     def postpone_similar(self, trial: Trial) -> None:
         """Run the other trials of this request and dependency last, because this one has left the service broken."""
         self._fatal_targets.add((trial.request, trial.dependency))
-        self._queue = deque(sorted(self._queue, key=self._rank))
 
-    def _add(self, trials: Sequence[Trial]) -> None:
-        for trial in trials:
-            similar = (trial.request, trial.dependency, trial.stage)
-            self._turns[trial.key] = self._similar_trials[similar]
-            self._similar_trials[similar] += 1
-        # A standalone request is the cheaper choice for the first outage and the first held call.
-        for trial in sorted(trials, key=lambda trial: not self._knowledge.profiles[trial.request].is_concurrent):
-            self._ranks[trial.key] = self._first_rank(trial)
-        self._queue = deque(sorted([*self._queue, *trials], key=self._rank))
-
-    def _rank(self, trial: Trial) -> _Rank:
-        rank = self._ranks[trial.key]
-        return rank._replace(is_deferred=True) if (trial.request, trial.dependency) in self._fatal_targets else rank
-
-    def _first_rank(self, trial: Trial) -> _Rank:
-        profile = self._knowledge.profiles[trial.request]
-        priority = self._priority(trial, profile)
-        turn = self._turns[trial.key]
-        if profile.kind is RequestKind.STEP:
-            # A job queue makes the same calls for each job, and each lost job costs a wait of seconds.
-            is_minor = not trial.is_repetition and _is_at_minor_redis_call(trial, profile)
-            is_deferred = is_minor and not _is_at_first_call_of_name(trial)
-        else:
-            is_deferred = trial.stage is Stage.HELD_CALL and turn >= _FIRST_HELD_CALLS
-        is_housekeeping = not trial.is_repetition and fails_housekeeping_call(trial, self._knowledge)
-        is_slow_crash = trial.procedure is Procedure.CRASH and profile.kind is not RequestKind.STEP
+    def _priority(self, trial: Trial) -> tuple[bool, bool, _Group]:
         # A mere duplicate may break the user's invariant, which ends the scan.
         may_end_scan = trial.is_repetition and self._knowledge.has_invariant
+        return (may_end_scan, (trial.request, trial.dependency) in self._fatal_targets, self._groups[trial.key])
+
+    # ---- New trials
+
+    def _add_new(self, pending: dict[bytes, Trial]) -> None:
+        keys = list(itertools.takewhile(lambda key: key not in self._groups, reversed(pending)))
+        trials = [pending[key] for key in reversed(keys)]
+        positions = {name: position for position, name in enumerate(self._knowledge.profiles)} if trials else {}
+        for trial in sorted(trials, key=self._is_poor_example):
+            self._groups[trial.key] = self._group_of(trial)
+            self._ranks[trial.key] = self._rank_of(trial, positions[trial.request])
+        for trial in trials:
+            self._queues[_Queue(self._groups[trial.key], trial.request, trial.dependency)].append(trial)
+        for queue in self._queues.values() if trials else ():
+            queue.sort(key=lambda trial: self._ranks[trial.key], reverse=True)
+
+    def _is_poor_example(self, trial: Trial) -> tuple[bool, bool]:
+        """Prefer a standalone request, which is cheaper, and a call with data, which has a line in the user's code."""
+        profile = self._knowledge.profiles[trial.request]
+        call = profile.all_calls.get((trial.dependency, trial.call))
+        return (not profile.is_concurrent, call is not None and not (call.is_regular and call.kind in DATA_KINDS))
+
+    def _group_of(self, trial: Trial) -> _Group:
+        profile = self._knowledge.profiles[trial.request]
+        if trial.preparation is Preparation.RESTART:
+            return _Group.COLD_CALL
+        if trial.procedure is Procedure.CRASH:
+            return _Group.CRASH
+        call = faulted_call(trial, profile) if trial.call else None
+        transaction = next((each for each in self._transactions_of(profile) if call in each.calls), None)
+        is_sure = transaction is None or _surely_commits(transaction, profile)
+        if trial.is_repetition:
+            return _Group.COMMIT_POINT if is_sure else _Group.POSSIBLE_COMMIT_POINT
+        if is_sure and transaction is not None and _interrupts_commit(trial, call, transaction):
+            return _Group.COMMIT_POINT
+        if not self._can_restart and profile.is_concurrent and trial.stage is Stage.SINGLE_FAILURE:
+            return _Group.CALL_BEFORE_DEPENDENCIES
+        group = _group_if_first(trial)
+        if group is not None and (trial.dependency, group, trial.procedure) not in self._first_trials:
+            self._first_trials.add((trial.dependency, group, trial.procedure))
+            return group
+        return _Group.CALL if can_share_run(trial, profile) else _Group.SLOW_CALL
+
+    def _rank_of(self, trial: Trial, request_position: int) -> _Rank:
+        profile = self._knowledge.profiles[trial.request]
+        if trial.is_repetition and trial.key not in self._turns:
+            for turn, other in enumerate([*repetitions.in_order(profile), trial]):
+                self._turns.setdefault(other.key, turn)
+        call = faulted_call(trial, profile) if trial.call else None
+        commits = [each.commit.id for each in self._transactions_of(profile) if each.commit is not None]
+        # The server carries out a call whose reply is lost.
+        last_id = -1 if call is None else call.id - (not trial.has_fault("lose_reply"))
         return _Rank(
-            is_last=trial.preparation is Preparation.RESTART or is_slow_crash or may_end_scan,
-            is_deferred=is_deferred or (is_housekeeping and trial.stage is Stage.LASTING_FAILURE),
-            priority=priority,
+            is_plain=not trial.is_repetition,
+            turn=self._turns.get(trial.key, 0),
+            request=request_position,
+            stores_data=call is None or any(commit_id <= last_id for commit_id in commits),
+            call=0 if call is None else call.id,
             stage=trial.stage,
-            is_housekeeping=is_housekeeping,
-            position=self._position(trial, profile) if trial.is_repetition else (),
+            is_error_reply=not trial.has_fault("reset_peer"),
         )
 
-    def _priority(self, trial: Trial, profile: RequestProfile) -> _Priority:
-        if trial.procedure is Procedure.RETRY and trial.has_fault("reset_peer"):
-            return _Priority.RETRY
-        if profile.kind is RequestKind.STEP and _is_at_minor_redis_call(trial, profile):
-            return _Priority.OTHER
-        if trial.is_repetition:
-            return _REPETITION_PRIORITIES.get(trial.procedure, _Priority.OTHER_REPETITION)
+    def _transactions_of(self, profile: RequestProfile) -> list[Transaction]:
         if profile.name not in self._transactions:
             self._transactions[profile.name] = normal_transactions(profile) if profile.writes else []
-        if not self._can_restart and profile.is_concurrent and trial.stage is Stage.SINGLE_FAILURE:
-            return _Priority.COMMIT
-        if _interrupts_commit(trial, self._transactions[profile.name]):
-            return _Priority.COMMIT_OF_STEP if profile.kind is RequestKind.STEP else _Priority.COMMIT
-        return self._priority_within_dependency(trial)
+        return self._transactions[profile.name]
 
-    def _priority_within_dependency(self, trial: Trial) -> _Priority:
-        """Return an early priority if a trial is the first of its kind at its dependency, and remember that."""
-        if trial.stage is Stage.OUTAGE:
-            priority = _Priority.FIRST_OUTAGE
-        elif trial.procedure is Procedure.HOLD:
-            priority = _Priority.FIRST_HELD_CALL
-        elif trial.stage is Stage.SINGLE_FAILURE and trial.has_fault("reset_peer"):
-            priority = _Priority.FIRST_RESET
-        else:
-            return _Priority.OTHER
-        if (trial.dependency, priority) in self._first_trials or fails_housekeeping_call(trial, self._knowledge):
-            return _Priority.OTHER
-        self._first_trials.add((trial.dependency, priority))
-        return priority
+    # ---- Held calls
 
-    def _position(self, trial: Trial, profile: RequestProfile) -> tuple[int, ...]:
-        """Order the requests from the last to the first, because the early steps of a flow mostly prepare."""
-        if trial.key not in self._positions:
-            request_position = -len(self._positions)
-            for position, other in enumerate([*repetitions.in_order(profile), trial]):
-                self._positions.setdefault(other.key, (request_position, position))
-        return self._positions[trial.key]
+    def _overlapping_with(self, first: Trial, pending: dict[bytes, Trial]) -> list[Trial]:
+        """Return the trials of a round of held calls. Further ones take no further time, whatever their phase is.
 
-    def _launch_rank(self, trial: Trial) -> tuple[int, int]:
-        """Order trials so that held calls block as few of the later launches as possible.
-
-        Each request and dependency gets one trial before any gets a second, since a pool may have few connections.
-        Later calls are held first, because a request can still reach its earlier calls then, but not the reverse.
+        They are ordered so that held calls block as few of the later launches as possible. Each request and dependency
+        gets one trial before any gets a second, since a pool may have few connections. Later calls are held first,
+        because a request can still reach its earlier calls then, but not the reverse.
         """
-        dependencies = list(dict.fromkeys(name for name, _ in self._knowledge.profiles[trial.request].all_calls))
-        return (self._turns[trial.key], -dependencies.index(trial.dependency))
+        counts: Counter[tuple[str, str]] = Counter()
+        launch_ranks: dict[bytes, tuple[int, int]] = {}
+        for trial in pending.values():
+            is_in_round = self._rounds.get(trial.key) == self._rounds.get(first.key)
+            if trial.stage is Stage.HELD_CALL and is_in_round and self._priority(trial)[1] == self._priority(first)[1]:
+                dependencies = self._knowledge.profiles[trial.request].dependencies
+                counts[trial.request, trial.dependency] += 1
+                position = dependencies.index(trial.dependency)
+                launch_ranks[trial.key] = (counts[trial.request, trial.dependency], -position)
+        chosen = sorted(launch_ranks, key=lambda key: (self._groups[key], launch_ranks[key]))[:_MAX_OVERLAPPING_TRIALS]
+        return [pending[key] for key in sorted(chosen, key=launch_ranks.__getitem__)]
 
 
-def _is_at_minor_redis_call(trial: Trial, profile: RequestProfile) -> bool:
-    """Return whether a quick trial is at a call to Redis beside a database, other than the first job.
-
-    Caches and job queues make dozens of such writes. At a run of the flow each, they would use up the scan's time.
-    """
-    call = profile.all_calls.get((trial.dependency, trial.call))
-    if call is None or call.protocol is not CallProtocol.REDIS or trial.stage is Stage.SLOW or not trial.faults:
-        return False
-    is_first_job = call.example.is_message and _is_at_first_call_of_name(trial)
-    return not is_first_job and any(traits_of(other.protocol).is_database for other in profile.calls)
+def _group_if_first(trial: Trial) -> _Group | None:
+    """Return the group that a trial has if it is the first of its kind at its dependency."""
+    if trial.stage is Stage.SINGLE_FAILURE and trial.has_fault("reset_peer"):
+        return _Group.FIRST_RESET
+    if trial.stage is Stage.OUTAGE:
+        return _Group.FIRST_OUTAGE
+    return _Group.FIRST_SLOW_FAULT if trial.procedure in (Procedure.HOLD, Procedure.KEEP_SENDING) else None
 
 
-def _is_at_first_call_of_name(trial: Trial) -> bool:
-    return "number" not in trial.faults[0].parameters.get("call", {})
+def _surely_commits(transaction: Transaction, profile: RequestProfile) -> bool:
+    """Return whether a transaction stores the request's data, or sends a mail, a job or a call to another service."""
+    has_database = any(traits_of(call.protocol).is_database for call in profile.calls)
+    return any(
+        write.is_message or not (returns_data(write) or (has_database and write.protocol is CallProtocol.REDIS))
+        for write in transaction.writes
+    )
 
 
-def _interrupts_commit(trial: Trial, transactions: Sequence[Transaction]) -> bool:
+def _interrupts_commit(trial: Trial, call: Call | None, transaction: Transaction) -> bool:
     """Return whether a commit is reset or loses its reply, or the first or last write of its transaction is reset.
 
     Checks compare the reactions to those resets. And a finding at a write can be replayed after a fix has removed
     the transaction.
     """
-    if trial.procedure is not Procedure.SEND or not trial.has_fault("reset_peer", "lose_reply"):
+    if trial.procedure is not Procedure.SEND:
         return False
-    calls = [each.commit for each in transactions if each.commit is not None]
     if trial.has_fault("reset_peer"):
-        calls += [write for each in transactions for write in (each.writes[0], each.writes[-1])]
-    return (trial.dependency, trial.call) in map(call_key, calls)
+        return call in (transaction.commit, transaction.writes[0], transaction.writes[-1])
+    return trial.has_fault("lose_reply") and call == transaction.commit

@@ -90,7 +90,7 @@ class Health:
         self._last_sent_at = 0.0
         self._may_have_opened_breaker = False
         self._is_broken = False
-        self.has_restarted = False
+        self.restart_count = 0
         self._is_batch_job = any(request.kind is RequestKind.BATCH_JOB for request in requests.values())
         self._last_request = ""
         self._last_recovery = Recovery()
@@ -213,6 +213,11 @@ class Health:
         return self._is_broken
 
     @property
+    def is_restart_due(self) -> bool:
+        """Whether the service is broken or has exited, or its later work has stopped."""
+        return self._is_broken or bool(self.stopped_work) or self.exit_code() is not None
+
+    @property
     def work_seconds(self) -> float:
         """How long work in the background may take to resume. That is longer right after a restart."""
         return self._knowledge.settings.recovery_seconds + max(0.0, self._workers_ready_at - now())
@@ -237,7 +242,7 @@ class Health:
         self._may_have_opened_breaker = False
         self.stopped_work = Deviations()
         self._bypassed.clear()
-        self.has_restarted = True
+        self.restart_count += 1
         self._disturbances = {profile.name: set() for profile in self._knowledge.working_profiles}
 
     async def wait_for_start(self, names: Iterable[str]) -> None:

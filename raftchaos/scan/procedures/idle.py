@@ -85,7 +85,7 @@ class IdleService:
 
     def notice_slow_pollers(self, calls: Iterable[Call]) -> None:
         """Add the calls of the service's start that it has repeated during a trial."""
-        if not self._health.has_restarted:
+        if not self._health.restart_count:
             for call in filter(may_poll, calls):
                 if call_key(call) in self._unrepeated_calls and call_key(call) not in self._knowledge.background_calls:
                     self._knowledge.observe(BackgroundWork((BackgroundCall(call, math.inf),)))

@@ -82,22 +82,13 @@ async def run_earlier_steps(request: ScanRequest, tracer: Tracer) -> bool:
 
 
 async def tear_down_flows(
-    requests: Iterable[ScanRequest],
-    tracer: Tracer,
-    *,
-    may_repeat: bool = True,
-    on_response: ResponseListener = lambda _: None,
+    requests: Iterable[ScanRequest], tracer: Tracer, *, may_repeat: bool = True
 ) -> ClientFailure | None:
     """Let the paused flow end, if there is one, and return the result of `FlowStep.tear_down`."""
     step = next((request for request in requests if request.kind is RequestKind.STEP), None)
     if not isinstance(step, FlowStep):
         return None
-
-    def note_response(response: Response) -> None:
-        tracer.expected_work.expect(response)
-        on_response(response)
-
-    return await _while_tracing(step.tear_down(note_response, may_repeat=may_repeat), tracer)
+    return await _while_tracing(step.tear_down(tracer.expected_work.expect, may_repeat=may_repeat), tracer)
 
 
 async def _while_tracing(work: Coroutine[None, None, _Result], tracer: Tracer) -> _Result:

@@ -75,6 +75,12 @@ async def watch_for_late_writes(tracer: Tracer, trial: Trial, profile: RequestPr
     )
 
 
+def with_closed_connections(history: History, tracer: Tracer) -> History:
+    """Return a history that knows which of its connections have been closed since."""
+    closed = (call.connection for call in history.trace if call.connection not in tracer.open_connections(call.proxy))
+    return replace(history, closed_connections=frozenset(closed))
+
+
 async def with_later_calls(history: History, tracer: Tracer, request: ScanRequest, timeout: float) -> History:
     """Return a history with the calls of the sends that have followed it.
 
@@ -85,10 +91,7 @@ async def with_later_calls(history: History, tracer: Tracer, request: ScanReques
     known_ids = {call.id for call in history.trace}
     for _ in range(CONCURRENT_REQUESTS):
         later_calls = tuple(call for call in tracer.calls_since(history.sent_at) if call.id not in known_ids)
-        closed = (
-            call.connection for call in history.trace if call.connection not in tracer.open_connections(call.proxy)
-        )
-        history = replace(history, later_calls=later_calls, closed_connections=frozenset(closed))
+        history = with_closed_connections(replace(history, later_calls=later_calls), tracer)
         if not history.recovery.is_complete or not has_abandoned_transaction(history):
             break
         await send_once(tracer, request, timeout)

@@ -89,9 +89,33 @@ class Repeatable(Protocol):
         """
 
 
+@dataclass
+class FlowRun:
+    """One run of a flow, from its first request to its last."""
+
+    number: int = 0
+    has_trial_data: bool = False
+    """Whether a trial has stored more or less than a clean run, so that later steps may meet other data."""
+
+
 @runtime_checkable
 class FlowStep(ScanRequest, Protocol):
     """A request of a flow. The earlier steps are its set-up, and the flow stays paused after its send."""
+
+    @property
+    def position(self) -> int:
+        """The index of the step in its flow."""
+
+    @property
+    def run(self) -> FlowRun:
+        """The run that is in progress, or else the next one."""
+
+    @property
+    def is_ahead(self) -> bool:
+        """Whether the paused run has yet to send this step. It is False once the flow has waited at it for too long."""
+
+    def take_back(self) -> None:
+        """Forget that the step has been sent and has failed, so that the same run can send it again."""
 
     async def set_up(self, on_response: ResponseListener) -> bool:
         """Clean up after the previous send, and set up the next. Return False if that send is bound to fail.

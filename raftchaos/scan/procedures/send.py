@@ -1,8 +1,7 @@
 """Running one trial: inject its faults, send its request, revert the faults, and wait for the recovery.
 
-A trial of a step usually costs one run of its flow. A step that has failed is sent again in any case, so that the flow
-can clean up. If it then makes its usual calls, the later steps succeed, and the earlier ones do so for the next trial,
-no further run has to show the recovery.
+A trial that runs alone begins on a service that is known to work, and ends with a recovery of its own. For a step, each
+of those costs a run of its flow. `shared_runs` saves them, and uses only the `attempt` in between.
 """
 
 from __future__ import annotations
@@ -15,7 +14,7 @@ from typing import Final
 
 from msgspec import structs
 
-from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome
+from raftchaos.proxy.results.calls import Call, CallOutcome
 from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.history.effects import Effects
 from raftchaos.scan.history.later_work import LaterWork
@@ -23,7 +22,7 @@ from raftchaos.scan.history.requests import History, Recovery, Response
 from raftchaos.scan.history.transactions import may_write
 from raftchaos.scan.model.cases import Gap, ScanStopped
 from raftchaos.scan.model.outcomes import Outcome
-from raftchaos.scan.model.profiles import RequestKind, RequestProfile, call_key
+from raftchaos.scan.model.profiles import RequestProfile
 from raftchaos.scan.model.trials import Preparation, Procedure, Stage, Trial
 from raftchaos.scan.planning.faults import CONCURRENT_REQUESTS, brief_delay, outage
 from raftchaos.scan.planning.knowledge import Knowledge
@@ -74,13 +73,9 @@ class TrialRunner:
         self._burst_count = 0
         self._filled_pools: set[str] = set()
         """The dependencies that have had an outage while their connection pools were full."""
-        self.recovered_step: str | None = None
-        """The step that has worked again after the latest trial, in a run whose earlier steps preceded the faults."""
 
     async def run(self, trial: Trial, grace_seconds: float = 0.0) -> History:
         """Run a trial alone, and leave the service alone for `grace_seconds` between its faults and its recovery."""
-        if trial.is_repetition:
-            return await self._repeat(trial, grace_seconds)
         if trial.procedure is Procedure.HOLD and trial.faults:
             return (await self.run_overlapping([trial], grace_seconds)).histories[trial.key]
         if trial.procedure is Procedure.IDLE:
@@ -92,7 +87,13 @@ class TrialRunner:
         if is_first_outage or (breaks_pool and (grace_seconds or self._knowledge.is_replay)):
             await self._fill_pool(trial)
         await self._begin([trial])
-        if trial.procedure is Procedure.SATURATE:
+        return await self.finish(await self.attempt(trial, grace_seconds))
+
+    async def attempt(self, trial: Trial, grace_seconds: float = 0.0) -> History:
+        """Carry out a trial whose earlier steps have run, and revert its faults. Its flow stays paused."""
+        if trial.is_repetition:
+            history = await self._repeat(trial, grace_seconds)
+        elif trial.procedure is Procedure.SATURATE:
             history = await self._saturate(trial)
             await self._tracer.watch(grace_seconds)
         elif trial.procedure is Procedure.FAIL_REPEATEDLY:
@@ -104,79 +105,44 @@ class TrialRunner:
             history = await self._keep_sending(trial, grace_seconds)
         else:
             history = await self._send_once(trial, grace_seconds)
-        # The user's verification must see what the fault has left, and not what a repetition makes of that.
-        may_repeat = not (self._knowledge.has_invariant and Effects.of(history).may_have_stored)
-        responses: list[Response] = []
-        requests = self._requests.values()
-        if failure := await tear_down_flows(
-            requests, self._tracer, may_repeat=may_repeat, on_response=responses.append
-        ):
-            history = replace(history, outcome=history.outcome.with_client_failure(failure))
-        if await self._has_recovered_in_same_run(history, responses):
-            self.recovered_step = trial.request
-        else:
-            history = replace(history, recovery=await self._recover(history))
-        timeout = self._knowledge.settings.timeout_seconds
-        history = await late_effects.with_later_calls(history, self._tracer, self._requests[trial.request], timeout)
-        await self.finish_flows()
         return history
 
-    async def _has_recovered_in_same_run(self, history: History, responses: Sequence[Response]) -> bool:
-        """Return whether a failed step has made all of its usual calls when it was sent again, and its flow went on."""
-        profile = self._knowledge.profiles[history.trial.request]
-        if not responses or responses[0].request != profile.name or self._knowledge.has_invariant:
-            return False
-        is_mild = history.trial.sends_once and bool(history.trial.call)  # An outage breaks other connections too.
-        if not is_mild or responses[0].outcome.status != profile.outcome.status:
-            return False
-        await self._tracer.refresh()
-        await self._tracer.wait_for_later_work()
-        # Later steps may make the same calls, so only the work that follows the response may overlap with them.
-        next_step_at = responses[1].sent_at if len(responses) > 1 else math.inf
-        early_keys = {call_key(call) for call in profile.last_calls if call.started_at <= profile.last_responded_at}
-        calls = [
-            call
-            for call in self._tracer.calls_since(responses[0].sent_at)
-            if call.started_at < next_step_at or call_key(call) not in early_keys
-        ]
-        answered = {call_key(call) for call in calls if call.outcome in (CallOutcome.ANSWERED, CallOutcome.ERROR)}
-        has_usual_calls = all(call.key in answered or call.kind is CallKind.BLOCKING for call in profile.calls)
-        is_good = all(response.outcome.is_good for response in responses)
-        return has_usual_calls and is_good and self._health.exit_code() is None
-
-    async def try_recover_during_set_up(self, upcoming: Trial) -> bool:
-        """Run the earlier steps for the next trial, if all others have worked since the last one. That saves a run.
-
-        Returns:
-            Whether the whole flow is now known to work. It then waits at the trial's step.
-        """
-        name = self.recovered_step
-        self.recovered_step = None
-        if upcoming.request != name or not upcoming.sends_once:
-            return False
-        if not await run_earlier_steps(self._requests[name], self._tracer) or self._health.exit_code() is not None:
-            return False
-        self._health.note_success(name)
-        return True
+    async def finish(self, history: History) -> History:
+        """Let the flow of an attempt end, and add the recovery to its history."""
+        if history.trial.is_repetition:
+            return await self._finish_repetition(history)
+        # The user's verification must see what the fault has left, and not what a repetition makes of that.
+        may_repeat = not (self._knowledge.has_invariant and Effects.of(history).may_have_stored)
+        if failure := await tear_down_flows(self._requests.values(), self._tracer, may_repeat=may_repeat):
+            history = replace(history, outcome=history.outcome.with_client_failure(failure))
+        history = replace(history, recovery=await self._recover(history))
+        request = self._requests[history.trial.request]
+        timeout = self._knowledge.settings.timeout_seconds
+        history = await late_effects.with_later_calls(history, self._tracer, request, timeout)
+        await self.finish_flows()
+        return history
 
     async def _repeat(self, trial: Trial, grace_seconds: float) -> History:
         request = self._requests[trial.request]
         assert isinstance(request, Repeatable), "only HTTP requests get these trials"
-        await self._begin([trial])
         copies = await request.identical_copies(self._tracer.expected_work.expect)
         await self._tracer.wait_for_later_work()
         history = await Repetition(trial, copies, self._tracer, self._health, self._knowledge).run(grace_seconds)
         if len(history.affected_calls) > 1:  # The service's own retries may have opened a circuit breaker.
             self._health.note_faults(replace(trial, stage=Stage.LASTING_FAILURE))
+        return history
+
+    async def _finish_repetition(self, history: History) -> History:
+        trial = history.trial
         flow_failure = await tear_down_flows(self._requests.values(), self._tracer, may_repeat=False)
         if trial.procedure is Procedure.CRASH and trial.faults:
-            await request.prepare()
+            await self._requests[trial.request].prepare()
         # A copy that has succeeded after the faults shows the recovery, which saves a run of the flow.
         has_recovered = any(copy.outcome.is_good for copy in history.copies) and self._health.exit_code() is None
         may_have_left_damage = trial.procedure in (Procedure.RETRY, Procedure.CRASH) and (
             len(history.copies) == 1 or history.copies[-1].outcome.status != self._usual_status(trial)
         )
-        may_have_left_damage = may_have_left_damage or self._may_have_stopped_work(history)
+        may_have_left_damage = may_have_left_damage or self.may_have_stopped_work(history)
         if has_recovered and flow_failure is None and not (trial.faults and may_have_left_damage):
             self._health.note_success(trial.request)
             return history
@@ -184,7 +150,7 @@ class TrialRunner:
         await self.finish_flows()
         return history
 
-    def _may_have_stopped_work(self, history: History) -> bool:
+    def may_have_stopped_work(self, history: History) -> bool:
         """Return whether the later work needs a look. For a step, that costs a run, so the trace must give a reason."""
         profile = self._knowledge.profiles[history.trial.request]
         work = LaterWork.with_quick_jobs(profile)
@@ -228,9 +194,7 @@ class TrialRunner:
             await self._requests[trials[0].request].prepare()
         else:
             await self._health.ensure(dict.fromkeys(name for trial in trials for name in trial.requests))
-        self.recovered_step = None
-        if self._requests[trials[0].request].kind is not RequestKind.STEP or not trials[0].sends_once:
-            await self.finish_flows()  # Otherwise a run that waits at the step continues.
+        await self.finish_flows()
         await self._set_up(trials[0])
         await self._tracer.wait_for_later_work()
         self._tracer.forget()

@@ -11,6 +11,7 @@ from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.checks.framework.check import BaseCheck, Judgment, Weakness
 from raftchaos.scan.evidence.stacks import Stack
 from raftchaos.scan.model.cases import AnyTrial, Exemption, Gap, Site
+from raftchaos.scan.model.trials import Phase
 from raftchaos.scan.proxies.tracer import Tracer
 from raftchaos.scan.results.scan_result import Dependency, ScanResult
 from raftchaos.scan.source_lines.inspector import Inspector
@@ -79,6 +80,10 @@ class Workload(ABC, Generic[CheckT, TrialT, HistoryT]):
         """Choose the next trial, or several that can run at the same time. `pending` is in the order of planning."""
         return [next(iter(pending.values()))]
 
+    def phase_of(self, trial: TrialT) -> Phase | None:
+        """Return the phase of a pending trial, or None if the workload has no phases."""
+        return None
+
     def reason_to_skip(self, trial: TrialT, *, has_similar_finding: bool) -> Gap | None:
         """Return why a trial is not worth its time, or None if it is."""
         return None
@@ -111,6 +116,14 @@ class Workload(ABC, Generic[CheckT, TrialT, HistoryT]):
         """Return the histories that later events have changed since the previous call."""
         return ()
 
+    def take_suspects(self) -> Sequence[TrialT]:
+        """Return the trials that have come under suspicion since the previous call, and must run again."""
+        return ()
+
+    def unverified_trials(self) -> Sequence[TrialT]:
+        """Return the trials that have been judged, but whose aftermath is not known yet."""
+        return ()
+
     # ---- Judging
 
     @abstractmethod
@@ -136,6 +149,9 @@ class Workload(ABC, Generic[CheckT, TrialT, HistoryT]):
 
     def note_finding(self, check: CheckT, history: HistoryT, weakness: Weakness) -> None:
         """Take into account that a trial shows a confirmed weakness."""
+
+    def note_unconfirmed_weakness(self, trial: TrialT) -> None:
+        """Take into account that a trial has shown a weakness which could not be reproduced."""
 
     # ---- The result
 

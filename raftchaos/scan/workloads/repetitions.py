@@ -7,7 +7,6 @@ scan's time.
 
 from __future__ import annotations
 
-import itertools
 from dataclasses import replace
 from typing import Final
 
@@ -23,10 +22,13 @@ from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.observations import SerialCopies
 from raftchaos.scan.procedures.health import Health
 from raftchaos.scan.procedures.send import TrialRunner
+from raftchaos.scan.procedures.shared_runs import SharedRuns
 from raftchaos.scan.proxies.tracer import now
 
 _CRASH_BUDGET_SHARE: Final = 0.05
 """The share of the scan's time after which the service is not killed again."""
+_MAX_MISSES: Final = 2
+"""A background call may take the fault of a prerequisite, which then gets a second try."""
 _ALWAYS_TRIED: Final = (Procedure.RACE, Procedure.RETRY)
 """The procedures whose further trials run even if their request has a finding. Another call may show worse damage."""
 _INTERRUPTING_PROCEDURES: Final = (Procedure.RETRY, Procedure.CRASH, Procedure.CONFLICT)
@@ -39,7 +41,8 @@ class RepetitionTrials:
         self._runner = runner
         self._health = health
         self._knowledge = knowledge
-        self._tried: set[bytes] = set()
+        self._misses: dict[bytes, int] = {}
+        """How often the fault of each trial has missed. One that has taken effect has the maximum."""
         self._sequential_requests: set[str] = set()
         """The requests whose second copy has made no call while the first was held."""
         self._represented_points: set[bytes] = set()
@@ -77,18 +80,24 @@ class RepetitionTrials:
         """Take into account that a trial has a finding."""
         self._findings.add((trial.request, trial.procedure))
 
-    async def prepare(self, trial: Trial) -> None:
-        """Make the serial runs of a trial's request and, if the trial needs that, learn which writes are optional."""
-        profile = self._knowledge.profiles[trial.request]
+    def prerequisite(self, trial: Trial) -> Trial | None:
+        """Return what must run before a trial: a serial run, or a failure that shows which writes are optional."""
         baseline = self._knowledge.baselines.get(trial.request)
-        for _ in range(MIN_SERIAL_RUNS - (0 if baseline is None else len(baseline.runs))):
-            await self.passes_control(trial)
-        if trial.procedure in _INTERRUPTING_PROCEDURES:
-            failures = repetitions.failed_commits(profile)
-            for failure in itertools.takewhile(lambda failure: failure.key != trial.key, failures):
-                # A background call may have taken the fault.
-                if failure.key not in self._tried and not (await self.run(failure)).took_effect:
-                    await self.run(failure)
+        if baseline is None or len(baseline.runs) < MIN_SERIAL_RUNS:
+            return replace(trial, faults=())
+        if trial.procedure not in _INTERRUPTING_PROCEDURES:
+            return None
+        failures = repetitions.failed_commits(self._knowledge.profiles[trial.request], before=trial)
+        return next((each for each in failures if self._misses.get(each.key, 0) < _MAX_MISSES), None)
+
+    async def prepare(self, trial: Trial) -> None:
+        """Run the prerequisites of a trial alone. Serial runs that fail are given up."""
+        failed_count = 0
+        while failed_count < MIN_SERIAL_RUNS and (prerequisite := self.prerequisite(trial)) is not None:
+            if prerequisite.faults:
+                await self.run(prerequisite)
+            else:
+                failed_count += not await self.passes_control(trial)
 
     async def passes_control(self, trial: Trial) -> bool:
         """Add a serial run to the baseline of a trial's request, and return whether that has succeeded."""
@@ -97,15 +106,30 @@ class RepetitionTrials:
         return history.took_effect
 
     async def run(self, trial: Trial) -> History:
-        """Run a trial after `prepare`. It does not take effect without a baseline, or if that rules it out."""
+        """Run a trial alone after `prepare`. It does not take effect without a baseline, or if that rules it out."""
         baseline = self._knowledge.baselines[trial.request]
         if len(baseline.runs) < MIN_SERIAL_RUNS or self._would_leave_lease(trial):
             return History(trial, baseline.profile.outcome, seconds=0.0, took_effect=False)
         started_at = now()
         history = await self._runner.run(trial)
-        self._tried.add(trial.key)
         if trial.procedure is Procedure.CRASH:
             self._crash_seconds += now() - started_at
+        self._learn_from(history)
+        return history
+
+    async def attempt(self, trial: Trial, shared_runs: SharedRuns) -> History | None:
+        """Run a trial in a shared run. Return None if that does not count, or if a prerequisite has run instead."""
+        prerequisite = self.prerequisite(trial)
+        history = await shared_runs.run(prerequisite or trial)
+        if history is not None and prerequisite is not None and not prerequisite.faults:
+            self._knowledge.observe(SerialCopies(history))
+        elif history is not None:
+            self._learn_from(history)
+        return history if prerequisite is None else None
+
+    def _learn_from(self, history: History) -> None:
+        trial = history.trial
+        self._misses[trial.key] = _MAX_MISSES if history.took_effect else self._misses.get(trial.key, 0) + 1
         if history.hold is not None and history.hold.second_copy is SecondCopy.NOT_STARTED:
             self._sequential_requests.add(trial.request)
         if history.took_effect:
@@ -114,7 +138,6 @@ class RepetitionTrials:
             self._represented_points.add(_point_of(trial))
         if history.took_effect and trial.has_fault("lose_reply") and _stops_at_fault(history):
             self._represented_points.add(_point_of(trial))
-        return history
 
 
 def _point_of(trial: Trial) -> bytes:

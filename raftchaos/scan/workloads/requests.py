@@ -26,7 +26,7 @@ from raftchaos.scan.model.cases import Case, Exemption, Gap, NotApplicable, NotT
 from raftchaos.scan.model.outcomes import OutcomeKind
 from raftchaos.scan.model.profiles import Occurrence, RequestProfile
 from raftchaos.scan.model.settings import ScanSettings
-from raftchaos.scan.model.trials import Preparation, Procedure, Stage, Trial
+from raftchaos.scan.model.trials import Phase, Preparation, Procedure, Stage, Trial
 from raftchaos.scan.planning import deployments, faults, interruptions, matrix
 from raftchaos.scan.planning.irregular_calls import forced_misses
 from raftchaos.scan.planning.knowledge import Knowledge
@@ -34,7 +34,7 @@ from raftchaos.scan.planning.known_results import KnownResults
 from raftchaos.scan.planning.observations import ControlSend, Observation
 from raftchaos.scan.planning.schedule import Schedule
 from raftchaos.scan.planning.shards import WHOLE_SCAN, Shard, ShardAssignment
-from raftchaos.scan.planning.shared_calls import is_represented, is_setup_represented
+from raftchaos.scan.planning.shared_calls import is_setup_represented
 from raftchaos.scan.procedures.aftermath import requests_without_later_work
 from raftchaos.scan.procedures.deployment.service import DeployedService
 from raftchaos.scan.procedures.health import Health
@@ -42,6 +42,7 @@ from raftchaos.scan.procedures.learn import WarmUp, learn, learn_cold_start
 from raftchaos.scan.procedures.locate import Locator, locating_trial
 from raftchaos.scan.procedures.request import ScanRequest
 from raftchaos.scan.procedures.send import TrialRunner
+from raftchaos.scan.procedures.shared_runs import SharedRuns
 from raftchaos.scan.procedures.verify import Verifier
 from raftchaos.scan.proxies.addresses import HasAddresses
 from raftchaos.scan.proxies.session import ScanSession
@@ -162,6 +163,9 @@ class RequestWorkload(Workload[Check, Trial, History]):
         self._knowledge = Knowledge(settings, has_invariant=service.verifier is not None, on_observation=on_observation)
         self._health = Health(self._requests, service.target, self.tracer, self._knowledge, on_event)
         self._runner = TrialRunner(self._requests, self.tracer, self._health, self._knowledge, service.warm_up)
+        self._shared_runs = SharedRuns(
+            self._requests, self._runner, self._health, self.tracer, self._knowledge, self._blame_last_trial
+        )
         self._repetitions = RepetitionTrials(self._runner, self._health, self._knowledge)
         self._background = BackgroundWatch(self._runner, self._health, self.tracer, self._knowledge)
         self._watches_background = self._health.can_restart
@@ -173,6 +177,9 @@ class RequestWorkload(Workload[Check, Trial, History]):
         self._repeated_failure_seconds: defaultdict[str, float] = defaultdict(float)
         self._last_history: History | None = None
         """The latest trial whose faults have affected anything. Damage that is noticed later is charged to it."""
+        self._was_last_trial_alone = False
+        self._damaged_request: str | None = None
+        """The request that was last found broken. It is sent after each suspect, which may be a trial of another."""
         self._revisions: list[History] = []
         self._replayed_check: str | None = None
         self._shard = shard
@@ -287,12 +294,22 @@ class RequestWorkload(Workload[Check, Trial, History]):
         self._watches_background &= check.plan_background is not None
 
     def next_batch(self, pending: dict[bytes, Trial]) -> Sequence[Trial]:
-        batch = self._schedule.next_batch(pending)
+        if suspect := next((trial for key, trial in self._shared_runs.suspects.items() if key in pending), None):
+            return [suspect]
+        batch = self._schedule.next_batch(pending, self._shared_runs.distance)
         verifier = self._service.verifier
         if verifier is None or not verifier.latest.is_good:
             return batch
         # If writing requests overlapped, a broken invariant could not be charged to one of them.
         return [trial for trial in batch if not self._knowledge.profiles[trial.request].writes] or batch[:1]
+
+    def phase_of(self, trial: Trial) -> Phase:
+        return self._schedule.phase_of(trial)
+
+    def _shares_run(self, trial: Trial) -> bool:
+        # The first outage of a dependency fills its pool.
+        is_first_outage = trial.stage is Stage.OUTAGE and self.phase_of(trial) is Phase.DEPENDENCIES
+        return self._shared_runs.accepts(trial) and not is_first_outage
 
     def reason_to_skip(self, trial: Trial, *, has_similar_finding: bool) -> Gap | None:
         if trial.is_repetition:
@@ -304,14 +321,12 @@ class RequestWorkload(Workload[Check, Trial, History]):
         has_had_load = self._repeated_failure_seconds[trial.dependency] > _REPEATED_FAILURES_SECONDS
         if trial.procedure is Procedure.FAIL_REPEATEDLY and has_had_load:
             return Gap.ENOUGH_LOAD
-        if is_represented(trial, self._knowledge):
-            return Gap.SHARED_CALL
         is_time_up = self._cold_trial_seconds[trial.dependency] > _COLD_TRIALS_SECONDS
         return Gap.COLD_CALL if trial.preparation is Preparation.RESTART and is_time_up else None
 
     def known_history(self, trial: Trial) -> History | None:
         # The user's verification sees more than the trace does.
-        if self._knowledge.is_replay or self._knowledge.has_invariant:
+        if self._knowledge.is_replay or self._knowledge.has_invariant or trial.key in self._shared_runs.suspects:
             return None
         if (history := self._known_results.history_of(trial)) is not None:
             self._knowledge.observe(history)
@@ -322,14 +337,17 @@ class RequestWorkload(Workload[Check, Trial, History]):
     async def prepare_batch(self, batch: Sequence[Trial]) -> None:
         if self._service.verifier is not None:
             await self._service.verifier.require_invariant()
-        if batch[0].is_repetition:
+        if batch[0].is_repetition and not self._shares_run(batch[0]):
             with self._blaming_last_trial():
                 await self._repetitions.prepare(batch[0])
 
     async def run(self, batch: Sequence[Trial]) -> Sequence[History]:
         dropped_calls = self.tracer.dropped_calls
+        self._was_last_trial_alone = not self._shares_run(batch[0])
         with self._blaming_last_trial():
-            if batch[0].procedure is Procedure.HOLD:
+            if not self._was_last_trial_alone:
+                histories = await self._attempt(batch[0])
+            elif batch[0].procedure is Procedure.HOLD:
                 histories = await self._hold(batch)
             elif batch[0].is_repetition:
                 histories = [await self._repetitions.run(batch[0])]
@@ -371,6 +389,15 @@ class RequestWorkload(Workload[Check, Trial, History]):
         verification = await self._service.verifier.verify()
         return [replace(history, verification=verification) for history in histories]
 
+    async def _attempt(self, trial: Trial) -> list[History]:
+        if trial.is_repetition:
+            history = await self._repetitions.attempt(trial, self._shared_runs)
+        else:
+            history = await self._shared_runs.run(self._with_short_wait(trial))
+        if history is not None and self._health.has_excused_slow_recovery(trial.request, history.recovery):
+            self._shared_runs.suspect([trial])
+        return [] if history is None else [history]
+
     async def _hold(self, batch: Sequence[Trial]) -> list[History]:
         try:
             held_calls = await self._runner.run_overlapping(batch)
@@ -384,8 +411,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
         return [held_calls.histories[trial.key] for trial in batch if trial.key in held_calls.histories]
 
     async def _send(self, trial: Trial) -> History:
-        if trial.stage is Stage.OUTAGE and self._has_hung_in_outage(trial.dependency):
-            trial = replace(trial, needs_outcome=False)
+        trial = self._with_short_wait(trial)
         started_at = now()
         history = await self._runner.run(trial)
         is_excused = self._health.has_excused_slow_recovery(trial.request, history.recovery)
@@ -408,9 +434,11 @@ class RequestWorkload(Workload[Check, Trial, History]):
             histories.append(await self._runner.run(first.trial))
         return max(histories, key=lambda each: (not each.recovery.is_complete, each.recovery.failed_requests))
 
-    def _has_hung_in_outage(self, dependency: str) -> bool:
-        outages = (past for past in self._knowledge.past_at_call(dependency, "") if past.trial.stage is Stage.OUTAGE)
-        return any(past.outcome.kind is OutcomeKind.NO_RESPONSE for past in outages)
+    def _with_short_wait(self, trial: Trial) -> Trial:
+        """Return an outage that does not wait for the response, if an earlier one of its dependency got none."""
+        earlier = self._knowledge.past_at_call(trial.dependency, "") if trial.stage is Stage.OUTAGE else ()
+        outcomes = (past.outcome.kind for past in earlier if past.trial.stage is Stage.OUTAGE)
+        return replace(trial, needs_outcome=False) if OutcomeKind.NO_RESPONSE in outcomes else trial
 
     def attempts_allowed(self, trial: Trial) -> int:
         if trial.has_fault("http_modify"):  # It has no effect on a reply without a body, however often it is tried.
@@ -419,30 +447,33 @@ class RequestWorkload(Workload[Check, Trial, History]):
         return _MAX_ATTEMPTS if trial.preparation is Preparation.NONE and not waits_for_background else 1
 
     async def look_for_late_damage(self, upcoming: Sequence[Trial]) -> None:
-        """Send the requests of the next trials, and blame any damage on the last trial, which had seemed harmless."""
+        """Send the requests that no attempt will check, and blame any damage on the last trial."""
+        is_attempt_next = bool(upcoming) and self._shares_run(upcoming[0])
+        await self._shared_runs.verify(upcoming[0] if is_attempt_next else None)
         last = self._last_history
-        recovered_step = self._runner.recovered_step
         if last is None:
             return
-        has_recovered = bool(upcoming) and await self._runner.try_recover_during_set_up(upcoming[0])
         await self.tracer.wait_for_later_work()
-        overdue_names = self._health.note_overdue_work()
-        if has_recovered and not overdue_names:
-            return
+        names = self._health.note_overdue_work()
+        if names:
+            await self._shared_runs.leave()
         if not upcoming and self._health.can_restart:
             await self.tracer.wait_until(lambda: self._health.exit_code() is not None, _LATE_EXIT_SECONDS)
         all_names = [profile.name for profile in self._knowledge.working_profiles]
-        names = [*overdue_names, *(name for trial in upcoming or [last.trial] for name in trial.requests)]
-        if recovered_step is not None:  # The steps before it have not been sent since the faults.
-            names.insert(0, recovered_step)
+        if self._was_last_trial_alone or not is_attempt_next:
+            names += [name for trial in upcoming or [last.trial] for name in trial.requests]
+        if self._damaged_request is not None and last.trial.key in self._shared_runs.suspects:
+            names.append(self._damaged_request)
         if not upcoming:
             names += all_names
-        elif self._schedule.is_first_of_dependency(last.trial):  # Otherwise a milder trial would get the blame.
+        elif self._was_last_trial_alone and self.phase_of(last.trial) is Phase.DEPENDENCIES:
+            # Otherwise a milder trial would get the blame.
             names += [profile.name for profile in self._knowledge.working_profiles if profile.is_concurrent]
         damage = await self._health.find_damage(names)
         if damage is None and self._health.stopped_work:  # The restart for that work would hide any other damage.
             damage = await self._health.find_damage(all_names)
-        await self._runner.finish_flows()
+        if names:
+            await self._runner.finish_flows()
         if damage is not None:
             self._blame_last_trial(*damage)
         elif not self._health.is_broken:
@@ -472,6 +503,8 @@ class RequestWorkload(Workload[Check, Trial, History]):
     def _blame_last_trial(self, name: str, recovery: Recovery) -> None:
         """Charge the damage that a request shows to the last trial whose faults had an effect, if there is one."""
         last = self._last_history
+        self._damaged_request = name
+        self._shared_runs.suspect_all()
         if last is None:
             return
         self._known_results.forget(last.trial)
@@ -517,6 +550,16 @@ class RequestWorkload(Workload[Check, Trial, History]):
         self._revisions = []
         return revisions
 
+    def take_suspects(self) -> Sequence[Trial]:
+        suspects = self._shared_runs.new_suspects
+        self._shared_runs.new_suspects = []
+        for trial in suspects:
+            self._known_results.forget(trial)
+        return suspects
+
+    def unverified_trials(self) -> Sequence[Trial]:
+        return self._shared_runs.unverified_trials
+
     # ---- Judging
 
     def judge(self, check: Check, history: History) -> Judgment:
@@ -524,6 +567,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
 
     async def passes_control(self, history: History) -> bool:
         with self._blaming_last_trial():
+            await self._shared_runs.leave()
             if history.trial.is_repetition:
                 is_good = await self._repetitions.passes_control(history.trial)
                 return is_good and not await self._shows_same_damage(history)
@@ -568,8 +612,11 @@ class RequestWorkload(Workload[Check, Trial, History]):
                 self._revisions.append(verified)
         return replace(repetition, recovery=recovery, has_all_calls=self.tracer.dropped_calls == dropped_calls)
 
-    def kind_of(self, trial: Trial) -> Stage:
-        return trial.stage
+    def kind_of(self, trial: Trial) -> tuple[Stage, bool]:
+        return (trial.stage, trial.key in self._shared_runs.suspects)
+
+    def note_unconfirmed_weakness(self, trial: Trial) -> None:
+        self._shared_runs.note_unconfirmed_weakness(trial)
 
     def has_seen_damage(self) -> bool:
         return self._health.was_ever_down
@@ -616,6 +663,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
         trial = locating_trial(history, call, self._knowledge.profiles[name])
         if trial is None or history.trial.procedure is Procedure.IDLE:
             return ()
+        await self._shared_runs.leave()
         if not self._health.has_stored_damage:
             await self._health.ensure([name])
         if trial.context:

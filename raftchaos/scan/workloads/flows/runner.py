@@ -4,6 +4,7 @@ A flow waits for the response to each request. The runner pauses it by keeping a
 
     set_up      passes the earlier requests on, and keeps the step's own request back
     send        sends that request, and keeps its response back
+    take_back   forgets a failed send, so that the same request can be sent again
     tear_down   hands the response over, and passes the remaining requests on
 
 So the earlier steps and their later work are over before a fault is injected, and the later steps begin after it is
@@ -18,15 +19,21 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Final, Protocol
 
 from raftchaos.scan.history.requests import Response
 from raftchaos.scan.model.outcomes import ClientFailure, Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import RequestKind
 from raftchaos.scan.procedures.learn import Period
-from raftchaos.scan.procedures.request import IdenticalCopies, ResponseListener
+from raftchaos.scan.procedures.request import FlowRun, IdenticalCopies, ResponseListener
 from raftchaos.scan.proxies.addresses import AddressLog
 from raftchaos.scan.proxies.tracer import now
+
+_MIN_PAUSE_SECONDS: Final = 3.0
+"""How long a flow is kept waiting for further trials at first. The shortest common timeout of clients is 5 s."""
+_MAX_PAUSE_SECONDS: Final = 20.0
+_PAUSE_SHARE: Final = 0.75
+"""The share of the longest pause that a flow has survived for which it is kept waiting. The rest is for a last send."""
 
 
 class PendingRequest(Protocol):
@@ -107,6 +114,9 @@ class FlowRunner:
         self._outcome: Outcome | None = None
         """The outcome of the pending request, or None while it has not been sent."""
         self._sent_positions: set[int] = set()
+        self.run = FlowRun()
+        self._paused_at = 0.0
+        self._pause_limits: dict[Flow, float] = {}
 
     async def advance_to(self, flow: Flow, position: int, on_response: ResponseListener) -> PendingRequest | None:
         """Run a flow until it waits at a step, and return None if it ends before. A paused run continues if it can."""
@@ -115,12 +125,30 @@ class FlowRunner:
             self._flow = flow
             self._sent_positions.clear()
             await flow.begin()
-            self._pending = await flow.next_request()
+            await self._await_request(flow)
         while self._pending is not None and self._pending.position != position:
             await self._pass_on(flow, self._pending, on_response)
         if self._pending is None:
-            self._flow = None
+            self._note_end_of_run()
         return self._pending
+
+    def _note_end_of_run(self) -> None:
+        self._flow = None
+        self.run = FlowRun(self.run.number + 1)
+
+    def is_ahead(self, flow: Flow, position: int) -> bool:
+        """Return whether the paused run has yet to send a step, and its client can be trusted to wait for that."""
+        if flow is not self._flow or self._pending is None or self._has_failed_step or position in self._sent_positions:
+            return False
+        if position != self._pending.position:
+            return position > self._pending.position
+        return now() - self._paused_at < self._pause_limits.get(flow, _MIN_PAUSE_SECONDS)
+
+    def take_back(self) -> None:
+        """Forget the sends of the request at which the flow waits, none of which was good."""
+        if self._pending is not None:
+            self._sent_positions.discard(self._pending.position)
+            self._outcome = None
 
     @property
     def is_paused(self) -> bool:
@@ -158,7 +186,7 @@ class FlowRunner:
         while self._pending is not None:
             await self._pass_on(flow, self._pending, on_response, hides_failure=hides_failure and not passed_count)
             passed_count += 1
-        self._flow = None
+        self._note_end_of_run()
         if not is_judged or flow.failure is None:
             return None
         return ClientFailure.AT_ONCE if passed_count == 1 else ClientFailure.LATER
@@ -170,10 +198,24 @@ class FlowRunner:
             sent_at = now()
             outcome = await self.send(self._timeout)
             on_response(Response(flow.steps[request.position].name, outcome, now() - sent_at, sent_at))
+        self._learn_pause_limit(flow)
         request.answer(hides_failure=hides_failure)
         self._pending = None
         self._outcome = None
+        await self._await_request(flow)
+
+    async def _await_request(self, flow: Flow) -> None:
         self._pending = await flow.next_request()
+        self._paused_at = now()
+
+    def _learn_pause_limit(self, flow: Flow) -> None:
+        """Raise the limit to what the client has survived. A client that gives up skips its clean-up."""
+        limit = self._pause_limits.get(flow, _MIN_PAUSE_SECONDS)
+        seconds = now() - self._paused_at
+        if flow.has_given_up:
+            self._pause_limits[flow] = min(limit, seconds / 2)
+        else:
+            self._pause_limits[flow] = max(limit, min(_PAUSE_SHARE * seconds, _MAX_PAUSE_SECONDS))
 
 
 def ignore_response(response: Response) -> None:
@@ -196,7 +238,7 @@ class StepRequest:
         self._may_be_copied = description.may_be_copied
         self._runner = runner
         self._flow = flow
-        self._position = position
+        self.position = position
         self._pending: PendingRequest | None = None
         self._first_request: PendingRequest | None = None
         self._usual_outcome = Outcome(OutcomeKind.GOOD)
@@ -205,11 +247,22 @@ class StepRequest:
     def unique_values(self) -> Collection[str]:
         return () if self._pending is None else self._pending.unique_values
 
+    @property
+    def run(self) -> FlowRun:
+        return self._runner.run
+
+    @property
+    def is_ahead(self) -> bool:
+        return self._runner.is_ahead(self._flow, self.position)
+
+    def take_back(self) -> None:
+        self._runner.take_back()
+
     async def prepare(self) -> None:
         await self._flow.prepare()
 
     async def set_up(self, on_response: ResponseListener) -> bool:
-        self._pending = await self._runner.advance_to(self._flow, self._position, on_response)
+        self._pending = await self._runner.advance_to(self._flow, self.position, on_response)
         return self._pending is not None or self._outcome_without_send().is_good
 
     def _outcome_without_send(self) -> Outcome:

@@ -162,7 +162,7 @@ async def test_requests_that_lose_updates_of_the_same_column_share_a_finding(sho
     result = await shop.scan("deposit top_up", ["race_condition"])
 
     (finding,) = result.findings
-    assert finding.requests == ("POST /deposit", "POST /top_up")
+    assert sorted(finding.requests) == ["POST /deposit", "POST /top_up"]
     assert {name for case in result.cases for name in case.fingerprints} == {finding.fingerprint}
 
 

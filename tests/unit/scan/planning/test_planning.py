@@ -113,15 +113,13 @@ def test_commits_come_first_and_then_one_reset_one_outage_and_one_held_call_of_e
     ]
 
 
-def test_the_cache_and_the_further_jobs_of_a_step_do_not_delay_the_first_outage():
-    calls = [call("postgresql", "INSERT orders"), call("redis", "SET"), call("redis", "LPUSH"), call("redis", "LPUSH")]
+def test_the_writes_to_a_cache_are_no_sure_commit_points():
+    calls = [call("postgresql", "INSERT orders"), call("redis", "SET"), call("redis", "SET"), call("redis", "LPUSH")]
     step = replace(profile("POST /orders", calls), kind=RequestKind.STEP)
-    trials = [trial for batch in batches_of(step) for trial in batch if not trial.is_repetition]
-    early = trials[: next(position for position, trial in enumerate(trials) if trial.stage is Stage.OUTAGE)]
-    assert {(trial.call, trial.faults[0].parameters["call"].get("number")) for trial in early} == {
-        ("INSERT orders", None),
-        ("LPUSH", None),
-    }
+    lost_replies = [trial for (trial,) in batches_of(step) if trial.has_fault("lose_reply")]
+    names = [trial.call for trial in lost_replies]
+    assert set(names[: names.index("SET")]) == {"INSERT orders", "LPUSH"}
+    assert set(names[names.index("SET") :]) == {"SET"}
 
 
 def test_the_repeated_redis_calls_of_a_step_wait_until_its_database_is_tested():
@@ -139,7 +137,7 @@ def test_checks_share_a_trial():
 def test_a_batch_job_gets_its_trials_in_the_same_order():
     batches = batches_of(profile("import.py", [call("postgresql", "INSERT orders")]))
     fault_types = [trial.faults[0].type for (trial,) in batches]
-    assert fault_types == ["lose_reply", "reset_peer", "reset_peer", "blackhole", "postgresql_error"]
+    assert fault_types == ["reset_peer", "lose_reply", "reset_peer", "blackhole", "postgresql_error"]
 
 
 @pytest.mark.parametrize(

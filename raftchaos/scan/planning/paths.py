@@ -1,0 +1,91 @@
+"""The *path* of a request: the reads and writes that it makes in a clean run.
+
+An attempt that follows the path up to its fault has met the state of a clean run, as far as the calls show it. That
+makes a separate health check unnecessary. Calls that vary without faults are not part of the path: those of the idle
+service, those that may follow the response, and those whose number changes.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Iterable, Sequence
+
+from raftchaos.proxy.results.calls import Call, CallOutcome
+from raftchaos.scan.history.effects import count_calls
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.transactions import DATA_KINDS
+from raftchaos.scan.model.profiles import Background, CallKey, RequestProfile, call_key
+from raftchaos.scan.model.trials import Procedure, Stage, Trial
+
+
+def can_share_run(trial: Trial, profile: RequestProfile) -> bool:
+    """Return whether a trial needs no more than a working request, and does not disturb the service for long."""
+    if profile.is_batch_job:
+        return False
+    if trial.is_repetition:
+        return trial.procedure is not Procedure.CRASH
+    is_plain = trial.procedure is Procedure.SEND and trial.sends_once and not (trial.context or trial.only_for)
+    return is_plain and trial.stage is not Stage.SLOW
+
+
+def selected_calls(trial: Trial, calls: Iterable[Call]) -> list[Call]:
+    """Return the calls that the first fault of a trial would affect."""
+    selector = trial.faults[0].parameters.get("call", {}) if trial.faults else {}
+    namesakes = [
+        call
+        for call in calls
+        if call.proxy == trial.dependency
+        and trial.call in ("", call.name)
+        and selector.get("after") in (None, call.previous_name)
+    ]
+    return namesakes[selector.get("number", 1) - 1 :][: selector.get("count")]
+
+
+def faulted_call(trial: Trial, profile: RequestProfile) -> Call | None:
+    """Return the call of a clean run at which a trial's fault begins, or None if that run has no such call."""
+    return next(iter(selected_calls(trial, profile.last_calls)), None)
+
+
+def follows_path(history: History, profile: RequestProfile, background: Background) -> bool:
+    """Return whether an attempt's calls up to its fault are those of a clean run. If no fault met it, all must be.
+
+    Only the numbers of calls are compared, because concurrent ones change their order.
+    """
+    trial = history.trial
+    usual_call = faulted_call(trial, profile) if history.affected_calls else None
+    if trial.stage is Stage.OUTAGE and history.took_effect:  # It may have met only an idle connection.
+        usual_call = next((call for call in profile.last_calls if call.proxy in trial.dependencies), None)
+    if usual_call is None:
+        second_sent_at = history.copies[1].sent_at if len(history.copies) > 1 else math.inf
+        first_calls = [call for call in history.calls if call.started_at < second_sent_at]
+        return history.outcome.is_good and makes_whole_path(first_calls, profile, background)
+    path = _path_of(profile, background)
+    due = _count_done((call for call in path if (call.ended_at or math.inf) <= usual_call.started_at), profile)
+    fault_id = min((call.id for call in history.affected_calls), default=0)
+    usual_counts = count_calls(path)
+    earlier_calls = (call for call in history.calls if call.id < fault_id and call_key(call) in usual_counts)
+    return due <= _count_done(history.calls, profile) and count_calls(earlier_calls) <= usual_counts
+
+
+def makes_whole_path(calls: Sequence[Call], profile: RequestProfile, background: Background) -> bool:
+    """Return whether some calls include all those of a clean run."""
+    return _count_done(_path_of(profile, background), profile) <= _count_done(calls, profile)
+
+
+def _path_of(profile: RequestProfile, background: Background) -> list[Call]:
+    late_keys = {call_key(call) for call in profile.last_calls if call.started_at > profile.last_responded_at}
+    late_keys.update(write.key for write in profile.effect if write.seconds_after_response is not None)
+    steady_keys = {call.key for call in profile.calls if call.count == call.max_count and call.kind in DATA_KINDS}
+    keys = steady_keys - late_keys - background.keys
+    return [call for call in profile.last_calls if call_key(call) in keys]
+
+
+def _count_done(calls: Iterable[Call], profile: RequestProfile) -> Counter[CallKey]:
+    """Count the calls without those that were rejected, or that changed no row although they always do."""
+    changing_keys = {write.key for write in profile.effect if write.rows}
+    return count_calls(
+        call
+        for call in calls
+        if call.outcome is not CallOutcome.ERROR and not (call.rows_changed == 0 and call_key(call) in changing_keys)
+    )
