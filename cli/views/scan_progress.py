@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import math
 import sys
+import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from enum import Enum
 from typing import TYPE_CHECKING, Final, assert_never
 
 from raftchaos.cli.views.markup import render_markup
@@ -25,7 +26,9 @@ from raftchaos.cli.views.scan_findings import FindingsView
 from raftchaos.cli.views.scan_text import COLUMN_GAP, first_destinations, one_line, wrap
 from raftchaos.common.schema.errors import spelling_hint
 from raftchaos.experiments.report.scan.findings import check_label
-from raftchaos.experiments.report.text import count_of
+from raftchaos.experiments.report.text import count_of, format_duration
+from raftchaos.scan.history.deployments import DeploymentEvent
+from raftchaos.scan.model.trials import Phase
 from raftchaos.scan.results import progress
 from raftchaos.scan.results.scan_result import Finding
 from raftchaos.scan.wording.coverage import describe_destinations
@@ -39,22 +42,15 @@ if TYPE_CHECKING:
     from raftchaos.scan.model.untouched import UntouchedDestination
     from raftchaos.scan.results.scan_result import Dependency
 
-MAX_SILENCE_SECONDS: Final = 300
-"""Without a terminal, the status is printed after this time without output, since some CI systems end a silent job."""
+SILENCE_SECONDS: Final = 20
+"""Without a terminal, the status is printed after this time without output. A busy machine must still keep to 30 s."""
+_SILENCE_CHECK_SECONDS: Final = 0.5
+_PHASE_NAMES: Final = {Phase.COMMIT_POINTS: "commit points", Phase.DEPENDENCIES: "dependencies", Phase.CALLS: "calls"}
 
 AddressSource = Callable[[], Mapping[str, str]]
 """A function that returns the address of each dependency, by the dependency's name."""
 UntouchedSource = Callable[[], Sequence["UntouchedDestination"]]
 """A function that returns the destinations whose connections have passed without a proxy so far."""
-
-
-class _Phase(Enum):
-    """The parts of a scan, each with the line that announces it in a log."""
-
-    LEARNING = "Learning which calls are made without faults."
-    REQUESTS = "Injecting faults into the calls."
-    DEPLOYMENT = "Testing how the service starts and stops."
-    WORKER = "Injecting faults into the worker."
 
 
 class ScanDisplay:
@@ -83,18 +79,31 @@ class ScanDisplay:
         self._is_accepted = is_accepted
         self._clock = clock
         self._live: Live | None = None
-        self._phase: _Phase | None = None
+        self._lock = threading.RLock()
+        """Keeps the status from being printed within a finding."""
+        self._phase = "Starting"
+        self._announced_phases: set[str] = set()
+        self._trial: progress.TrialStarted | None = None
+        self._started_at = clock()
         self._fraction = 0.0
-        self._activity = "Waiting for the service"
+        self._activity = "Waiting until the service works without faults"
         self._last_line_at = clock()
         self._ends_with_blank_line = False
         self._restart_reasons: set[str] = set()
 
     @contextmanager
     def running(self) -> Iterator[None]:
-        """Show a progress bar during the block, if stderr is a terminal that can redraw."""
+        """Show a progress bar during the block. Without a terminal, print the status whenever there is a silence."""
         if not can_redraw(sys.stderr):
-            yield
+            has_ended = threading.Event()
+            # A thread works even while the event loop is busy.
+            thread = threading.Thread(target=self._break_silences, args=[has_ended], daemon=True)
+            thread.start()
+            try:
+                yield
+            finally:
+                has_ended.set()
+                thread.join()
             return
         from rich.console import Console
         from rich.live import Live
@@ -105,12 +114,21 @@ class ScanDisplay:
         with self._live:
             yield
 
+    def _break_silences(self, has_ended: threading.Event) -> None:
+        while not has_ended.wait(_SILENCE_CHECK_SECONDS):
+            with self._lock:
+                if self._clock() - self._last_line_at >= SILENCE_SECONDS:
+                    self.print_line(self._status())
+
     def update(self, event: progress.ScanEvent) -> None:
         """Show an event of the scan."""
+        with self._lock:
+            self._show(event)
+
+    def _show(self, event: progress.ScanEvent) -> None:
         match event:
             case progress.LearningStarted(request):
-                self._enter(_Phase.LEARNING)
-                self._set_activity(f"Learning the calls of {request}")
+                self._set_status("Learning the calls without faults", f"Sending {request}")
             case progress.LearningFinished(dependencies, requests):
                 is_batch_job = any(request.normal_outcome.exit_code is not None for request in requests)
                 subject = "the command as a batch job" if is_batch_job else count_of(len(requests), "request")
@@ -120,14 +138,14 @@ class ScanDisplay:
             case progress.WorkerMeasured(dependencies, jobs_per_second, backlog):
                 self.print_line(f"The worker does {jobs_per_second:.1f} jobs per second.")
                 self._print_targets(f"Scanning it with backlogs of {count_of(backlog, 'job')}.", dependencies)
-                self._enter(_Phase.WORKER)
             case progress.TrialStarted():
-                if self._phase is not _Phase.WORKER:
-                    self._enter(_Phase.DEPLOYMENT if event.site.event else _Phase.REQUESTS)
+                self._trial = event
+                elapsed_seconds = self._clock() - self._started_at
+                seconds = min(event.needed_seconds, event.available_seconds)
                 # Trials reveal further trials, but a progress bar should not move backward.
-                self._fraction = max(self._fraction, event.finished_trials / max(event.planned_trials, 1))
+                self._fraction = max(self._fraction, elapsed_seconds / max(elapsed_seconds + seconds, 1.0))
                 checks = ", ".join(map(check_label, event.checks))
-                self._set_activity(f"Trying {site_label(event.site)}: {checks or 'outage'}")
+                self._set_status(_describe_phase(event), f"Trying {site_label(event.site)}: {checks or 'outage'}")
             case progress.FindingConfirmed(finding):
                 self._print_finding(finding)
             case progress.ServiceRestarting(restart):
@@ -140,32 +158,40 @@ class ScanDisplay:
 
     def print_line(self, line: str) -> None:
         """Print a line on stderr, above the progress bar if there is one."""
-        self._last_line_at = self._clock()
-        self._ends_with_blank_line = False
-        if self._live is None:
-            print_note(line)
-        else:
-            self._live.console.print(line, markup=False, soft_wrap=True)
+        with self._lock:
+            self._last_line_at = self._clock()
+            self._ends_with_blank_line = False
+            if self._live is None:
+                print_note(line)
+            else:
+                self._live.console.print(line, markup=False, soft_wrap=True)
 
     def _render_status(self) -> RenderableType:
         """Return the status as a single line with a progress bar."""
         from rich.text import Text
 
-        status = Text.from_markup(f"{progress_bar(self._fraction)}  {escape(one_line(self._activity))}", emoji=False)
+        status = Text.from_markup(f"{progress_bar(self._fraction)}  {escape(self._status())}", emoji=False)
         status.no_wrap = True
         status.overflow = "ellipsis"
         return status
 
-    def _enter(self, phase: _Phase) -> None:
-        if phase is not self._phase and self._live is None:
-            self.print_line(phase.value)
-        self._phase = phase
+    def _status(self) -> str:
+        """Return a line such as "[1:05] Phase 3 of 3 (calls): 12 of 63 trials, about 2 min left. Trying GET /cart"."""
+        minutes, seconds = divmod(int(self._clock() - self._started_at), 60)
+        text = f"[{minutes}:{seconds:02}] {self._phase}"
+        if (trial := self._trial) is not None:
+            text += f": {trial.finished_trials} of {count_of(trial.planned_trials, 'trial')}"
+            text += f", {_describe_estimate(trial)}"
+        return one_line(f"{text}. {self._activity}")
 
-    def _set_activity(self, activity: str) -> None:
-        is_wanted = self._findings.verbose and activity != self._activity
+    def _set_status(self, phase: str, activity: str) -> None:
+        # Suspects and newly revealed trials return to an earlier phase, which is not worth a line each time.
+        is_wanted = phase not in self._announced_phases or (self._findings.verbose and activity != self._activity)
+        self._announced_phases.add(phase)
+        self._phase = phase
         self._activity = activity
-        if self._live is None and (is_wanted or self._clock() - self._last_line_at >= MAX_SILENCE_SECONDS):
-            self.print_line(one_line(f"{self._fraction * 100:3.0f} % of the trials  {activity}"))
+        if self._live is None and is_wanted:
+            self.print_line(self._status())
 
     def _print_finding(self, finding: Finding) -> None:
         headline = one_line(f"Found: {finding.description.title}")
@@ -210,6 +236,25 @@ class ScanDisplay:
             lines += [line for text in first_destinations(untouched) for line in wrap(text, "  ", "    ")]
         for line in lines:
             self.print_line(line)
+
+
+def _describe_phase(event: progress.TrialStarted) -> str:
+    if event.phase is not None:
+        return f"Phase {event.phase.value} of {len(Phase)} ({_PHASE_NAMES[event.phase]})"
+    return "Starts and stops" if event.site.event in tuple(DeploymentEvent) else "Faults of the worker"
+
+
+def _describe_estimate(event: progress.TrialStarted) -> str:
+    text = f"about {_rounded_duration(event.needed_seconds)} left"
+    if event.needed_seconds > event.available_seconds:
+        text += f", but --max-duration ends in {_rounded_duration(event.available_seconds)}"
+    return text
+
+
+def _rounded_duration(seconds: float) -> str:
+    """Round up to 10 s, or to minutes from 90 s on, since an estimate is no more precise."""
+    step = 10 if seconds <= 90 else 60
+    return format_duration(step * max(1, math.ceil(seconds / step)))
 
 
 def _describe_unknown_table(event: progress.TableNotFound) -> str:

@@ -9,7 +9,8 @@ import asyncio
 import contextlib
 import itertools
 import logging
-from collections import Counter
+import math
+from collections import Counter, defaultdict
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from enum import Enum, auto
 from typing import Any, Final
@@ -21,6 +22,8 @@ from raftchaos.scan.engine.agenda import Agenda, ReplayAgenda
 from raftchaos.scan.engine.coverage import Coverage, fingerprint
 from raftchaos.scan.engine.finding_details import DetailCollector
 from raftchaos.scan.model.cases import AnyTrial, Case, Gap, ScanStopped
+from raftchaos.scan.model.trials import Phase
+from raftchaos.scan.planning.pace import Pace
 from raftchaos.scan.proxies.tracer import now
 from raftchaos.scan.recording.entries import Occasion
 from raftchaos.scan.results.progress import FindingConfirmed, ScanEvent, TrialStarted
@@ -91,6 +94,9 @@ class Engine:
         self._max_reproductions = 1 if replay is None else _REPLAY_REPRODUCTIONS
         self._cancelled = asyncio.Event()
         self._attempts: Counter[bytes] = Counter()
+        self._pace = Pace(workload.cost_of)
+        self._trials_by_phase: defaultdict[Phase | None, set[bytes]] = defaultdict(set)
+        self._deadline = math.inf
         self._disturbed_dependencies: set[str] = set()
         self._failed_reproductions: Counter[tuple[str, str, object]] = Counter()
         self._unannounced: dict[str, AnyTrial] = {}
@@ -103,6 +109,7 @@ class Engine:
     async def run(self) -> ScanResult:
         """Scan, revert all faults, and return the result. It is partial after a cancellation, a halt or a timeout."""
         started_at = now()
+        self._deadline = started_at + self.remaining_seconds
         stopped_by = await self._run_within(self.remaining_seconds, self._scan())
         try:
             await self._workload.tracer.verify()
@@ -120,7 +127,7 @@ class Engine:
             stopped_by = Gap.CHECK_FAILED
         if stopped_by is None and self._has_unexplained_damage(cases):
             stopped_by = Gap.UNEXPLAINED_DAMAGE
-        self.remaining_seconds = max(0.0, self.remaining_seconds - (now() - started_at))
+        self.remaining_seconds = max(0.0, self._deadline - now())
         if findings and stopped_by not in (Gap.CANCELLED, Gap.SIDECAR_FAILED):
             await self._run_within(_LOCATING_SECONDS, self._locate([each.fingerprint for each in findings]))
         result = ScanResult(
@@ -160,9 +167,7 @@ class Engine:
             await self._workload.learn()
             self._collector.note_normal_output()
             while batch := await self._next_batch():
-                batch = [trial for trial in batch if not self._conclude_if_known(trial)]
-                if batch := [trial for trial in batch if not self._skip_if_pointless(trial)]:
-                    await self._judge_late_damage(batch)
+                if batch := [trial for trial in batch if self._needs_run(trial)]:
                     await self._run_batch(batch)
                     await self._locate_new_findings()
                     self._announce_findings()
@@ -221,6 +226,11 @@ class Engine:
         for trial, check in itertools.product(trials, self._aftermath_checks):
             self._coverage.withdraw(check, trial)
 
+    def _needs_run(self, trial: AnyTrial) -> bool:
+        if self._conclude_if_known(trial) or self._skip_if_pointless(trial):
+            self._pace.note([trial], 0.0)
+        return trial.key in self._agenda.pending
+
     def _conclude_if_known(self, trial: AnyTrial) -> bool:
         """Judge a trial without running it, if its history is known and shows nothing new. Return whether it was."""
         history = self._workload.known_history(trial)
@@ -249,16 +259,32 @@ class Engine:
             self._coverage.conclude(check, trial, reason)
         self._agenda.finish(trial)
 
+    def _report_progress(self, trial: AnyTrial) -> None:
+        pending = self._agenda.pending
+        for key in pending.keys() - set().union(*self._trials_by_phase.values()):
+            self._trials_by_phase[self._workload.phase_of(pending[key])].add(key)
+        phase = self._workload.phase_of(trial)
+        event = TrialStarted(
+            site=trial.site,
+            checks=self._agenda.planners_of(trial),
+            phase=phase,
+            finished_trials=len(self._trials_by_phase[phase] - pending.keys()),
+            planned_trials=len(self._trials_by_phase[phase]),
+            needed_seconds=self._pace.seconds_for(pending.values()),
+            available_seconds=self._deadline - now(),
+        )
+        self._on_event(event)
+
     async def _run_batch(self, batch: Sequence[AnyTrial]) -> None:
-        first = batch[0]
-        finished_count = len(self._attempts)
-        planned_count = finished_count + len(self._agenda.pending)
-        self._on_event(TrialStarted(first.site, self._agenda.planners_of(first), finished_count, planned_count))
+        started_at = now()
+        await self._judge_late_damage(batch)
+        self._report_progress(batch[0])
         try:
             await self._workload.prepare_batch(batch)
             self._collector.note_output(())
             histories = await self._workload.run(batch)
             await self._workload.tracer.verify()
+            self._pace.note(batch, now() - started_at)
             self._collector.note_output(batch)
             for history in histories:
                 await self._conclude(history)

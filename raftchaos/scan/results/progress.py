@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from raftchaos.scan.model.cases import Site
+from raftchaos.scan.model.trials import Phase
 from raftchaos.scan.results.scan_result import Dependency, Finding, NeededRestart, ScannedRequest
 
 
@@ -39,9 +40,14 @@ class TrialStarted:
     site: Site
     checks: tuple[str, ...]
     """The checks that have planned the trial. There are none if it only fills the matrix."""
+    phase: Phase | None
     finished_trials: int
     planned_trials: int
-    """The number of trials in all, as far as it is known. It can change during the scan."""
+    """Both count the trials of the phase, as far as they are known. Trials can reveal further ones."""
+    needed_seconds: float
+    """The estimated time for the pending trials of all phases."""
+    available_seconds: float
+    """The time until the scan's limit."""
 
 
 @dataclass(frozen=True)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Sequence
-from typing import Generic, Protocol, TypeVar
+from typing import Final, Generic, Protocol, TypeVar
 
 from raftchaos.experiments.results.finding_details import TimelineEvent
 from raftchaos.proxy.results.calls import Call
@@ -12,9 +12,13 @@ from raftchaos.scan.checks.framework.check import BaseCheck, Judgment, Weakness
 from raftchaos.scan.evidence.stacks import Stack
 from raftchaos.scan.model.cases import AnyTrial, Exemption, Gap, Site
 from raftchaos.scan.model.trials import Phase
+from raftchaos.scan.planning.pace import Cost
 from raftchaos.scan.proxies.tracer import Tracer
 from raftchaos.scan.results.scan_result import Dependency, ScanResult
 from raftchaos.scan.source_lines.inspector import Inspector
+
+_TYPICAL_COST: Final = Cost(kind=None, seconds=6.0)
+"""That of a trial which starts or stops a program, or works off a backlog."""
 
 
 class AnyHistory(Protocol):
@@ -83,6 +87,10 @@ class Workload(ABC, Generic[CheckT, TrialT, HistoryT]):
     def phase_of(self, trial: TrialT) -> Phase | None:
         """Return the phase of a pending trial, or None if the workload has no phases."""
         return None
+
+    def cost_of(self, trial: TrialT) -> Cost:
+        """Return a first guess of the time that a trial takes."""
+        return _TYPICAL_COST
 
     def reason_to_skip(self, trial: TrialT, *, has_similar_finding: bool) -> Gap | None:
         """Return why a trial is not worth its time, or None if it is."""

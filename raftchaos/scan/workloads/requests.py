@@ -32,6 +32,7 @@ from raftchaos.scan.planning.irregular_calls import forced_misses
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.known_results import KnownResults
 from raftchaos.scan.planning.observations import ControlSend, Observation
+from raftchaos.scan.planning.pace import Cost, request_cost
 from raftchaos.scan.planning.schedule import Schedule
 from raftchaos.scan.planning.shards import WHOLE_SCAN, Shard, ShardAssignment
 from raftchaos.scan.planning.shared_calls import is_setup_represented
@@ -305,6 +306,9 @@ class RequestWorkload(Workload[Check, Trial, History]):
 
     def phase_of(self, trial: Trial) -> Phase:
         return self._schedule.phase_of(trial)
+
+    def cost_of(self, trial: Trial) -> Cost:
+        return request_cost(trial, self._knowledge, self._service.warm_up.seconds)
 
     def _shares_run(self, trial: Trial) -> bool:
         # The first outage of a dependency fills its pool.

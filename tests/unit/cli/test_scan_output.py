@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import sys
+import threading
+import time
 from pathlib import Path
 
 import click
@@ -13,12 +15,13 @@ from raftchaos.cli.commands.scan import command
 from raftchaos.cli.views.markup import render_markup
 from raftchaos.cli.views.scan import scan_parts
 from raftchaos.cli.views.scan_findings import FindingsView
-from raftchaos.cli.views.scan_progress import MAX_SILENCE_SECONDS, ScanDisplay
+from raftchaos.cli.views.scan_progress import SILENCE_SECONDS, ScanDisplay
 from raftchaos.experiments.report import render_reports
 from raftchaos.experiments.report.scan.excerpts import excerpt
 from raftchaos.experiments.results.finding_details import EventKind, FindingDetails, SourceLine, TimelineEvent
 from raftchaos.experiments.results.scan_report import CaseStatus
 from raftchaos.scan.model.cases import Case, Gap, Site
+from raftchaos.scan.model.trials import Phase
 from raftchaos.scan.results import progress
 from raftchaos.scan.results.scan_result import LeftOutService, ScanResult
 from raftchaos.scan.wording import gap_order
@@ -166,17 +169,39 @@ def test_a_name_that_matches_no_table_gets_a_warning(known_tables: tuple[str, ..
     assert hint in remedy
 
 
-def test_a_log_has_one_line_for_each_phase_and_for_each_long_silence(capsys: Capture) -> None:
+def trial_started(site: Site, phase: Phase | None, number: int, needed_seconds: float) -> progress.TrialStarted:
+    return progress.TrialStarted(site, ("timeout",), phase, number, 200, needed_seconds, available_seconds=300.0)
+
+
+def test_a_log_has_one_line_for_each_phase_with_its_count_and_an_estimate(capsys: Capture) -> None:
     seconds = 0
     display = ScanDisplay(FindingsView(), clock=lambda: seconds)
-    requests = [f"GET /{number}" for number in range(200)]
-    for request in requests:
-        display.update(progress.LearningStarted(request))
-    for number, request in enumerate(requests):
-        seconds += 5
-        display.update(progress.TrialStarted(Site(request, "redis"), ("timeout",), number, len(requests)))
-    display.update(progress.TrialStarted(Site(event="stop"), ("shutdown",), 0, 1))
-    assert capsys.readouterr().err.count("\n") == 3 + seconds // MAX_SILENCE_SECONDS
+    for number in range(200):
+        display.update(progress.LearningStarted(f"GET /{number}"))
+    seconds = 65
+    for number in range(200):
+        display.update(trial_started(Site("GET /", "redis"), Phase(1 + number % 2), number, 500.0 / (1 + 3 * number)))
+    display.update(trial_started(Site(event="stop"), None, 0, 4.0))
+    lines = capsys.readouterr().err.replace("\N{NO-BREAK SPACE}", " ").splitlines()
+    assert [line.partition(". ")[0] for line in lines] == [
+        "[0:00] Learning the calls without faults",
+        "[1:05] Phase 1 of 3 (commit points): 0 of 200 trials, about 9 min left, but --max-duration ends in 5 min",
+        "[1:05] Phase 2 of 3 (dependencies): 1 of 200 trials, about 3 min left",
+        "[1:05] Starts and stops: 0 of 200 trials, about 10 s left",
+    ]
+
+
+def test_a_log_gets_the_status_after_a_silence_without_any_event(capsys: Capture) -> None:
+    seconds = 0
+    display = ScanDisplay(FindingsView(), clock=lambda: seconds)
+    threads = threading.enumerate()
+    with display.running():
+        seconds = SILENCE_SECONDS
+        deadline = time.monotonic() + 30
+        while not (output := capsys.readouterr().err) and time.monotonic() < deadline:
+            time.sleep(0.01)
+    assert output.startswith("[0:20] Starting")
+    assert set(threading.enumerate()) <= set(threads)
 
 
 def test_possible_damage_and_remedies_precede_larger_routine_gaps() -> None:

@@ -1,0 +1,79 @@
+"""Estimates how long the pending trials of a scan will take.
+
+Each trial has a first guess, which is multiplied by the ratio of measured to guessed time among the finished trials of
+its kind (a ratio estimator). Those that needed no run count with no time. Confirming findings is not included.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Hashable, Iterable, Sequence
+from typing import Final, Generic, NamedTuple, TypeVar
+
+from raftchaos.scan.model.cases import AnyTrial
+from raftchaos.scan.model.trials import Preparation, Procedure, Stage, Trial
+from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.paths import can_share_run
+
+_TrialT = TypeVar("_TrialT", bound=AnyTrial)
+
+_SEND_OVERHEAD_SECONDS: Final = 0.08
+"""The time for switching faults and reading the trace."""
+_SENDS_WHEN_ALONE: Final = 3
+"""A trial that runs alone has a health check before it and after it."""
+_LASTING_FAILURES_RUN: Final = 0.1
+"""The share of lasting failures that need a run. Most have the result of a single failure."""
+
+
+class Cost(NamedTuple):
+    """The first guess of a trial's duration."""
+
+    kind: Hashable
+    """A value that is equal for trials whose guesses are wrong by a similar factor."""
+    seconds: float
+
+
+class Pace(Generic[_TrialT]):
+    """The measured pace of each kind of trial."""
+
+    def __init__(self, cost_of: Callable[[_TrialT], Cost]) -> None:
+        self._cost_of = cost_of
+        self._costs: dict[bytes, Cost] = {}
+        self._measured_seconds: defaultdict[Hashable, float] = defaultdict(float)
+        self._guessed_seconds: defaultdict[Hashable, float] = defaultdict(float)
+
+    def note(self, trials: Sequence[_TrialT], seconds: float) -> None:
+        """Record the time that some trials have taken together."""
+        for cost in map(self._cost, trials):
+            # The first guess counts like one measurement, so that a single outlier does not decide.
+            self._measured_seconds.setdefault(cost.kind, cost.seconds)
+            self._guessed_seconds.setdefault(cost.kind, cost.seconds)
+            self._measured_seconds[cost.kind] += seconds / len(trials)
+            self._guessed_seconds[cost.kind] += cost.seconds
+
+    def seconds_for(self, trials: Iterable[_TrialT]) -> float:
+        """Return the time that trials are expected to take."""
+        ratios = {kind: self._measured_seconds[kind] / seconds for kind, seconds in self._guessed_seconds.items()}
+        return sum(cost.seconds * ratios.get(cost.kind, 1.0) for cost in map(self._cost, trials))
+
+    def _cost(self, trial: _TrialT) -> Cost:
+        if trial.key not in self._costs:
+            self._costs[trial.key] = self._cost_of(trial)
+        return self._costs[trial.key]
+
+
+def request_cost(trial: Trial, knowledge: Knowledge, start_seconds: float) -> Cost:
+    """Return the first guess for a trial of a request, given the time in which the service starts."""
+    profile = knowledge.profiles[trial.request]
+    if can_share_run(trial, profile) and not knowledge.has_invariant:
+        seconds = (profile.seconds + _SEND_OVERHEAD_SECONDS) * (2 if trial.is_repetition else 1)
+    else:
+        steps = [profile] if profile.is_concurrent else [p for p in knowledge.working_profiles if not p.is_concurrent]
+        seconds = _SENDS_WHEN_ALONE * sum(step.seconds + _SEND_OVERHEAD_SECONDS for step in steps)
+    if trial.preparation is Preparation.RESTART or trial.procedure is Procedure.CRASH:
+        seconds += start_seconds
+    elif trial.stage in (Stage.HELD_CALL, Stage.SLOW):
+        seconds += knowledge.settings.timeout_seconds
+    elif trial.stage is Stage.LASTING_FAILURE and not knowledge.has_invariant:
+        seconds *= _LASTING_FAILURES_RUN
+    return Cost((trial.procedure, trial.stage, trial.preparation, profile.kind), seconds)

@@ -1,0 +1,33 @@
+"""Tests of the estimate of a scan's remaining time."""
+
+from __future__ import annotations
+
+import pytest
+
+from raftchaos.scan.model.trials import Stage, Trial
+from raftchaos.scan.planning.pace import Cost, Pace
+
+GUESSES = {Stage.SINGLE_FAILURE: 0.1, Stage.LASTING_FAILURE: 0.1, Stage.HELD_CALL: 10.0}
+
+
+def trials(stage: Stage, count: int) -> list[Trial]:
+    return [Trial(f"GET /{stage}/{number}", "redis", (), stage) for number in range(count)]
+
+
+@pytest.fixture
+def pace() -> Pace[Trial]:
+    return Pace(lambda trial: Cost(trial.stage, GUESSES[trial.stage]))
+
+
+def test_measurements_correct_only_the_guesses_of_their_own_kind(pace: Pace[Trial]) -> None:
+    for trial in trials(Stage.SINGLE_FAILURE, 100):
+        pace.note([trial], 0.5)
+    assert pace.seconds_for(trials(Stage.SINGLE_FAILURE, 10)) == pytest.approx(5.0, rel=0.02)
+    assert pace.seconds_for(trials(Stage.HELD_CALL, 2)) == 20.0
+
+
+def test_trials_that_overlap_or_need_no_run_lower_the_estimate(pace: Pace[Trial]) -> None:
+    pace.note(trials(Stage.HELD_CALL, 9), 10.0)
+    pace.note(trials(Stage.LASTING_FAILURE, 9), 0.0)
+    assert pace.seconds_for(trials(Stage.HELD_CALL, 10)) == pytest.approx(20.0)
+    assert pace.seconds_for(trials(Stage.LASTING_FAILURE, 100)) == pytest.approx(1.0)
