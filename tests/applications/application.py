@@ -85,6 +85,8 @@ class KnownWeakness:
     """The dependency that must have had the fault."""
     call: str | None = None
     """A call that the finding must name."""
+    fingerprint: str = "*"
+    """A shell pattern for the fingerprint. It tells several weaknesses of one step apart."""
     source_files: Sequence[str] = ()
     """Shell patterns for the end of a path. If there are any, the finding's source line must lie in such a file."""
 
@@ -101,6 +103,8 @@ class FlowApplication:
     flows: Sequence[str]
     """The names of modules in `flows`."""
     known_weaknesses: Sequence[KnownWeakness] = ()
+    false_findings: Mapping[str, str] = field(default_factory=dict)
+    """Shell patterns for fingerprints that a scan must not report, each with the reason why the finding is false."""
     must_pass: bool = False
     """Whether the application is known to be correct, so that any finding is a false one."""
 

@@ -46,6 +46,7 @@ class Response:
     status: int
     body: bytes
     location: str | None = None
+    etag: str | None = None
 
     def text(self) -> str:
         return self.body.decode(errors="replace")
@@ -148,4 +149,5 @@ class Client:
             connection.request(method, path, body, all_headers)
             response = connection.getresponse()
             cookie_headers = response.headers.get_all("Set-Cookie", [])
-            return Response(response.status, response.read(), response.getheader("Location")), cookie_headers
+            location = response.getheader("Location")
+            return Response(response.status, response.read(), location, response.getheader("ETag")), cookie_headers

@@ -24,6 +24,9 @@ _INSTALL_TIMEOUT_SECONDS = 900.0
 CACHE_BYTECODE = {"PYTHONDONTWRITEBYTECODE": ""}
 """The variables for a large Python application. It is installed uncompiled, and must not be compiled at every start."""
 
+PYTHON_3_12 = "3.12.15"
+"""The version for applications that do not run on the oldest Python that raftchaos supports."""
+
 SERVER_PACKAGES = {
     "kubernetes": (
         "kubernetes-server==1.34.3",
@@ -62,8 +65,10 @@ def install_from_conda_forge(name: str, version: str) -> Path:
 
 def install_server(name: str) -> Path:
     """Install a server of `SERVER_PACKAGES` with its dependencies, and return the folder that contains its programs."""
-    packages = SERVER_PACKAGES[name]
+    return _create_conda_environment(name, SERVER_PACKAGES[name])
 
+
+def _create_conda_environment(name: str, packages: Sequence[str]) -> Path:
     def install(processes: ProcessGroup) -> None:
         options = ["--yes", "--quiet", "--override-channels", "--channel", "conda-forge"]
         command = [find_program("micromamba"), "create", *options, "--prefix", processes.folder / "prefix", *packages]
@@ -72,18 +77,27 @@ def install_server(name: str) -> Path:
     return _install_once(name, " ".join(packages), install) / "prefix" / "bin"
 
 
-def install_from_pypi(name: str) -> Path:
-    """Install the packages of `pins/NAME.txt` into a virtual environment, and return its `bin` folder."""
+def install_from_pypi(name: str, python_version: str | None = None) -> Path:
+    """Install the packages of `pins/NAME.txt` into a virtual environment, and return its `bin` folder.
+
+    Args:
+        name: The name of the pins.
+        python_version: The version of Python to take from conda-forge. By default, the tests' own Python is used.
+    """
     requirements = PINS / f"{name}.txt"
+    if python_version is None:
+        python = Path(sys.executable)
+        python_version = f"{sys.version_info.major}.{sys.version_info.minor}"
+    else:
+        python = _create_conda_environment("python", [f"python=={python_version}"]) / "python"
 
     def install(processes: ProcessGroup) -> None:
-        processes.run([sys.executable, "-m", "venv", "--without-pip", "venv"])
+        processes.run([python, "-m", "venv", "--without-pip", "venv"])
         pip = [sys.executable, "-m", "pip", "--python", "venv/bin/python"]
         # Most modules are never imported, so compiling all of them would take longer than it saves.
         options = ["--quiet", "--no-deps", "--no-compile", "--requirement", requirements]
         processes.run([*pip, "install", *options], timeout=_INSTALL_TIMEOUT_SECONDS)
 
-    python_version = f"{sys.version_info.major}.{sys.version_info.minor}"
     return _install_once(name, python_version + requirements.read_text(), install) / "venv" / "bin"
 
 

@@ -49,6 +49,12 @@ def scanned_document(application: Application, base_url: str) -> Json:
     return document
 
 
+def _has_fingerprint(finding: Finding, pattern: str) -> bool:
+    """Return whether a shell pattern matches the fingerprint of a finding, or of one that was joined to it."""
+    variants = (variant.fingerprint for variant in finding.variants)
+    return any(fnmatchcase(each, pattern) for each in (finding.fingerprint, *variants, *finding.symptom_fingerprints))
+
+
 def is_reported(weakness: KnownWeakness, finding: Finding) -> bool:
     """Return whether a finding is that of a known weakness."""
     is_in_source_file = any(
@@ -61,14 +67,19 @@ def is_reported(weakness: KnownWeakness, finding: Finding) -> bool:
         and (weakness.step is None or any(fnmatchcase(step, weakness.step) for step in finding.requests))
         and weakness.dependency in (None, finding.dependency)
         and weakness.call in (None, *finding.calls)
+        and _has_fingerprint(finding, weakness.fingerprint)
         and (is_in_source_file or not weakness.source_files)
     )
 
 
 def check_findings(application: FlowApplication, findings: Sequence[Finding]) -> None:
-    """Raise `SuiteError` if a known weakness has no finding, or if a correct application has one."""
+    """Raise `SuiteError` if a known weakness has no finding, or if a finding is known to be false."""
     if application.must_pass and findings:
         raise SuiteError(f"These findings are false: {', '.join(finding.fingerprint for finding in findings)}.")
+    for pattern, reason in application.false_findings.items():
+        for finding in findings:
+            if _has_fingerprint(finding, pattern):
+                raise SuiteError(f"The finding {finding.fingerprint} is false: {reason}.")
     missed = [
         str(weakness)
         for weakness in application.known_weaknesses

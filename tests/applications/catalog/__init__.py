@@ -1,9 +1,12 @@
 """The applications of the suites, with one module for each."""
 
 from tests.applications.catalog import (
+    davical,
+    django_wiki,
     djstripe,
     gitea,
     ihatemoney,
+    indico,
     kinto,
     mlflow,
     oscar,
@@ -18,7 +21,7 @@ from tests.applications.catalog import (
 APPLICATIONS = tuple(module.APPLICATION for module in (gitea, mlflow, parse_server, synapse, verdaccio, wagtail))
 """The applications that have experiments."""
 SCANNED_APPLICATIONS = (*APPLICATIONS, ihatemoney.APPLICATION, kinto.APPLICATION)
-FLOW_APPLICATIONS = (pretix.APPLICATION, oscar.APPLICATION, roundcube.APPLICATION)
+FLOW_APPLICATIONS = tuple(module.APPLICATION for module in (indico, pretix, davical, django_wiki, oscar, roundcube))
 """The applications that are scanned with flows, the slowest first."""
 REPETITION_APPLICATIONS = (
     pretix.REPETITIONS,

@@ -3,20 +3,22 @@
 from __future__ import annotations
 
 import ast
+import dataclasses
 import json
 import sys
 from pathlib import Path
 
 import pytest
+from msgspec import structs
 
 from raftchaos.cli.files import experiments_of, read_documents
 from raftchaos.experiments.results.finding_details import FindingDetails, SourceLine
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.model.cases import Site
-from raftchaos.scan.results.scan_result import Finding
+from raftchaos.scan.results.scan_result import Finding, Variant
 from tests.applications import client
-from tests.applications.application import Application, application_document
-from tests.applications.catalog import APPLICATIONS, SCANNED_APPLICATIONS, djstripe, oscar
+from tests.applications.application import RACE_CHECKS, Application, KnownWeakness, application_document
+from tests.applications.catalog import APPLICATIONS, SCANNED_APPLICATIONS, djstripe, indico, oscar
 from tests.applications.client import INTERVAL_SECONDS, Observation
 from tests.applications.experiments import experiment_document
 from tests.applications.processes import SuiteError
@@ -164,3 +166,19 @@ def test_a_fixed_release_must_have_no_finding() -> None:
     check_findings(djstripe.AFTER_FIX, [])
     with pytest.raises(SuiteError, match="false"):
         check_findings(djstripe.AFTER_FIX, [webhook_finding()])
+
+
+def test_a_fingerprint_tells_the_weaknesses_of_one_step_apart() -> None:
+    lost_edit = KnownWeakness("an edit is lost", RACE_CHECKS, fingerprint="*:lost_edit")
+    server_error = structs.replace(webhook_finding(), fingerprint="race_condition:PUT /:server_error")
+    variant = Variant("race_condition:PUT /:lost_edit", "", "")
+    assert not is_reported(lost_edit, server_error)
+    assert is_reported(lost_edit, structs.replace(server_error, variants=(variant,)))
+
+
+def test_a_finding_that_is_known_to_be_false_is_rejected() -> None:
+    application = dataclasses.replace(indico.APPLICATION, known_weaknesses=())
+    check_findings(application, [webhook_finding()])
+    alert = structs.replace(webhook_finding(), fingerprint="unsafe_retry:PUT /event/*/check-in:resent")
+    with pytest.raises(SuiteError, match="is false: the additional mail"):
+        check_findings(application, [webhook_finding(), alert])

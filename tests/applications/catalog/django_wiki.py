@@ -1,0 +1,122 @@
+"""django-wiki with the plugins of its installation guide. As by Django's default, a request has no transaction."""
+
+from __future__ import annotations
+
+import functools
+
+from tests.applications.application import RACE_CHECKS, RETRY_CHECKS, Deployment, FlowApplication, KnownWeakness
+from tests.applications.client import PASSWORD, USER
+from tests.applications.dependencies import DATABASE_NAME, DATABASE_USER, POSTGRESQL, fill_database
+from tests.applications.flows.django_wiki_page import SESSION_KEY
+from tests.applications.installation import CACHE_BYTECODE, PYTHON_3_12, install_from_pypi
+from tests.applications.processes import ServerCommand
+
+_URLS = """
+from django.urls import include, path
+urlpatterns = [path("notifications/", include("django_nyt.urls")), path("", include("wiki.urls"))]
+"""
+_SEED = f"""
+from django.contrib.auth.models import User
+from django.contrib.sessions.models import Session
+from django.test import Client
+from wiki.models import URLPath
+URLPath.create_root(title="Home")
+Client().force_login(User.objects.create_superuser({USER!r}))
+Session.objects.update(session_key={SESSION_KEY!r}, expire_date="2099-01-01T00:00Z")
+"""
+_DJANGO_APPS = ("admin", "auth", "contenttypes", "humanize", "messages", "sessions", "sites", "staticfiles")
+_PLUGINS = ("attachments", "notifications", "images", "macros")
+_CONTEXT_PROCESSORS = (
+    "django.template.context_processors.request",
+    "django.contrib.auth.context_processors.auth",
+    "django.contrib.messages.context_processors.messages",
+    "sekizai.context_processors.sekizai",
+)
+
+
+def _settings(deployment: Deployment) -> dict[str, object]:
+    database = {
+        "ENGINE": "django.db.backends.postgresql",
+        "HOST": "127.0.0.1",
+        "PORT": deployment.proxy_ports[POSTGRESQL],
+        "NAME": DATABASE_NAME,
+        "USER": DATABASE_USER,
+    }
+    templates = {
+        "BACKEND": "django.template.backends.django.DjangoTemplates",
+        "APP_DIRS": True,
+        "OPTIONS": {"context_processors": _CONTEXT_PROCESSORS},
+    }
+    return {
+        "SECRET_KEY": PASSWORD,
+        "ALLOWED_HOSTS": ["127.0.0.1"],
+        "ROOT_URLCONF": "urls",
+        "SITE_ID": 1,
+        "STATIC_URL": "/static/",
+        "MEDIA_URL": "/media/",
+        "MEDIA_ROOT": str(deployment.processes.folder / "media"),
+        "INSTALLED_APPS": [
+            *(f"django.contrib.{name}" for name in _DJANGO_APPS),
+            *("django_nyt", "mptt", "sekizai", "sorl.thumbnail", "wiki"),
+            *(f"wiki.plugins.{name}" for name in _PLUGINS),
+        ],
+        "MIDDLEWARE": [
+            "django.contrib.sessions.middleware.SessionMiddleware",
+            "django.middleware.common.CommonMiddleware",
+            "django.middleware.csrf.CsrfViewMiddleware",
+            "django.contrib.auth.middleware.AuthenticationMiddleware",
+            "django.contrib.messages.middleware.MessageMiddleware",
+        ],
+        "TEMPLATES": [templates],
+        "DATABASES": {"default": database},
+        "LOGGING": {
+            "version": 1,
+            "disable_existing_loggers": False,
+            "handlers": {"console": {"class": "logging.StreamHandler"}},
+            "root": {"handlers": ["console"], "level": "ERROR"},
+        },
+    }
+
+
+def _configure(deployment: Deployment) -> ServerCommand:
+    processes = deployment.processes
+    settings = [f"{name} = {value!r}\n" for name, value in _settings(deployment).items()]
+    (processes.folder / "settings.py").write_text("".join(settings))
+    (processes.folder / "urls.py").write_text(_URLS)
+    environment = {"DJANGO_SETTINGS_MODULE": "settings"} | CACHE_BYTECODE
+    django = [deployment.installation / "python", "-m", "django"]
+    commands = [[*django, "migrate", "--skip-checks"], [*django, "shell", "--command", _SEED]]
+    fill_database("django-wiki", processes, deployment.proxy_ports[POSTGRESQL], commands, environment)
+    gunicorn = [deployment.installation / "gunicorn", "--bind", f"127.0.0.1:{deployment.port}", "--workers", "3"]
+    return ServerCommand([*gunicorn, "--no-control-socket", "django.core.wsgi:get_wsgi_application()"], environment)
+
+
+APPLICATION = FlowApplication(
+    name="django-wiki",
+    dependencies=(POSTGRESQL,),
+    install=functools.partial(install_from_pypi, "django-wiki", PYTHON_3_12),
+    configure=_configure,
+    flows=("django_wiki_page",),
+    known_weaknesses=(
+        KnownWeakness(
+            "a retry stores a revision twice",
+            RETRY_CHECKS,
+            step="POST */_edit/",
+            fingerprint="*:repeated",
+            source_files=("wiki/models/article.py",),
+        ),
+        KnownWeakness(
+            "two edits of one revision both succeed, and the page shows the older one",
+            RACE_CHECKS,
+            step="POST */_edit/",
+            fingerprint="*:duplicate wiki_articlerevision",
+            source_files=("wiki/models/article.py",),
+        ),
+        KnownWeakness(
+            "one of two simultaneous renames gets 500",
+            RACE_CHECKS,
+            step="POST */_move/",
+            source_files=("wiki/models/urlpath.py", "wiki/views/article.py"),
+        ),
+    ),
+)
