@@ -83,6 +83,7 @@ CHECK = Check(
     plan_background=plan_background,
     judge=judge,
     describe=describe,
+    needs_exploration=False,
     judges_aftermath=True,
     explains_restarts=True,
     compares_requests=True,

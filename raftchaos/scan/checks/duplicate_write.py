@@ -259,6 +259,7 @@ CHECK = Check(
     plan=plan,
     judge=judge,
     describe=describe,
+    needs_exploration=False,
     compares_requests=True,
     judges_all_trials=True,
 )

@@ -162,6 +162,7 @@ CHECK = Check(
     plan=plan,
     judge=judge,
     describe=describe,
+    needs_exploration=False,
     compares_requests=True,
     compares_trials=True,
 )

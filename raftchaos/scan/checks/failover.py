@@ -116,5 +116,6 @@ CHECK = Check(
     plan=plan,
     judge=judge,
     describe=describe,
+    needs_exploration=False,
     needs_service=True,
 )

@@ -112,6 +112,7 @@ CHECK = Check(
     plan=plan,
     judge=judge,
     describe=describe,
+    needs_exploration=False,
     compares_requests=True,
     needs_service=True,
 )

@@ -105,6 +105,7 @@ CHECK = Check(
     plan=plan,
     judge=judge,
     describe=describe,
+    needs_exploration=False,
     compares_trials=True,
     needs_service=True,
 )

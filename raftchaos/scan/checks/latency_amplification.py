@@ -129,5 +129,6 @@ CHECK = Check(
     plan=plan,
     judge=judge,
     describe=describe,
+    needs_exploration=False,
     needs_service=True,
 )

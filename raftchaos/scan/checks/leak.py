@@ -124,6 +124,7 @@ CHECK = Check(
     plan=plan,
     judge=judge,
     describe=describe,
+    needs_exploration=False,
     judges_aftermath=True,
     needs_service=True,
 )
@@ -199,6 +200,7 @@ TRANSACTION_CHECK = Check(
     plan=plan_transaction,
     judge=judge_transaction,
     describe=describe_transaction,
+    needs_exploration=False,
     explains=("partial_write", "recovery"),
     needs_service=True,
 )

@@ -164,4 +164,5 @@ CHECK = Check(
     plan=plan,
     judge=judge,
     describe=describe,
+    needs_exploration=False,
 )

@@ -31,6 +31,7 @@ class Agenda:
         self.pending: dict[bytes, AnyTrial] = {}
         self._delegated: dict[tuple[str, Site], None] = {}
         """The checks and the sites of the cases that have trials, but belong to other shards."""
+        workload.note_checks(self._planning_checks, is_replay=False)
 
     async def plan(self) -> None:
         """Bring the cases and the pending trials up to date with what the workload knows."""
@@ -106,7 +107,7 @@ class ReplayAgenda(Agenda):
         self._site_of_notes: Site | None = None
         """The site of a case that only lists what the check cannot see in the request, as a whole scan would."""
         (self._check,) = (check for check in checks if check.name == replay.check)
-        workload.note_replay(self._check)
+        workload.note_checks([self._check], is_replay=True)
 
     async def plan(self) -> None:
         replay = self._replay

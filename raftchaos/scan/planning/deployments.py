@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Sequence
 from http import HTTPStatus
 from typing import Final
 
@@ -12,11 +12,9 @@ from raftchaos.scan.history.deployments import DeploymentEvent, DeploymentTrial
 from raftchaos.scan.model.cases import Exemption, NotApplicable, NotTested, Site
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
 from raftchaos.scan.model.protocols import traits_of
-from raftchaos.scan.model.trials import Procedure, Trial
+from raftchaos.scan.model.trials import Procedure
 from raftchaos.scan.planning import matrix
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.shards import ShardAssignment
-from raftchaos.scan.results.scan_result import Subject
 
 SWEEP_FACTOR: Final = 6.0
 """The multiple of the recovery time that a reproduction waits in addition. By default, it spans a timer of a minute."""
@@ -70,46 +68,6 @@ def plan_trials(knowledge: Knowledge, dependencies: Sequence[str]) -> dict[Site,
         longest = max(candidates, key=lambda profile: (bool(_required_calls(profile, knowledge)), len(profile.calls)))
         plans[site] = DeploymentTrial(site, longest.name)
     return plans
-
-
-def outages_of_other_shards(knowledge: Knowledge, assignment: ShardAssignment) -> Iterator[Trial]:
-    """Yield the outages of other shards' requests without which a shard cannot plan its part of a deployment.
-
-    A start is judged by whether *every* request works without the dependency, so a single failure makes the other
-    outages unnecessary. Readiness is also judged by whether every request fails.
-    """
-    profiles = _working_requests(knowledge)
-    others = [each for each in knowledge.working_profiles if not assignment.owns_request(each.name)]
-    outages = [trial for profile in others for trial in matrix.plan(profile, knowledge) if len(trial.faults) == 1]
-    if outages and _needs_all_outages(knowledge, assignment):
-        yield from outages
-        return
-    has_health_check = any(map(is_health_check, knowledge.working_profiles))
-    for dependency in dict.fromkeys(trial.dependency for trial in outages):
-        own = {_criticality(each, dependency, knowledge) for each in profiles if assignment.owns_request(each.name)}
-        may_be_optional = own <= {Criticality.OPTIONAL, Criticality.UNUSED}
-        may_be_required = own <= {Criticality.REQUIRED, Criticality.UNUSED, Criticality.FALLBACK}
-        is_undecided = may_be_optional or (has_health_check and may_be_required)
-        if is_undecided and assignment.owns_dependency(Subject.DEPLOYMENT, dependency):
-            yield from (trial for trial in outages if trial.dependency == dependency)
-
-
-def _needs_all_outages(knowledge: Knowledge, assignment: ShardAssignment) -> bool:
-    """Return whether any outage of any request could still change a trial of the shard's deployment.
-
-    A stop prefers a request with a required call to the longest one. And a dependency that seems optional may be a
-    fallback, which only the outage of another one shows.
-    """
-    profiles = knowledge.working_profiles
-    longest = max(profiles, key=lambda profile: len(profile.calls))
-    has_stop = assignment.owns_event(Site(event=DeploymentEvent.STOP))
-    if has_stop and knowledge.past and not _required_calls(longest, knowledge):
-        return True
-    return any(
-        overall_criticality(dependency, knowledge) is Criticality.OPTIONAL
-        for dependency in {name for profile in profiles for name in profile.dependencies}
-        if assignment.owns_dependency(Subject.DEPLOYMENT, dependency)
-    )
 
 
 def _named(profiles: Sequence[RequestProfile], names: Collection[str]) -> list[RequestProfile]:

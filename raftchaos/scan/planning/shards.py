@@ -71,6 +71,11 @@ class ShardAssignment:
             return is_unshared or self.owns_dependency(Subject(check), site.dependency)
         return self.owns_request(site.request)
 
+    def needs_whole_matrix(self) -> bool:
+        """Return whether the shard tests a start or the stop, which are planned from the outages of all requests."""
+        starts = (Site(dependency=name, event=DeploymentEvent.START) for name in self._dependencies)
+        return any(map(self.owns_event, (*starts, Site(event=DeploymentEvent.STOP))))
+
     def owns_event(self, site: Site) -> bool:
         """Return whether the shard tests an event of a deployment."""
         if site.event == DeploymentEvent.RESTART:

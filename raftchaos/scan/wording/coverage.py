@@ -122,7 +122,7 @@ _GAPS: Final = {
 
 
 def dependency_matrix(result: ScanResult) -> DependencyMatrix:
-    """Return the matrix of requests and dependencies."""
+    """Return the matrix of requests and dependencies. It has no rows unless some outage has been measured."""
     dependencies = tuple(dependency.name for dependency in result.dependencies)
     rows = []
     for request in result.requests:
@@ -138,7 +138,8 @@ def dependency_matrix(result: ScanResult) -> DependencyMatrix:
         for combination in request.failing_combinations
     )
     leftovers = (_describe_leftover(request.leftover) for request in result.requests if request.leftover)
-    return DependencyMatrix(dependencies, tuple(rows) if dependencies else (), (*notes, *leftovers), _LEGEND)
+    is_measured = any(entry.outcome is not None for request in result.requests for entry in request.dependencies)
+    return DependencyMatrix(dependencies, tuple(rows) if is_measured else (), (*notes, *leftovers), _LEGEND)
 
 
 def _describe_leftover(leftover: Leftover) -> str:

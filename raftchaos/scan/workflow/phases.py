@@ -48,6 +48,7 @@ class ServicePhases:
             for check in checks
             if isinstance(check, DeploymentCheck) and (replay is None or replay.check == check.name)
         ]
+        workload.precedes_deployment = bool(self._deployment_checks)
         if replay is not None and self._deployment_checks:  # Without checks, the engine only fills the matrix.
             self._engine = Engine(workload, (), budget_seconds, on_event, collector=collector, on_history=on_history)
         else:

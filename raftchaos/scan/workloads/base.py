@@ -70,15 +70,15 @@ class Workload(ABC, Generic[CheckT, TrialT, HistoryT]):
         return True
 
     def exploratory_trials(self) -> Iterable[TrialT]:
-        """Return the trials that run whatever the checks are, because they may reveal further sites."""
+        """Return the trials that no check has to plan, because they may reveal further sites."""
         return ()
 
     def conditional_trials(self, site: Site) -> Iterable[TrialT]:
         """Return the trials that checks plan only if measurements give a reason. A replay needs no such reason."""
         return ()
 
-    def note_replay(self, check: CheckT) -> None:
-        """Take into account that only one finding is tested, so that its trial need not leave time for others."""
+    def note_checks(self, checks: Sequence[CheckT], *, is_replay: bool) -> None:
+        """Take into account which checks plan trials, so that nothing runs which only others would need."""
 
     def next_batch(self, pending: dict[bytes, TrialT]) -> Sequence[TrialT]:
         """Choose the next trial, or several that can run at the same time. `pending` is in the order of planning."""

@@ -27,7 +27,7 @@ from raftchaos.scan.model.outcomes import OutcomeKind
 from raftchaos.scan.model.profiles import Occurrence, RequestProfile
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.model.trials import Phase, Preparation, Procedure, Stage, Trial
-from raftchaos.scan.planning import deployments, faults, interruptions, matrix
+from raftchaos.scan.planning import faults, interruptions, matrix
 from raftchaos.scan.planning.irregular_calls import forced_misses
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.known_results import KnownResults
@@ -169,7 +169,9 @@ class RequestWorkload(Workload[Check, Trial, History]):
         )
         self._repetitions = RepetitionTrials(self._runner, self._health, self._knowledge)
         self._background = BackgroundWatch(self._runner, self._health, self.tracer, self._knowledge)
-        self._watches_background = self._health.can_restart
+        self._checks: Sequence[Check] = ()
+        self.precedes_deployment = False
+        """Whether the trials of a deployment will follow, which are planned from the matrix."""
         self._schedule = Schedule(self._knowledge, can_restart=self._health.can_restart)
         self._known_results = KnownResults()
         self._gaps = {Site(skipped.request): skipped.reason for skipped in service.skipped_requests}
@@ -182,7 +184,6 @@ class RequestWorkload(Workload[Check, Trial, History]):
         self._damaged_request: str | None = None
         """The request that was last found broken. It is sent after each suspect, which may be a trial of another."""
         self._revisions: list[History] = []
-        self._replayed_check: str | None = None
         self._shard = shard
         self.assignment = self._assign_cases()
         """The cases of this shard. It is final once the requests have been learned."""
@@ -194,7 +195,8 @@ class RequestWorkload(Workload[Check, Trial, History]):
         await learn(self._requests, self.tracer, knowledge, self._on_event, self._service.warm_up)
         await self._runner.idle_service.learn(self._service.warm_up)
         self.assignment = self._assign_cases()
-        await learn_cold_start(self._requests, self.tracer, knowledge, self._health, self._service.warm_up)
+        if self._needs_exploration:
+            await learn_cold_start(self._requests, self.tracer, knowledge, self._health, self._service.warm_up)
         if self.tracer.dropped_calls:
             self._gaps[Site()] = Gap.TOO_MANY_CALLS
         self._on_event(LearningFinished(self.dependencies(), self._scanned_requests()))
@@ -271,16 +273,18 @@ class RequestWorkload(Workload[Check, Trial, History]):
 
     def exploratory_trials(self) -> Iterable[Trial]:
         knowledge = self._knowledge
+        if not self._needs_exploration:
+            return
+        needs_whole_matrix = self.precedes_deployment and self.assignment.needs_whole_matrix()
         for profile in knowledge.working_profiles:
-            if self.assignment.owns_request(profile.name):
+            if needs_whole_matrix or self.assignment.owns_request(profile.name):
                 yield from matrix.plan(profile, knowledge)
             if knowledge.is_replay:  # It asks its check about one call only, which a miss may have to reveal first.
                 misses = forced_misses(profile, has_invariant=knowledge.has_invariant)
-                yield from (miss for miss in misses if miss.only_for == self._replayed_check)
+                yield from (miss for miss in misses if miss.only_for == self._checks[0].name)
         for trial in interruptions.relay_outages(knowledge):
             if self.assignment.owns_dependency(Subject.BACKGROUND, trial.dependency):
                 yield trial
-        yield from deployments.outages_of_other_shards(knowledge, self.assignment)
 
     def conditional_trials(self, site: Site) -> Iterable[Trial]:
         if not site.request:
@@ -289,10 +293,20 @@ class RequestWorkload(Workload[Check, Trial, History]):
         at_call = interruptions.conditional_trials(profile, (site.dependency, site.call), self._knowledge)
         return [*at_call, faults.hang(profile, site.dependency), faults.half_open(profile, site.dependency)]
 
-    def note_replay(self, check: Check) -> None:
-        self._knowledge.is_replay = True
-        self._replayed_check = check.name
-        self._watches_background &= check.plan_background is not None
+    def note_checks(self, checks: Sequence[Check], *, is_replay: bool) -> None:
+        self._checks = checks
+        self._knowledge.is_replay = is_replay
+
+    @property
+    def _needs_exploration(self) -> bool:
+        """Whether the cold start and the matrix are of use. A replayed finding may have come from any trial."""
+        is_wanted = any(check.needs_exploration for check in self._checks)
+        return is_wanted or self.precedes_deployment or self._knowledge.is_replay
+
+    @property
+    def _watches_background(self) -> bool:
+        has_outages = self._needs_exploration and not self._knowledge.is_replay
+        return self._health.can_restart and (has_outages or any(check.plan_background for check in self._checks))
 
     def next_batch(self, pending: dict[bytes, Trial]) -> Sequence[Trial]:
         if suspect := next((trial for key, trial in self._shared_runs.suspects.items() if key in pending), None):

@@ -91,6 +91,8 @@ class BaseCheck:
     """Whether the check judges the result of the user's own verification, which follows every kind of trial."""
     required_option: str | None = None
     """The option of the scan without which the check applies to nothing, so that a replay would always pass."""
+    needs_exploration: bool = True
+    """Whether the check needs the matrix, or tests the calls that only an outage or a restart brings about."""
     explains: tuple[str, ...] = ()
     """The checks whose findings are only symptoms of this one's, if all of their trials show this one too."""
     compares_requests: bool = False

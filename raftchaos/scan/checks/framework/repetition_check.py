@@ -89,6 +89,7 @@ def repetition_check(
         plan=partial(repetitions.plan_for, planner),
         judge=judge_history,
         describe=describe,
+        needs_exploration=False,
         compares_requests=True,
         spans_dependencies=True,
     )

@@ -171,7 +171,7 @@ async def test_a_poller_that_an_outage_has_met_by_chance_gets_the_trial_of_the_i
 
     service.order = order_with_slow_lookup
     service.weakness = "a failed poll stops the poller"
-    (finding,) = (await service.scan("race_condition")).findings
+    (finding,) = (await service.scan("readiness")).findings
     assert (finding.fingerprint, finding.site.request) == ("background:b:poller", "")
 
 
@@ -228,7 +228,7 @@ async def test_a_poller_that_comes_to_its_own_end_is_not_reported(service: BusyS
 
 async def test_the_trial_of_one_step_is_blamed_for_the_stopped_work_of_another(shop: SimulatedShop) -> None:
     flow = "audit enqueue open_order"
-    result = await shop.scan(flow, ["race_condition"])
+    result = await shop.scan(flow, ["cache"])
     assert fingerprints(result) == {"recovery:database:work_stopped"}
     assert result.findings[0].requests == ("POST /audit",)
     await shop.repair()

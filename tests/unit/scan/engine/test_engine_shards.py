@@ -15,19 +15,15 @@ from raftchaos.scan.checks.framework.check import Check
 from raftchaos.scan.checks.framework.registry import select_checks
 from raftchaos.scan.engine.loop import Engine
 from raftchaos.scan.history.deployments import DeploymentEvent
-from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.cases import Case, Gap, Site
 from raftchaos.scan.model.roles import TableOverrides
 from raftchaos.scan.model.settings import ScanSettings
-from raftchaos.scan.planning import faults
-from raftchaos.scan.planning.deployments import outages_of_other_shards
 from raftchaos.scan.planning.shards import WHOLE_SCAN, Shard, ShardAssignment
 from raftchaos.scan.results.merge import merge_results
 from raftchaos.scan.results.scan_result import CaseGroup, Damage, ScannedShard, ScanResult, Subject
 from raftchaos.scan.wording.summary import build_scan_report, merge_reports, with_result
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
 from tests.support.report.scan_results import TIMEOUT
-from tests.support.scan_traces import bad, call, good, knowledge_of, profile
 from tests.support.scanned_services import SETTINGS, Dependencies, Endpoint
 
 SHARD = ScannedShard(
@@ -95,15 +91,14 @@ def test_each_start_and_stop_and_each_test_of_a_dependency_has_exactly_one_shard
     assert len({shard for shard in shards for site in sites if shard.owns_case("failover", site, is_regular=True)}) == 1
 
 
-@pytest.mark.parametrize(("outcome", "expected"), [(good(), ["GET /b"]), (bad(), [])])
-def test_the_shard_of_a_start_asks_other_requests_only_if_the_dependency_may_be_optional(outcome, expected) -> None:
-    other = profile("GET /b", [call("redis", "GET")])
-    own = profile("GET /a", [call("redis", "GET")])
-    knowledge = knowledge_of(own, other)
-    knowledge.remember(History(faults.outage(own, ["redis"]), outcome, 0.1, took_effect=True))
-    assignment = ShardAssignment(Shard(1, 2), knowledge.profiles, ["redis"])
-    assert assignment.owns_dependency(Subject.DEPLOYMENT, "redis")
-    assert [trial.request for trial in outages_of_other_shards(knowledge, assignment)] == expected
+@pytest.mark.parametrize("total", [2, 30])
+def test_only_the_shards_of_a_start_and_of_the_stop_need_the_whole_matrix(total: int) -> None:
+    events = [Site(dependency="a", event=DeploymentEvent.START), Site(event=DeploymentEvent.STOP)]
+    shards = [
+        ShardAssignment(Shard(number + 1, total), ["GET /a", "GET /b"], ["a"], "GET /b") for number in range(total)
+    ]
+    owners = {shard for shard in shards for event in events if shard.owns_event(event)}
+    assert {shard for shard in shards if shard.needs_whole_matrix()} == owners
 
 
 @pytest.mark.parametrize(
@@ -130,21 +125,6 @@ def test_shards_that_run_different_parts_of_a_merged_check_are_refused() -> None
 def test_a_fault_of_any_shard_counts_for_its_dependency() -> None:
     results = [replace(passing(1), disturbed_dependencies=("b",)), replace(passing(2), undisturbed_dependencies=("b",))]
     assert verdict_of(results) is Verdict.PASSED
-
-
-@pytest.mark.parametrize(
-    ("dependencies", "longest_request"),
-    [
-        pytest.param(["cache", "payments", "redis"], "GET /b", id="a start"),
-        pytest.param(["cache", "payments", "queue", "redis"], "GET /a", id="the stop"),
-    ],
-)
-def test_a_shard_whose_request_needs_nothing_asks_all_others(dependencies: list[str], longest_request: str) -> None:
-    own = profile("GET /a", [call("redis", "GET")])
-    knowledge = knowledge_of(own, profile("GET /b", [call("payments", "GET /prices")]))
-    knowledge.remember(History(faults.outage(own, ["redis"]), good(), 0.1, took_effect=True))
-    assignment = ShardAssignment(Shard(1, 2), knowledge.profiles, dependencies, longest_request)
-    assert [trial.dependency for trial in outages_of_other_shards(knowledge, assignment)] == ["payments"]
 
 
 def test_the_minimum_coverage_applies_to_all_shards_together() -> None:

@@ -1,0 +1,45 @@
+"""The trials that concern a whole dependency run once, and only if a selected check needs them."""
+
+from __future__ import annotations
+
+import pytest
+
+from raftchaos.scan.checks.framework.check import Check
+from raftchaos.scan.checks.framework.registry import select_checks
+from raftchaos.scan.engine.loop import Engine
+from raftchaos.scan.procedures.learn import Period, WarmUp
+from raftchaos.scan.proxies import tracer
+from raftchaos.scan.wording.coverage import dependency_matrix
+from raftchaos.scan.workloads.requests import RequestWorkload, Service
+from tests.support.scanned_services import SETTINGS, BreakableService, Dependencies, Endpoint
+
+
+@pytest.mark.parametrize(("check", "is_explored"), [("race_condition", False), ("wrong_status", True)])
+async def test_the_cold_start_and_the_matrix_are_left_out_unless_a_check_needs_them(
+    dependencies: Dependencies, check: str, is_explored: bool
+) -> None:
+    service = BreakableService()
+    loads = 0
+    has_met_outage = False
+
+    async def order() -> int:
+        nonlocal loads, has_met_outage
+        has_met_outage |= any(
+            fault.type == "reset_peer" and not fault.parameters.get("call") for fault in dependencies.faults
+        )
+        if not service.is_broken:  # The flag stands for a cache, which a restart empties.
+            service.is_broken = await dependencies.call("b")
+            loads += 1
+        return 200 if service.is_broken and await dependencies.call("a") else 503
+
+    started_at = tracer.now()
+    await order()
+    warm_up = WarmUp(first_sends={"POST /orders": Period(started_at, tracer.now())})
+    scanned = Service([Endpoint("POST /orders", order, writes=True)], service, warm_up)
+    selection = select_checks(Check, only=[check])
+    workload = RequestWorkload(dependencies, scanned, SETTINGS)
+
+    result = await Engine(workload, (*selection.checks, *selection.observers), SETTINGS.budget_seconds).run()
+
+    assert result.trials
+    assert (loads > 1) is has_met_outage is bool(dependency_matrix(result).rows) is is_explored
