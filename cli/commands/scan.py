@@ -351,8 +351,8 @@ class _ScanCommand(CommandWithConfig):
     default=_MIN_COVERAGE_PERCENT,
     show_default=True,
     metavar="PERCENT",
-    help="The share of its cases that a scan must test to pass, apart from those that it skips after similar trials. "
-    "It does not apply to --replay and --trial.",
+    help="The share of the calls, or of a worker's trials, that a scan must test to pass. Every commit point and every "
+    "dependency is needed in any case. It does not apply to --replay and --trial.",
 )
 @click.option(
     "--shard",

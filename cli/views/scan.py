@@ -22,7 +22,7 @@ from raftchaos.experiments.report.text import count_of
 from raftchaos.experiments.results.scan_report import Criticality, MatrixRow
 from raftchaos.experiments.state.statuses import Verdict
 from raftchaos.scan.results.scan_result import ReportWithResult
-from raftchaos.scan.wording.coverage import describe_gaps_briefly
+from raftchaos.scan.wording.coverage import describe_gaps, describe_limits
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -69,12 +69,14 @@ def scan_parts(report: ScanReport, findings: FindingsView | None = None) -> list
 
 
 def _brief_gap_lines(report: ScanReport) -> list[str]:
-    """Return the most important gaps in about five lines. None is cut off, because its remedy comes last."""
+    """Return the most important gaps in about five lines, and the limits. None is cut off before its remedy."""
     gaps = report.not_tested
+    limits: tuple[str, ...] = ()
     if isinstance(report, ReportWithResult):
-        gaps = describe_gaps_briefly(report.result)
+        gaps = describe_gaps(report.result, is_brief=True)
+        limits = describe_limits(report.result)
     if report.verdict is Verdict.INCONCLUSIVE:  # The gaps are then the result, and the summary refers to them.
-        return _list_lines("Not tested", gaps)
+        return _list_lines("Not tested", (*gaps, *limits))
     listed_gaps = []
     line_count = 0
     for gap in gaps:
@@ -82,11 +84,10 @@ def _brief_gap_lines(report: ScanReport) -> list[str]:
             break
         listed_gaps.append(gap)
         line_count += len(_item_lines(gap))
-    if len(listed_gaps) == len(gaps):
-        return _list_lines("Not tested", listed_gaps)
-    return _list_lines(
-        f"Not tested ({len(listed_gaps)} of {len(gaps)} reasons; --verbose and --report have all)", listed_gaps
-    )
+    title = "Not tested"
+    if len(listed_gaps) < len(gaps):
+        title += f" ({len(listed_gaps)} of {len(gaps)} reasons; --verbose and --report have all)"
+    return _list_lines(title, (*listed_gaps, *limits))
 
 
 def _brief_matrix_lines(matrix: DependencyMatrix) -> list[str]:

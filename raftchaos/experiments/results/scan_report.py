@@ -134,7 +134,7 @@ class ScanReport(ApiObject, frozen=True, kw_only=True):
     format_version: int
     task_id: str
     verdict: Verdict
-    """`failed` if a finding is new, `inconclusive` if the scan ended early or checked nothing, and else `passed`."""
+    """`failed` if a finding is new, `inconclusive` if the scan has tested too little, and else `passed`."""
     summary: str
     """The reason for the verdict, in full sentences."""
     findings: tuple[ReportedFinding, ...]
@@ -143,7 +143,7 @@ class ScanReport(ApiObject, frozen=True, kw_only=True):
     trials: TrialTable | None = None
     """The trials of a worker, or null if requests were scanned."""
     not_tested: tuple[str, ...]
-    """Sentences about the cases that were not tested, the most important first. Code is enclosed in backticks."""
+    """Sentences about what was not tested, from the most important to the limits. Code is enclosed in backticks."""
     untouched_destinations: tuple[str, ...]
     """The destinations that got no faults, each with the reason. Code is enclosed in backticks."""
     absent_findings: tuple[AcceptedFinding, ...]

@@ -22,7 +22,7 @@ from raftchaos.scan.history.aftermath import CallOrigin
 from raftchaos.scan.history.jobs import WorkerFault, WorkerTrialResult
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model import harms
-from raftchaos.scan.model.cases import NotApplicable, NotTested
+from raftchaos.scan.model.cases import GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.profiles import RequestProfile
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.settings import WorkerSettings
@@ -35,7 +35,9 @@ from raftchaos.scan.wording.workers import describe_trials, queue_label
 
 _CALL_OF_REQUEST: Final = NotApplicable("call_of_request", "the check tests the calls between requests")
 TOO_RARE: Final = NotTested(
-    "too_rare", "the service repeats the call too rarely. Shorten its interval, or raise `--timeout` above it"
+    "too_rare",
+    "the service repeats the call too rarely. Shorten its interval, or raise `--timeout` above it",
+    GapKind.UNTESTED,
 )
 
 
@@ -99,7 +101,11 @@ def judge_worker(history: WorkerTrialResult, settings: WorkerSettings) -> Judgme
     if history.lost_subscriptions:
         return Weakness(harms.STAYS_DEGRADED, history, "worker_subscription")
     if history.trial.fault is WorkerFault.HALF_OPEN:
-        return NotTested("freed_by_revert", "ending this fault resets the connections, which wakes a silent subscriber")
+        return NotTested(
+            "freed_by_revert",
+            "ending this fault resets the connections, which wakes a silent subscriber",
+            GapKind.LIMIT,
+        )
     return None
 
 

@@ -33,7 +33,7 @@ from raftchaos.scan.history.sequences import only_takes_number
 from raftchaos.scan.history.transactions import DATA_KINDS
 from raftchaos.scan.history.writes import commit_points, is_job, is_outside_write, resource_of, surely_writes
 from raftchaos.scan.model import harms
-from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
+from raftchaos.scan.model.cases import Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.roles import Basis, Classification, Role
@@ -46,9 +46,12 @@ from raftchaos.scan.wording.sentences import format_times, paragraph, request_la
 MAY_BE_REPEATABLE: Final = NotTested(
     "may_be_repeatable",
     "a call was sent again after a failure, and does not show whether it repeats a write. Make sure that it does not",
+    GapKind.UNVERIFIED,
 )
 IDEMPOTENCE_UNKNOWN: Final = NotTested(
-    "idempotence_unknown", "the write does not show whether a repetition is harmless. Check your data with `--verify`"
+    "idempotence_unknown",
+    "the write does not show whether a repetition is harmless. Check your data with `--verify`",
+    GapKind.UNVERIFIED,
 )
 RETRY_NOT_SEEN: Final = NotTested(
     "retry_not_seen", "a job failed after a write to another service. Make sure that its retry does not repeat that"

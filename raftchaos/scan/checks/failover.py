@@ -21,7 +21,7 @@ from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import may_write
 from raftchaos.scan.history.writes import NOT_A_WRITE
 from raftchaos.scan.model import harms
-from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
+from raftchaos.scan.model.cases import Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
 from raftchaos.scan.model.protocols import traits_of
@@ -35,7 +35,9 @@ _MIN_REFUSALS: Final = 3
 """The number of errors on one connection which shows that the service keeps it."""
 _NO_DEMOTION: Final = NotApplicable("no_demotion", "the protocol has no replicas, or its clients discover the primary")
 STILL_REPLACING: Final = NotTested(
-    "still_replacing", "writes were still failing when the time was up, but no connection was seen to stay in use"
+    "still_replacing",
+    "writes were still failing when the time was up, but no connection was seen to stay in use",
+    GapKind.UNTESTED,
 )
 OLD_CONNECTION_OPEN: Final = NotTested(
     "old_connection_open", "requests succeeded, but the service kept a read-only connection that it may use later"

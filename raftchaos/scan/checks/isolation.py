@@ -29,7 +29,7 @@ from raftchaos.scan.checks.framework.check import (
 )
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model import harms
-from raftchaos.scan.model.cases import Gap, NotTested
+from raftchaos.scan.model.cases import Gap, GapKind, NotTested
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
 from raftchaos.scan.model.trials import Procedure
 from raftchaos.scan.planning import faults
@@ -38,12 +38,13 @@ from raftchaos.scan.results.scan_result import Dependency, Description, Finding
 from raftchaos.scan.wording.sentences import format_times, precise_duration, request_label
 
 NO_INDEPENDENT_REQUEST: Final = NotTested(
-    "no_independent_request", "add a request that does not use the dependency, such as a health check"
+    "no_independent_request", "add a request that does not use the dependency, such as a health check", GapKind.LIMIT
 )
 FAILED_ONLY_ONCE: Final = NotTested(
     "failed_only_once",
     "other requests failed once, and the hanging ones timed out before that could be confirmed. "
     "If the machine was busy, scan again",
+    GapKind.UNTESTED,
 )
 _MAX_BYSTANDERS: Final = 6
 """The number of bystanders in one trial. More of them would be a load of their own."""

@@ -26,7 +26,7 @@ from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import DATA_KINDS, may_write, split_transactions
 from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, stored_writes
 from raftchaos.scan.model import harms
-from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
+from raftchaos.scan.model.cases import Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
@@ -43,6 +43,7 @@ _CARRIES_NO_DATA: Final = NotApplicable("carries_no_data", "the check fails the 
 TOO_FEW_FAILURES: Final = NotTested(
     "too_few_failures",
     "the request fails too slowly, or its rate is limited, so too few calls failed to empty a large pool",
+    GapKind.LIMIT,
 )
 NOT_USED_AGAIN: Final = NotTested(
     "not_used_again",

@@ -39,7 +39,7 @@ from raftchaos.scan.history.totals import Measure
 from raftchaos.scan.history.transactions import DATA_KINDS, may_write, split_transactions
 from raftchaos.scan.history.writes import resource_of
 from raftchaos.scan.model import harms
-from raftchaos.scan.model.cases import Gap, NotTested
+from raftchaos.scan.model.cases import Gap, GapKind, NotTested
 from raftchaos.scan.model.outcomes import OutcomeKind
 from raftchaos.scan.model.profiles import call_key
 from raftchaos.scan.model.protocols import traits_of
@@ -49,7 +49,9 @@ from raftchaos.scan.results.scan_result import Dependency, Description, Finding,
 from raftchaos.scan.wording.sentences import describe_outcome, paragraph, request_label
 
 GAVE_UP: Final = NotTested(
-    "gave_up", "a copy ended while the scan held a call, so the two did not overlap. Raise the service's timeouts"
+    "gave_up",
+    "a copy ended while the scan held a call, so the two did not overlap. Raise the service's timeouts",
+    GapKind.UNTESTED,
 )
 WAITED_IN_SERVICE: Final = NotTested(
     "waited_in_service",

@@ -31,7 +31,7 @@ from raftchaos.scan.history.aftermath import CallOrigin, Deviations, WrongRespon
 from raftchaos.scan.history.jobs import WorkerFault, WorkerState, WorkerTrialResult
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model import harms
-from raftchaos.scan.model.cases import Gap, NotTested
+from raftchaos.scan.model.cases import Gap, GapKind, NotTested
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
 from raftchaos.scan.model.settings import WorkerSettings
@@ -52,6 +52,7 @@ _NOT_CALLED_AGAIN: Final = NotTested(
 STILL_RECONNECTING: Final = NotTested(
     "still_reconnecting",
     "requests were still failing when the time was up, while the service replaced its silent connections",
+    GapKind.UNTESTED,
 )
 
 _CAUSES: Final = {

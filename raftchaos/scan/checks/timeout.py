@@ -16,7 +16,7 @@ from raftchaos.proxy.results.calls import CallKind
 from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model import harms
-from raftchaos.scan.model.cases import Gap, NotTested
+from raftchaos.scan.model.cases import Gap, GapKind, NotTested
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.trials import Procedure, Stage
@@ -38,7 +38,9 @@ class StillWaiting(Evidence, frozen=True, tag="still_waiting"):
 
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
     if call.kind is CallKind.BLOCKING:
-        yield NotTested("blocking_call", "the call is meant to wait, so the scan cannot tell how long is too long")
+        yield NotTested(
+            "blocking_call", "the call is meant to wait, so the scan cannot tell how long is too long", GapKind.LIMIT
+        )
     elif not faults.is_affordable(profile, call):
         yield Gap.NOT_SAMPLED
     else:

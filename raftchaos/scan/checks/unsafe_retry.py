@@ -39,7 +39,7 @@ from raftchaos.scan.history.effects import Effects
 from raftchaos.scan.history.totals import Measure, TotalEffect
 from raftchaos.scan.history.writes import resource_of
 from raftchaos.scan.model import harms
-from raftchaos.scan.model.cases import NotApplicable, NotTested
+from raftchaos.scan.model.cases import GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
@@ -55,7 +55,7 @@ STILL_PENDING: Final = NotTested(
     "still_pending", "a retry got 202, and its work was left for later. Make sure that something completes it"
 )
 NOT_RECOVERED: Final = NotTested(
-    "not_recovered", "the retries failed, but so did new requests, as while a circuit breaker is open"
+    "not_recovered", "the retries failed, but so did new requests, as while a circuit breaker is open", GapKind.UNTESTED
 )
 RETRY_REJECTED: Final = NotTested(
     "retry_rejected", "the service rejected the retry, perhaps because its token or its session was no longer valid"

@@ -1,16 +1,16 @@
 """The accounts of a scan: what each check has planned at each site, and what it has concluded from each trial.
 
-The status of a case is never set, but computed from these two. It is *passed* only if at least one trial was planned
-for it, and every planned trial has been judged as passed. Whatever is forgotten therefore ends as *not tested*.
+The status of a case or a place is never set, but computed from these two. A case is *passed* only if at least one trial
+was planned for it, and every planned trial has been judged as passed. Whatever is forgotten ends as *not tested*.
 """
 
 from __future__ import annotations
 
 import itertools
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import NamedTuple
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -19,11 +19,24 @@ from raftchaos.experiments.results.scan_report import CaseStatus
 from raftchaos.scan.advice.catalog import with_advice
 from raftchaos.scan.checks.framework.check import BaseCheck, CheckErrors, Judgment, Weakness
 from raftchaos.scan.checks.framework.lasting_change import WORK_STOPPED
-from raftchaos.scan.model.cases import AnyTrial, Case, Exemption, Gap, NotApplicable, Site
+from raftchaos.scan.model.cases import (
+    AnyTrial,
+    Case,
+    Exemption,
+    Gap,
+    GapKind,
+    NotApplicable,
+    NotTested,
+    Site,
+    kind_of_gap,
+)
+from raftchaos.scan.results.places import Place, PlaceKind
 from raftchaos.scan.results.replay_id import Replay
 from raftchaos.scan.results.same_cause import join_same_cause
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, harm_rank, severity_rank
 from raftchaos.scan.wording.sentences import describe_guess, without_backticks
+
+_NOT_TRIED: Final = (GapKind.LIMIT, GapKind.SKIPPED)
 
 
 def fingerprint(check: BaseCheck, trial: AnyTrial, weakness: Weakness) -> str:
@@ -159,15 +172,62 @@ class Coverage:
         gaps = [exemption for exemption in exemptions if not isinstance(exemption, NotApplicable)]
         if passed_trials and not gaps:
             return Case(check, site, CaseStatus.PASSED, passed_trials)
-        # A case that was only skipped after similar trials is no obstacle to a pass, so any other gap comes first.
-        gaps.sort(key=lambda gap: gap in (Gap.SHARED_CALL, Gap.SIMILAR_FINDING))
-        reason = next(iter(gaps or exemptions), Gap.NOT_PLANNED)
-        if reason is Gap.CANCELLED:  # A workload does not know why its learning was cut short.
-            reason = unfinished
-        if isinstance(reason, Gap):
-            return Case(check, site, CaseStatus.NOT_TESTED, reason=reason)
-        status = CaseStatus.NOT_TESTED if gaps else CaseStatus.NOT_APPLICABLE
-        return Case(check, site, status, reason=reason.code, explanation=reason.explanation)
+        # A workload does not know why its learning was cut short.
+        gaps = [unfinished if gap is Gap.CANCELLED else gap for gap in gaps]
+        if exemptions and not gaps:
+            return Case(check, site, CaseStatus.NOT_APPLICABLE, **_reason_fields(exemptions[0]))
+        gaps.sort(key=lambda gap: (gap is not unfinished, list(GapKind).index(kind_of_gap(gap))))
+        gap = next(iter(gaps), Gap.NOT_PLANNED)
+        return Case(check, site, CaseStatus.NOT_TESTED, gap_kind=kind_of_gap(gap), **_reason_fields(gap))
+
+    def places(
+        self,
+        place_of: Callable[[Site, AnyTrial | Exemption], Place],
+        kind_of: Callable[[AnyTrial], object],
+        unfinished: Gap,
+        *,
+        is_verified: bool,
+    ) -> tuple[Place, ...]:
+        """Return the places for which a check needs a trial. One is tested if all of its trials have been decided.
+
+        A trial with a finding is decided for all checks. A dependency needs only one trial of each check and kind.
+
+        Args:
+            place_of: Returns the place of an item in the plan for a site.
+            kind_of: Returns a value that is equal for trials with the same kind of fault.
+            unfinished: The reason for the trials that have not been judged.
+            is_verified: Whether the user's own verification has followed the trials.
+        """
+        counted_kinds = (GapKind.UNTESTED,) if is_verified else (GapKind.UNTESTED, GapKind.UNVERIFIED)
+        failed_keys = {key for _, key in self._sightings}
+        gaps: dict[Place, list[Gap | NotTested]] = {}
+        undecided: list[tuple[Place, object, Gap | NotTested]] = []
+        decided = set()
+        for (check, site), plan in self._plans.items():
+            for gap in plan.exemptions if plan.exemptions or plan.trials else [Gap.NOT_PLANNED]:
+                if not isinstance(gap, NotApplicable) and kind_of_gap(gap) in counted_kinds:
+                    gaps.setdefault(place_of(site, gap), []).append(unfinished if gap is Gap.CANCELLED else gap)
+            for key, trial in plan.trials.items():
+                judgment = None if key in failed_keys else self._judgments.get((check, key), unfinished)
+                kind = (check, trial.site.dependency, kind_of(trial))
+                if isinstance(judgment, Gap | NotTested) and kind_of_gap(judgment) in counted_kinds:
+                    undecided.append((place_of(site, trial), kind, judgment))
+                elif not isinstance(judgment, Gap | NotTested) or kind_of_gap(judgment) not in _NOT_TRIED:
+                    gaps.setdefault(place_of(site, trial), [])
+                    decided.add(kind)
+        for place, kind, gap in undecided:
+            is_replaced = place.kind is PlaceKind.DEPENDENCY and kind in decided
+            gaps.setdefault(place, []).extend([] if is_replaced else [gap])
+        return tuple(
+            replace(place, **_reason_fields(unfinished if unfinished in found else found[0])) if found else place
+            for place, found in gaps.items()
+        )
+
+
+def _reason_fields(exemption: Exemption) -> dict[str, Any]:
+    if isinstance(exemption, Gap):
+        return {"reason": exemption}
+    return {"reason": exemption.code, "explanation": exemption.explanation}
 
 
 def _rank(weakness: Weakness) -> tuple[int, int]:

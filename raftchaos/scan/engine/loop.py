@@ -21,7 +21,7 @@ from raftchaos.scan.checks.framework.check import BaseCheck, Judgment, Weakness
 from raftchaos.scan.engine.agenda import Agenda, ReplayAgenda
 from raftchaos.scan.engine.coverage import Coverage, fingerprint
 from raftchaos.scan.engine.finding_details import DetailCollector
-from raftchaos.scan.model.cases import AnyTrial, Case, Gap, ScanStopped
+from raftchaos.scan.model.cases import AnyTrial, Case, Gap, GapKind, ScanStopped
 from raftchaos.scan.model.trials import Phase
 from raftchaos.scan.planning.pace import Pace
 from raftchaos.scan.proxies.tracer import now
@@ -29,7 +29,7 @@ from raftchaos.scan.recording.entries import Occasion
 from raftchaos.scan.results.progress import FindingConfirmed, ScanEvent, TrialStarted
 from raftchaos.scan.results.replay_id import Replay
 from raftchaos.scan.results.same_cause import with_joined_fingerprints
-from raftchaos.scan.results.scan_result import ScanResult
+from raftchaos.scan.results.scan_result import NORMAL_ENDINGS, ScanResult
 from raftchaos.scan.workloads.base import AnyHistory, Workload
 
 log = logging.getLogger(__name__)
@@ -97,6 +97,7 @@ class Engine:
         self._pace = Pace(workload.cost_of)
         self._trials_by_phase: defaultdict[Phase | None, set[bytes]] = defaultdict(set)
         self._deadline = math.inf
+        self._is_confirming = False
         self._disturbed_dependencies: set[str] = set()
         self._failed_reproductions: Counter[tuple[str, str, object]] = Counter()
         self._unannounced: dict[str, AnyTrial] = {}
@@ -121,11 +122,20 @@ class Engine:
         if stopped_by is not None:  # The trials that would have followed must count as not tested.
             await self._agenda.plan()
         cases = self._coverage.cases(stopped_by or Gap.CANCELLED)
+        places = self._coverage.places(
+            self._workload.place_of,
+            self._workload.kind_of,
+            stopped_by or Gap.CANCELLED,
+            is_verified=self._workload.has_verification,
+        )
         dependencies = self._workload.dependencies()
         findings = self._coverage.findings(dependencies)
-        if stopped_by is None and self._coverage.errors.failed_checks:
+        missing_seconds = self._pace.seconds_for(self._agenda.pending.values())
+        if stopped_by is Gap.OUT_OF_TIME and self._is_confirming:
+            stopped_by = Gap.NOT_REPRODUCED
+        if stopped_by in NORMAL_ENDINGS and self._coverage.errors.failed_checks:
             stopped_by = Gap.CHECK_FAILED
-        if stopped_by is None and self._has_unexplained_damage(cases):
+        if stopped_by in NORMAL_ENDINGS and self._has_unexplained_damage(cases):
             stopped_by = Gap.UNEXPLAINED_DAMAGE
         self.remaining_seconds = max(0.0, self._deadline - now())
         if findings and stopped_by not in (Gap.CANCELLED, Gap.SIDECAR_FAILED):
@@ -134,10 +144,12 @@ class Engine:
             dependencies=dependencies,
             findings=self._coverage.findings(dependencies, self._collector.details()),
             cases=with_joined_fingerprints(cases, findings),
+            places=places,
             disturbed_dependencies=tuple(sorted(self._disturbed_dependencies)),
             undisturbed_dependencies=tuple(sorted(_dependencies_in_use(cases) - self._disturbed_dependencies)),
             trials=len(self._attempts),
             duration_seconds=now() - started_at,
+            missing_seconds=missing_seconds,
             stopped_by=stopped_by,
         )
         return self._workload.complete(self._agenda.complete(result))
@@ -378,7 +390,9 @@ class Engine:
             return Gap.NOT_REPRODUCED
         deadline = now() + _REPLAY_REPRODUCTION_SECONDS
         for _ in range(self._max_reproductions):
+            self._is_confirming = True
             reproduction = await self._reproduce(check, history, judgment)
+            self._is_confirming = False
             await self._workload.tracer.verify()
             if reproduction is _Reproduction.CONFIRMED:
                 return judgment
@@ -415,5 +429,6 @@ class Engine:
 
 def _dependencies_in_use(cases: Iterable[Case]) -> set[str]:
     """Return the dependencies that have a call or an event to which a check applies."""
-    sites = (case.site for case in cases if case.status is not CaseStatus.NOT_APPLICABLE)
+    possible = (case for case in cases if case.gap_kind is not GapKind.LIMIT or case.reason == Gap.COLD_CALL)
+    sites = (case.site for case in possible if case.status is not CaseStatus.NOT_APPLICABLE)
     return {site.dependency for site in sites if site.dependency and (site.call or site.event)}

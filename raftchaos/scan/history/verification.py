@@ -5,14 +5,18 @@ from __future__ import annotations
 from typing import Final
 
 from raftchaos.common.records.record import Record
-from raftchaos.scan.model.cases import NotApplicable, NotTested
+from raftchaos.scan.model.cases import GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 
 NO_INVARIANT: Final = NotApplicable("no_invariant", "the scan has no `--verify`")
 ALREADY_BROKEN: Final = NotTested(
-    "already_broken", "`--verify` was already failing. Fix its finding, restore the data, and scan again"
+    "already_broken",
+    "`--verify` was already failing. Fix its finding, restore the data, and scan again",
+    GapKind.UNTESTED,
 )
-_NOT_VERIFIED: Final = NotTested("not_verified", "`--verify` timed out, was refused, or could not be run")
+_NOT_VERIFIED: Final = NotTested(
+    "not_verified", "`--verify` timed out, was refused, or could not be run", GapKind.UNTESTED
+)
 _NO_VERDICT: Final = (OutcomeKind.NO_RESPONSE, OutcomeKind.NO_CONNECTION, OutcomeKind.EXCEPTION)
 
 

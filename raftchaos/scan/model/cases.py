@@ -1,17 +1,17 @@
-"""The unit of coverage. A *case* is one check at one *site*, which is usually one call of one request."""
+"""A *case* is one check at one *site*, which is usually one call of one request."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import Protocol
+from typing import Final, Protocol
 
 from raftchaos.common.records.record import Record, Text, Texts
 from raftchaos.experiments.results.scan_report import CaseStatus
 
 
 class Site(Record, frozen=True):
-    """A place at which a scan can inject a fault. An empty field stands for all of its values."""
+    """The position of a fault. An empty field stands for all of its values."""
 
     request: Text = ""
     dependency: Text = ""
@@ -132,6 +132,40 @@ class Gap(StrEnum):
     """The user interrupted the scan, or its task was cancelled or halted."""
 
 
+class GapKind(StrEnum):
+    """What it means for the coverage that a case was not tested. The most important kind comes first."""
+
+    UNTESTED = "untested"
+    """The place of the case does not count as tested."""
+    UNVERIFIED = "unverified"
+    """The same, unless `--verify` has run: only the user can tell whether a write has done harm."""
+    NOTE = "note"
+    """The report asks the user to look at something, but the place counts as tested."""
+    LIMIT = "limit"
+    """A scan never tries this with such a workload, however much time it has."""
+    SKIPPED = "skipped"
+    """A similar trial already has a result."""
+
+
+_GAP_KINDS: Final = {
+    Gap.NO_CALLS: GapKind.NOTE,
+    Gap.UNUSED_BY_JOBS: GapKind.NOTE,
+    Gap.NO_LATER_WRITE: GapKind.NOTE,
+    Gap.CHANGES_AT_START: GapKind.NOTE,
+    Gap.PROGRAM_EXITED: GapKind.NOTE,
+    Gap.COLD_CALL: GapKind.LIMIT,
+    Gap.NOT_SAMPLED: GapKind.LIMIT,
+    Gap.NOT_CONCURRENT: GapKind.LIMIT,
+    Gap.TOO_MANY_CALLS: GapKind.LIMIT,
+    Gap.ENOUGH_LOAD: GapKind.LIMIT,
+    Gap.ENOUGH_CRASHES: GapKind.LIMIT,
+    Gap.CANNOT_KILL: GapKind.LIMIT,
+    Gap.LONG_LEASE: GapKind.LIMIT,
+    Gap.SIMILAR_FINDING: GapKind.SKIPPED,
+    Gap.SHARED_CALL: GapKind.SKIPPED,
+}
+
+
 @dataclass(frozen=True)
 class NotTested:
     """A check's own reason why it cannot decide a case, for example because it would have to guess."""
@@ -139,6 +173,7 @@ class NotTested:
     code: str
     explanation: str
     """A clause that begins in lower case, followed by the remedy if there is one. Backticks enclose code."""
+    kind: GapKind = GapKind.NOTE
 
 
 @dataclass(frozen=True)
@@ -151,6 +186,11 @@ class NotApplicable:
 
 Exemption = Gap | NotTested | NotApplicable
 """Any reason why a case has neither passed nor failed."""
+
+
+def kind_of_gap(gap: Gap | NotTested) -> GapKind:
+    """Return what a reason means for the coverage."""
+    return gap.kind if isinstance(gap, NotTested) else _GAP_KINDS.get(gap, GapKind.UNTESTED)
 
 
 class Case(Record, frozen=True, omit_defaults=True):
@@ -167,6 +207,8 @@ class Case(Record, frozen=True, omit_defaults=True):
     """The code of the reason why the case was not tested or is not applicable."""
     explanation: Text = ""
     """The check's wording of that reason. It is empty for a `Gap`."""
+    gap_kind: GapKind = GapKind.UNTESTED
+    """The kind of that reason, if the case was not tested."""
 
 
 class AnyTrial(Protocol):

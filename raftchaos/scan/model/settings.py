@@ -9,7 +9,7 @@ from typing import Final
 from raftchaos.scan.model.roles import NO_OVERRIDES, TableOverrides
 
 MIN_COVERAGE_PERCENT: Final = 50
-"""A scan that has left out most of what applies says too little to pass."""
+"""The share of the calls that a pass needs. They seldom show more than the commit points, which must all be tested."""
 CIRCUIT_BREAKER_FACTOR: Final = 6.5
 """How much longer recovery may take after many failures, which can open a circuit breaker for as long as 60 s."""
 

@@ -18,7 +18,7 @@ from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.totals import TotalEffect
 from raftchaos.scan.history.transactions import Transaction, may_write, returns_data
 from raftchaos.scan.history.writes import NOT_A_WRITE, commit_points, is_job, may_manage_queue
-from raftchaos.scan.model.cases import Exemption, Gap, NotApplicable, NotTested
+from raftchaos.scan.model.cases import Exemption, Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.profiles import CallKey, DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.trials import Procedure, Stage, Trial
@@ -37,10 +37,13 @@ _CHECK_NAMES: Final = {
     Procedure.CONFLICT: "transaction_conflict",
 }
 _NOT_REPEATED: Final = NotApplicable("not_repeated", "only an HTTP request that is meant to write is sent twice")
-_LATER_WORK: Final = NotTested("later_work", "the write follows the response, and the scan does not make two jobs race")
+_LATER_WORK: Final = NotTested(
+    "later_work", "the write follows the response, and the scan does not make two jobs race", GapKind.LIMIT
+)
 UNREADABLE_WRITE: Final = NotTested(
     "unreadable_write",
     "the scan cannot add up these writes, as with a script, an upsert or a cache. Check your data with `--verify`",
+    GapKind.UNVERIFIED,
 )
 _NO_SUCH_POINT: Final = NotApplicable("no_such_point", "the check has no trial at this call")
 

@@ -13,8 +13,9 @@ from raftchaos.common.errors import UsageError
 from raftchaos.experiments.results.scan_report import CaseStatus
 from raftchaos.scan.model.cases import Case, Gap
 from raftchaos.scan.model.roles import NO_OVERRIDES
+from raftchaos.scan.results.places import Place, PlaceKind
 from raftchaos.scan.results.same_cause import join_same_cause, with_joined_fingerprints
-from raftchaos.scan.results.scan_result import Finding, ScannedShard, ScanResult, severity_rank
+from raftchaos.scan.results.scan_result import NORMAL_ENDINGS, Finding, ScannedShard, ScanResult, severity_rank
 
 _Item = TypeVar("_Item")
 
@@ -29,17 +30,20 @@ def merge_results(results: Sequence[ScanResult]) -> ScanResult:
     _validate(results)
     shards = list(map(_shard_of, results))
     missing_shards = sorted(set(range(1, shards[0].total + 1)) - {shard.number for shard in shards})
-    stopped_by = next((result.stopped_by for result in results if result.stopped_by is not None), None)
-    if stopped_by is None and any(shard.groups != shards[0].groups for shard in shards):
+    endings = [result.stopped_by for result in results if result.stopped_by is not None]
+    stopped_by = min(endings, key=lambda ending: ending in NORMAL_ENDINGS, default=None)
+    if stopped_by in NORMAL_ENDINGS and any(shard.groups != shards[0].groups for shard in shards):
         stopped_by = Gap.SHARDS_DIFFER
     findings = join_same_cause(_merge_findings(finding for result in results for finding in result.findings))
     disturbed = {name for result in results for name in result.disturbed_dependencies}
     undisturbed = {name for result in results for name in result.undisturbed_dependencies} - disturbed
+    cases = _merge_cases(results)
     return ScanResult(
         dependencies=_distinct((result.dependencies for result in results), lambda dependency: dependency.name),
         requests=_distinct((result.requests for result in results), lambda request: request.name),
         findings=tuple(findings),
-        cases=with_joined_fingerprints(_merge_cases(results), findings),
+        cases=with_joined_fingerprints(cases, findings),
+        places=_merge_places(results, cases),
         skipped_checks=results[0].skipped_checks,
         disturbed_dependencies=tuple(sorted(disturbed)),
         undisturbed_dependencies=tuple(sorted(undisturbed)),
@@ -50,6 +54,7 @@ def merge_results(results: Sequence[ScanResult]) -> ScanResult:
         restarts=tuple(restart for result in results for restart in result.restarts),
         trials=sum(result.trials for result in results),
         duration_seconds=max(result.duration_seconds for result in results),
+        missing_seconds=max(result.missing_seconds for result in results),
         stopped_by=stopped_by,
         missing_shards=tuple(missing_shards),
     )
@@ -102,9 +107,6 @@ def _merge_cases(results: Sequence[ScanResult]) -> tuple[Case, ...]:
     # Only the shard of a request sees the dependency that it falls back on.
     called = {case.site.dependency for case in cases if case.site.call}
     cases = [case for case in cases if case.reason != Gap.NO_CALLS or case.site.dependency not in called]
-    # An outage that a shard has repeated for a deployment needs no second case.
-    counted = {(case.check, case.status, trial) for case in cases if case.site.call for trial in case.trials}
-    cases = [case for case in cases if case.site.call or (case.check, case.status, *case.trials) not in counted]
     cases.sort(key=lambda case: list(CaseStatus).index(case.status))
     # The shard to which a case was left may not have seen its call.
     delegated = [
@@ -113,6 +115,17 @@ def _merge_cases(results: Sequence[ScanResult]) -> tuple[Case, ...]:
         for check, site in result.delegated_cases
     ]
     return _distinct([cases, delegated], lambda case: (case.check, case.site))
+
+
+def _merge_places(results: Sequence[ScanResult], cases: Sequence[Case]) -> tuple[Place, ...]:
+    """Return each place once. It is tested only if no shard lacks one of its trials."""
+    places = [place for result in results for place in result.places]
+    places += [
+        Place(PlaceKind.EVENT if case.site.event else PlaceKind.CALL, case.site, case.reason)
+        for case in cases
+        if case.reason == Gap.LEFT_TO_OTHER_SHARD
+    ]
+    return _distinct([sorted(places, key=lambda place: place.reason is None)], lambda place: (place.kind, place.site))
 
 
 def _merge_findings(findings: Iterable[Finding]) -> tuple[Finding, ...]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from enum import StrEnum
-from typing import Any
+from typing import Any, Final
 
 from raftchaos.common.records.record import Count, Finite, Integer, Record, Text, Texts
 from raftchaos.experiments.results.finding_details import FindingDetails
@@ -15,6 +15,10 @@ from raftchaos.scan.model.cases import Case, Gap, Site
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.model.untouched import CAPTURE_FAILURES, UntouchedDestination
+from raftchaos.scan.results.places import Place, PlaceCount, PlaceKind, count_places
+
+NORMAL_ENDINGS: Final = (None, Gap.OUT_OF_TIME)
+"""The values of `stopped_by` that allow a pass. Any other reason takes precedence over them."""
 
 
 class Problem(StrEnum):
@@ -277,6 +281,7 @@ class ScanResult(Record, frozen=True):
     """The findings, most severe first."""
     cases: tuple[Case, ...] = ()
     """One entry for each combination of a check and a site."""
+    places: tuple[Place, ...] = ()
     skipped_checks: Texts = ()
     """The checks that the user has left out."""
     selected_trials: Texts = ()
@@ -294,6 +299,8 @@ class ScanResult(Record, frozen=True):
     """The restarts that the scan needed in order to go on, whether or not a finding explains them."""
     trials: Count = 0
     duration_seconds: Finite = 0.0
+    missing_seconds: Finite = 0.0
+    """The estimated time for the trials that were left when the scan ended."""
     stopped_by: Gap | None = None
     """Why the scan ended early or had to leave out a request that the user named, or None."""
     worker: ScannedWorker | None = None
@@ -321,30 +328,6 @@ class ScanResult(Record, frozen=True):
         return tuple(case for case in self.cases if case.status in (CaseStatus.PASSED, CaseStatus.FINDING))
 
     @property
-    def coverage_percent(self) -> int:
-        """The share of the applicable cases that were tested. It is rounded down, so that 100 means all."""
-        return 100 * len(self.tested) // max(1, len(self.tested) + len(self.not_tested))
-
-    @property
-    def similar_cases(self) -> tuple[Case, ...]:
-        """The cases that were not tested only because a similar trial already had a result."""
-        tested_calls = {(case.check, case.site.dependency, case.site.call) for case in self.tested}
-        return tuple(
-            case
-            for case in self.not_tested
-            if case.reason == Gap.SIMILAR_FINDING
-            or (case.reason == Gap.SHARED_CALL and (case.check, case.site.dependency, case.site.call) in tested_calls)
-        )
-
-    @property
-    def distinct_coverage_percent(self) -> int:
-        """Like `coverage_percent`, but without the `similar_cases`. This share decides whether a scan can pass.
-
-        Those cases multiply with the size of an API, and neither more time nor shards would get them tested.
-        """
-        return 100 * len(self.tested) // max(1, len(self.tested) + len(self.not_tested) - len(self.similar_cases))
-
-    @property
     def missed_dependencies(self) -> tuple[str, ...]:
         """The names or addresses of the dependencies that were due for faults, but got none or refused one."""
         without_proxy = [entry.address for entry in self.untouched_destinations if entry.reason in CAPTURE_FAILURES]
@@ -353,12 +336,29 @@ class ScanResult(Record, frozen=True):
         return tuple(dict.fromkeys([*without_proxy, *refused, *undisturbed]))
 
     @property
+    def coverage(self) -> dict[PlaceKind, PlaceCount]:
+        """The counts of the places. A request whose calls are unknown counts as one call, if any check needs calls."""
+        missed = [Site(dependency=name) for name in self.missed_dependencies if self.stopped_by is None]
+        places = [place for place in self.places if place.site not in missed]
+        if not any(place.kind is PlaceKind.CALL and place.site.call for place in places):
+            places = [place for place in places if place.kind is not PlaceKind.CALL]
+        return count_places([*places, *(Place(PlaceKind.DEPENDENCY, site, Gap.NO_EFFECT) for site in missed)])
+
+    @property
+    def lacks_only_time(self) -> bool:
+        """Whether the time ran out in a scan that has phases. It can pass if the first two are finished."""
+        has_phases = not self.is_replay and any(place.kind is not PlaceKind.EVENT for place in self.places)
+        lacks_more = bool(self.missed_dependencies or self.missing_shards)
+        return self.stopped_by is Gap.OUT_OF_TIME and has_phases and not lacks_more
+
+    @property
     def is_complete(self) -> bool:
-        """Whether the scan has tried all that its requests allow. Only such a scan can pass."""
+        """Whether the scan has tried all that its requests allow."""
         return self.stopped_by is None and not self.missed_dependencies and not self.missing_shards
 
 
 class ReportWithResult(ScanReport, frozen=True, kw_only=True):
     """The JSON output of `raftchaos scan`: the report, and the data from which it was made."""
 
+    coverage: tuple[PlaceCount, ...] = ()
     result: ScanResult

@@ -8,7 +8,7 @@ from typing import Final
 
 from raftchaos.common.text import format_names
 from raftchaos.experiments.report.scan.findings import check_label
-from raftchaos.experiments.report.text import count_of, format_duration, format_latency
+from raftchaos.experiments.report.text import format_count, format_duration, format_latency
 from raftchaos.experiments.results.scan_report import (
     CaseStatus,
     CheckOutcome,
@@ -17,7 +17,7 @@ from raftchaos.experiments.results.scan_report import (
     MatrixCell,
     MatrixRow,
 )
-from raftchaos.scan.model.cases import Case, Gap
+from raftchaos.scan.model.cases import Case, Gap, GapKind
 from raftchaos.scan.model.outcomes import OutcomeKind
 from raftchaos.scan.model.untouched import (
     OVERRIDABLE_REASONS,
@@ -25,8 +25,8 @@ from raftchaos.scan.model.untouched import (
     UntouchedReason,
     describe_untouched,
 )
+from raftchaos.scan.results.places import Place, PlaceCount, PlaceKind, count_places
 from raftchaos.scan.results.scan_result import DependencyCriticality, Leftover, ScannedRequest, ScanResult
-from raftchaos.scan.wording.gap_order import Importance, importance_of
 from raftchaos.scan.wording.sentences import (
     describe_failure_without_faults,
     request_label,
@@ -49,6 +49,22 @@ _LEGEND: Final = (
     "A request fails without a required dependency, and works without an optional one. "
     "Degraded: it succeeds, but loses content or a write. Fallback: it is called if another one is down or misses."
 )
+_PLACE_NOUNS: Final = {
+    PlaceKind.COMMIT_POINT: ("commit point", "commit points"),
+    PlaceKind.DEPENDENCY: ("dependency", "dependencies"),
+    PlaceKind.CALL: ("call", "calls"),
+    PlaceKind.EVENT: ("event", "events"),
+}
+_LIMITS: Final[dict[str, str]] = {
+    Gap.COLD_CALL: "calls that only some sends make",
+    Gap.NOT_SAMPLED: "slow faults at every call",
+    Gap.NOT_CONCURRENT: "many requests at once",
+    Gap.TOO_MANY_CALLS: "every call of a long series",
+    Gap.ENOUGH_LOAD: "repeated failures of every call",
+    Gap.ENOUGH_CRASHES: "a crash at every commit point",
+    Gap.CANNOT_KILL: "crashes",
+    Gap.LONG_LEASE: "crashes that leave a lock",
+}
 
 _GAPS: Final = {
     Gap.REQUEST_FAILS: "it fails even without faults",
@@ -58,8 +74,7 @@ _GAPS: Final = {
     Gap.UNREADABLE_PROTOCOL: "raftchaos cannot read this protocol, so it cannot tell which calls write",
     Gap.ENCRYPTED: "TLS hides the calls. Turn it off for the scan, as with `sslmode=disable` for PostgreSQL, "
     "or name a mail server with `--allow-host smtp://HOST:PORT`",
-    Gap.COLD_CALL: "only some sends make the call, such as the first after a start. If a cache is the reason, "
-    "turn it off, or vary the request with `${unique}`",
+    Gap.COLD_CALL: "only some sends make the call, as when a connection is set up or a cache is filled",
     Gap.UNATTRIBUTED_CALL: "the calls may be background traffic. Stop pollers and other clients during the scan",
     Gap.NOT_SAMPLED: "these trials are slow, so a step of a flow or a batch job gets them at only three calls to "
     "each dependency. A step that can be repeated gets all with `--url`",
@@ -115,7 +130,7 @@ _GAPS: Final = {
     Gap.CHECK_FAILED: "the check raised an exception. Correct it, or leave it out with `--skip-check`",
     Gap.LEFT_TO_OTHER_SHARD: "the shard for it is missing, or did not see the call",
     Gap.SHARDS_DIFFER: "the shards saw different requests or dependencies",
-    Gap.OUT_OF_TIME: "the time was up. Raise `--max-duration`",
+    Gap.OUT_OF_TIME: "the time was up",
     Gap.SIDECAR_FAILED: "the sidecar of raftchaos failed",
     Gap.CANCELLED: "the scan was stopped",
 }
@@ -174,36 +189,67 @@ def explain_gap(gap: Gap, request: str, requests: Iterable[ScannedRequest]) -> s
     return _GAPS[gap]
 
 
-def _explain(case: Case, result: ScanResult) -> str:
-    return case.explanation or explain_gap(Gap(case.reason), case.site.request, result.requests)
+def _explain(gap: Case | Place, result: ScanResult) -> str:
+    return gap.explanation or explain_gap(Gap(gap.reason or ""), gap.site.request, result.requests)
+
+
+def describe_coverage(counts: Iterable[PlaceCount]) -> str:
+    """Return a phrase such as "5 of 6 commit points and 1 of 1 dependency"."""
+    return _join_with_and([f"{format_count(each.tested)} of {_count_of_places(each)}" for each in counts])
+
+
+def _count_of_places(count: PlaceCount) -> str:
+    singular, plural = _PLACE_NOUNS[count.kind]
+    return f"{format_count(count.total)} {singular if count.total == 1 else plural}"
+
+
+def _join_with_and(phrases: Sequence[str]) -> str:
+    return " and ".join(filter(None, (", ".join(phrases[:-1]), *phrases[-1:])))
 
 
 def describe_gaps(result: ScanResult, *, is_brief: bool = False) -> tuple[str, ...]:
-    """Return one sentence for each reason why cases were not tested, by importance and then by the number of cases.
+    """Return a sentence for each reason why places were not tested, for each left-out service, and for each note.
 
-    A brief sentence names only the first of its cases.
+    Commit points come first, and then the reasons with the most places. A brief sentence names only one of them.
     """
-    cases_by_explanation: defaultdict[str, list[Case]] = defaultdict(list)
-    for case in result.not_tested:
-        cases_by_explanation[_explain(case, result)].append(case)
-    gaps = sorted(
-        cases_by_explanation.items(), key=lambda gap: (importance_of(gap[1][0].reason, result.stopped_by), -len(gap[1]))
+    untested: defaultdict[str, list[Place]] = defaultdict(list)
+    for place in sorted(result.places, key=lambda place: list(PlaceKind).index(place.kind)):
+        if place.reason is not None and (place.site.dependency or place.site.event):
+            untested[_explain(place, result)].append(place)
+    sentences = []
+    for explanation, places in sorted(
+        untested.items(), key=lambda item: (list(PlaceKind).index(item[1][0].kind), -len(item[1]))
+    ):
+        counts = _join_with_and(list(map(_count_of_places, count_places(places).values())))
+        sentences.append(f"{counts}, at {_describe_sites(places, is_brief=is_brief)}: {explanation}.")
+    notes: defaultdict[str, list[Case]] = defaultdict(list)
+    # A note on a write is the most likely to be damage.
+    writing = {request.name for request in result.requests if request.writes}
+    for case in sorted(result.not_tested, key=lambda case: case.site.request not in writing):
+        if case.gap_kind not in (GapKind.LIMIT, GapKind.SKIPPED) and _explain(case, result) not in untested:
+            notes[_explain(case, result)].append(case)
+    sentences += _describe_left_out_services(result)
+    return (*sentences, *(f"{_describe_sites(cases, is_brief=is_brief)}: {text}." for text, cases in notes.items()))
+
+
+def describe_limits(result: ScanResult) -> tuple[str, ...]:
+    """Return one sentence about what a scan never tries with this workload, unless there is no such thing."""
+    limits = dict.fromkeys(
+        _LIMITS.get(case.reason) or f"some trials of {check_label(case.check)}"
+        for case in result.not_tested
+        if case.gap_kind is GapKind.LIMIT
     )
-    describe = _describe_first_case if is_brief else _describe_cases
-    return tuple(f"{without_backticks(describe(cases))}: {explanation}." for explanation, cases in gaps)
+    return (f"Limits with this workload, which do not count: {'; '.join(limits)}.",) if limits else ()
 
 
-def describe_gaps_briefly(result: ScanResult) -> tuple[str, ...]:
-    """Return the left-out services and then the gaps. A sign of damaged data precedes them all."""
-    gaps = describe_gaps(result, is_brief=True)
-    services = describe_left_out_services(result)
-    may_have_damage = any(
-        importance_of(case.reason, result.stopped_by) is Importance.POSSIBLE_DAMAGE for case in result.not_tested
-    )
-    return (*gaps[:1], *services, *gaps[1:]) if may_have_damage else (*services, *gaps)
+def _describe_sites(gaps: Sequence[Case | Place], *, is_brief: bool) -> str:
+    """Return a phrase such as "GET /cart at redis (SET) and 4 more"."""
+    labels = (site_label(gap.site) + (f" ({gap.site.call})" if gap.site.call else "") for gap in gaps)
+    first, *others = dict.fromkeys(map(without_backticks, labels))
+    return f"{first} and {len(others)} more" if is_brief and others else format_names([first, *others])
 
 
-def describe_left_out_services(result: ScanResult) -> tuple[str, ...]:
+def _describe_left_out_services(result: ScanResult) -> tuple[str, ...]:
     """Return one sentence and its remedy for each service that shares a dependency, but got no faults."""
     sentences = []
     for service in result.left_out_services:
@@ -218,30 +264,6 @@ def describe_left_out_services(result: ScanResult) -> tuple[str, ...]:
         uses = f"it also uses {format_names(service.dependencies)}, but its calls got no faults"
         sentences.append(f"{subject}: {uses}. {remedy}")
     return tuple(sentences)
-
-
-def _describe_first_case(cases: Sequence[Case]) -> str:
-    """Return a phrase such as "5 cases, such as GET /cart at redis (SET)", unless naming all of them is shorter."""
-    site = cases[0].site
-    call = f" ({site.call})" if site.call and not site.event else ""
-    example = f"{len(cases)} cases, such as {site_label(site)}{call}"
-    return _describe_cases(cases) if len(cases) == 1 else min(_describe_cases(cases), example, key=len)
-
-
-def _describe_cases(cases: Sequence[Case]) -> str:
-    """Return a phrase such as "2 cases of timeout for GET /cart at redis (GET, SET)"."""
-    sites = [case.site for case in cases]
-    parts = {
-        " of {}": [check_label(case.check) for case in cases if case.site.call or case.site.event],
-        " for {}": [request_label(site.request) if site.request else site.event for site in sites],
-        " at {}": [site.dependency for site in sites],
-        " ({})": [site.call for site in sites if not site.event],
-    }
-    text = count_of(len(cases), "case")
-    for template, names in parts.items():
-        if any(names):
-            text += template.format(format_names(list(dict.fromkeys(filter(None, names)))))
-    return text
 
 
 def check_outcomes(result: ScanResult, accepted: Collection[str]) -> tuple[CheckOutcome, ...]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from typing import Final
 
@@ -20,31 +21,36 @@ from raftchaos.experiments.results.scan_report import (
     Severity,
 )
 from raftchaos.experiments.state.statuses import Verdict
-from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.model.cases import Gap, GapKind
 from raftchaos.scan.model.former_names import accepting_entry, accepting_fingerprints
 from raftchaos.scan.model.settings import MIN_COVERAGE_PERCENT
 from raftchaos.scan.model.untouched import OVERRIDABLE_REASONS
 from raftchaos.scan.results.merge import merge_results
-from raftchaos.scan.results.scan_result import Finding, NeededRestart, ReportWithResult, ScanResult
+from raftchaos.scan.results.places import PlaceKind
+from raftchaos.scan.results.scan_result import NORMAL_ENDINGS, Finding, NeededRestart, ReportWithResult, ScanResult
 from raftchaos.scan.wording.coverage import (
     call_rows,
     check_outcomes,
     dependency_matrix,
+    describe_coverage,
     describe_destinations,
     describe_gaps,
-    describe_left_out_services,
+    describe_limits,
 )
 from raftchaos.scan.wording.sentences import describe_damage, format_times, paragraph, request_label
 from raftchaos.scan.wording.workers import trial_table
 
 _MAX_LISTED_RESTART_REASONS: Final = 2
 """The progress and the JSON report have all of them."""
+_REQUIRED_PLACES: Final = (PlaceKind.COMMIT_POINT, PlaceKind.DEPENDENCY)
+_TIME_MARGIN: Final = 1.2
+"""The factor by which the advised `--max-duration` exceeds the estimate, since trials may call for further ones."""
 _EARLY_ENDINGS: Final = {
     Gap.CHECK_FAILED: "is incomplete, because a check raised an exception",
     Gap.SIDECAR_FAILED: "ended early, because its own sidecar failed",
     Gap.SHARDS_DIFFER: "is incomplete, because its shards saw different requests or dependencies. Give all of them the "
     "same options, ports and data",
-    Gap.OUT_OF_TIME: "ran out of time. To test more, raise --max-duration",
+    Gap.NOT_REPRODUCED: "ended while it was confirming a weakness",
     Gap.REQUEST_FAILS: "left out a request that fails even without faults",
     Gap.SERVICE_DOWN: "ended early, because the service was down",
     Gap.STORED_DAMAGE: "ended early, because a request no longer worked as before, even after a restart",
@@ -74,8 +80,9 @@ def build_scan_report(
 ) -> ScanReport:
     """Return the report of a scan. Findings that are `accepted`, or less severe than `fail_on`, do not fail it.
 
-    A scan passes only if its `distinct_coverage_percent` reaches `min_coverage`. That does not hold for a replay
-    or for selected trials of a worker, which answer only for what the user has named. Shards must reach it together.
+    A pass needs every commit point, every dependency, and `min_coverage` percent of the calls. That does not hold for
+    a replay or for selected trials of a worker, which answer only for what the user has named. Shards must reach the
+    percentage together.
     """
     findings = [_describe(finding, accepting_entry(finding.fingerprint, accepted)) for finding in result.findings]
     findings.sort(key=lambda finding: (finding.accepted is not None, list(Severity).index(finding.severity)))
@@ -85,18 +92,9 @@ def build_scan_report(
     tolerated_severities = () if result.is_replay else list(Severity)[list(Severity).index(fail_on) + 1 :]
     counts = _count_results(result, findings, tolerated_severities)
     summary = paragraph(_summary(result, findings), _describe_restarts(result.restarts))
-    is_selective = result.is_replay or bool(result.selected_trials) or result.shard is not None
-    if counts.verdict is Verdict.PASSED and not is_selective and result.coverage_percent < min_coverage:
-        percent = result.distinct_coverage_percent
-        if percent > result.coverage_percent:
-            skipped = count_of(len(result.similar_cases), "case")
-            summary += f" Apart from {skipped} skipped after similar trials, coverage is {percent}\N{NO-BREAK SPACE}%."
-        if percent < min_coverage:
-            counts = msgspec.structs.replace(counts, is_complete=False)
-            summary += (
-                f" A pass needs {min_coverage}\N{NO-BREAK SPACE}% of the cases. Follow the advice for those that were "
-                f"not tested, or accept less with --min-coverage={percent}."
-            )
+    if shortfall := _describe_shortfall(result, min_coverage):
+        summary = paragraph(summary, shortfall if counts.verdict is Verdict.PASSED else "")
+        counts = msgspec.structs.replace(counts, is_complete=False)
     if tolerated_severities:
         summary += f" Findings below the severity {fail_on} do not fail this scan."
     return ScanReport(
@@ -107,7 +105,7 @@ def build_scan_report(
         findings=tuple(findings),
         matrix=dependency_matrix(ScanResult() if result.is_replay else result),
         trials=trial_table(result),
-        not_tested=(*describe_left_out_services(result), *describe_gaps(result)),
+        not_tested=(*describe_gaps(result), *describe_limits(result)),
         untouched_destinations=describe_destinations(result.untouched_destinations),
         absent_findings=tuple(
             entry for entry in accepted if entry.fingerprint not in found_fingerprints and result.shard is None
@@ -137,7 +135,8 @@ def with_result(report: ScanReport, result: ScanResult) -> ReportWithResult:
         DetailedFinding(**msgspec.structs.asdict(finding), details=details[finding.fingerprint])
         for finding in report.findings
     )
-    return ReportWithResult(**msgspec.structs.asdict(report) | {"findings": findings}, result=result)
+    fields = msgspec.structs.asdict(report) | {"findings": findings}
+    return ReportWithResult(**fields, coverage=tuple(result.coverage.values()), result=result)
 
 
 def describe_new_finding(finding: Finding) -> DetailedFinding:
@@ -175,7 +174,28 @@ def _count_results(
         accepted_findings=accepted_count,
         passed_cases=passed_count,
         untested_cases=len(result.not_tested),
-        is_complete=result.is_complete,
+        is_complete=result.is_complete or result.lacks_only_time,
+    )
+
+
+def _describe_shortfall(result: ScanResult, min_coverage: int) -> str:
+    """Return what the coverage lacks for a pass, or an empty string if it is sufficient."""
+    if result.is_replay or result.selected_trials:
+        return ""
+    coverage = result.coverage
+    if any(count.tested < count.total for kind, count in coverage.items() if kind in _REQUIRED_PLACES):
+        unverified = {case.reason for case in result.not_tested if case.gap_kind is GapKind.UNVERIFIED}
+        needs_verification = any(place.reason in unverified for place in result.places)
+        remedy = (
+            " The scan cannot judge some of the writes, so let --verify check your data." if needs_verification else ""
+        )
+        return f"A pass needs every commit point and every dependency.{remedy}"
+    count = coverage.get(PlaceKind.CALL) or coverage.get(PlaceKind.EVENT)
+    if count is None or result.shard is not None or 100 * count.tested >= min_coverage * count.total:
+        return ""
+    return (
+        f"A pass needs {min_coverage}\N{NO-BREAK SPACE}% of the {count.kind}s. Follow the advice for those that were "
+        f"not tested, or accept less with --min-coverage={100 * count.tested // count.total}."
     )
 
 
@@ -193,17 +213,18 @@ def _summary(result: ScanResult, findings: Sequence[ReportedFinding]) -> str:
         if findings:
             return "The finding still occurs."
         return "The finding no longer occurs in its trial. A fix can bring a new weakness, so finish with a full scan."
-    sentences = ["Nothing could be checked."]
-    if tested := len(result.tested):
-        applicable = tested + len(result.not_tested)
-        share = f"{tested} of {count_of(applicable, 'case')} ({result.coverage_percent}\N{NO-BREAK SPACE}%)"
-        sentences = [
-            as_sentence(_count_findings(findings)),
-            f"Tested {share} in {format_duration(result.duration_seconds)}.",
-        ]
-    if result.stopped_by is not None:
+    counts = result.coverage
+    events = counts.get(PlaceKind.EVENT)
+    if len(counts) > 1 and events is not None and events.tested == events.total:
+        del counts[PlaceKind.EVENT]
+    sentences = [
+        as_sentence(f"{_count_findings(findings)} in {format_duration(result.duration_seconds)}"),
+        f"Tested {describe_coverage(counts.values())}." if counts else "No check had anything to test.",
+        _describe_missing_time(result),
+    ]
+    if result.stopped_by not in NORMAL_ENDINGS:
         sentences.append(f"The scan {_EARLY_ENDINGS.get(result.stopped_by, 'was stopped before it had finished')}.")
-    elif result.missed_dependencies:
+    elif result.stopped_by is None and result.missed_dependencies:
         sentences.append(f"Faults could not be injected into {format_names(result.missed_dependencies)}.")
     if spared := [entry.address for entry in result.untouched_destinations if entry.reason in OVERRIDABLE_REASONS]:
         sentences.append(f"This does not cover {format_names(spared)}.")
@@ -217,7 +238,21 @@ def _summary(result: ScanResult, findings: Sequence[ReportedFinding]) -> str:
         sentences.append(f"This covers only the trials {format_names(result.selected_trials)}.")
     if result.skipped_checks:
         sentences.append(f"Checks left out: {format_names(result.skipped_checks)}.")
-    return " ".join(sentences)
+    return paragraph(*sentences)
+
+
+def _describe_missing_time(result: ScanResult) -> str:
+    """Return how much time a complete scan needs, or an empty string if no case has lacked it."""
+    lacks_time = any(case.reason == Gap.OUT_OF_TIME for case in result.cases)
+    if not lacks_time and (result.stopped_by is not Gap.OUT_OF_TIME or result.lacks_only_time):
+        return ""
+    if not result.missing_seconds:
+        return "The scan ran out of time. To test more, raise --max-duration."
+    minutes = math.ceil(_TIME_MARGIN * (result.duration_seconds + result.missing_seconds) / 60)
+    missing = format_duration(result.missing_seconds)
+    return (
+        f"The scan ran out of time, and needs about {missing} more. To test the rest, pass --max-duration={minutes}m."
+    )
 
 
 def _describe_restarts(restarts: Sequence[NeededRestart]) -> str:

@@ -89,11 +89,13 @@ def _join(first: ScanResult, second: ScanResult) -> ScanResult:
         first,
         findings=tuple(findings),
         cases=(*first.cases, *second.cases),
+        places=(*first.places, *second.places),
         delegated_cases=(*first.delegated_cases, *second.delegated_cases),
         is_replay=second.is_replay,
         has_replayed_finding=second.has_replayed_finding,
         restarts=second.restarts,
         trials=first.trials + second.trials,
         duration_seconds=first.duration_seconds + second.duration_seconds,
+        missing_seconds=first.missing_seconds + second.missing_seconds,
         stopped_by=first.stopped_by or (None if is_mere_gap else second.stopped_by),
     )

@@ -62,7 +62,14 @@ from raftchaos.scan.proxies.tracer import now
 from raftchaos.scan.recording.entries import Occasion, ScanOptions
 from raftchaos.scan.results.progress import ScanEvent
 from raftchaos.scan.results.replay_id import Replay
-from raftchaos.scan.results.scan_result import LeftOutService, ScannedRequest, ScannedShard, ScanResult, SkippedRequest
+from raftchaos.scan.results.scan_result import (
+    NORMAL_ENDINGS,
+    LeftOutService,
+    ScannedRequest,
+    ScannedShard,
+    ScanResult,
+    SkippedRequest,
+)
 from raftchaos.scan.secrets.known_secrets import MaskingSession, known_secrets
 from raftchaos.scan.secrets.redaction import Redactor
 from raftchaos.scan.source_lines.container_inspector import ContainerInspector
@@ -417,7 +424,11 @@ class Scan:
             selected_trials=() if self._plan.worker is None else self._plan.worker.settings.selection,
             shard=self._scanned_shard(),
         )
-        if result.stopped_by is None and not result.is_replay and self._has_skipped_named_request(self.result):
+        if (
+            result.stopped_by in NORMAL_ENDINGS
+            and not result.is_replay
+            and self._has_skipped_named_request(self.result)
+        ):
             self.result = replace(self.result, stopped_by=Gap.REQUEST_FAILS)
         if self._verifier is not None and result.stopped_by is Gap.INVARIANT_FAILS:
             message = f"without any fault, --verify {describe_outcome(self._verifier.latest)}"
@@ -430,7 +441,7 @@ class Scan:
         except RaftchaosError as error:
             storage_error = error
         self.end_error = session.end_error or storage_error
-        if session.end_error is not None and result.stopped_by is None:
+        if session.end_error is not None and result.stopped_by in NORMAL_ENDINGS:
             # The task ended during the last trial, whose faults may therefore have been missing.
             self.result = replace(self.result, stopped_by=Gap.CANCELLED)
         return self.result

@@ -14,6 +14,7 @@ from raftchaos.scan.model.cases import AnyTrial, Exemption, Gap, Site
 from raftchaos.scan.model.trials import Phase
 from raftchaos.scan.planning.pace import Cost
 from raftchaos.scan.proxies.tracer import Tracer
+from raftchaos.scan.results.places import Place, PlaceKind
 from raftchaos.scan.results.scan_result import Dependency, ScanResult
 from raftchaos.scan.source_lines.inspector import Inspector
 
@@ -50,6 +51,8 @@ class Workload(ABC, Generic[CheckT, TrialT, HistoryT]):
 
     tracer: Tracer
     """The connection to the proxies. The engine reverts its faults at the end."""
+    has_verification = False
+    """Whether the user's own verification follows the trials."""
 
     # ---- Planning
 
@@ -162,6 +165,10 @@ class Workload(ABC, Generic[CheckT, TrialT, HistoryT]):
         """Take into account that a trial has shown a weakness which could not be reproduced."""
 
     # ---- The result
+
+    def place_of(self, site: Site, item: TrialT | Exemption) -> Place:
+        """Return the place for whose coverage an item in the plan for a site counts."""
+        return Place(PlaceKind.EVENT, site)
 
     def timelines(
         self, history: HistoryT, weakness: Weakness

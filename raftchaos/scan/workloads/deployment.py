@@ -18,7 +18,7 @@ from raftchaos.scan.history.deployments import (
     StopHistory,
 )
 from raftchaos.scan.history.verification import Verification
-from raftchaos.scan.model.cases import Exemption, Gap, NotTested, ScanStopped, Site
+from raftchaos.scan.model.cases import Exemption, Gap, GapKind, NotTested, ScanStopped, Site
 from raftchaos.scan.planning.deployments import plan_trials
 from raftchaos.scan.planning.shards import ShardAssignment
 from raftchaos.scan.procedures.deployment.readiness import ask_during_outage
@@ -30,7 +30,9 @@ from raftchaos.scan.targets.base import ServiceTarget, Target
 from raftchaos.scan.workloads.base import Workload
 from raftchaos.scan.workloads.judging import judge_deployment, why_not_applicable
 
-_NOT_STARTED: Final = NotTested("not_started", "the scan did not start the service. Put its command after `--`")
+_NOT_STARTED: Final = NotTested(
+    "not_started", "the scan did not start the service. Put its command after `--`", GapKind.LIMIT
+)
 
 
 class DeploymentWorkload(Workload[DeploymentCheck, DeploymentTrial, DeploymentHistory]):

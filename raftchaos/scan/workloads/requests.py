@@ -22,7 +22,7 @@ from raftchaos.scan.evidence.timeline import normal_timeline, trial_timeline
 from raftchaos.scan.history.aftermath import Deviations
 from raftchaos.scan.history.effects import Effects
 from raftchaos.scan.history.requests import History, Recovery
-from raftchaos.scan.model.cases import Case, Exemption, Gap, NotApplicable, NotTested, ScanStopped, Site
+from raftchaos.scan.model.cases import Case, Exemption, Gap, GapKind, NotApplicable, NotTested, ScanStopped, Site
 from raftchaos.scan.model.outcomes import OutcomeKind
 from raftchaos.scan.model.profiles import Occurrence, RequestProfile
 from raftchaos.scan.model.settings import ScanSettings
@@ -33,6 +33,7 @@ from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.known_results import KnownResults
 from raftchaos.scan.planning.observations import ControlSend, Observation
 from raftchaos.scan.planning.pace import Cost, request_cost
+from raftchaos.scan.planning.places import place_of_exemption, place_of_trial
 from raftchaos.scan.planning.schedule import Schedule
 from raftchaos.scan.planning.shards import WHOLE_SCAN, Shard, ShardAssignment
 from raftchaos.scan.planning.shared_calls import is_setup_represented
@@ -48,6 +49,7 @@ from raftchaos.scan.procedures.verify import Verifier
 from raftchaos.scan.proxies.addresses import HasAddresses
 from raftchaos.scan.proxies.session import ScanSession
 from raftchaos.scan.proxies.tracer import Tracer, now
+from raftchaos.scan.results.places import Place
 from raftchaos.scan.results.progress import LearningFinished, ScanEvent
 from raftchaos.scan.results.scan_result import (
     Dependency,
@@ -89,13 +91,17 @@ _UNREACHABLE_CALLS: Final = {
 }
 _MAKES_NO_CALL: Final = NotApplicable("makes_no_call", "the request made no call, even right after a start")
 _MAY_SHARE_CACHE: Final = NotTested(
-    "may_share_cache", "it made no call, perhaps because an earlier request had filled a cache. Name it first"
+    "may_share_cache",
+    "it made no call, perhaps because an earlier request had filled a cache. Name it first",
+    GapKind.UNTESTED,
 )
 _MAY_BE_MISTAKEN: Final = NotTested(
-    "may_be_mistaken", "it got a 4xx status, and made no call. Check its path, its method and its body"
+    "may_be_mistaken",
+    "it got a 4xx status, and made no call. Check its path, its method and its body",
+    GapKind.UNTESTED,
 )
 _MAY_BE_CACHED: Final = NotTested(
-    "may_be_cached", "it made no call, perhaps because of a cache. Let the scan start the service"
+    "may_be_cached", "it made no call, perhaps because of a cache. Let the scan start the service", GapKind.UNTESTED
 )
 
 
@@ -158,6 +164,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
         on_observation: Callable[[Observation], None] | None = None,
     ) -> None:
         self.tracer = Tracer(session, {each.addresses for each in service.requests if isinstance(each, HasAddresses)})
+        self.has_verification = service.verifier is not None
         self._service = service
         self._requests = {request.name: request for request in service.requests}
         self._on_event = on_event
@@ -700,6 +707,11 @@ class RequestWorkload(Workload[Check, Trial, History]):
             dependencies.append(msgspec.structs.replace(dependency, background_call_names=names[:_MAX_LISTED_CALLS]))
         return tuple(dependencies)
 
+    def place_of(self, site: Site, item: Trial | Exemption) -> Place:
+        if isinstance(item, Trial):
+            return place_of_trial(site, item, self.phase_of(item), self._knowledge.profiles[item.request])
+        return place_of_exemption(site, item, self._knowledge.profiles.get(site.request))
+
     def complete(self, result: ScanResult) -> ScanResult:
         requests = (request for request in self._scanned_requests() if self.assignment.owns_request(request.name))
         undecided = {Site("", *key) for key in self._background.undecided_calls()} if result.stopped_by else ()
@@ -709,8 +721,13 @@ class RequestWorkload(Workload[Check, Trial, History]):
             else case
             for case in result.cases
         )
+        places = (
+            Place(each.kind, each.site, result.stopped_by) if each.site in undecided else each for each in result.places
+        )
         restarts = tuple(self._health.needed_restarts)
-        return msgspec.structs.replace(result, cases=tuple(cases), requests=tuple(requests), restarts=restarts)
+        return msgspec.structs.replace(
+            result, cases=tuple(cases), places=tuple(places), requests=tuple(requests), restarts=restarts
+        )
 
     def _leftover(self, request: str) -> Leftover | None:
         trials = [past for past in self._knowledge.past_of_request(request) if past.left_behind]

@@ -17,7 +17,7 @@ from raftchaos.scan.checks.timeout import StillWaiting
 from raftchaos.scan.checks.wrong_status import MisleadingStatus
 from raftchaos.scan.engine.coverage import Coverage
 from raftchaos.scan.history.aftermath import Deviations, WrongResponse
-from raftchaos.scan.model.cases import Case, Gap, Site
+from raftchaos.scan.model.cases import Case, Gap, Site, kind_of_gap
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.trials import Stage, Trial
 from raftchaos.scan.model.untouched import UntouchedDestination
@@ -48,7 +48,7 @@ def finding(
 
 
 def untested(reason: Gap, check: str, site: Site) -> Case:
-    return Case(check, site, CaseStatus.NOT_TESTED, reason=reason)
+    return Case(check, site, CaseStatus.NOT_TESTED, reason=reason, gap_kind=kind_of_gap(reason))
 
 
 TIMEOUT = finding("timeout", "redis", StillWaiting(10))

@@ -5,7 +5,6 @@ from __future__ import annotations
 import sys
 import threading
 import time
-from pathlib import Path
 
 import click
 import pytest
@@ -19,12 +18,10 @@ from raftchaos.cli.views.scan_progress import SILENCE_SECONDS, ScanDisplay
 from raftchaos.experiments.report import render_reports
 from raftchaos.experiments.report.scan.excerpts import excerpt
 from raftchaos.experiments.results.finding_details import EventKind, FindingDetails, SourceLine, TimelineEvent
-from raftchaos.experiments.results.scan_report import CaseStatus
-from raftchaos.scan.model.cases import Case, Gap, Site
+from raftchaos.scan.model.cases import Gap, Site
 from raftchaos.scan.model.trials import Phase
 from raftchaos.scan.results import progress
-from raftchaos.scan.results.scan_result import LeftOutService, ScanResult
-from raftchaos.scan.wording import gap_order
+from raftchaos.scan.results.scan_result import ScanResult
 from raftchaos.scan.wording.summary import build_scan_report, with_result
 from tests.support.report.scan_results import DUPLICATE_WRITE, RESULT, TIMEOUT, untested
 
@@ -204,25 +201,14 @@ def test_a_log_gets_the_status_after_a_silence_without_any_event(capsys: Capture
     assert set(threading.enumerate()) <= set(threads)
 
 
-def test_possible_damage_and_remedies_precede_larger_routine_gaps() -> None:
-    reasons = [Gap.NOT_SAMPLED] * 9 + [Gap.CALL_NOT_HIT] * 5 + [Gap.CANNOT_KILL] + [Gap.ENCRYPTED] * 2
-    damage = Case("partial_write", TIMEOUT.site, CaseStatus.NOT_TESTED, reason="may_be_intended", explanation="torn")
-    result = replace(RESULT, cases=(*(untested(reason, "timeout", TIMEOUT.site) for reason in reasons), damage))
-    assert [int(sentence.split()[0]) for sentence in build_scan_report(result).not_tested] == [1, 2, 1, 5, 9]
-    heading, *lines = ending(result).partition("Not tested")[2].partition("\n\n")[0].splitlines()
-    assert "2 of 5 reasons" in heading
-    assert "torn" in lines[0]
-    assert len(lines) <= 5
-    assert "9 cases" in ending(result, FindingsView(verbose=True))
-    assert "9 cases" in ending(replace(result, findings=()))  # This scan is inconclusive.
-    programs = tuple(LeftOutService(name, ("postgresql",), is_container=False) for name in ("psql", "pgadmin"))
-    assert "torn" in ending(replace(result, left_out_services=programs))
-
-
-def test_each_ranked_reason_is_one_that_a_check_gives() -> None:
-    ranking = Path(gap_order.__file__)
-    source = "".join(file.read_text() for file in ranking.parents[1].rglob("*.py") if file != ranking)
-    assert not [code for codes in gap_order.REASONS.values() for code in codes if f'"{code}"' not in source]
+def test_the_terminal_shows_the_first_gaps_and_the_limits() -> None:
+    reasons = [Gap.ENCRYPTED, Gap.ONE_AT_A_TIME, Gap.CALL_NOT_HIT, Gap.NOT_CONCURRENT]
+    result = replace(RESULT, cases=tuple(untested(reason, "timeout", TIMEOUT.site) for reason in reasons))
+    assert "2 of 3 reasons" in ending(result)
+    assert "Limits" in ending(result)
+    assert "not made again" not in ending(result)
+    assert "not made again" in ending(result, FindingsView(verbose=True))
+    assert "not made again" in ending(replace(result, findings=()))  # This scan is inconclusive.
 
 
 def test_a_wide_api_does_not_fill_the_screen() -> None:

@@ -13,7 +13,7 @@ from raftchaos.scan.checks.framework.check import Evidence, Judgment, Weakness
 from raftchaos.scan.history.aftermath import CallOrigin, Deviations, WrongResponse
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model import harms
-from raftchaos.scan.model.cases import NotTested, Site
+from raftchaos.scan.model.cases import GapKind, NotTested, Site
 from raftchaos.scan.model.outcomes import OutcomeKind
 from raftchaos.scan.model.settings import CIRCUIT_BREAKER_FACTOR, ScanSettings
 from raftchaos.scan.results.scan_result import Finding
@@ -23,6 +23,7 @@ WORK_STOPPED: Final = NotTested(
     "later_work_stopped",
     "after a fault, background work did not resume in time, but the fault was not shown to be the cause. "
     "Check whether a worker has exited, or a flag is still set",
+    GapKind.UNTESTED,
 )
 _PAST_FAULTS: Final = {
     "reset_peer": "a connection to {} was reset",

@@ -15,7 +15,7 @@ from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.totals import Measure
 from raftchaos.scan.history.writes import is_job
 from raftchaos.scan.model import harms
-from raftchaos.scan.model.cases import Gap, NotTested
+from raftchaos.scan.model.cases import Gap, GapKind, NotTested
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import RequestProfile
 from raftchaos.scan.model.roles import Role
@@ -32,7 +32,9 @@ _DOUBTFUL_DIFFERENCE: Final = "may_be_harmless_difference"
 _TOLERATED_DIFFERENCE: Final = "tolerated_difference"
 
 UNKNOWN_RESULT: Final = NotTested(
-    "unknown_result", "the service stopped waiting for a write, so the scan cannot tell what that has stored"
+    "unknown_result",
+    "the service stopped waiting for a write, so the scan cannot tell what that has stored",
+    GapKind.UNVERIFIED,
 )
 
 

@@ -18,9 +18,10 @@ from raftchaos.experiments.state.statuses import Verdict
 from raftchaos.scan.checks.duplicate_write import WriteRepeated
 from raftchaos.scan.checks.timeout import StillWaiting
 from raftchaos.scan.checks.wrong_status import MisleadingStatus
-from raftchaos.scan.model.cases import Case, Gap, Site
+from raftchaos.scan.model.cases import Case, Gap, GapKind, Site, kind_of_gap
 from raftchaos.scan.model.untouched import UntouchedDestination
 from raftchaos.scan.results import scan_result as results
+from raftchaos.scan.results.places import Place, PlaceKind
 from raftchaos.scan.results.scan_result import Dependency, ScanResult
 from raftchaos.scan.wording.summary import build_scan_report, with_result
 from tests.support.report.scan_results import DUPLICATE_WRITE, FINDINGS, RESULT, TIMEOUT, finding, untested
@@ -60,8 +61,11 @@ def test_a_request_that_is_not_a_method_and_a_path_is_quoted() -> None:
 @pytest.mark.parametrize("reason", Gap)
 def test_every_reason_for_not_reaching_something_is_worded(reason: Gap) -> None:
     result = replace(RESULT, cases=tuple(untested(reason, "timeout", Site(name)) for name in ("GET /a", "GET /b")))
-    (sentence,) = build_scan_report(result).not_tested
-    assert "GET /a, GET /b" in sentence
+    report = build_scan_report(result)
+    assert all(outcome.explanation for outcome in report.checks)
+    assert len(report.not_tested) == (kind_of_gap(reason) is not GapKind.SKIPPED)
+    has_own_line = kind_of_gap(reason) not in (GapKind.LIMIT, GapKind.SKIPPED)
+    assert ("GET /a, GET /b" in "".join(report.not_tested)) is has_own_line
 
 
 @pytest.mark.parametrize(
@@ -180,16 +184,6 @@ def test_a_dependency_that_missed_its_faults_prevents_a_pass(untouched: str, gap
     assert build_scan_report(result).verdict is verdict
 
 
-def test_the_summary_gives_the_tested_share_and_a_gap_with_a_remedy_comes_first() -> None:
-    hidden = [untested(Gap.ENCRYPTED, "duplicate_write", Site(f"POST /{path}", "db", "exchange")) for path in "ab"]
-    report = build_scan_report(ScanResult(cases=(*RESULT.cases, *hidden)))
-    assert "Tested 2 of 5 cases (40\xa0%)" in report.summary
-    assert [sentence.partition(":")[0] for sentence in report.not_tested] == [
-        "2 cases of duplicate write for POST /a, POST /b at db (exchange)",
-        "1 case of timeout for POST /orders at postgresql (COMMIT)",
-    ]
-
-
 def test_findings_with_different_causes_have_different_titles() -> None:
     statuses = [finding("wrong_status", "redis", MisleadingStatus(status, 200)) for status in (302, 403)]
     writes = [finding("duplicate_write", "payments", WriteRepeated(2), cause=f"POST /{path}") for path in "ab"]
@@ -197,14 +191,33 @@ def test_findings_with_different_causes_have_different_titles() -> None:
     assert len({reported.title for reported in report.findings}) == 4
 
 
-ONE_OF_THREE = ScanResult(
-    cases=(
-        Case("timeout", Site("GET /a"), CaseStatus.PASSED),
-        Case("timeout", Site("GET /b"), CaseStatus.NOT_APPLICABLE),
-        untested(Gap.ENCRYPTED, "timeout", Site("GET /c")),
-        untested(Gap.ENCRYPTED, "timeout", Site("GET /d")),
-    )
-)
+def places(kind: PlaceKind, tested: int, untested_count: int = 0, reason: str = Gap.CALL_NOT_HIT) -> list[Place]:
+    reasons = [None] * tested + [reason] * untested_count
+    return [Place(kind, Site(f"POST /{number}", "db", "INSERT"), each) for number, each in enumerate(reasons)]
+
+
+def result_with(*groups: list[Place], **changes: Any) -> ScanResult:
+    all_places = tuple(place for group in groups for place in group)
+    gaps = [untested(Gap(place.reason), "timeout", place.site) for place in all_places if place.reason]
+    return ScanResult(cases=(*RESULT.passed, *gaps), places=all_places, **changes)
+
+
+REQUIRED = [*places(PlaceKind.COMMIT_POINT, 6), *places(PlaceKind.DEPENDENCY, 3)]
+ONE_OF_THREE = result_with(REQUIRED, places(PlaceKind.CALL, 1, 2))
+
+
+def test_every_format_counts_the_places() -> None:
+    result = result_with(REQUIRED, places(PlaceKind.CALL, 144), places(PlaceKind.EVENT, 4))
+    report = with_result(build_scan_report(result), result)
+    sentence = "Tested 6 of 6 commit points, 3 of 3 dependencies and 144 of 144 calls."
+    assert sentence in " ".join(terminal_lines(report))
+    for form in ("html", "markdown", "junit", "json", "sarif"):
+        assert sentence in render_reports(report, form=form)
+    assert json.loads(render_reports(report, form="json"))["coverage"][0] == {
+        "kind": "commit_point",
+        "tested": 6,
+        "total": 6,
+    }
 
 
 @pytest.mark.parametrize(
@@ -212,7 +225,8 @@ ONE_OF_THREE = ScanResult(
     [
         (ONE_OF_THREE, {}, Verdict.INCONCLUSIVE),
         (ONE_OF_THREE, {"min_coverage": 33}, Verdict.PASSED),
-        (replace(ONE_OF_THREE, cases=ONE_OF_THREE.cases[:-1]), {}, Verdict.PASSED),
+        (result_with(REQUIRED, places(PlaceKind.CALL, 1, 1)), {}, Verdict.PASSED),
+        (result_with(places(PlaceKind.EVENT, 1, 2)), {}, Verdict.INCONCLUSIVE),
         (replace(ONE_OF_THREE, is_replay=True), {}, Verdict.PASSED),
         (replace(ONE_OF_THREE, selected_trials=("restart",)), {}, Verdict.PASSED),
         (replace(ONE_OF_THREE, findings=(TIMEOUT,)), {}, Verdict.FAILED),
@@ -223,28 +237,59 @@ ONE_OF_THREE = ScanResult(
         ),
     ],
 )
-def test_a_pass_needs_half_of_the_cases(result: ScanResult, options: dict[str, Any], verdict: Verdict) -> None:
+def test_a_pass_needs_half_of_the_calls(result: ScanResult, options: dict[str, Any], verdict: Verdict) -> None:
     report = build_scan_report(result, **options)
     assert report.verdict is report.counts.verdict is verdict
     for form in ("html", "markdown", "junit", "json", "sarif"):
         assert ("--min-coverage=33" in render_reports(report, form=form)) is (verdict is Verdict.INCONCLUSIVE)
 
 
-@pytest.mark.parametrize("reason", [Gap.SHARED_CALL, Gap.SIMILAR_FINDING])
-@pytest.mark.parametrize(("min_coverage", "verdict"), [(33, Verdict.PASSED), (34, Verdict.INCONCLUSIVE)])
-def test_cases_skipped_after_similar_trials_neither_help_nor_prevent_a_pass(
-    reason: Gap, min_coverage: int, verdict: Verdict
-) -> None:
-    (tested,) = ONE_OF_THREE.tested
-    skipped = [untested(reason, tested.check, replace(tested.site, request=f"GET /{number}")) for number in range(7)]
-    report = build_scan_report(replace(ONE_OF_THREE, cases=(*ONE_OF_THREE.cases, *skipped)), min_coverage=min_coverage)
+@pytest.mark.parametrize("kind", [PlaceKind.COMMIT_POINT, PlaceKind.DEPENDENCY])
+def test_no_option_excuses_a_commit_point_or_a_dependency(kind: PlaceKind) -> None:
+    report = build_scan_report(result_with(places(kind, 99, 1), places(PlaceKind.CALL, 9)), min_coverage=0)
+    assert report.verdict is Verdict.INCONCLUSIVE
+    assert "A pass needs every commit point and every dependency." in report.summary
+
+
+def test_a_request_with_unknown_calls_counts_only_if_the_checks_need_calls() -> None:
+    unknown = [Place(PlaceKind.CALL, Site(f"GET /{name}"), Gap.CANNOT_BUILD) for name in "ab"]
+    assert build_scan_report(result_with(REQUIRED, unknown)).verdict is Verdict.PASSED
+    assert "1 of 3 calls" in build_scan_report(result_with(REQUIRED, places(PlaceKind.CALL, 1), unknown)).summary
+
+
+@pytest.mark.parametrize(
+    ("kind", "changes", "verdict"),
+    [
+        (PlaceKind.CALL, {}, Verdict.PASSED),
+        (PlaceKind.CALL, {"is_replay": True}, Verdict.INCONCLUSIVE),
+        (PlaceKind.CALL, {"undisturbed_dependencies": ("redis",)}, Verdict.INCONCLUSIVE),
+        (PlaceKind.COMMIT_POINT, {}, Verdict.INCONCLUSIVE),
+        (PlaceKind.EVENT, {}, Verdict.INCONCLUSIVE),
+    ],
+)
+def test_only_calls_may_lack_time(kind: PlaceKind, changes: dict[str, Any], verdict: Verdict) -> None:
+    result = result_with(places(kind, 9, 1, Gap.OUT_OF_TIME), stopped_by=Gap.OUT_OF_TIME, **changes)
+    report = build_scan_report(replace(result, duration_seconds=600, missing_seconds=290))
     assert report.verdict is verdict
-    assert "Tested 1 of 10 cases" in report.summary
-    assert "Apart from 7 cases" in report.summary
-    assert ("--min-coverage=33" in report.summary) is (verdict is Verdict.INCONCLUSIVE)
+    assert "needs about 4 min 50 s more. To test the rest, pass --max-duration=18m." in report.summary.replace(
+        "\xa0", " "
+    )
 
 
-def test_a_shared_call_that_no_request_has_tested_counts_against_a_pass() -> None:
-    skipped = untested(Gap.SHARED_CALL, "timeout", Site("GET /e", "postgresql", "BEGIN"))
-    result = replace(ONE_OF_THREE, cases=(*ONE_OF_THREE.cases, skipped))
-    assert build_scan_report(result, min_coverage=33).verdict is Verdict.INCONCLUSIVE
+def test_time_is_not_blamed_if_every_case_has_had_it() -> None:
+    report = build_scan_report(result_with(REQUIRED, stopped_by=Gap.OUT_OF_TIME))
+    assert report.verdict is Verdict.PASSED
+    assert "time" not in report.summary
+
+
+def test_commit_points_lead_the_gaps_and_the_limits_share_the_last_line() -> None:
+    result = result_with(
+        places(PlaceKind.CALL, 0, 2),
+        places(PlaceKind.CALL, 0, 1000, Gap.OUT_OF_TIME),
+        places(PlaceKind.COMMIT_POINT, 0, 1, Gap.ONE_AT_A_TIME),
+    )
+    limits = [untested(reason, "leak", TIMEOUT.site) for reason in (Gap.NOT_CONCURRENT, Gap.COLD_CALL)]
+    *gaps, last = build_scan_report(replace(result, cases=(*limits, *result.cases))).not_tested
+    assert [gap.partition(", at")[0] for gap in gaps] == ["1 commit point", "1\xa0000 calls", "2 calls"]
+    assert last.startswith("Limits")
+    assert last.count(";") == 1

@@ -10,8 +10,9 @@ from raftchaos.experiments.results.scan_report import CaseStatus, Severity
 from raftchaos.scan.checks import timeout
 from raftchaos.scan.checks.framework.check import Weakness
 from raftchaos.scan.engine.coverage import Coverage
-from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
+from raftchaos.scan.model.cases import Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.planning import faults
+from raftchaos.scan.results.places import Place, PlaceKind
 from tests.support.scan_traces import call, profile
 
 CART = profile("GET /cart", [call("redis", "GET")] * 2)
@@ -44,6 +45,51 @@ def test_a_case_passes_only_if_all_of_its_trials_have(plan, judgments, status, r
     (case,) = coverage.cases(Gap.OUT_OF_TIME)
     assert (case.status, case.reason) == (status, reason)
     assert bool(case.trials) is not bool(reason)
+
+
+UNKNOWN_WRITE = NotTested("unknown", "it is unknown", GapKind.UNVERIFIED)
+
+
+def reasons_of_places(plan, judgments, kind=PlaceKind.COMMIT_POINT, *, is_verified=False):
+    coverage = Coverage()
+    coverage.plan("timeout", FIRST.site, plan)
+    for trial, judgment in zip((FIRST, LAST), judgments, strict=False):
+        coverage.conclude(timeout.CHECK, trial, judgment)
+    places = coverage.places(
+        lambda site, _: Place(kind, site), lambda trial: "hold", Gap.OUT_OF_TIME, is_verified=is_verified
+    )
+    return [place.reason for place in places]
+
+
+@pytest.mark.parametrize(
+    ("plan", "judgments", "reasons"),
+    [
+        ([], [], [Gap.NOT_PLANNED]),
+        ([IRRELEVANT], [], []),
+        ([Gap.NOT_CONCURRENT], [], []),
+        ([Gap.UNREADABLE_PROTOCOL], [], [Gap.UNREADABLE_PROTOCOL]),
+        ([FIRST], [Gap.CANNOT_KILL], []),
+        ([FIRST], [Gap.SIMILAR_FINDING], []),
+        ([FIRST], [NotTested("guess", "it is a guess")], [None]),
+        ([FIRST, Gap.NOT_CONCURRENT], [None], [None]),
+        ([FIRST, UNKNOWN_WRITE], [None], ["unknown"]),
+        ([FIRST, LAST], [None], [Gap.OUT_OF_TIME]),
+        ([FIRST, LAST], [None, Gap.CALL_NOT_HIT], [Gap.CALL_NOT_HIT]),
+        ([FIRST, LAST], [None, Gap.ONE_AT_A_TIME], [Gap.ONE_AT_A_TIME]),
+        ([FIRST, LAST], [WEAKNESS, Gap.SIMILAR_FINDING], [None]),
+    ],
+)
+def test_a_place_is_tested_if_all_of_its_possible_trials_are_decided(plan, judgments, reasons):
+    assert reasons_of_places(plan, judgments) == reasons
+
+
+def test_a_verification_decides_an_unknown_write():
+    assert reasons_of_places([FIRST, UNKNOWN_WRITE], [UNKNOWN_WRITE], is_verified=True) == [None]
+
+
+@pytest.mark.parametrize(("other", "reason"), [(None, None), (Gap.NO_OUTCOME, Gap.CALL_NOT_HIT)])
+def test_a_dependency_needs_one_trial_of_each_kind(other, reason):
+    assert reasons_of_places([FIRST, LAST], [Gap.CALL_NOT_HIT, other], PlaceKind.DEPENDENCY) == [reason]
 
 
 def test_one_root_cause_is_one_finding():

@@ -8,11 +8,13 @@ from __future__ import annotations
 
 import pytest
 
+from raftchaos.experiments.state.statuses import Verdict
 from raftchaos.scan.checks import recovery
 from raftchaos.scan.checks.framework.check import Check
 from raftchaos.scan.checks.framework.registry import select_checks
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.results.scan_result import Finding, LearnedWrite, ScanResult
+from raftchaos.scan.wording.summary import build_scan_report
 from tests.support.simulated_shop.scans import SimulatedShop
 
 
@@ -31,7 +33,7 @@ async def found_weakness(shop: SimulatedShop, flow: str, fingerprint: str) -> Fi
 def assert_sound(shop: SimulatedShop, flow: str, result: ScanResult) -> None:
     assert not shop.damaged_names(flow)
     assert not result.findings
-    assert result.is_complete
+    assert build_scan_report(result).verdict is Verdict.PASSED
     assert f"POST /{flow.split()[-1]}" in {case.site.request for case in result.passed}
 
 

@@ -20,6 +20,7 @@ from raftchaos.scan.model.roles import TableOverrides
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning.shards import WHOLE_SCAN, Shard, ShardAssignment
 from raftchaos.scan.results.merge import merge_results
+from raftchaos.scan.results.places import Place, PlaceKind
 from raftchaos.scan.results.scan_result import CaseGroup, Damage, ScannedShard, ScanResult, Subject
 from raftchaos.scan.wording.summary import build_scan_report, merge_reports, with_result
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
@@ -41,7 +42,9 @@ SHARD = ScannedShard(
 
 def passing(number: int, **changes: object) -> ScanResult:
     case = Case("timeout", Site(f"GET /{number}", "a", "GET"), CaseStatus.PASSED)
-    return ScanResult(cases=(case,), shard=replace(SHARD, number=number, **changes))
+    return ScanResult(
+        cases=(case,), places=(Place(PlaceKind.CALL, case.site),), shard=replace(SHARD, number=number, **changes)
+    )
 
 
 def verdict_of(results: Sequence[ScanResult]) -> Verdict:
@@ -68,6 +71,8 @@ async def test_shards_find_what_the_whole_scan_finds_and_share_no_trial(dependen
     merged = merge_results(shards)
     assert merged.is_complete
     assert set(merged.cases) == set(whole.cases)
+    assert set(whole.places) >= set(merged.places)
+    assert merged.coverage[PlaceKind.DEPENDENCY] == whole.coverage[PlaceKind.DEPENDENCY]
     (finding,) = merged.findings
     assert finding.requests == ("GET /a", "GET /b")
     first_trials, second_trials = ({name for case in shard.cases for name in case.trials} for shard in shards)
@@ -108,7 +113,13 @@ def test_only_the_shards_of_a_start_and_of_the_stop_need_the_whole_matrix(total:
         pytest.param([replace(passing(2), cases=())], Verdict.PASSED, id="one has no cases"),
         pytest.param([passing(2, settings=ScanSettings(budget_seconds=9))], Verdict.PASSED, id="one had less time"),
         pytest.param([], Verdict.INCONCLUSIVE, id="one is missing"),
-        pytest.param([replace(passing(2), stopped_by=Gap.OUT_OF_TIME)], Verdict.INCONCLUSIVE, id="one ended early"),
+        pytest.param([replace(passing(2), stopped_by=Gap.CANCELLED)], Verdict.INCONCLUSIVE, id="one ended early"),
+        pytest.param([replace(passing(2), stopped_by=Gap.OUT_OF_TIME)], Verdict.PASSED, id="one lacked only time"),
+        pytest.param(
+            [replace(passing(2, groups=(CaseGroup(Subject.FAILOVER),)), stopped_by=Gap.OUT_OF_TIME)],
+            Verdict.INCONCLUSIVE,
+            id="one lacked time and disagrees",
+        ),
         pytest.param([passing(2, groups=(CaseGroup(Subject.FAILOVER),))], Verdict.INCONCLUSIVE, id="they disagree"),
         pytest.param([replace(passing(2), undisturbed_dependencies=("b",))], Verdict.INCONCLUSIVE, id="none reached b"),
     ],
@@ -127,9 +138,19 @@ def test_a_fault_of_any_shard_counts_for_its_dependency() -> None:
     assert verdict_of(results) is Verdict.PASSED
 
 
+def test_a_dependency_needs_its_trials_in_all_shards() -> None:
+    tested = Place(PlaceKind.DEPENDENCY, Site(dependency="a"))
+    results = [
+        replace(passing(1), places=(tested,)),
+        replace(passing(2), places=(replace(tested, reason=Gap.NO_OUTCOME),)),
+    ]
+    assert merge_results(results).places == results[1].places
+    assert verdict_of(results) is Verdict.INCONCLUSIVE
+
+
 def test_the_minimum_coverage_applies_to_all_shards_together() -> None:
-    gaps = tuple(Case("leak", Site(name), CaseStatus.NOT_TESTED, reason=Gap.ENOUGH_LOAD) for name in "abc")
-    first = replace(passing(1), cases=(*passing(1).cases, *gaps))
+    gaps = tuple(Place(PlaceKind.CALL, Site(name, "a", "GET"), Gap.CALL_NOT_HIT) for name in "abc")
+    first = replace(passing(1), places=(*passing(1).places, *gaps))
     assert build_scan_report(first).verdict is Verdict.PASSED
     assert verdict_of([first, passing(2)]) is Verdict.INCONCLUSIVE
 

@@ -1,0 +1,40 @@
+"""Assigns the trials of requests, and the reasons why there are none, to the places by which coverage is counted."""
+
+from __future__ import annotations
+
+from raftchaos.scan.history.effects import normal_transactions
+from raftchaos.scan.history.transactions import Transaction
+from raftchaos.scan.model.cases import Exemption, Gap, Site
+from raftchaos.scan.model.profiles import RequestProfile, call_key
+from raftchaos.scan.model.trials import Phase, Trial
+from raftchaos.scan.planning.paths import faulted_call
+from raftchaos.scan.results.places import Place, PlaceKind
+
+
+def place_of_trial(site: Site, trial: Trial, phase: Phase, profile: RequestProfile) -> Place:
+    """Return the place of a trial that a check has planned for a site. Each phase tests one kind of place."""
+    if phase is Phase.DEPENDENCIES:
+        return Place(PlaceKind.DEPENDENCY, Site(dependency=trial.dependency))
+    if phase is Phase.CALLS:
+        return Place(PlaceKind.CALL, site)
+    if (call := faulted_call(trial, profile)) is not None:
+        # A race may also hold a lock that precedes the transaction.
+        unfinished = [each for each in normal_transactions(profile) if each.calls[-1].id >= call.id]
+        if unfinished:
+            return _commit_point(profile, max(unfinished, key=lambda transaction: call in transaction.calls))
+    return Place(PlaceKind.COMMIT_POINT, trial.site)
+
+
+def place_of_exemption(site: Site, exemption: Exemption, profile: RequestProfile | None) -> Place:
+    """Return the place that lacks a trial for some reason."""
+    if profile is not None and profile.writes:
+        for transaction in normal_transactions(profile):
+            if (site.dependency, site.call) in map(call_key, transaction.writes):
+                return _commit_point(profile, transaction)
+    if exemption in (Gap.UNREADABLE_PROTOCOL, Gap.ENCRYPTED):
+        return Place(PlaceKind.DEPENDENCY, Site(dependency=site.dependency))
+    return Place(PlaceKind.CALL, site)
+
+
+def _commit_point(profile: RequestProfile, transaction: Transaction) -> Place:
+    return Place(PlaceKind.COMMIT_POINT, Site(profile.name, *call_key(transaction.writes[0])))

@@ -1,0 +1,49 @@
+"""The coverage of a scan: the *places* at which it injects faults, and how many of them it has tested."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from enum import StrEnum
+
+from raftchaos.common.records.record import Count, Record, Text
+from raftchaos.scan.model.cases import Site
+
+
+class PlaceKind(StrEnum):
+    """The kinds of place by which a scan counts its coverage."""
+
+    COMMIT_POINT = "commit_point"
+    """A commit, or a write outside of a transaction, such as a mail."""
+    DEPENDENCY = "dependency"
+    CALL = "call"
+    """All calls of one request that have the same name."""
+    EVENT = "event"
+    """A start, a stop or a readiness probe of a service, or a trial of a worker."""
+
+
+class PlaceCount(Record, frozen=True):
+    """How many places of one kind a scan has tested."""
+
+    kind: PlaceKind
+    tested: Count
+    total: Count
+
+
+class Place(Record, frozen=True, omit_defaults=True):
+    """A commit point, a dependency, a call or an event, for which some check needs a trial."""
+
+    kind: PlaceKind
+    site: Site
+    """A commit point has the site of its first write."""
+    reason: Text | None = None
+    """The code of the reason why it was not tested, or None if it was."""
+    explanation: Text = ""
+    """A check's wording of that reason. It is empty for a `Gap`."""
+
+
+def count_places(places: Iterable[Place]) -> dict[PlaceKind, PlaceCount]:
+    """Return the counts of the kinds that occur, in the order of `PlaceKind`."""
+    reasons: dict[PlaceKind, list[str | None]] = {kind: [] for kind in PlaceKind}
+    for place in places:
+        reasons[place.kind].append(place.reason)
+    return {kind: PlaceCount(kind, found.count(None), len(found)) for kind, found in reasons.items() if found}
