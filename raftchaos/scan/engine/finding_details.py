@@ -8,7 +8,7 @@ until all cases are decided wherever it could spoil a later trial, as with a ser
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from raftchaos.experiments.results.finding_details import FindingDetails, SourceLine, TimelineEvent
 from raftchaos.scan.checks.framework.check import Weakness
 from raftchaos.scan.evidence.logs import TrialLogs, error_messages, has_unhandled_error_event, logged_frames
-from raftchaos.scan.evidence.stacks import Stack, find_caller, language_of, library_modules
+from raftchaos.scan.evidence.stacks import Frame, Stack, find_caller, language_of, library_modules
 from raftchaos.scan.model.cases import AnyTrial
 from raftchaos.scan.secrets.redaction import Redactor
 from raftchaos.scan.source_lines.inspector import Inspector
@@ -37,9 +37,8 @@ class DetailCollector:
         self._redactor = Redactor(secrets)
         self._logs = TrialLogs()
         self._sightings: dict[str, tuple[AnyHistory, Weakness]] = {}
-        self._stacks: dict[str, Sequence[Stack]] = {}
-        self._read_stacks: dict[str, Sequence[Stack]] = {}
-        self._native_drivers: tuple[str, ...] = ()
+        self._stacks: dict[str, Sequence[Sequence[Stack]]] = {}
+        """For each finding, the stacks that have waited for its call, and those for its read if it has one."""
 
     def continued_with(self, workload: Workload[Any, Any, Any]) -> DetailCollector:
         """Return a collector for a later workload of the same target, which knows its normal output."""
@@ -65,7 +64,6 @@ class DetailCollector:
         """Record the trial that has revealed a new finding."""
         self._sightings[fingerprint] = (history, weakness)
         self._stacks.pop(fingerprint, None)  # Those of a less severe trial may be of another call.
-        self._read_stacks.pop(fingerprint, None)
 
     @property
     def can_locate(self) -> bool:
@@ -74,68 +72,52 @@ class DetailCollector:
 
     async def locate(self, fingerprints: Sequence[str]) -> None:
         """Take the snapshots for those of some findings that have none. Raises whatever a trial may raise."""
-        fingerprints = [fingerprint for fingerprint in fingerprints if not self._stacks.get(fingerprint)]
         if self._inspector is None or not self.can_locate:
             return
         try:
             for fingerprint in fingerprints:
                 history, weakness = self._sightings[fingerprint]
-                self._stacks[fingerprint] = await self._workload.waiting_stacks(history, weakness.call, self._inspector)
-            self._native_drivers = self._inspector.native_drivers()
-            for fingerprint in fingerprints:
-                history, weakness = self._sightings[fingerprint]
-                if weakness.read is not None and self._stacks[fingerprint]:
-                    stacks = await self._workload.waiting_stacks(history, weakness.read, self._inspector)
-                    self._read_stacks[fingerprint] = stacks
+                if not any(self._stacks.get(fingerprint, ())):
+                    calls = [weakness.call] if weakness.read is None else [weakness.call, weakness.read]
+                    self._stacks[fingerprint] = await self._workload.waiting_stacks(history, calls, self._inspector)
         finally:
             await self._inspector.end_snapshots()
 
     def details(self) -> dict[str, FindingDetails]:
         """Return the details of each finding, by its fingerprint."""
-        return {
-            key: replace(self._details(*sighting, self._stacks.get(key, ())), read_location=self._read_location(key))
-            for key, sighting in self._sightings.items()
-        }
+        return {key: self._details(*sighting, *self._stacks.get(key, ())) for key, sighting in self._sightings.items()}
 
-    def _read_location(self, fingerprint: str) -> SourceLine | None:
-        if self._inspector is None or fingerprint not in self._read_stacks:
-            return None
-        caller = find_caller(self._read_stacks[fingerprint], self._inspector.command_words)
-        writer = find_caller(self._stacks[fingerprint], self._inspector.command_words)
-        if caller is None or writer is None:
-            return None
-        # A helper that runs all queries is in both stacks, and says nothing about the read.
-        frames = [frame for frame in caller.frames if frame not in writer.frames]
-        return next(iter(self._shown_location(list(map(self._inspector.source_line, frames)))), None)
-
-    def _details(self, history: AnyHistory, weakness: Weakness, stacks: Sequence[Stack]) -> FindingDetails:
+    def _details(
+        self, history: AnyHistory, weakness: Weakness, stacks: Sequence[Stack] = (), read_stacks: Sequence[Stack] = ()
+    ) -> FindingDetails:
         timeline, normal_timeline = self._workload.timelines(history, weakness)
         lines = self._logs.lines(history.trial.key)
-        location: list[SourceLine | None] = []
-        logged_trace: list[SourceLine] = []
-        caller = None
-        if self._inspector is not None and self._inspector.can_locate:
-            caller = find_caller(stacks, self._inspector.command_words)
-            if caller is not None:
-                location = list(map(self._inspector.source_line, caller.frames))
-            logged = map(self._inspector.source_line, logged_frames(lines))
-            logged_trace = [line for line in logged if line is not None and not os.path.isabs(line.file)]
+        command_words = () if self._inspector is None else self._inspector.command_words
+        caller = find_caller(stacks, command_words)
+        reader = find_caller(read_stacks, command_words)
+        # A helper that runs all queries is in both stacks, and says nothing about the read.
+        read_frames = [frame for frame in reader.frames if frame not in caller.frames] if reader and caller else []
+        logged_lines = (line for line in self._source_lines(logged_frames(lines)) if not os.path.isabs(line.file))
         return FindingDetails(
-            location=self._shown_location(location),
-            logged_trace=self._shown_location(logged_trace),
+            location=self._source_lines(caller.frames if caller else ())[:_SHOWN_FRAMES],
+            read_location=next(iter(self._source_lines(read_frames)), None),
+            logged_trace=tuple(logged_lines)[:_SHOWN_FRAMES],
             library_modules=library_modules(stacks, caller),
             language=language_of(stacks),
-            native_drivers=self._native_drivers,
+            native_drivers=() if self._inspector is None else self._inspector.native_drivers(),
             has_unhandled_error_event=has_unhandled_error_event(lines),
             timeline=self._without_secrets(timeline),
             normal_timeline=self._without_secrets(normal_timeline),
             log_lines=tuple(dict.fromkeys(map(self._redactor.log_line, error_messages(lines)))),
         )
 
-    def _shown_location(self, lines: Sequence[SourceLine | None]) -> tuple[SourceLine, ...]:
-        """Return the innermost lines. Generated code has none, and the line that starts the server says nothing."""
-        readable = [line for line in dict.fromkeys(lines) if line is not None and line.function != "<module>"]
-        return tuple(replace(line, text=self._redactor.source_line(line.text)) for line in readable[:_SHOWN_FRAMES])
+    def _source_lines(self, frames: Iterable[Frame]) -> tuple[SourceLine, ...]:
+        """Return the lines of frames. Generated code has none, and the line that starts the server says nothing."""
+        if self._inspector is None or not self.can_locate:
+            return ()
+        lines = dict.fromkeys(map(self._inspector.source_line, frames))
+        readable = (line for line in lines if line is not None and line.function != "<module>")
+        return tuple(replace(line, text=self._redactor.source_line(line.text)) for line in readable)
 
     def _without_secrets(self, events: Sequence[TimelineEvent]) -> tuple[TimelineEvent, ...]:
         return tuple(replace(event, text=self._redactor.known_secrets(event.text)) for event in events)

@@ -1,14 +1,22 @@
-"""Holding a call once more, to see in the service's stacks who makes it."""
+"""Holding calls once more, to see in the service's stacks who makes them.
+
+One send serves all calls of a finding, which are held in turn. It is never the finding's control, because a delay is a
+fault too: a worker may overtake a held commit. Work that the service does by itself may coincide with a hold, so any
+sign of such work calls for a second send.
+"""
 
 from __future__ import annotations
 
 import time
+from collections import Counter
 from collections.abc import Sequence
 from typing import Final
 
 from raftchaos.proxy.results.calls import Call, CallOutcome
-from raftchaos.scan.evidence.stacks import Snapshots, Stack, common_stacks, waiting_stacks
+from raftchaos.proxy.spec.trials import TrialFault
+from raftchaos.scan.evidence.stacks import Snapshots, Stack, common_stacks, find_caller, waiting_stacks
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.transactions import DATA_KINDS
 from raftchaos.scan.model.profiles import DistinctCall, Occurrence, RequestProfile, call_key
 from raftchaos.scan.model.trials import Stage, Trial
 from raftchaos.scan.planning import faults
@@ -22,8 +30,8 @@ _HOLD_MS: Final = 10_000
 """The call is released as soon as the snapshot is taken. Unlike a blackhole, a delay leaves its connection intact."""
 _SETTLE_SECONDS: Final = 0.03
 """The time for the request's concurrent calls to end, so that only the held one is still awaited."""
-_MAX_HOLDS: Final = 4
-"""Two holds must succeed. A background call may take one."""
+_MAX_SENDS: Final = 4
+"""Two holds may have to succeed, and a background call may take one."""
 _POSITION_KEYS: Final = ("number", "after")
 
 
@@ -69,49 +77,65 @@ class Locator:
         self._background = knowledge.background
         self._profile = knowledge.profiles[request.name]
         self._inspector = inspector
+        self._is_quiet = not knowledge.background.calls
+        """Whether the service has shown no sign of work of its own, in its calls or in its stacks."""
         self.has_caused_failure = False
         """Whether a hold has outlasted a timeout, which may have damaged the service."""
 
-    async def waiting_stacks(self, trial: Trial) -> Sequence[Stack]:
-        """Return the stacks that waited for the call of a `locating_trial` in two holds."""
-        if (before := await self._inspector.stacks()) is None:
-            return ()
-        first = None
-        for _ in range(_MAX_HOLDS):
-            if (snapshots := await self._hold(trial, before)) is None:
-                continue
-            if first is not None:
-                return common_stacks(first, waiting_stacks(snapshots))
-            first = waiting_stacks(snapshots)
-        return ()
+    async def waiting_stacks(self, trials: Sequence[Trial]) -> dict[bytes, Sequence[Stack]]:
+        """Return the stacks that wait for the call of each `locating_trial`, by its key. The first one has priority."""
+        if not trials or (before := await self._inspector.stacks()) is None:
+            return {}
+        first: dict[bytes, Sequence[Stack]] = {}
+        found: dict[bytes, Sequence[Stack]] = {}
+        for _ in range(_MAX_SENDS):
+            wanted = trials[:1] if self.has_caused_failure else trials
+            if remaining := [trial for trial in wanted if trial.key not in found]:
+                for key, stacks in (await self._send(remaining, before)).items():
+                    if key in first or (self._is_quiet and find_caller(stacks, self._inspector.command_words)):
+                        found[key] = common_stacks(first.get(key, stacks), stacks)
+                    first[key] = stacks
+        return found
 
-    async def _hold(self, trial: Trial, before: Sequence[Stack]) -> Snapshots | None:
+    async def _send(self, trials: Sequence[Trial], before: Sequence[Stack]) -> dict[bytes, Sequence[Stack]]:
         if not await run_earlier_steps(self._request, self._tracer):
-            return None
+            return {}
         await self._tracer.wait_for_later_work()
         self._tracer.forget()
-        delay, *_ = await self._tracer.inject((*trial.faults, *trial.context))
-
-        def held_call() -> Call | None:
-            calls = self._profile.own_calls(self._tracer.calls_affected_by(delay), self._background)
-            return next((call for call in calls if call.outcome is CallOutcome.PENDING), None)
-
-        call_timeout = self._profile.response_timeout_seconds + 2 * self._profile.linger_seconds
+        faults = await self._tracer.inject([*(trial.faults[0] for trial in trials), *trials[0].context])
+        delays = {trial.key: delay for trial, delay in zip(trials, faults, strict=False)}
+        timeout = self._profile.response_timeout_seconds + 2 * self._profile.linger_seconds
+        holds = {}
         async with Sends(self._tracer) as sends:
             send = sends.start(self._request, _HOLD_MS / 1000)
-            during = None
-            if await self._tracer.wait_until(lambda: held_call() is not None, call_timeout):
-                await self._tracer.watch(_SETTLE_SECONDS)
-                during = await self._inspector.stacks()
-                await self._tracer.refresh()
-            # A client that has given up meanwhile is somewhere else by now.
-            call = held_call()
+            while delays and await self._tracer.wait_until(lambda: any(map(self._held_call, delays.values())), timeout):
+                key = next(key for key, delay in delays.items() if self._held_call(delay))
+                if (hold := await self._inspect_and_release(delays.pop(key))) is not None:
+                    holds[key] = hold
             await self._tracer.revert_all()
             await sends.wait([send], self._profile.response_timeout_seconds)
             is_good = send.response().outcome.is_good
         await self._tracer.watch(self._profile.linger_seconds)
+        calls = [call for call in self._tracer.calls_since(0.0) if call.kind in DATA_KINDS]
         await tear_down_flows([self._request], self._tracer)
-        self.has_caused_failure |= not is_good or (during is not None and call is None)
-        if call is None or during is None or not is_good or (after := await self._inspector.stacks()) is None:
-            return None
-        return Snapshots(before, during, after, called_at=time.time() - (now() - call.started_at))
+        self.has_caused_failure |= not is_good
+        if not is_good or (after := await self._inspector.stacks()) is None:
+            return {}
+        self._is_quiet &= Counter(before) == Counter(after) and all(map(self._profile.distinct_call, calls))
+        return {key: waiting_stacks(Snapshots(before, during, after, at)) for key, (during, at) in holds.items()}
+
+    def _held_call(self, delay: TrialFault) -> Call | None:
+        calls = self._profile.own_calls(self._tracer.calls_affected_by(delay), self._background)
+        return next((call for call in calls if call.outcome is CallOutcome.PENDING), None)
+
+    async def _inspect_and_release(self, delay: TrialFault) -> tuple[Sequence[Stack], float] | None:
+        """Return the stacks while a call is held, and the Unix time of that call."""
+        early = await self._inspector.stacks() if self._is_quiet else None
+        await self._tracer.watch(_SETTLE_SECONDS)
+        during = await self._inspector.stacks()
+        await self._tracer.refresh()
+        call = self._held_call(delay)  # A client that has given up meanwhile is somewhere else by now.
+        await self._tracer.revert([delay])
+        self.has_caused_failure |= call is None
+        self._is_quiet &= call is not None and Counter(early) == Counter(during)
+        return None if call is None or during is None else (during, time.time() - (now() - call.started_at))

@@ -180,8 +180,10 @@ class Workload(ABC, Generic[CheckT, TrialT, HistoryT]):
         """Return whether `waiting_stacks` is quick for a trial's finding, and unlikely to disturb the next trials."""
         return False
 
-    async def waiting_stacks(self, history: HistoryT, call: Call | None, inspector: Inspector) -> Sequence[Stack]:
-        """Hold a call, by default that of the trial, and return the stacks that wait for it."""
+    async def waiting_stacks(
+        self, history: HistoryT, calls: Sequence[Call | None], inspector: Inspector
+    ) -> Sequence[Sequence[Stack]]:
+        """Hold some calls, and return the stacks that wait for each. None stands for the call of the trial."""
         return ()
 
     def dependencies(self) -> tuple[Dependency, ...]:

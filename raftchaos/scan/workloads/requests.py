@@ -191,6 +191,8 @@ class RequestWorkload(Workload[Check, Trial, History]):
         self._damaged_request: str | None = None
         """The request that was last found broken. It is sent after each suspect, which may be a trial of another."""
         self._revisions: list[History] = []
+        self._stacks: dict[bytes, Sequence[Stack]] = {}
+        """The stacks by the key of their locating trial. Several findings may be at one call."""
         self._shard = shard
         self.assignment = self._assign_cases()
         """The cases of this shard. It is final once the requests have been learned."""
@@ -683,21 +685,22 @@ class RequestWorkload(Workload[Check, Trial, History]):
         is_robust = has_recovered and not self._health.was_ever_down
         return is_robust and not (self._knowledge.has_invariant or self._knowledge.profiles[trial.request].is_batch_job)
 
-    async def waiting_stacks(self, history: History, call: Call | None, inspector: Inspector) -> Sequence[Stack]:
+    async def waiting_stacks(
+        self, history: History, calls: Sequence[Call | None], inspector: Inspector
+    ) -> Sequence[Sequence[Stack]]:
         name = history.trial.request
-        trial = locating_trial(history, call, self._knowledge.profiles[name])
-        if trial is None or history.trial.procedure is Procedure.IDLE:
+        trials = [locating_trial(history, call, self._knowledge.profiles[name]) for call in calls]
+        if trials[0] is None or history.trial.procedure is Procedure.IDLE:
             return ()
-        await self._shared_runs.leave()
-        if not self._health.has_stored_damage:
-            await self._health.ensure([name])
-        if trial.context:
-            self._health.note_faults(trial)
-        locator = Locator(self._requests[name], self.tracer, self._knowledge, inspector)
-        stacks = await locator.waiting_stacks(trial)
-        if locator.has_caused_failure:
-            self._health.note_faults(trial)
-        return stacks
+        if new_trials := [trial for trial in trials if trial is not None and not self._stacks.get(trial.key)]:
+            await self._shared_runs.leave()
+            if not self._health.has_stored_damage:
+                await self._health.ensure([name])
+            locator = Locator(self._requests[name], self.tracer, self._knowledge, inspector)
+            self._stacks |= await locator.waiting_stacks(new_trials)
+            if trials[0].context or locator.has_caused_failure:
+                self._health.note_faults(trials[0])
+        return [self._stacks.get(trial.key, ()) for trial in trials if trial is not None]
 
     def dependencies(self) -> tuple[Dependency, ...]:
         background_keys = sorted(self._knowledge.background.keys | self._knowledge.background_calls.keys())
