@@ -100,6 +100,11 @@ class Engine:
         self._is_confirming = False
         self._disturbed_dependencies: set[str] = set()
         self._failed_reproductions: Counter[tuple[str, str, object]] = Counter()
+        self._repetitions: dict[float, list[tuple[AnyHistory, float]]] = {}
+        """For the history that is being judged, the repetitions after a good control, by the grace that they had.
+
+        Each comes with its duration in seconds. All checks that see a weakness in that history share them.
+        """
         self._unannounced: dict[str, AnyTrial] = {}
         """The trial of each finding that has no event yet, by its fingerprint."""
 
@@ -317,6 +322,7 @@ class Engine:
         if history.took_effect:
             self._disturbed_dependencies.add(trial.site.dependency)
         is_final = history.took_effect
+        self._repetitions.clear()
         for check in self._agenda.judges_of(trial):
             judgment = None
             if history.took_effect or check.judges_aftermath:
@@ -332,6 +338,7 @@ class Engine:
         await self._workload.tracer.verify()
         for check, history in self._revisions():
             if isinstance(self._judge(check, history), Weakness):  # Its reproduction may also end as a pass.
+                self._repetitions.clear()
                 self._record(check, history, await self._confirmed_judgment(check, history))
             else:
                 self._revise(check, history, self._judge(check, history))
@@ -396,6 +403,7 @@ class Engine:
             await self._workload.tracer.verify()
             if reproduction is _Reproduction.CONFIRMED:
                 return judgment
+            self._repetitions.clear()  # A further attempt needs runs of its own.
             if now() >= deadline:
                 break
         self._failed_reproductions[similar_trials] += 1
@@ -406,15 +414,17 @@ class Engine:
 
     async def _reproduce(self, check: BaseCheck, history: AnyHistory, weakness: Weakness) -> _Reproduction:
         """Confirm a weakness if a control without the faults goes well, and the same weakness then shows again."""
-        if not await self._workload.passes_control(history):
+        if weakness.grace_seconds not in self._repetitions and not await self._workload.passes_control(history):
             return _Reproduction.INCONCLUSIVE
-        if weakness.is_reproduced:
-            return _Reproduction.CONFIRMED
-        for _ in range(2):
-            started_at = now()
-            repetition = await self._workload.repeat(history, weakness.grace_seconds)
-            self._collector.note_output([history.trial])
-            self._on_history(repetition, Occasion.REPRODUCTION)
+        repetitions = self._repetitions.setdefault(weakness.grace_seconds, [])
+        for index in range(0 if weakness.is_reproduced else 2):
+            if index == len(repetitions):
+                started_at = now()
+                repetition = await self._workload.repeat(history, weakness.grace_seconds)
+                self._collector.note_output([history.trial])
+                self._on_history(repetition, Occasion.REPRODUCTION)
+                repetitions.append((repetition, now() - started_at))
+            repetition, seconds = repetitions[index]
             judgment = self._judge(check, repetition)
             if judgment is None and repetition.gap is None:
                 return _Reproduction.REFUTED
@@ -422,7 +432,7 @@ class Engine:
                 return _Reproduction.INCONCLUSIVE
             if weakness.severity is Severity.HIGH and judgment.severity is not Severity.HIGH:
                 return _Reproduction.INCONCLUSIVE
-            if now() - started_at >= _QUICK_TRIAL_SECONDS:
+            if seconds >= _QUICK_TRIAL_SECONDS:
                 break
         return _Reproduction.CONFIRMED
 

@@ -115,7 +115,7 @@ class History:
     late_response_seconds: float | None = None
     """When a request that was still waiting for a held call gave up, if it did so soon afterward."""
     was_repeated: bool = False
-    """Whether a repetition ran at the same time, and was also still waiting at the end."""
+    """Whether a repetition at the same time was still waiting too or, without one, the release let it succeed."""
 
     # ---- Of `Procedure.SATURATE`
     bystanders: tuple[Response, ...] = ()

@@ -13,9 +13,10 @@ from collections.abc import Iterable, Sequence
 
 from raftchaos.proxy.results.calls import Call, CallOutcome
 from raftchaos.scan.history.effects import count_calls
+from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import DATA_KINDS
-from raftchaos.scan.model.profiles import Background, CallKey, RequestProfile, call_key
+from raftchaos.scan.model.profiles import Background, CallKey, RequestKind, RequestProfile, call_key
 from raftchaos.scan.model.trials import Procedure, Stage, Trial
 
 
@@ -27,6 +28,11 @@ def can_share_run(trial: Trial, profile: RequestProfile) -> bool:
         return trial.procedure is not Procedure.CRASH
     is_plain = trial.procedure is Procedure.SEND and trial.sends_once and not (trial.context or trial.only_for)
     return is_plain and trial.stage is not Stage.SLOW
+
+
+def path_shows_health(profile: RequestProfile) -> bool:
+    """Return whether a good send along the path replaces a health check. That saves a step a run of its flow."""
+    return profile.kind is RequestKind.STEP and not LaterWork.with_quick_jobs(profile).writes
 
 
 def selected_calls(trial: Trial, calls: Iterable[Call]) -> list[Call]:

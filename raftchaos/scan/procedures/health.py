@@ -108,9 +108,9 @@ class Health:
         for profile in self._knowledge.working_profiles:
             self._disturbances.setdefault(profile.name, set()).update(trial.dependencies)
 
-    def note_success(self, name: str) -> None:
-        """Record that a request needs no proof of its recovery."""
-        self._disturbances.pop(name, None)
+    def note_success(self, name: str) -> bool:
+        """Record that a request needs no proof of its recovery, and return whether it has needed one until now."""
+        return self._disturbances.pop(name, None) is not None
 
     def note_overdue_work(self) -> list[str]:
         """Return the requests whose later work has not come, and have them probed as if they had met a fault."""

@@ -2,6 +2,7 @@
 
 The trials are *launched* one after the other: a fault is injected, the request is sent, and the next launch waits until
 the fault has caught its call. Each trial whose request is then waiting is launched a second time, as its reproduction.
+A step cannot be, so its release takes that place: it must then succeed, which shows what it was waiting for.
 
 Held calls can block other requests, for example in a single-threaded server, in a small pool or on a shared connection.
 That has two consequences:
@@ -70,8 +71,13 @@ class HeldCalls:
         for launch in self._launches:
             self.histories[launch.trial.key] = self._observe(launch)
         await self._await_late_responses()
+        holding = [each for each in self._launches if self._is_call_pending(each) and not each.send.has_ended]
         await self._release_in_stages()
         await self._sends.wait(self._sends.started, max(profile.response_timeout_seconds for profile in profiles))
+        for launch in holding:
+            key = launch.trial.key
+            if key in self.histories and launch.repetition is None and launch.send.response().outcome.is_good:
+                self.histories[key] = replace(self.histories[key], was_repeated=True)
 
     async def _launch_all(self, trials: Sequence[Trial]) -> None:
         blocked_dependencies: set[str] = set()

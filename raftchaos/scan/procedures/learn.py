@@ -31,6 +31,7 @@ from raftchaos.scan.model.profiles import (
 )
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.observations import ColdStart, IdleTraffic, NormalSends
+from raftchaos.scan.planning.paths import makes_whole_path, path_shows_health
 from raftchaos.scan.procedures.health import Health
 from raftchaos.scan.procedures.in_flight import tear_down_flows
 from raftchaos.scan.procedures.request import FlowStep, Repeatable, ScanRequest
@@ -258,11 +259,17 @@ async def learn_cold_start(
     await health.restart()
     await tracer.watch(warm_up.boot_seconds)
     startup_calls = tuple(tracer.calls_since(restarted_at))
+    unproven = []
     for profile in profiles:
         await requests[profile.name].prepare()
         sample = await Sampler(tracer).take(requests[profile.name], knowledge.settings.timeout_seconds, learns=False)
         knowledge.observe(ColdStart(request=profile.name, startup_calls=startup_calls, sample=sample))
-    await health.wait_for_start(profile.name for profile in profiles)
+        has_worked = sample.outcome.is_good and makes_whole_path(sample.calls, profile, knowledge.background)
+        if has_worked and path_shows_health(profile):
+            health.note_success(profile.name)
+        else:
+            unproven.append(profile.name)
+    await health.wait_for_start(unproven)
 
 
 def _has_sporadic_dependency(

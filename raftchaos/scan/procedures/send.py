@@ -26,6 +26,7 @@ from raftchaos.scan.model.profiles import RequestProfile
 from raftchaos.scan.model.trials import Preparation, Procedure, Stage, Trial
 from raftchaos.scan.planning.faults import CONCURRENT_REQUESTS, brief_delay, outage
 from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.paths import follows_path, path_shows_health
 from raftchaos.scan.procedures import late_effects
 from raftchaos.scan.procedures.cached_responses import CachedResponses
 from raftchaos.scan.procedures.health import Health
@@ -35,7 +36,7 @@ from raftchaos.scan.procedures.in_flight import Send, Sends, run_earlier_steps, 
 from raftchaos.scan.procedures.learn import WarmUp
 from raftchaos.scan.procedures.repeated_failures import fail_repeatedly
 from raftchaos.scan.procedures.repetition import Repetition
-from raftchaos.scan.procedures.request import Repeatable, ScanRequest
+from raftchaos.scan.procedures.request import FlowStep, Repeatable, ScanRequest
 from raftchaos.scan.procedures.saturation import Saturation
 from raftchaos.scan.proxies.tracer import Tracer, now
 
@@ -74,8 +75,12 @@ class TrialRunner:
         self._filled_pools: set[str] = set()
         """The dependencies that have had an outage while their connection pools were full."""
 
-    async def run(self, trial: Trial, grace_seconds: float = 0.0) -> History:
-        """Run a trial alone, and leave the service alone for `grace_seconds` between its faults and its recovery."""
+    async def run(self, trial: Trial, grace_seconds: float = 0.0, *, resends: bool = False) -> History:
+        """Run a trial alone, and leave the service alone for `grace_seconds` between its faults and its recovery.
+
+        Args:
+            resends: Whether a step that has failed, and has stored nothing, may show its recovery in the same run.
+        """
         if trial.procedure is Procedure.HOLD and trial.faults:
             return (await self.run_overlapping([trial], grace_seconds)).histories[trial.key]
         if trial.procedure is Procedure.IDLE:
@@ -87,7 +92,19 @@ class TrialRunner:
         if is_first_outage or (breaks_pool and (grace_seconds or self._knowledge.is_replay)):
             await self._fill_pool(trial)
         await self._begin([trial])
-        return await self.finish(await self.attempt(trial, grace_seconds))
+        return await self.finish(await self.attempt(trial, grace_seconds), resends=resends)
+
+    async def run_control(self, trial: Trial) -> History:
+        """Run a trial alone without its faults. For a step, a control that follows its path is the health check too."""
+        control = replace(trial, faults=())
+        profile = self._knowledge.profiles[trial.request]
+        is_plain = trial.preparation is Preparation.NONE and not trial.context
+        if is_plain and path_shows_health(profile) and self._health.note_success(trial.request):
+            history = await self.run(control)
+            if follows_path(history, profile, self._knowledge.background):
+                return history
+            self._health.note_faults(trial)
+        return await self.run(control)
 
     async def attempt(self, trial: Trial, grace_seconds: float = 0.0) -> History:
         """Carry out a trial whose earlier steps have run, and revert its faults. Its flow stays paused."""
@@ -107,16 +124,19 @@ class TrialRunner:
             history = await self._send_once(trial, grace_seconds)
         return history
 
-    async def finish(self, history: History) -> History:
+    async def finish(self, history: History, *, resends: bool = False) -> History:
         """Let the flow of an attempt end, and add the recovery to its history."""
         if history.trial.is_repetition:
             return await self._finish_repetition(history)
+        request = self._requests[history.trial.request]
+        may_have_stored = Effects.of(history).may_have_stored
         # The user's verification must see what the fault has left, and not what a repetition makes of that.
-        may_repeat = not (self._knowledge.has_invariant and Effects.of(history).may_have_stored)
-        if failure := await tear_down_flows(self._requests.values(), self._tracer, may_repeat=may_repeat):
+        may_repeat = not (self._knowledge.has_invariant and may_have_stored)
+        if resends and isinstance(request, FlowStep) and history.has_failed and not may_have_stored:
+            request.take_back()
+        elif failure := await tear_down_flows(self._requests.values(), self._tracer, may_repeat=may_repeat):
             history = replace(history, outcome=history.outcome.with_client_failure(failure))
         history = replace(history, recovery=await self._recover(history))
-        request = self._requests[history.trial.request]
         timeout = self._knowledge.settings.timeout_seconds
         history = await late_effects.with_later_calls(history, self._tracer, request, timeout)
         await self.finish_flows()

@@ -101,7 +101,7 @@ class RepetitionTrials:
 
     async def passes_control(self, trial: Trial) -> bool:
         """Add a serial run to the baseline of a trial's request, and return whether that has succeeded."""
-        history = await self._runner.run(replace(trial, faults=()))
+        history = await self._runner.run_control(trial)
         self._knowledge.observe(SerialCopies(history))
         return history.took_effect
 

@@ -598,7 +598,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
             if history.trial.is_repetition:
                 is_good = await self._repetitions.passes_control(history.trial)
                 return is_good and not await self._shows_same_damage(history)
-            control = await self._runner.run(replace(history.trial, faults=()))
+            control = await self._runner.run_control(history.trial)
         if await self._shows_same_damage(history):
             return False
         profile = self._knowledge.profiles[history.trial.request]
@@ -622,10 +622,13 @@ class RequestWorkload(Workload[Check, Trial, History]):
         if history.recovery.is_late:
             grace_seconds = max(grace_seconds, _LATE_EXIT_SECONDS)
         awaits_work = _has_needed_restart_for_work(history)
+        resends = history.recovery == Recovery()  # Such a weakness has shown without any recovery.
         with self._blaming_last_trial():
             for _ in range(_MAX_ATTEMPTS):
                 dropped_calls = self.tracer.dropped_calls
-                repetition = await self._runner.run(history.trial, 0.0 if awaits_work else grace_seconds)
+                repetition = await self._runner.run(
+                    history.trial, 0.0 if awaits_work else grace_seconds, resends=resends
+                )
                 if repetition.took_effect or not repetition.recovery.is_complete:
                     break
         recovery = Recovery()
