@@ -1,7 +1,8 @@
 """Recognizes a trial whose result is known, because an earlier one was the same experiment.
 
 If a call has failed once and the request has not made it again, a lasting failure would have met nothing else. That is
-no guess about similar code: the trace shows that both faults select the same calls.
+no guess about similar code: the trace shows that both faults select the same calls. Likewise, a second copy that has
+waited for a lock of the first would wait there again if the first were held later in the same transaction.
 
 The checks then judge the earlier history. The trial runs after all if one of them sees a new weakness, in a replay, and
 with `--verify`, which sees more than the trace does.
@@ -9,21 +10,28 @@ with `--verify`, which sees more than the trace does.
 
 from __future__ import annotations
 
+import math
 from collections import defaultdict
+from collections.abc import Iterable
 from dataclasses import replace
 from typing import Final
 
 from raftchaos.common.records.record import pack
+from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.transactions import may_write, split_transactions
+from raftchaos.scan.history.writes import resource_of, stored_writes
 from raftchaos.scan.model.trials import Preparation, Procedure, Trial
 from raftchaos.scan.planning.paths import selected_calls
 
 _MAX_CALLS: Final = 200_000
 """The number of calls in all histories that are kept, which take about 80 MB."""
+_LOCK_HANDOVER_SECONDS: Final = 0.25
+"""A call that has waited for a lock ends within this time after the commit. One that is only slow ends at any time."""
 
 
 class KnownResults:
-    """Keeps the histories that can stand for other trials with the same kind of fault at the same call."""
+    """Keeps the histories that can stand for other trials of the same kind."""
 
     def __init__(self) -> None:
         self._histories: defaultdict[bytes, list[History]] = defaultdict(list)
@@ -46,16 +54,50 @@ class KnownResults:
     def history_of(self, trial: Trial) -> History | None:
         """Return the history that a trial would have, or None if it has to run."""
         key = _key_without_position(trial)
-        for history in () if key is None else self._histories.get(key, ()):
-            selected = selected_calls(trial, history.trace)
-            is_same_experiment = selected == selected_calls(history.trial, history.trace)
-            if selected and is_same_experiment and all(call.fault_ids for call in selected):
-                return replace(history, trial=trial)
-        return None
+        is_same_experiment = _meets_same_lock if trial.procedure is Procedure.RACE else _selects_same_calls
+        histories = () if key is None else self._histories.get(key, ())
+        return next((replace(each, trial=trial) for each in histories if is_same_experiment(trial, each)), None)
+
+
+def _selects_same_calls(trial: Trial, history: History) -> bool:
+    selected = selected_calls(trial, history.trace)
+    has_met_faults = bool(selected) and all(call.fault_ids for call in selected)
+    return has_met_faults and selected == selected_calls(history.trial, history.trace)
+
+
+def _meets_same_lock(trial: Trial, history: History) -> bool:
+    """Return whether a race only holds the first copy later in a transaction for whose lock the second has waited.
+
+    The second copy must not have stored anything by then, and the first must do nothing in between that it could meet.
+    """
+    assert history.hold is not None, "the race has taken effect"
+    released_at = history.hold.released_at
+    held = history.affected_calls[0]
+    second_calls = [call for call in history.trace if call.id > held.id and call.started_at < released_at]
+    done = [call for call in second_calls if (call.ended_at or math.inf) < released_at]
+    first_calls = [call for call in history.trace if call not in second_calls]
+    target = next(iter(selected_calls(trial, first_calls)), None)
+    transaction = next((each for each in split_transactions(first_calls) if held in each.calls), None)
+    if transaction is None or transaction.commit is None or target not in transaction.calls or target.id <= held.id:
+        return False
+    commit = transaction.commit
+    handover_end = (commit.ended_at or 0.0) + _LOCK_HANDOVER_SECONDS
+    handed_over = (call for call in second_calls if commit.started_at <= (call.ended_at or 0.0) <= handover_end)
+    has_met_lock = _claims(handed_over) & _claims(call for call in transaction.calls if call.id < held.id)
+    between = [call for call in first_calls if held.id <= call.id < target.id]
+    is_visible = _claims(between) & _claims(done) or _claims(call for call in between if call not in transaction.calls)
+    return bool(has_met_lock) and not is_visible and not stored_writes(done)
+
+
+def _claims(calls: Iterable[Call]) -> set[tuple[str, str]]:
+    """Return the tables and other resources that some calls write or lock."""
+    return {resource_of(call) for call in calls if may_write(call) or call.takes_lock}
 
 
 def _key_without_position(trial: Trial) -> bytes | None:
-    """Return a value that is equal for plain sends whose only faults differ in no more than the selected calls."""
+    """Return a value that is equal for plain sends, and for races, that differ in no more than the selected calls."""
+    if trial.procedure is Procedure.RACE:
+        return pack((trial.request, trial.dependency))
     is_plain = trial.procedure is Procedure.SEND and trial.preparation is Preparation.NONE and not trial.context
     if not is_plain or len(trial.faults) != 1:
         return None

@@ -395,7 +395,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
         for history in histories:
             if history.took_effect and not history.trial.is_repetition:
                 self._knowledge.observe(history)
-                self._known_results.remember(history)
+            self._known_results.remember(history)
         self._last_history = max(
             histories, key=lambda history: history.recovery.needs_restart, default=self._last_history
         )
