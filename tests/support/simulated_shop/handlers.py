@@ -481,3 +481,77 @@ async def withdraw(request: Request) -> int:
         await request.sql("INSERT INTO entries (name, amount) VALUES (?, -5)")
         await request.sql("UPDATE accounts SET balance = balance - 5 WHERE name = ?")
     return 200
+
+
+# ---- State that the calls do not show, which matters if many trials share a run
+
+
+@_handler()
+async def review(request: Request) -> int:
+    """Stay locked after an error of the first read. Only the end of a later request needs the lock."""
+    try:
+        await request.sql("SELECT name FROM members WHERE name = ?")
+    except CallFailed as error:
+        if error.code is not None and not request.is_repaired:
+            request.flags.add("locked")
+        raise
+    for table in ("accounts", "entries", "addresses"):
+        await request.sql(f"SELECT name FROM {table} WHERE name = ?")
+    async with request.database.transaction():
+        await request.sql("INSERT INTO notes (name) VALUES (?)")
+        if "locked" in request.flags:
+            raise CallFailed
+    return 201
+
+
+@_handler()
+async def browse(request: Request) -> int:
+    """Keep working after an error of the first read, but leave `review` locked."""
+    try:
+        await request.sql("SELECT name FROM guests WHERE name = ?")
+    except CallFailed as error:
+        if error.code is not None:
+            request.flags.add("locked")
+        raise
+    for table in ("accounts", "entries", "addresses"):
+        await request.sql(f"SELECT name FROM {table} WHERE name = ?")
+    await request.sql("INSERT INTO attempts (name) VALUES (?)")
+    return 201
+
+
+@_handler()
+async def redeem(request: Request) -> int:
+    """Rightly accept each name only once, even if its first request has failed."""
+    if f"redeemed {request.name}" in request.flags:
+        return 403
+    request.flags.add(f"redeemed {request.name}")
+    for table in ("accounts", "entries", "addresses"):
+        await request.sql(f"SELECT name FROM {table} WHERE name = ?")
+    await request.sql("INSERT INTO notes (name) VALUES (?)")
+    return 201
+
+
+@_handler()
+async def quote(request: Request) -> int:
+    """Rightly open a circuit breaker for a second after two failures in a row."""
+    if "breaker open" in request.flags:
+        return 503
+    try:
+        for table in ("accounts", "entries", "addresses"):
+            await request.sql(f"SELECT name FROM {table} WHERE name = ?")
+        await request.sql("INSERT INTO notes (name) VALUES (?)")
+    except CallFailed:
+        request.flags.add("breaker open" if "failed once" in request.flags else "failed once")
+        if "breaker open" in request.flags:
+            asyncio.get_running_loop().call_later(1.0, request.flags.difference_update, {"breaker open", "failed once"})
+        raise
+    request.flags.discard("failed once")
+    return 201
+
+
+@_handler(_twice("members"))
+async def join_with_note(request: Request) -> int:
+    """Have the race of `join`, but do nothing unless the earlier step `note` has added exactly one row."""
+    if await request.sql("SELECT name FROM notes WHERE name = ?") != 1:
+        return 200
+    return await join(request)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -15,12 +15,15 @@ from raftchaos.probes.spec.http_requests import SequenceRequest
 from raftchaos.scan.checks.framework.check import Check
 from raftchaos.scan.checks.framework.registry import select_checks
 from raftchaos.scan.engine.loop import Engine
+from raftchaos.scan.history.requests import History
 from raftchaos.scan.inputs.declared_requests import DeclaredRequest
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.procedures.request import ScanRequest
 from raftchaos.scan.procedures.verify import Verifier
+from raftchaos.scan.recording.entries import Occasion
 from raftchaos.scan.results.replay_id import Replay
 from raftchaos.scan.results.scan_result import Finding, ScanResult
+from raftchaos.scan.workloads.base import AnyHistory
 from raftchaos.scan.workloads.flows.runner import FlowRunner, StepRequest, ignore_response
 from raftchaos.scan.workloads.flows.sequence import SequenceFlow
 from raftchaos.scan.workloads.http.requests import create_http_requests
@@ -60,9 +63,23 @@ class SimulatedShop:
             self.database.query(f"DELETE FROM {table}")
 
     async def scan(
-        self, flow: str, checks: Sequence[str] = (), *, replay: Finding | None = None, verifies: bool = False
+        self,
+        flow: str,
+        checks: Sequence[str] = (),
+        *,
+        replay: Finding | None = None,
+        verifies: bool = False,
+        on_trial: Callable[[History, int], bool | None] = lambda history, run_number: None,
     ) -> ScanResult:
-        """Scan a flow with some checks, or replay a finding. If it `verifies`, `damaged_names` serves as `--verify`."""
+        """Scan a flow with some checks, or replay a finding. If it `verifies`, `damaged_names` serves as `--verify`.
+
+        Args:
+            on_trial: Receives the history of each trial, and the number of its run. True cancels the scan.
+        """
+
+        def note_history(history: AnyHistory, occasion: Occasion) -> None:
+            if occasion is Occasion.TRIAL and isinstance(history, History) and on_trial(history, runner.run.number):
+                engine.cancel()
 
         async def verify(request: web.BaseRequest) -> web.Response:
             return web.Response(status=500 if self.damaged_names(flow) else 200)
@@ -88,6 +105,7 @@ class SimulatedShop:
                 (*selection.checks, *selection.observers),
                 _SETTINGS.budget_seconds,
                 replay=None if replay is None else Replay.parse(replay.replay),
+                on_history=note_history,
             )
             result = await engine.run()
         await runner.finish(ignore_response)

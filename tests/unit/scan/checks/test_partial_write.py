@@ -82,11 +82,21 @@ def test_the_note_leaves_out_a_background_write_that_coincides_with_the_request(
     assert knowledge.past[history.trial.key].left_behind == ((debit.proxy, debit.name),)
 
 
-def test_each_statement_of_a_name_is_interrupted_in_three_ways():
-    request = profile("POST /transfers", sql_transaction(*["INSERT entries"] * 3, "COMMIT"))
+@pytest.mark.parametrize(
+    ("calls", "fault_types"),
+    [
+        (sql_transaction(*["INSERT entries"] * 3, "COMMIT"), ("reset_peer", "postgresql_error")),
+        (
+            [call("postgresql", "SELECT accounts"), *[call("postgresql", "INSERT entries")] * 3],
+            ("reset_peer", "postgresql_error", "lose_reply"),
+        ),
+    ],
+)
+def test_each_statement_of_a_name_fails_and_loses_its_reply_unless_that_rolls_it_back(calls, fault_types):
+    request = profile("POST /transfers", calls)
     planned = [trial.faults[0] for trial in partial_write.plan(request, request.calls[1], knowledge_of(request))]
     assert {(fault.type, fault.parameters["call"].get("number", 1)) for fault in planned} == {
-        (fault, number) for fault in ("reset_peer", "postgresql_error", "lose_reply") for number in (1, 2, 3)
+        (fault, number) for fault in fault_types for number in (1, 2, 3)
     }
 
 

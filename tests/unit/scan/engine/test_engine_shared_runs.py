@@ -1,0 +1,92 @@
+"""Many trials in one run of a flow: what that saves, and the services that could mislead it."""
+
+from __future__ import annotations
+
+import pytest
+
+from raftchaos.experiments.results.scan_report import CaseStatus
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.model.trials import Procedure, Stage, Trial
+from tests.support.scanned_services import fingerprints
+from tests.support.simulated_shop.scans import SimulatedShop
+
+
+class TrialLog:
+    """The trials of a scan, by the number of the run in which they ended."""
+
+    def __init__(self) -> None:
+        self.runs: dict[int, list[Trial]] = {}
+
+    def __call__(self, history: History, run_number: int) -> None:
+        self.runs.setdefault(run_number, []).append(history.trial)
+
+
+async def test_the_first_run_with_faults_has_a_race_in_each_writing_step(shop: SimulatedShop) -> None:
+    await shop.repair()
+    log = TrialLog()
+
+    await shop.scan("open_order deposit join", ["race_condition", "unsafe_retry", "wrong_status"], on_trial=log)
+
+    first_run = log.runs[min(log.runs)]
+    assert [(trial.procedure, trial.request) for trial in first_run] == [
+        (Procedure.RACE, f"POST /{step}") for step in ("open_order", "deposit", "join")
+    ]
+
+
+async def test_one_run_serves_the_failures_of_all_reads_of_all_steps(shop: SimulatedShop) -> None:
+    await shop.repair()
+    log = TrialLog()
+
+    result = await shop.scan("review deposit", ["wrong_status"], on_trial=log)
+
+    assert not result.findings
+    calls = max(({trial.call for trial in trials} for trials in log.runs.values()), key=len)
+    assert calls >= {"SELECT members", "SELECT entries", "SELECT addresses", "SELECT accounts", "UPDATE accounts"}
+
+
+@pytest.mark.parametrize(
+    ("flow", "culprit"),
+    [
+        ("open_order review", "SELECT members"),
+        pytest.param("browse review", "SELECT guests", marks=pytest.mark.simulation),
+    ],
+)
+async def test_damage_that_shows_only_after_further_trials_is_charged_to_its_own(
+    shop: SimulatedShop, flow: str, culprit: str
+) -> None:
+    shop.service.is_repaired = flow.startswith("browse")  # That leaves only the weakness of `browse`.
+
+    result = await shop.scan(flow, ["recovery", "wrong_status"])
+
+    (finding,) = result.findings
+    assert finding.fingerprint == "recovery:database:never_recovered"
+    assert finding.calls == (culprit,)
+
+
+@pytest.mark.parametrize("step", ["redeem", pytest.param("quote", marks=pytest.mark.simulation)])
+async def test_a_sound_step_that_cannot_be_sent_again_still_passes_at_each_call(shop: SimulatedShop, step: str) -> None:
+    result = await shop.scan(f"open_order {step}", ["recovery", "wrong_status"])
+
+    assert not result.findings
+    assert result.is_complete
+    cases = [case for case in result.cases if case.site.call.startswith(("SELECT", "INSERT"))]
+    assert len(cases) == 2 * 5
+    assert {case.status for case in cases} == {CaseStatus.PASSED}
+
+
+async def test_a_step_that_the_data_of_earlier_trials_diverts_gets_runs_without_them(shop: SimulatedShop) -> None:
+    result = await shop.scan("note join_with_note", ["race_condition"])
+
+    assert fingerprints(result) == {"race_condition:POST /join_with_note:duplicate members"}
+
+
+async def test_a_recovery_does_not_pass_before_the_request_has_worked_again(shop: SimulatedShop) -> None:
+    def is_past_first_reads(history: History, run_number: int) -> bool:
+        return history.trial.call == "SELECT addresses" and history.trial.stage is Stage.LASTING_FAILURE
+
+    await shop.repair()
+
+    result = await shop.scan("open_order review", ["recovery", "wrong_status"], on_trial=is_past_first_reads)
+
+    statuses = {case.check: case.status for case in result.cases if case.site.call == "SELECT entries"}
+    assert statuses == {"wrong_status": CaseStatus.PASSED, "recovery": CaseStatus.NOT_TESTED}
