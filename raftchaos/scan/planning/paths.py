@@ -41,15 +41,19 @@ def selected_calls(trial: Trial, calls: Iterable[Call]) -> list[Call]:
     namesakes = [
         call
         for call in calls
-        if call.proxy == trial.dependency
-        and trial.call in ("", call.name)
-        and selector.get("after") in (None, call.previous_name)
+        if call_key(call) == (trial.dependency, trial.call) and selector.get("after") in (None, call.previous_name)
     ]
     return namesakes[selector.get("number", 1) - 1 :][: selector.get("count")]
 
 
 def faulted_call(trial: Trial, profile: RequestProfile) -> Call | None:
-    """Return the call of a clean run at which a trial's fault begins, or None if that run has no such call."""
+    """Return the call of a clean run at which a trial's faults begin, or None if that run has no such call.
+
+    For an outage, or for the set-up of a connection, that is the first call to the dependency.
+    """
+    call = profile.all_calls.get((trial.dependency, trial.call))
+    if call is None or call.is_setup:
+        return next((each for each in profile.last_calls if each.proxy in trial.dependencies), None)
     return next(iter(selected_calls(trial, profile.last_calls)), None)
 
 
@@ -58,10 +62,9 @@ def follows_path(history: History, profile: RequestProfile, background: Backgrou
 
     Only the numbers of calls are compared, because concurrent ones change their order.
     """
-    trial = history.trial
-    usual_call = faulted_call(trial, profile) if history.affected_calls else None
-    if trial.stage is Stage.OUTAGE and history.took_effect:  # It may have met only an idle connection.
-        usual_call = next((call for call in profile.last_calls if call.proxy in trial.dependencies), None)
+    # An outage may have met only an idle connection.
+    has_met_fault = history.affected_calls or (history.trial.stage is Stage.OUTAGE and history.took_effect)
+    usual_call = faulted_call(history.trial, profile) if has_met_fault else None
     if usual_call is None:
         second_sent_at = history.copies[1].sent_at if len(history.copies) > 1 else math.inf
         first_calls = [call for call in history.calls if call.started_at < second_sent_at]

@@ -7,6 +7,7 @@ one.
 
 from __future__ import annotations
 
+import itertools
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from typing import Any, Final
@@ -78,9 +79,16 @@ def plan_for(
 
 
 def in_order(profile: RequestProfile) -> list[Trial]:
-    """Return all trials of a request in the order in which they should run."""
-    planners = (redeliveries, races, retries, late_commits, conflicts, crashes)
-    return [trial for planner in planners for trial in planner(profile)]
+    """Return all trials of a request in the order in which they should run.
+
+    The races at the first and at the last call come first, because those have the widest windows. Then the retries and
+    the other races take turns, so that a long series of one kind does not delay the other.
+    """
+    all_races = list(races(profile))
+    all_races[1:] = reversed(all_races[1:])
+    turns = itertools.chain.from_iterable(itertools.zip_longest(retries(profile), all_races[2:]))
+    later = [trial for planner in (late_commits, conflicts, crashes) for trial in planner(profile)]
+    return [*all_races[:1], *redeliveries(profile), *all_races[1:2], *filter(None, turns), *later]
 
 
 # ---- The planners

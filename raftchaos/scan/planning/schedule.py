@@ -66,6 +66,8 @@ class _Rank(NamedTuple):
     """The position among the repetitions of the request, so that each request gets a race before any gets two."""
     request: int
     stores_data: bool
+    is_outage: bool
+    """Whether the trial may break a pool, whose recovery takes a send that succeeds."""
     call: int
     stage: Stage
     is_error_reply: bool
@@ -101,12 +103,14 @@ class Schedule:
         """Held calls overlap only within a round."""
         self._fatal_targets: set[tuple[str, str]] = set()
 
-    def next_batch(self, pending: dict[bytes, Trial], distance: Callable[[str], Any] = lambda name: 0) -> list[Trial]:
+    def next_batch(
+        self, pending: dict[bytes, Trial], distance: Callable[[Trial], Any] = lambda trial: 0
+    ) -> list[Trial]:
         """Return the next trial, or several whose held calls may overlap.
 
         Args:
             pending: At least one trial, by its key. Those that are new since the previous call come last.
-            distance: Returns a key that sorts requests by the work that it takes to reach them now.
+            distance: Returns a key that sorts trials by the work that it takes to reach their requests now.
         """
         self._add_new(pending)
         for queue, trials in list(self._queues.items()):
@@ -116,7 +120,7 @@ class Schedule:
                 del self._queues[queue]
         first = min(
             (trials[-1] for trials in self._queues.values()),
-            key=lambda trial: (self._priority(trial), distance(trial.request), self._ranks[trial.key]),
+            key=lambda trial: (self._priority(trial), distance(trial), self._ranks[trial.key]),
         )
         return self._overlapping_with(first, pending) if first.stage is Stage.HELD_CALL else [first]
 
@@ -168,8 +172,9 @@ class Schedule:
             return _Group.COLD_CALL
         if trial.procedure is Procedure.CRASH:
             return _Group.CRASH
-        call = faulted_call(trial, profile) if trial.call else None
-        transaction = next((each for each in self._transactions_of(profile) if call in each.calls), None)
+        call = faulted_call(trial, profile)
+        transactions = self._transactions_of(profile) if call is not None and call.name == trial.call else []
+        transaction = next((each for each in transactions if call in each.calls), None)
         is_sure = transaction is None or _surely_commits(transaction, profile)
         if trial.is_repetition:
             return _Group.COMMIT_POINT if is_sure else _Group.POSSIBLE_COMMIT_POINT
@@ -188,7 +193,7 @@ class Schedule:
         if trial.is_repetition and trial.key not in self._turns:
             for turn, other in enumerate([*repetitions.in_order(profile), trial]):
                 self._turns.setdefault(other.key, turn)
-        call = faulted_call(trial, profile) if trial.call else None
+        call = faulted_call(trial, profile)
         commits = [each.commit.id for each in self._transactions_of(profile) if each.commit is not None]
         # The server carries out a call whose reply is lost.
         last_id = -1 if call is None else call.id - (not trial.has_fault("lose_reply"))
@@ -196,7 +201,8 @@ class Schedule:
             is_plain=not trial.is_repetition,
             turn=self._turns.get(trial.key, 0),
             request=request_position,
-            stores_data=call is None or any(commit_id <= last_id for commit_id in commits),
+            stores_data=any(commit_id <= last_id for commit_id in commits),
+            is_outage=trial.stage is Stage.OUTAGE,
             call=0 if call is None else call.id,
             stage=trial.stage,
             is_error_reply=not trial.has_fault("reset_peer"),

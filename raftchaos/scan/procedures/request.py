@@ -114,8 +114,12 @@ class FlowStep(ScanRequest, Protocol):
     def is_ahead(self) -> bool:
         """Whether the paused run has yet to send this step. It is False once the flow has waited at it for too long."""
 
+    @property
+    def is_waiting(self) -> bool:
+        """Whether the paused run waits at this step, which has not been sent or has been taken back."""
+
     def take_back(self) -> None:
-        """Forget that the step has been sent and has failed, so that the same run can send it again."""
+        """Forget that the step has been sent, so that the same run can send it again."""
 
     async def set_up(self, on_response: ResponseListener) -> bool:
         """Clean up after the previous send, and set up the next. Return False if that send is bound to fail.
@@ -133,3 +137,12 @@ class FlowStep(ScanRequest, Protocol):
 
     def standalone_copy(self) -> ScanRequest | None:
         """Return the same request without its flow, or None if sending that could disturb the flow."""
+
+
+@runtime_checkable
+class CopiedStep(Protocol):
+    """A standalone request that stands for a step. Its identical copies still come from a run of the flow."""
+
+    @property
+    def step(self) -> FlowStep:
+        """The step that it has replaced."""

@@ -14,13 +14,15 @@ not help either, as with a circuit breaker, all of its trials run alone.
 
 from __future__ import annotations
 
-from collections import Counter, deque
-from collections.abc import Callable, Iterable, Mapping
+from collections import Counter
+from collections.abc import Callable, Hashable, Iterable, Mapping
 from dataclasses import replace
 from typing import Final
 
 from raftchaos.scan.history.effects import Effects, has_abandoned_transaction
 from raftchaos.scan.history.requests import History, Recovery
+from raftchaos.scan.model.content import Content
+from raftchaos.scan.model.outcomes import ClientFailure
 from raftchaos.scan.model.profiles import CallKey, RequestProfile, call_key
 from raftchaos.scan.model.trials import Stage, Trial
 from raftchaos.scan.planning.knowledge import Knowledge
@@ -28,12 +30,14 @@ from raftchaos.scan.planning.paths import can_share_run, follows_path, makes_who
 from raftchaos.scan.procedures.health import Health
 from raftchaos.scan.procedures.in_flight import run_earlier_steps, send_once, tear_down_flows
 from raftchaos.scan.procedures.late_effects import with_closed_connections
-from raftchaos.scan.procedures.request import FlowStep, ScanRequest
+from raftchaos.scan.procedures.request import CopiedStep, FlowStep, ScanRequest
 from raftchaos.scan.procedures.send import TrialRunner
 from raftchaos.scan.proxies.tracer import Tracer
 
 _RECENT_TRIALS: Final = 3
 """The number of trials that run again if the service has deviated, but has then recovered by itself."""
+_MAX_POSSIBLE_CULPRITS: Final = 60
+"""The number of trials that run again at most, in search of the one that has done lasting damage to another request."""
 _DEVIATIONS_WITH_RESENDS: Final = 2
 _DEVIATIONS_WITH_SHARING: Final = 4
 """How often a request may leave its path before it is no longer sent again, and before its trials run alone."""
@@ -66,13 +70,18 @@ class SharedRuns:
         self._on_damage = on_damage
         self.suspects: dict[bytes, Trial] = {}
         """The trials that must run alone. They stay in here after that."""
-        self.new_suspects: list[Trial] = []
-        self._attempted: set[bytes] = set()
-        self._attempted_after_others: set[bytes] = set()
+        self._new_suspects: list[Trial] = []
+        self._possible_culprits: list[Trial] = []
+        """The verified trials that may have damaged another request. The last one becomes a suspect next."""
+        self.damaged_request: str | None = None
+        """The request that was last found damaged. It must be sent after each suspect."""
+        self._attempts: list[Trial] = []
+        """The trials with faults that have shared a run, in order."""
+        self._worked_after: dict[str, int] = {}
+        """For each request, the number of those after which it was last seen to work."""
+        self._provisional: set[bytes] = set()
+        """The attempts that have met the data of other trials, or that have had no recovery of their own."""
         self._unverified: dict[str, list[Trial]] = {}
-        self._last_verified: list[Trial] = []
-        """The latest trials after which their own request has worked. They may still have damaged another one."""
-        self._recent: deque[Trial] = deque(maxlen=_RECENT_TRIALS)
         self._restart_count = 0
         self._deviations: Counter[str] = Counter()
         self._current: str | None = None
@@ -81,6 +90,10 @@ class SharedRuns:
         """What the failed attempts at that request have stored."""
         self._blocking_leftovers: set[_Leftover] = set()
         """The leftovers after which the same bytes take another path."""
+        self._flow_reactions: dict[Hashable, ClientFailure | None] = {}
+        """How flows have reacted to each kind of response that seemed good, but lacked its effect."""
+        self._good_contents: dict[str, Content] = {}
+        """The content of each request's latest clean response, which checks compare with that of an attempt."""
         self._sensitive_steps: set[str] = set()
         """The steps that leave their path if trials at earlier steps have changed the data of the run."""
         self._latest_runs: dict[str, int] = {}
@@ -95,92 +108,115 @@ class SharedRuns:
         is_steady = self._deviations[trial.request] < _DEVIATIONS_WITH_SHARING
         return is_steady and can_share_run(trial, self._knowledge.profiles[trial.request])
 
-    def distance(self, name: str) -> tuple[bool, bool, int, int]:
-        """Return a key that sorts requests by the work that it takes to reach them.
+    def distance(self, trial: Trial) -> tuple[bool, bool, int, int]:
+        """Return a key that sorts trials by the work that it takes to reach their requests."""
+        step = self._step_of(trial)
+        if step is None:
+            return (False, trial.request != self._current, 0, 0)
+        if not self._needs_new_run(trial):
+            return (False, trial.request != self._current, 1, step.position)
+        # Only a new run can serve a sensitive step, so such a run goes to the step that has waited the longest.
+        return (True, True, self._latest_runs.get(step.name, 0) if self._sensitive_steps else 0, step.position)
 
-        A new run goes to the step that has waited the longest, so that a sensitive one gets its turn too.
-        """
-        step = self._requests[name]
-        if not isinstance(step, FlowStep):
-            return (False, name != self._current, 0, 0)
-        if step.is_ahead and not (step.run.has_trial_data and name in self._sensitive_steps):
-            return (False, name != self._current, 1, step.position)
-        return (True, True, self._latest_runs.get(name, 0), step.position)
+    def _needs_new_run(self, trial: Trial) -> bool:
+        step = self._step_of(trial)
+        if step is None:
+            return False
+        return not step.is_ahead or (step.run.has_trial_data and step.name in self._sensitive_steps)
+
+    def _step_of(self, trial: Trial) -> FlowStep | None:
+        """Return the step that a trial sends, or None if it needs no flow."""
+        request = self._requests[trial.request]
+        if isinstance(request, CopiedStep) and trial.is_repetition:
+            return request.step
+        return request if isinstance(request, FlowStep) else None
 
     # ---- Attempts
 
     async def run(self, trial: Trial) -> History | None:
         """Make an attempt after `verify`, and return None if it does not count. It may stand for a serial run."""
         name = trial.request
-        request = self._requests[name]
-        await self._go_to(trial)
-        has_trial_data = isinstance(request, FlowStep) and request.run.has_trial_data
-        history = None
-        if await run_earlier_steps(request, self._tracer):
-            await self._tracer.wait_for_later_work()
-            self._tracer.forget()
-            if trial.faults:  # A series of failures may open a circuit breaker, as a lasting one does.
-                is_series = name in self._unverified
-                self._health.note_faults(replace(trial, stage=Stage.LASTING_FAILURE) if is_series else trial)
-            history = with_closed_connections(await self._runner.attempt(trial), self._tracer)
-        if history is None or not follows_path(history, self._knowledge.profiles[name], self._knowledge.background):
+        step = self._step_of(trial)
+        if self._health.is_restart_due:
+            await self._health.ensure([name])
+            self._suspect_if_restarted()
+        if step is None or self._needs_new_run(trial):
+            await self._runner.finish_flows()
+        has_trial_data = step is not None and step.run.has_trial_data
+        if step is not None and not await run_earlier_steps(step, self._tracer):
             await self._discard(trial, has_trial_data=has_trial_data)
             return None
-        self._attempted.add(trial.key)
-        if has_trial_data or self._unverified:
-            self._attempted_after_others.add(trial.key)
-        if isinstance(request, FlowStep):
-            self._latest_runs[name] = request.run.number
-        history = await (self._after_copies(history) if trial.is_repetition else self._after_send(history))
+        await self._tracer.wait_for_later_work()
+        self._tracer.forget()
+        if trial.faults:  # A series of failures may open a circuit breaker, as a lasting one does.
+            self._health.note_faults(replace(trial, stage=Stage.LASTING_FAILURE) if name in self._unverified else trial)
+        connection_count = max((len(self._tracer.open_connections(each)) for each in trial.dependencies), default=0)
+        history = with_closed_connections(await self._runner.attempt(trial), self._tracer)
+        if not follows_path(history, self._knowledge.profiles[name], self._knowledge.background):
+            await self._discard(trial, has_trial_data=has_trial_data)
+            return None
         if trial.faults:
-            self._recent.append(trial)
+            self._attempts.append(trial)
+        if step is not None:
+            self._latest_runs[name] = step.run.number
+        if trial.is_repetition:
+            history = await self._after_copies(history)
+        else:
+            history = await self._after_send(history, breaks_pool=trial.stage is Stage.OUTAGE and connection_count > 1)
+        if has_trial_data or name in self._unverified:
+            self._provisional.add(trial.key)
         return history
 
-    async def _go_to(self, trial: Trial) -> None:
-        """Restart a broken service, and end a run that cannot serve a trial."""
-        if self._health.is_restart_due:
-            await self._health.ensure([trial.request])
-            self._suspect_if_restarted()
-        is_behind = self.distance(trial.request)[0]
-        if is_behind or not isinstance(self._requests[trial.request], FlowStep):
-            await self._runner.finish_flows()
-
-    async def _after_send(self, history: History) -> History:
-        """Keep the flow paused if the step can be sent again. Only an unusual attempt gets a recovery of its own."""
+    async def _after_send(self, history: History, *, breaks_pool: bool) -> History:
+        """Leave an attempt unverified, unless its checks or the next attempts need a recovery of its own."""
         name = history.trial.request
-        request = self._requests[name]
-        step = request if isinstance(request, FlowStep) else None
-        effects = Effects.of(history)
-        is_usual = step is not None and _is_usual_success(history, effects, self._knowledge.profiles[name])
-        if not (history.has_failed or is_usual) or has_abandoned_transaction(history) or self._has_exited:
+        step = self._step_of(history.trial)
+        profile = self._knowledge.profiles[name]
+        is_open = not history.has_response or has_abandoned_transaction(history)
+        if is_open or self._has_exited or (step is None and history.outcome.is_good):
             return await self._with_own_recovery(history)
-        if step is not None and history.has_failed:
-            writes = (write for each in (*effects.committed, *effects.unknown) for write in each.writes)
-            if effects.may_have_stored:
-                step.run.has_trial_data = True
-                self._leftover = (name, frozenset(map(call_key, writes)))
-            is_blocked = self._leftover in self._blocking_leftovers
-            if not is_blocked and self._deviations[name] < _DEVIATIONS_WITH_RESENDS:
-                step.take_back()
-            else:
+        if step is not None and not _is_usual_success(history, profile):
+            history = await self._take_back(step, history)
+        self._current = name if step is None or step.is_waiting else None
+        if self._current is None:
+            self._leftover = None
+        # Without a restart, no suspect could run again after lasting damage.
+        if breaks_pool or not self._health.can_restart:
+            if self._leftover is not None:
                 await self._end_run()
-        is_at_hand = step is None or step.is_ahead
-        # An outage breaks idle connections too. And without a restart, no suspect could run again after damage.
-        if history.trial.stage is Stage.OUTAGE or not self._health.can_restart:
-            if not is_at_hand or self._leftover is not None:
-                return await self._with_own_recovery(history)
             self._current = None
             return replace(history, recovery=self._note_recovery(name, await self._health.recover(name)))
         self._unverified.setdefault(name, []).append(history.trial)
-        self._current = name if is_at_hand else None
-        if not is_at_hand:
-            self._leftover = None
-        return history
+        return replace(history, recovery=Recovery(content=self._good_contents.get(name, profile.outcome.content)))
+
+    async def _take_back(self, step: FlowStep, history: History) -> History:
+        """Keep the flow paused after a step that has not done its work, or end the run if that is impossible.
+
+        Some services report an error with their usual status. Only the flow can tell that from a success, so it gets
+        the first such response of each kind.
+        """
+        effects = Effects.of(history)
+        outcome = history.outcome
+        writes = (write for each in (*effects.committed, *effects.unknown) for write in each.writes)
+        leftover = (step.name, frozenset(map(call_key, writes)))
+        if effects.may_have_stored:
+            step.run.has_trial_data = True
+            self._leftover = leftover
+        content = self._knowledge.profiles[step.name].content
+        kind = (leftover, outcome.status, *content.changed_in(outcome.content), *content.added_in(outcome.content))
+        if outcome.is_good and kind not in self._flow_reactions:
+            self._flow_reactions[kind] = await self._end_run()
+        elif self._leftover in self._blocking_leftovers or self._deviations[step.name] >= _DEVIATIONS_WITH_RESENDS:
+            await self._end_run()
+        else:
+            step.take_back()
+        failure = self._flow_reactions[kind] if outcome.is_good else None
+        return history if failure is None else replace(history, outcome=outcome.with_client_failure(failure))
 
     async def _after_copies(self, history: History) -> History:
         """Let the flow go on with the response to a good copy. One that makes all usual calls shows the recovery."""
         name = history.trial.request
-        request = self._requests[name]
+        step = self._step_of(history.trial)
         profile = self._knowledge.profiles[name]
         self._current = None
         good_copies = [copy for copy in history.copies if copy.outcome.is_good]
@@ -188,16 +224,17 @@ class SharedRuns:
         if good_copies and not self._has_exited and makes_whole_path(calls, profile, self._knowledge.background):
             if not self._unverified.get(name) and not self._runner.may_have_stopped_work(history):
                 self._health.note_success(name)
+                self._worked_after[name] = len(self._attempts)
             else:
                 self._unverified.setdefault(name, []).append(history.trial)
         elif self._has_exited or not self._health.can_restart:
             return await self._with_own_recovery(history)
         else:
             self._unverified.setdefault(name, []).append(history.trial)
-        if not isinstance(request, FlowStep):
+        if step is None:
             self._current = name if name in self._unverified else None
         elif good_copies:
-            request.run.has_trial_data = True
+            step.run.has_trial_data = True
         else:
             await self._end_run(may_repeat=False)
         return history
@@ -209,10 +246,10 @@ class SharedRuns:
         self._note_recovery(history.trial.request, history.recovery)
         return history
 
-    async def _end_run(self, *, may_repeat: bool = True) -> None:
+    async def _end_run(self, *, may_repeat: bool = True) -> ClientFailure | None:
         self._current = None
         self._leftover = None
-        await tear_down_flows(self._requests.values(), self._tracer, may_repeat=may_repeat)
+        return await tear_down_flows(self._requests.values(), self._tracer, may_repeat=may_repeat)
 
     @property
     def _has_exited(self) -> bool:
@@ -226,8 +263,7 @@ class SharedRuns:
             self._sensitive_steps.add(trial.request)
         else:
             self._deviations[trial.request] += 1
-            self._attempted.add(trial.key)
-            self.suspect([trial, *self._recent])
+            self.suspect([trial, *reversed(self._attempts[-_RECENT_TRIALS:])])
         await self._end_run()
 
     # ---- Verifying
@@ -243,11 +279,11 @@ class SharedRuns:
         if upcoming is None or not self._may_stay_for(upcoming):
             await self.leave()
         while upcoming is None and self._unverified and not self._health.is_restart_due:
-            await self._probe(min(self._unverified, key=self.distance))
+            await self._probe(min(self.unverified_trials, key=self.distance).request)
 
     def _may_stay_for(self, trial: Trial) -> bool:
         is_fit = not (trial.is_repetition and self._leftover is not None) and not self._has_exited
-        return is_fit and trial.request == self._current and not self.distance(trial.request)[0]
+        return is_fit and trial.request == self._current and not self._needs_new_run(trial)
 
     async def leave(self) -> None:
         """Send the request of the latest attempts without a fault, which gives a paused flow its response."""
@@ -274,11 +310,14 @@ class SharedRuns:
     def _note_recovery(self, name: str, recovery: Recovery) -> Recovery:
         """Verify the trials of a request that has worked at once, and suspect them otherwise."""
         if recovery.needs_restart:
-            self._suspect_unverified()
-        elif recovery.failed_requests and self._unverified.get(name):
+            self.note_damage(name)
+            return recovery
+        if recovery.failed_requests and self._unverified.get(name):
             self._deviations[name] += 1
             self.suspect(self._unverified[name][-_RECENT_TRIALS:])
-        self._last_verified = self._unverified.pop(name, self._last_verified)
+        self._unverified.pop(name, None)
+        self._worked_after[name] = len(self._attempts)
+        self._good_contents[name] = recovery.content
         return recovery
 
     def _suspect_if_restarted(self) -> None:
@@ -290,25 +329,39 @@ class SharedRuns:
         self.suspect(reversed(self.unverified_trials))
         self._unverified.clear()
 
-    def suspect_all(self) -> None:
-        """Have all trials run again that may have done the damage which has just been seen, the latest one first."""
+    def note_damage(self, name: str) -> None:
+        """Search for the cause of lasting damage among the trials since a request last worked, the latest first."""
+        self.damaged_request = name
         self._suspect_unverified()
-        self.suspect(reversed(self._last_verified))
+        self._possible_culprits = self._attempts[self._worked_after.get(name, 0) :][-_MAX_POSSIBLE_CULPRITS:]
+
+    def note_culprit(self) -> None:
+        """End that search, because a finding explains the damage."""
+        self._possible_culprits = []
 
     def note_unconfirmed_weakness(self, trial: Trial) -> None:
-        """Have a trial run alone if earlier ones may have caused its weakness."""
-        if trial.key in self._attempted_after_others:
+        """Have a trial run alone if the shared run may have caused its weakness."""
+        if trial.key in self._provisional:
             self.suspect([trial])
 
     def suspect(self, trials: Iterable[Trial]) -> None:
-        """Have those of some trials run again alone that have shared a run."""
+        """Have trials run again alone."""
         for trial in trials:
-            if trial.faults and trial.key in self._attempted and trial.key not in self.suspects:
+            if trial.faults and trial.key not in self.suspects:
                 self.suspects[trial.key] = trial
-                self.new_suspects.append(trial)
+                self._new_suspects.append(trial)
+
+    def take_suspects(self) -> list[Trial]:
+        """Return the new suspects, which include one more of the possible culprits."""
+        while self._possible_culprits and not self._new_suspects:
+            self.suspect([self._possible_culprits.pop()])
+        suspects = self._new_suspects
+        self._new_suspects = []
+        return suspects
 
 
-def _is_usual_success(history: History, effects: Effects, profile: RequestProfile) -> bool:
+def _is_usual_success(history: History, profile: RequestProfile) -> bool:
+    effects = Effects.of(history)
     outcome = history.outcome
     is_usual = outcome.is_good and outcome.status == profile.outcome.status and not outcome.lacks_content
     return is_usual and not effects.unknown and not effects.missing(profile)

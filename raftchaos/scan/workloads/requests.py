@@ -188,8 +188,6 @@ class RequestWorkload(Workload[Check, Trial, History]):
         self._last_history: History | None = None
         """The latest trial whose faults have affected anything. Damage that is noticed later is charged to it."""
         self._was_last_trial_alone = False
-        self._damaged_request: str | None = None
-        """The request that was last found broken. It is sent after each suspect, which may be a trial of another."""
         self._revisions: list[History] = []
         self._stacks: dict[bytes, Sequence[Stack]] = {}
         """The stacks by the key of their locating trial. Several findings may be at one call."""
@@ -489,8 +487,8 @@ class RequestWorkload(Workload[Check, Trial, History]):
         all_names = [profile.name for profile in self._knowledge.working_profiles]
         if self._was_last_trial_alone or not is_attempt_next:
             names += [name for trial in upcoming or [last.trial] for name in trial.requests]
-        if self._damaged_request is not None and last.trial.key in self._shared_runs.suspects:
-            names.append(self._damaged_request)
+        if self._shared_runs.damaged_request is not None and last.trial.key in self._shared_runs.suspects:
+            names.append(self._shared_runs.damaged_request)
         if not upcoming:
             names += all_names
         elif self._was_last_trial_alone and self.phase_of(last.trial) is Phase.DEPENDENCIES:
@@ -509,6 +507,8 @@ class RequestWorkload(Workload[Check, Trial, History]):
     async def _look_for_stopped_work(self, last: History, upcoming: Sequence[Trial]) -> None:
         """Restart the service if background work has stopped, and have the trial that is to blame judged again."""
         if deviations := await self._examine_stopped_work(last):
+            for name in requests_without_later_work(deviations):
+                self._shared_runs.note_damage(name)
             self._known_results.forget(last.trial)
             self._last_history = replace(last, recovery=replace(last.recovery, deviations=deviations))
             self._revisions.append(self._last_history)
@@ -530,8 +530,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
     def _blame_last_trial(self, name: str, recovery: Recovery) -> None:
         """Charge the damage that a request shows to the last trial whose faults had an effect, if there is one."""
         last = self._last_history
-        self._damaged_request = name
-        self._shared_runs.suspect_all()
+        self._shared_runs.note_damage(name)
         if last is None:
             return
         self._known_results.forget(last.trial)
@@ -578,8 +577,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
         return revisions
 
     def take_suspects(self) -> Sequence[Trial]:
-        suspects = self._shared_runs.new_suspects
-        self._shared_runs.new_suspects = []
+        suspects = self._shared_runs.take_suspects()
         for trial in suspects:
             self._known_results.forget(trial)
         return suspects
@@ -658,6 +656,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
             self._background.note_finding(history.recovery.deviations)
         if check.judges_aftermath and (not history.recovery.is_complete or _has_stopped_work(history)):
             self._schedule.postpone_similar(history.trial)
+            self._shared_runs.note_culprit()
             if history.recovery.exit_code is None and not history.recovery.is_complete:
                 self._health.fatal_dependencies.add(history.trial.dependency)
 

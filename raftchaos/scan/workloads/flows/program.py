@@ -123,6 +123,10 @@ class ProgramRequest:
         outcome, _ = await self._exchange(timeout)
         return outcome
 
+    def forget_response(self) -> None:
+        self.outcome = Outcome(OutcomeKind.NO_RESPONSE)
+        self.response = None
+
     def answer(self, *, hides_failure: bool) -> None:
         if hides_failure and not self.outcome.is_good and self._baseline is not None:
             self.response = self._baseline.last_good_response or self.response

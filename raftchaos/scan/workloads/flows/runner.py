@@ -4,7 +4,7 @@ A flow waits for the response to each request. The runner pauses it by keeping a
 
     set_up      passes the earlier requests on, and keeps the step's own request back
     send        sends that request, and keeps its response back
-    take_back   forgets a failed send, so that the same request can be sent again
+    take_back   forgets the send, so that the same request can be sent again
     tear_down   hands the response over, and passes the remaining requests on
 
 So the earlier steps and their later work are over before a fault is injected, and the later steps begin after it is
@@ -52,6 +52,9 @@ class PendingRequest(Protocol):
 
     async def send_copy(self, timeout: float) -> Outcome:
         """Send the same request independently of the flow. Several copies may be in progress at once."""
+
+    def forget_response(self) -> None:
+        """Drop the kept response, so that the flow gets that of a later send."""
 
     def answer(self, *, hides_failure: bool) -> None:
         """Let the flow go on with the kept response, or with that of an earlier run in place of a failure."""
@@ -144,9 +147,14 @@ class FlowRunner:
             return position > self._pending.position
         return now() - self._paused_at < self._pause_limits.get(flow, _MIN_PAUSE_SECONDS)
 
+    def waits_with(self, request: PendingRequest | None) -> bool:
+        """Return whether the flow waits with a request that has not been sent."""
+        return request is not None and request is self._pending and self._outcome is None
+
     def take_back(self) -> None:
-        """Forget the sends of the request at which the flow waits, none of which was good."""
+        """Forget the sends of the request at which the flow waits."""
         if self._pending is not None:
+            self._pending.forget_response()
             self._sent_positions.discard(self._pending.position)
             self._outcome = None
 
@@ -255,6 +263,10 @@ class StepRequest:
     def is_ahead(self) -> bool:
         return self._runner.is_ahead(self._flow, self.position)
 
+    @property
+    def is_waiting(self) -> bool:
+        return self._runner.waits_with(self._pending)
+
     def take_back(self) -> None:
         self._runner.take_back()
 
@@ -313,14 +325,14 @@ class StandaloneStep:
         self.writes = step.writes
         self.is_webhook = step.is_webhook
         self.has_delivery_id = step.has_delivery_id
-        self._step = step
+        self.step = step
         self._request = request
         self._has_failed = False
 
     async def prepare(self) -> None:
         """Take the request from a new run if the old one has failed, since its session may have ended."""
         if self._has_failed:
-            self._request = await self._step.record_request() or self._request
+            self._request = await self.step.record_request() or self._request
             self._has_failed = False
 
     async def send(self, timeout: float) -> Outcome:
@@ -330,4 +342,4 @@ class StandaloneStep:
 
     async def identical_copies(self, on_response: ResponseListener) -> IdenticalCopies:
         """Return the step of a new run, whose data no earlier send has touched."""
-        return await self._step.identical_copies(on_response)
+        return await self.step.identical_copies(on_response)

@@ -96,6 +96,9 @@ class _SequenceStep:
     async def send_copy(self, timeout: float) -> Outcome:
         return await self._sequence.send_step(self._before_request.copy(), self.position, timeout)
 
+    def forget_response(self) -> None:
+        self.outcome = Outcome(OutcomeKind.NO_RESPONSE)
+
     def answer(self, *, hides_failure: bool) -> None:
         """Let the pass go on after a failure that is to be hidden, unless later steps need values from the response."""
         self.is_failure_hidden = hides_failure and not self._sequence.declared.steps[self.position].capture

@@ -156,7 +156,7 @@ async def test_the_timeline_of_a_race_shows_the_order_of_both_copies(shop: Simul
 async def test_independent_races_of_a_request_each_get_a_finding(shop: SimulatedShop) -> None:
     result = await shop.scan("deposit_and_join", ["race_condition"])
 
-    assert [finding.damage.tables for finding in result.findings] == [("accounts",), ("members",)]
+    assert sorted(finding.damage.tables for finding in result.findings) == [("accounts",), ("members",)]
 
 
 @pytest.mark.simulation
