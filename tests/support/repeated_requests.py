@@ -12,8 +12,7 @@ from raftchaos.scan.checks import race_condition, transaction_conflict, unsafe_r
 from raftchaos.scan.checks.framework.check import Check, Judgment, Weakness
 from raftchaos.scan.history.anomalies import AnomalyKind
 from raftchaos.scan.history.baseline import Baseline, SerialRun
-from raftchaos.scan.history.copies import Hold, SecondCopy
-from raftchaos.scan.history.requests import History, Response
+from raftchaos.scan.history.requests import History, Hold, Response, SecondCopy
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import Background
 from raftchaos.scan.model.trials import Trial

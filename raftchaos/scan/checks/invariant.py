@@ -12,10 +12,10 @@ from typing import Final
 
 from raftchaos.common.records.record import Record
 from raftchaos.scan.checks.framework.check import Check, DeploymentCheck, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.history.aftermath import NO_INVARIANT, Verification
 from raftchaos.scan.history.deployments import DeploymentHistory
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import may_write
-from raftchaos.scan.history.verification import NO_INVARIANT, Verification
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.model.outcomes import Outcome

@@ -31,9 +31,9 @@ from raftchaos.scan.checks.framework.repetition_wording import (
 from raftchaos.scan.history.anomalies import Anomaly, AnomalyKind, Comparison, certain, doubted
 from raftchaos.scan.history.baseline import route_of
 from raftchaos.scan.history.classifier import words_of
-from raftchaos.scan.history.copies import SecondCopy, is_server_error
 from raftchaos.scan.history.effects import count_calls
 from raftchaos.scan.history.essential_writes import essential_writes
+from raftchaos.scan.history.requests import SecondCopy, is_server_error
 from raftchaos.scan.history.stale_reads import StaleRead, find_stale_reads
 from raftchaos.scan.history.totals import Measure
 from raftchaos.scan.history.transactions import DATA_KINDS, may_write, split_transactions

@@ -15,7 +15,7 @@ from raftchaos.scan.checks.framework.check import Judgment
 from raftchaos.scan.checks.framework.repetition_check import RepetitionAnomalies, note_on, repetition_check, weakness_of
 from raftchaos.scan.checks.framework.repetition_wording import describe_anomalies, repeated_action
 from raftchaos.scan.history.anomalies import Comparison, certain, doubted
-from raftchaos.scan.history.copies import is_server_error
+from raftchaos.scan.history.requests import is_server_error
 from raftchaos.scan.history.totals import Measure, Quantity
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import NotTested

@@ -34,8 +34,8 @@ from raftchaos.scan.checks.framework.repetition_wording import (
 from raftchaos.scan.history.anomalies import AnomalyKind, Comparison, certain, doubted
 from raftchaos.scan.history.baseline import MAX_LEASE_SECONDS
 from raftchaos.scan.history.classifier import sets_deadline
-from raftchaos.scan.history.copies import is_accepted, is_temporary_failure
 from raftchaos.scan.history.effects import Effects
+from raftchaos.scan.history.requests import is_accepted, is_temporary_failure
 from raftchaos.scan.history.totals import Measure, TotalEffect
 from raftchaos.scan.history.writes import resource_of
 from raftchaos.scan.model import harms

@@ -13,9 +13,8 @@ from msgspec.structs import replace
 from raftchaos.experiments.results.finding_details import TimelineEvent
 from raftchaos.proxy.results.calls import Call, CallKind
 from raftchaos.scan.evidence.timeline import call_event, response_text, with_counts
-from raftchaos.scan.history.copies import SecondCopy
 from raftchaos.scan.history.later_work import LaterWork
-from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.requests import History, SecondCopy
 from raftchaos.scan.history.transactions import returns_data, split_transactions
 from raftchaos.scan.history.writes import resource_of
 from raftchaos.scan.model.profiles import RequestProfile, call_key

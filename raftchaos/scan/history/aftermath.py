@@ -4,9 +4,22 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from enum import StrEnum
+from typing import Final
 
 from raftchaos.common.records.record import Finite, Record, Text, Texts
-from raftchaos.scan.model.outcomes import Outcome
+from raftchaos.scan.model.cases import GapKind, NotApplicable, NotTested
+from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
+
+NO_INVARIANT: Final = NotApplicable("no_invariant", "the scan has no `--verify`")
+ALREADY_BROKEN: Final = NotTested(
+    "already_broken",
+    "`--verify` was already failing. Fix its finding, restore the data, and scan again",
+    GapKind.UNTESTED,
+)
+_NOT_VERIFIED: Final = NotTested(
+    "not_verified", "`--verify` timed out, was refused, or could not be run", GapKind.UNTESTED
+)
+_NO_VERDICT: Final = (OutcomeKind.NO_RESPONSE, OutcomeKind.NO_CONNECTION, OutcomeKind.EXCEPTION)
 
 
 class CallOrigin(StrEnum):
@@ -67,3 +80,17 @@ class RepeatedFailures:
     """How many more connections to the dependency were open afterwards."""
     is_exhaustive: bool
     """Whether the call failed as often as planned, or until the service stopped making it."""
+
+
+class Verification(Record, frozen=True):
+    """The outcomes of `--verify`, with which users check an invariant of their own data, before and after a trial."""
+
+    before: Outcome
+    after: Outcome
+
+    @property
+    def gap(self) -> NotTested | None:
+        """The reason why a failure cannot be charged to the trial, or None."""
+        if self.after.is_rate_limited or self.after.kind in _NO_VERDICT:
+            return _NOT_VERIFIED
+        return None if self.before.is_good or self.after.is_good else ALREADY_BROKEN

@@ -1,18 +1,20 @@
-"""The history of a trial in which a request is sent."""
+"""The history of a trial in which a request is sent. If it is sent more than once, each send is a *copy*."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from enum import Enum, auto
 from http import HTTPStatus
+from typing import Final
 
 from raftchaos.proxy.results.calls import Call
-from raftchaos.scan.history.aftermath import CallOrigin, Deviations, RepeatedFailures, WrongResponse
-from raftchaos.scan.history.copies import Hold
-from raftchaos.scan.history.verification import Verification
+from raftchaos.scan.history.aftermath import CallOrigin, Deviations, RepeatedFailures, Verification, WrongResponse
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.model.content import Content
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.trials import Trial
+
+_BUSY_STATUSES: Final = (HTTPStatus.CONFLICT, HTTPStatus.LOCKED, HTTPStatus.TOO_EARLY, HTTPStatus.TOO_MANY_REQUESTS)
 
 
 @dataclass(frozen=True)
@@ -23,6 +25,39 @@ class Response:
     outcome: Outcome
     seconds: float
     sent_at: float = 0.0
+
+
+class SecondCopy(Enum):
+    """The state of the second copy of a race at the time when the first one was released."""
+
+    ENDED = auto()
+    WAITING = auto()
+    """It had made calls and then stopped, as at a lock that the first copy held."""
+    NOT_STARTED = auto()
+    """It had made no call, as in a service that handles one request at a time."""
+
+
+@dataclass(frozen=True)
+class Hold:
+    """The end of the time for which the first copy was kept from making a call."""
+
+    released_at: float
+    second_copy: SecondCopy | None = None
+
+
+def is_accepted(outcome: Outcome) -> bool:
+    """Return whether a response gives its client no reason to send the request again."""
+    return outcome.is_good or outcome.status == HTTPStatus.ACCEPTED
+
+
+def is_server_error(outcome: Outcome) -> bool:
+    """Return whether a request got a status of the class 5xx, or none at all."""
+    return outcome.status is None or outcome.status >= HTTPStatus.INTERNAL_SERVER_ERROR
+
+
+def is_temporary_failure(outcome: Outcome) -> bool:
+    """Return whether a client may expect another result if it waits, and then tries again."""
+    return is_server_error(outcome) or outcome.status in _BUSY_STATUSES
 
 
 @dataclass(frozen=True)

@@ -11,9 +11,8 @@ from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.history.anomalies import Comparison
 from raftchaos.scan.history.baseline import Baseline, SerialRun
 from raftchaos.scan.history.classifier import Classifier
-from raftchaos.scan.history.copies import is_accepted
 from raftchaos.scan.history.effects import left_behind, with_effect, with_known_writes
-from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.requests import History, is_accepted
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import (
     SETUP_KINDS,

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from raftchaos.experiments.results.finding_details import TimelineEvent
 from raftchaos.scan.checks.framework.check import DeploymentCheck, Judgment, Weakness
 from raftchaos.scan.evidence.timeline import normal_timeline
+from raftchaos.scan.history.aftermath import Verification
 from raftchaos.scan.history.deployments import (
     DeploymentEvent,
     DeploymentHistory,
@@ -17,7 +18,6 @@ from raftchaos.scan.history.deployments import (
     RestartHistory,
     StopHistory,
 )
-from raftchaos.scan.history.verification import Verification
 from raftchaos.scan.model.cases import Exemption, Gap, GapKind, NotTested, ScanStopped, Site
 from raftchaos.scan.planning.deployments import plan_trials
 from raftchaos.scan.planning.shards import ShardAssignment

@@ -10,12 +10,12 @@ from typing import Final
 
 from raftchaos.proxy.calls.writes import HIDDEN_NAME
 from raftchaos.scan.checks.framework.check import Check, DeploymentCheck, JobCheck, Judgment, Weakness
+from raftchaos.scan.history.aftermath import NO_INVARIANT
 from raftchaos.scan.history.classifier import Classifier, tables_written_by
 from raftchaos.scan.history.deployments import DeploymentHistory
 from raftchaos.scan.history.jobs import WorkerTrialResult
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import may_write
-from raftchaos.scan.history.verification import NO_INVARIANT
 from raftchaos.scan.model.cases import Exemption, NotApplicable, NotTested, Site
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.settings import WorkerSettings

@@ -12,8 +12,7 @@ from typing import Final
 
 from raftchaos.common.records.record import pack
 from raftchaos.scan.history.baseline import MIN_SERIAL_RUNS
-from raftchaos.scan.history.copies import SecondCopy, is_accepted
-from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.requests import History, SecondCopy, is_accepted
 from raftchaos.scan.history.writes import stored_writes
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.model.trials import Procedure, Trial

@@ -20,7 +20,7 @@ from raftchaos.scan.engine.coverage import fingerprint
 from raftchaos.scan.evidence.copies_timeline import copies_timeline
 from raftchaos.scan.history.anomalies import AnomalyKind
 from raftchaos.scan.history.baseline import Baseline
-from raftchaos.scan.history.copies import Hold, SecondCopy
+from raftchaos.scan.history.requests import Hold, SecondCopy
 from raftchaos.scan.history.totals import Measure, Quantity
 from raftchaos.scan.inputs.declared_requests import has_delivery_id
 from raftchaos.scan.model.cases import NotTested
