@@ -66,13 +66,13 @@ class EffectComparison:
         After a forged reply, such as a miss, a service may rightly do less, unless that has only come from a cache.
         """
         trial = self.history.trial
+        if not trial.traces_one_send:
+            has_later_work = any(write.seconds_after_response is not None for write in self.profile.effect)
+            is_alone = trial.procedure in (Procedure.SEND, Procedure.KEEP_SENDING) and not has_later_work
+            return is_alone and self.history.has_all_calls and bool(self.history.trace)
         further_calls = [call for call in self.history.calls if not self.profile.distinct_call(call)]
         reads_source = any(call.kind is CallKind.READ and call.proxy != trial.dependency for call in further_calls)
         is_real = not trial.only_for or trial.context or (reads_source and any(map(self._is_refill, further_calls)))
-        if not trial.traces_one_send:
-            has_later_work = any(write.seconds_after_response is not None for write in self.profile.effect)
-            sends_in_turn = trial.procedure in (Procedure.SEND, Procedure.KEEP_SENDING)
-            is_real = self.history.trace and sends_in_turn and not has_later_work
         return self.history.has_all_calls and bool(is_real)
 
     def _is_refill(self, call: Call) -> bool:
@@ -132,7 +132,8 @@ class EffectComparison:
             if repeat is None or surplus <= 0:
                 continue
             if write in unconfirmed:
-                is_certain = not self._replaces(write, repeat) and not _may_have_same_key(write, repeat)
+                has_unknown_key = write.is_idempotent and _has_same_key(write, repeat) is None
+                is_certain = not (has_unknown_key or self._replaces(write, repeat))
                 yield Repetition(write, 1 + surplus, is_acknowledged=False, is_certain=is_certain)
             elif not is_job(write) or repeat.started_at < self.history.responded_at:  # A worker queues its retries.
                 is_alike = repeat.destinations == write.destinations and self._starts_over(repeat)
@@ -177,22 +178,19 @@ def may_add_row(write: Call) -> bool:
     return traits_of(write.protocol).is_database and write.rows_changed != 0 and not only_changes_rows
 
 
-def _keys_of(write: Call) -> list[str]:
-    """Return the digest of the row of each change, which is "" if unknown. In MongoDB, an ID alone selects it."""
-    ids = [test.digest for test in write.conditions if test.column == "_id" and test.digest]
-    return [ids[0] if ids and change.row_digest else change.row_digest for change in write.changes] or [""]
-
-
-def _has_same_key(write: Call, other: Call) -> bool:
-    is_known_upsert = may_add_row(write) and all(_keys_of(write))
-    return write.digest == other.digest or (is_known_upsert and _keys_of(write) == _keys_of(other))
-
-
-def _may_have_same_key(write: Call, repeat: Call) -> bool:
-    """Return whether neither its key nor its count shows that an upsert with new content has added another row."""
-    has_inserted = bool(repeat.rows_changed) and [each.operation for each in repeat.changes] == [WriteOperation.INSERT]
-    has_new_key = len(repeat.changes) == 1 and all(_keys_of(write) + _keys_of(repeat))
-    return bool(write.is_idempotent) and may_add_row(write) and not (has_inserted or has_new_key)
+def _has_same_key(write: Call, repeat: Call) -> bool | None:
+    """Return whether two attempts at an idempotent write concern the same row, or None if the trace does not show."""
+    if write.digest == repeat.digest or not may_add_row(write):
+        return write.digest == repeat.digest
+    if len(write.changes) != 1 or len(repeat.changes) != 1:
+        return None
+    if repeat.rows_changed and repeat.changes[0].is_conditional:
+        return False
+    keys = {  # In MongoDB, an ID alone selects the document.
+        next((test.digest for test in each.conditions if test.column == "_id"), each.changes[0].row_digest)
+        for each in (write, repeat)
+    }
+    return len(keys) == 1 if all(keys) and write.changes[0].row_digest else None  # A batch has no single key.
 
 
 def _is_mark(call: Call) -> bool:
