@@ -91,7 +91,7 @@ def upsert_service() -> Handler:
 
     upsert = "INSERT INTO purchases (id, state) VALUES (%s, %s) ON CONFLICT (id) DO UPDATE SET state = excluded.state"
     merge = (
-        "MERGE INTO outbox USING (VALUES (%s)) AS new (id) ON outbox.id = new.id "
+        "MERGE INTO purchases USING (VALUES (%s)) AS new (id) ON purchases.id = new.id "
         "WHEN NOT MATCHED THEN INSERT (id) VALUES (new.id)"
     )
 
