@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import dataclasses
+
 import pytest
 from msgspec.structs import replace
 
@@ -10,6 +12,7 @@ from raftchaos.scan.checks import partial_write
 from raftchaos.scan.history.effects import left_behind, names_of
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, Site
+from raftchaos.scan.model.trials import Preparation
 from raftchaos.scan.results.scan_result import Leftover
 from raftchaos.scan.wording.coverage import _describe_leftover
 from tests.support.scan_traces import (
@@ -47,6 +50,12 @@ BROKEN = sql_transaction("INSERT debits", call("postgresql", "INSERT credits", *
 def test_what_is_committed_after_a_reset(retry, outcome, expected):
     history = interrupted(TRANSFER, BROKEN + sql_transaction(*retry, "COMMIT", connection=2), outcome)
     assert judged(partial_write.CHECK, TRANSFER, history) == expected
+
+
+def test_a_write_during_a_reconnect_may_be_that_of_an_earlier_send():
+    history = interrupted(TRANSFER, BROKEN + sql_transaction(*WRITES[1:], "COMMIT", connection=2), good())
+    trial = dataclasses.replace(history.trial, preparation=Preparation.RECONNECT)
+    assert judged(partial_write.CHECK, TRANSFER, dataclasses.replace(history, trial=trial)) is None
 
 
 @pytest.mark.parametrize(("protocol", "is_partial"), [(CallProtocol.MYSQL, True), (CallProtocol.POSTGRESQL, False)])
