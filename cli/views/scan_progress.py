@@ -90,6 +90,7 @@ class ScanDisplay:
         self._last_line_at = clock()
         self._ends_with_blank_line = False
         self._restart_reasons: set[str] = set()
+        self._has_met_rate_limit = False
 
     @contextmanager
     def running(self) -> Iterator[None]:
@@ -153,6 +154,14 @@ class ScanDisplay:
                 if self._findings.verbose or reason not in self._restart_reasons:
                     self._restart_reasons.add(reason)
                     self.print_line(one_line(f"Restarting the service, because {reason}."))
+            case progress.RateLimitReached(request, seconds):
+                self._activity = f"Waiting {format_duration(seconds)}, because {request} got status 429"
+                if self._findings.verbose or not self._has_met_rate_limit:
+                    self.print_line(one_line(f"{self._activity}. A higher rate limit makes the scan faster."))
+                self._has_met_rate_limit = True
+            case progress.FlowFinishing(seconds):
+                self._trial = None
+                self._set_status("Finishing", f"The flow gets up to {format_duration(seconds)} to clean up")
             case _:
                 assert_never(event)
 

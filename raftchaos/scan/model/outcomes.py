@@ -8,7 +8,7 @@ from http import HTTPStatus
 
 from msgspec.structs import replace
 
-from raftchaos.common.records.record import Integer, Record, Text
+from raftchaos.common.records.record import Finite, Integer, Record, Text
 from raftchaos.scan.model.content import Content
 
 
@@ -53,6 +53,8 @@ class Outcome(Record, frozen=True, dict=True):
     lacks_content: bool = False
     """Whether a good response lacks something that all responses without faults had."""
     client_failure: ClientFailure | None = None
+    retry_after_seconds: Finite | None = None
+    """The pause that a response with an unexpected status has asked for."""
 
     @property
     def is_good(self) -> bool:

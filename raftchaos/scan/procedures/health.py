@@ -103,6 +103,7 @@ class Health:
 
     def note_faults(self, trial: Trial) -> None:
         """Record that the faults of a trial are about to be injected."""
+        self._tracer.rate_limit.is_only_remedy = not self._may_restart
         if not self._is_batch_job:  # Each of its runs is a new process, with closed circuit breakers.
             self._may_have_opened_breaker |= trial.stage is not Stage.SINGLE_FAILURE
         for profile in self._knowledge.working_profiles:
@@ -137,8 +138,7 @@ class Health:
         profile = self._knowledge.profiles[name]
         is_slow = recovery.seconds > self._knowledge.settings.recovery_seconds and not recovery.skips_dependency
         may_be_long_flow = not profile.is_concurrent and not recovery.failed_requests
-        is_excused = self._may_have_opened_breaker and recovery.is_complete
-        return is_slow and is_excused and not may_be_long_flow and not recovery.is_rate_limited
+        return is_slow and self._may_have_opened_breaker and recovery.is_complete and not may_be_long_flow
 
     async def find_damage(self, names: Iterable[str]) -> tuple[str, Recovery] | None:
         """Return the first of these requests that the faults of other requests have left broken, if any."""
@@ -195,6 +195,7 @@ class Health:
             raise ScanStopped(self._why_broken())
         self.needed_restarts.append(reason)
         self._on_event(ServiceRestarting(reason))
+        self._tracer.rate_limit.is_only_remedy = True
         await self.restart()
         await self.wait_for_start(dict.fromkeys([*requests_without_later_work(reason.deviations), *names]))
 
@@ -314,6 +315,8 @@ class Health:
         skipped_work = Deviations()
         pauses = Backoff(_FIRST_PAUSE_SECONDS, _MAX_PAUSE_SECONDS)
         started_at = now()
+        clock = self._tracer.rate_limit.clock
+        start = clock()
         failures = 0
         last_failure: Outcome | None = None
         streak = 0
@@ -321,7 +324,7 @@ class Health:
         deviations = Deviations()
         while (exit_code := self.exit_code()) is None:
             sent_at = now()
-            outcome = await self._send(profile, max(started_at + limit - now(), profile.response_timeout_seconds))
+            outcome = await self._send(profile, max(start + limit - clock(), profile.response_timeout_seconds))
             content = outcome.content
             if outcome.is_good:
                 streak += 1
@@ -340,7 +343,7 @@ class Health:
             # Only an outcome that would be a finding is worth the long wait for a circuit breaker.
             deviations = skipped_work or self._missing_connections(profile, unused, started_at, outcome)
             wait = limit if deviations or not streak else min(limit, self._knowledge.settings.recovery_seconds)
-            if has_recovered or (now() - started_at >= wait and is_unusual):
+            if has_recovered or (clock() - start >= wait and is_unusual):
                 break
             if not streak and failures in _FAILURES_BEFORE_LOGIN:
                 await self._requests[name].prepare()
@@ -352,14 +355,14 @@ class Health:
         is_changed = deviations and streak and exit_code is None
         calls = profile.own_calls(self._tracer.calls_since(started_at), self._knowledge.background)
         recovery = Recovery(
-            seconds=now() - started_at,
+            seconds=clock() - start,
             failed_requests=failures,
             last_failure=last_failure,
             succeeds=streak > 0,
             exit_code=exit_code,
             content=content,
             skips_dependency=bool(unused),
-            deviations=structs.replace(deviations, waited_seconds=now() - started_at) if is_changed else Deviations(),
+            deviations=structs.replace(deviations, waited_seconds=clock() - start) if is_changed else Deviations(),
             called_dependencies=frozenset(call.proxy for call in calls),
         )
         self._bypassed.update((name, dependency) for dependency in unused)

@@ -23,7 +23,7 @@ from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.procedures.in_flight import Send, Sends
+from raftchaos.scan.procedures.in_flight import Send, Sends, wait_for_rate_limit
 from raftchaos.scan.procedures.request import ScanRequest
 from raftchaos.scan.proxies.tracer import Tracer
 
@@ -88,6 +88,9 @@ class HeldCalls:
             # Nothing can block the first launch, so it gets as much time as a request may take.
             full_wait = self._knowledge.settings.timeout_seconds + 2 * profile.seconds
             launch = await self._launch(trial, self._reaction_seconds(trial) if self._launches else full_wait)
+            while not self._launches and await self._has_waited_for_rate_limit(launch):
+                await self._tracer.revert(launch.faults)
+                launch = await self._launch(trial, full_wait)
             if self._held_call(launch) is not None:
                 self._launches.append(launch)
                 continue
@@ -98,6 +101,10 @@ class HeldCalls:
             else:
                 response = launch.send.response()
                 self.histories[trial.key] = History(trial, response.outcome, response.seconds, took_effect=False)
+
+    async def _has_waited_for_rate_limit(self, launch: _Launch) -> bool:
+        request = self._requests[launch.trial.request]
+        return await wait_for_rate_limit(request, launch.send.response().outcome, launch.send.sent_at, self._tracer)
 
     async def _launch_repetitions(self) -> None:
         """Launch the waiting trials again. A repetition that is blocked stays, since it waits for the same reason."""

@@ -103,10 +103,29 @@ async def _while_tracing(work: Coroutine[None, None, _Result], tracer: Tracer) -
     return task.result()
 
 
+async def wait_for_rate_limit(request: ScanRequest, outcome: Outcome, sent_at: float, tracer: Tracer) -> bool:
+    """Wait if a send has got status 429 without meeting a fault, and return whether to send it again."""
+    if outcome.is_rate_limited:
+        await tracer.refresh()
+        if any(call.fault_ids for call in tracer.calls_since(sent_at)):
+            return False
+    has_waited = await _while_tracing(tracer.rate_limit.wait(request.name, outcome), tracer)
+    if has_waited and isinstance(request, FlowStep):
+        request.take_back()
+    return has_waited
+
+
 async def send_once(tracer: Tracer, request: ScanRequest, timeout: float) -> Response:
     """Set up and send a request, and read the trace until it has ended, or has given up after `timeout` seconds."""
     await run_earlier_steps(request, tracer)
+    return await send_until_admitted(tracer, request, timeout)
+
+
+async def send_until_admitted(tracer: Tracer, request: ScanRequest, timeout: float) -> Response:
+    """Send a request that is set up, and again for as long as a rate limit refuses it. Return the last response."""
     async with Sends(tracer) as sends:
-        send = sends.start(request, timeout)
-        await sends.wait([send], math.inf)
-    return send.response()
+        while True:
+            send = sends.start(request, timeout)
+            await sends.wait([send], math.inf)
+            if not await wait_for_rate_limit(request, send.response().outcome, send.sent_at, tracer):
+                return send.response()

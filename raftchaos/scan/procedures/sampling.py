@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import math
 import random
 from collections.abc import Callable, Sequence
 from http import HTTPStatus
@@ -15,7 +14,7 @@ from raftchaos.scan.history.essential_writes import is_live_notification
 from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.writes import may_manage_queue, stored_writes
 from raftchaos.scan.model.profiles import CallKey, RequestKind, Sample, call_key
-from raftchaos.scan.procedures.in_flight import Sends, run_earlier_steps
+from raftchaos.scan.procedures.in_flight import run_earlier_steps, send_until_admitted
 from raftchaos.scan.procedures.request import ScanRequest
 from raftchaos.scan.proxies.tracer import Tracer, now
 
@@ -64,21 +63,21 @@ class Sampler:
         await tracer.look_for(request.unique_values)
         await tracer.refresh()
         tracer.forget()
-        async with Sends(tracer) as sends:
-            send = sends.start(request, timeout)
-            await sends.wait([send], math.inf)
-        response = send.response()
-        responded_at = send.sent_at + response.seconds
+        response = await send_until_admitted(tracer, request, timeout)
+        responded_at = response.sent_at + response.seconds
         await tracer.wait_for_later_work()
         await tracer.watch(LINGER_SECONDS)
         if request.writes and response.outcome.is_good and request.name not in tracer.expected_work.usual:
             has_message = any(
-                call.is_message and call_key(call) not in self._idle_keys for call in tracer.calls_since(send.sent_at)
+                call.is_message and call_key(call) not in self._idle_keys
+                for call in tracer.calls_since(response.sent_at)
             )
             is_promise = has_message or response.outcome.status == HTTPStatus.ACCEPTED
             quiet_seconds = _QUIET_AFTER_PROMISE_SECONDS if is_promise else _QUIET_SECONDS
             await self._wait_until_quiet(responded_at, self._own_calls, quiet_seconds, _MAX_WORK_SECONDS)
-        sample = Sample(response.outcome, send.sent_at, responded_at, now(), tuple(tracer.calls_since(send.sent_at)))
+        sample = Sample(
+            response.outcome, response.sent_at, responded_at, now(), tuple(tracer.calls_since(response.sent_at))
+        )
         if request.kind is RequestKind.BATCH_JOB or not request.writes or not learns:
             return sample
         return sample.until(responded_at + self._learn_later_work(request.name, sample).seconds + LINGER_SECONDS)

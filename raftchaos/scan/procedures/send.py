@@ -32,7 +32,15 @@ from raftchaos.scan.procedures.cached_responses import CachedResponses
 from raftchaos.scan.procedures.health import Health
 from raftchaos.scan.procedures.hold import HeldCalls
 from raftchaos.scan.procedures.idle import IdleService
-from raftchaos.scan.procedures.in_flight import Send, Sends, run_earlier_steps, send_once, tear_down_flows
+from raftchaos.scan.procedures.in_flight import (
+    Send,
+    Sends,
+    run_earlier_steps,
+    send_once,
+    send_until_admitted,
+    tear_down_flows,
+    wait_for_rate_limit,
+)
 from raftchaos.scan.procedures.learn import WarmUp
 from raftchaos.scan.procedures.repeated_failures import fail_repeatedly
 from raftchaos.scan.procedures.repetition import Repetition
@@ -72,6 +80,8 @@ class TrialRunner:
         self._saturation = Saturation(tracer, knowledge)
         self.idle_service = IdleService(tracer, health, knowledge)
         self._burst_count = 0
+        self._refusing_requests: set[str] = set()
+        """The requests that react to a copy or to a fault with status 429, even after a wait."""
         self._filled_pools: set[str] = set()
         """The dependencies that have had an outage while their connection pools were full."""
 
@@ -107,7 +117,38 @@ class TrialRunner:
         return await self.run(control)
 
     async def attempt(self, trial: Trial, grace_seconds: float = 0.0) -> History:
-        """Carry out a trial whose earlier steps have run, and revert its faults. Its flow stays paused."""
+        """Carry out a trial whose earlier steps have run, and revert its faults. Its flow stays paused.
+
+        An attempt that a rate limit has refused does not count. If status 429 may also be the service's reaction to
+        the trial, as in a second copy, it counts once it has come again after a wait.
+        """
+        history = await self._attempt(trial, grace_seconds)
+        request = self._requests[trial.request]
+        is_doubtful = False
+        while trial.traces_one_send or trial.is_repetition:
+            if not await wait_for_rate_limit(request, history.outcome, history.sent_at, self._tracer):
+                refusal = self._doubtful_refusal(history)
+                if refusal is not None and is_doubtful:
+                    self._refusing_requests.add(trial.request)
+                if refusal is None or is_doubtful or not await self._tracer.rate_limit.wait(trial.request, refusal):
+                    break
+                is_doubtful = True
+            await self._set_up(trial)
+            await self._tracer.wait_for_later_work()
+            self._tracer.forget()
+            history = await self._attempt(trial, grace_seconds)
+        return history
+
+    def _doubtful_refusal(self, history: History) -> Outcome | None:
+        """Return the status 429 of a later copy, or of a send that has met its fault away from its usual path."""
+        profile = self._knowledge.profiles[history.trial.request]
+        outcomes = [copy.outcome for copy in history.copies[1:]]
+        if history.outcome.is_rate_limited and not follows_path(history, profile, self._knowledge.background):
+            outcomes.append(history.outcome)
+        refusals = (outcome for outcome in outcomes if outcome.is_rate_limited)
+        return None if profile.name in self._refusing_requests else next(refusals, None)
+
+    async def _attempt(self, trial: Trial, grace_seconds: float) -> History:
         if trial.is_repetition:
             history = await self._repeat(trial, grace_seconds)
         elif trial.procedure is Procedure.SATURATE:
@@ -242,8 +283,6 @@ class TrialRunner:
             return
         await self._health.ensure([trial.request])
         await self.send_burst(profile, trial.dependency)
-        # The burst may have run into a rate limit, so the request has to succeed again before its trial.
-        self._health.note_faults(trial)
         self._filled_pools.add(trial.dependency)
 
     async def send_burst(self, profile: RequestProfile, dependency: str) -> Outcome:
@@ -361,34 +400,35 @@ class TrialRunner:
         """
         profile = self._knowledge.profiles[trial.request]
         settings = self._knowledge.settings
+        request = self._requests[trial.request]
         await self._reopen_pool(trial)
-        await self._tracer.look_for(self._requests[trial.request].unique_values)
+        await self._tracer.look_for(request.unique_values)
         earlier_bursts = self._burst_count
         faults = await self._tracer.inject(trial.faults)
         started_at = now()
         spares_new_connections = any(fault.spares_new_connections for fault in faults)
         keeps_old_connection = False
         failed_sends = 0
-        async with Sends(self._tracer) as sends:
-            while True:
-                send = sends.start(self._requests[trial.request], settings.timeout_seconds + profile.seconds)
-                await sends.wait([send], math.inf)
-                outcome = send.response().outcome
-                if outcome.is_good and spares_new_connections:
-                    outcome_on_old = await self._try_old_connections(profile, faults[0], started_at, send)
-                    keeps_old_connection = outcome_on_old is None
-                    outcome = outcome_on_old or outcome
-                if outcome.is_good:
-                    break
-                failed_sends += 1
-                if now() - started_at >= settings.recovery_seconds:
-                    break
-                await self._tracer.watch(_SEND_PAUSE_SECONDS)
-        seconds = now() - started_at
+        clock = self._tracer.rate_limit.clock
+        start = clock()
+        while True:
+            response = await send_until_admitted(self._tracer, request, settings.timeout_seconds + profile.seconds)
+            outcome = response.outcome
+            if outcome.is_good and spares_new_connections:
+                outcome_on_old = await self._try_old_connections(profile, faults[0], started_at, outcome)
+                keeps_old_connection = outcome_on_old is None
+                outcome = outcome_on_old or outcome
+            if outcome.is_good:
+                break
+            failed_sends += 1
+            if clock() - start >= settings.recovery_seconds:
+                break
+            await self._tracer.watch(_SEND_PAUSE_SECONDS)
+        seconds = clock() - start
         await self._tracer.revert_all()
         await self._tracer.watch(grace_seconds)
-        trace = tuple(self._tracer.calls_since(started_at))
-        calls = profile.own_calls(trace, self._knowledge.background)
+        trace = tuple(self._tracer.calls_since(response.sent_at))
+        calls = profile.own_calls(self._tracer.calls_since(started_at), self._knowledge.background)
         took_effect = self._took_effect(trial, faults, started_at)
         if spares_new_connections:  # Avoiding the fault is the correct reaction.
             took_effect = any(call.proxy == trial.dependency for call in calls)
@@ -423,7 +463,7 @@ class TrialRunner:
         await self._tracer.watch(profile.trailing_seconds)
 
     async def _try_old_connections(
-        self, profile: RequestProfile, fault: TrialFault, injected_at: float, good_send: Send
+        self, profile: RequestProfile, fault: TrialFault, injected_at: float, good_outcome: Outcome
     ) -> Outcome | None:
         """Find out whether a send has only succeeded because a fault spares new connections.
 
@@ -451,7 +491,7 @@ class TrialRunner:
 
         is_write_optional = not writes or fault.id in writes[-1].fault_ids
         if is_write_optional or are_old_connections_closed():
-            return good_send.response().outcome
+            return good_outcome
         for _ in range(_MAX_BURSTS if profile.is_concurrent else 0):
             sent_at = now()
             outcome = await self.send_burst(profile, fault.proxy)

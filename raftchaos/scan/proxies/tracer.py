@@ -19,6 +19,7 @@ from raftchaos.scan.history.later_work import ExpectedWork
 from raftchaos.scan.planning.background import BackgroundLog
 from raftchaos.scan.planning.destinations import OWN_ADDRESS
 from raftchaos.scan.proxies.addresses import AddressLog
+from raftchaos.scan.proxies.rate_limit import RateLimit
 from raftchaos.scan.proxies.session import ScanSession
 
 now: Final = SystemClock.boot
@@ -44,7 +45,9 @@ class FallibleSession(Protocol):
 class Tracer:
     """Switches the faults of a session, and accumulates its trace. Its methods raise `ScanEnded` after a halt."""
 
-    def __init__(self, session: ScanSession, address_logs: Collection[AddressLog] = ()) -> None:
+    def __init__(
+        self, session: ScanSession, address_logs: Collection[AddressLog] = (), rate_limit: RateLimit | None = None
+    ) -> None:
         self._session = session
         self._address_logs = address_logs
         self._own_digests: set[str] = set()
@@ -61,6 +64,7 @@ class Tracer:
         self.dropped_calls = 0
         self.background = BackgroundLog()
         self.expected_work = ExpectedWork()
+        self.rate_limit = rate_limit or RateLimit()
         self._open_connections: dict[str, tuple[int, ...]] = {}
 
     async def inject(self, faults: Iterable[TrialFault]) -> list[TrialFault]:

@@ -65,6 +65,21 @@ class ServiceRestarting:
 
 
 @dataclass(frozen=True)
+class RateLimitReached:
+    """A request has got status 429, and the scan waits before it sends it again."""
+
+    request: str
+    seconds: float
+
+
+@dataclass(frozen=True)
+class FlowFinishing:
+    """The scan has ended during a run of a flow, which gets this much time to clean up."""
+
+    max_seconds: float
+
+
+@dataclass(frozen=True)
 class WorkerMeasured:
     """The throughput and the dependencies of a worker are known. No fault has been injected yet."""
 
@@ -81,5 +96,7 @@ ScanEvent = (
     | TrialStarted
     | FindingConfirmed
     | ServiceRestarting
+    | RateLimitReached
+    | FlowFinishing
     | WorkerMeasured
 )

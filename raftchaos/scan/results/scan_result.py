@@ -297,6 +297,8 @@ class ScanResult(Record, frozen=True):
     left_out_services: tuple[LeftOutService, ...] = ()
     restarts: tuple[NeededRestart, ...] = ()
     """The restarts that the scan needed in order to go on, whether or not a finding explains them."""
+    has_unfinished_flow: bool = False
+    """Whether the last run of a flow could not finish its clean-up."""
     trials: Count = 0
     duration_seconds: Finite = 0.0
     missing_seconds: Finite = 0.0

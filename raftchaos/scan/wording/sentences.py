@@ -14,6 +14,7 @@ from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.roles import TableGuess
 from raftchaos.scan.results.scan_result import NeededRestart
 
+UNFINISHED_FLOW: Final = "The last run of a flow did not finish its clean-up, and may have left data behind."
 _METHOD_AND_PATH: Final = re.compile("[A-Z]+ /")
 
 

@@ -37,7 +37,7 @@ from raftchaos.scan.wording.coverage import (
     describe_gaps,
     describe_limits,
 )
-from raftchaos.scan.wording.sentences import describe_damage, format_times, paragraph, request_label
+from raftchaos.scan.wording.sentences import UNFINISHED_FLOW, describe_damage, format_times, paragraph, request_label
 from raftchaos.scan.wording.workers import trial_table
 
 _MAX_LISTED_RESTART_REASONS: Final = 2
@@ -95,6 +95,8 @@ def build_scan_report(
     if shortfall := _describe_shortfall(result, min_coverage):
         summary = paragraph(summary, shortfall if counts.verdict is Verdict.PASSED else "")
         counts = msgspec.structs.replace(counts, is_complete=False)
+    if result.has_unfinished_flow:
+        summary = paragraph(summary, UNFINISHED_FLOW)
     if tolerated_severities:
         summary += f" Findings below the severity {fail_on} do not fail this scan."
     return ScanReport(

@@ -76,6 +76,7 @@ from raftchaos.scan.source_lines.container_inspector import ContainerInspector
 from raftchaos.scan.source_lines.inspector import Inspector
 from raftchaos.scan.source_lines.process_inspector import ProcessInspector
 from raftchaos.scan.targets import ports
+from raftchaos.scan.targets.base import Target
 from raftchaos.scan.targets.compose_service import ComposeService, RelayedSession, ScannedProgram
 from raftchaos.scan.targets.other_clients import find_other_clients
 from raftchaos.scan.targets.process import ScannedCommand, public_name
@@ -220,7 +221,9 @@ class Scan:
             plan = self._plan
             configured = [proxy for proxy in proxies if not proxy.temporary or proxy in selected]
             self._proxies = DependencyProxies(configured, selected, command)
-            self._flows = ServiceFlows(command, self._origins, lambda: self.addresses().values(), plan.settings)
+            self._flows = ServiceFlows(
+                command, self._origins, lambda: self.addresses().values(), plan.settings, on_event
+            )
             await self._flows.open(plan.flows, stack)
             if plan.is_dry_run:
                 await self._prepare(command)
@@ -240,9 +243,7 @@ class Scan:
                 self._requests = RequestWorkload(
                     self._trial_session(session), service, settings, on_event, shard, self._record
                 )
-                result = await self._run_engine(session, self._service_phases(self._requests, on_event))
-                if result.stopped_by is not Gap.CANCELLED:
-                    await self._flows.finish(service.target)
+                result = await self._run_engine(session, self._service_phases(self._requests, on_event), service.target)
                 keeps_log = service.target is not None and bool(result.findings)
             else:
                 assert command is not None, "a worker has a command"
@@ -378,19 +379,26 @@ class Scan:
             secrets += self._flows.secrets
         return secrets
 
-    async def _run_engine(self, session: ScanSession, engine: Engine | ServicePhases) -> ScanResult:
+    async def _run_engine(
+        self, session: ScanSession, engine: Engine | ServicePhases, target: Target | None = None
+    ) -> ScanResult:
         """Run the trials and finish the task. If this is cancelled, the findings so far are stored all the same."""
         trials = asyncio.create_task(engine.run())
         if self._compose is not None:
             self._compose.capture.supervision.failure.add_done_callback(lambda _: engine.cancel())
         try:
             await asyncio.wait([trials])
+            await self._service_flows.finish(target, is_interrupted=trials.result().stopped_by is Gap.CANCELLED)
             result = await self._verify_batch_job(trials.result())
             if not result.is_replay:
                 result = replace(result, left_out_services=await self._find_left_out_services())
         except asyncio.CancelledError:
             engine.cancel()
-            await self._finish(session, await trials)
+            result = await trials
+            try:
+                await self._service_flows.finish(target, is_interrupted=True)
+            finally:  # A second Ctrl-C ends only the clean-up.
+                await self._finish(session, result)
             raise
         return await self._finish(session, result)
 
@@ -423,6 +431,7 @@ class Scan:
             skipped_checks=self._selection.skipped,
             selected_trials=() if self._plan.worker is None else self._plan.worker.settings.selection,
             shard=self._scanned_shard(),
+            has_unfinished_flow=self._service_flows.has_unfinished_run,
         )
         if (
             result.stopped_by in NORMAL_ENDINGS
@@ -510,7 +519,7 @@ class Scan:
         target = None
         if command is not None:
             target = RestartableService(command, declared, flows.origins, self._plan.start_timeout)
-        return Service([*singles, *steps], target, WarmUp(start_seconds, first_sends))
+        return Service([*singles, *steps], target, WarmUp(start_seconds, first_sends), rate_limit=flows.rate_limit)
 
     def _check_webhooks(self) -> None:
         """Raise `UsageError` for a pattern of `--webhook` that names no request."""
@@ -583,7 +592,12 @@ class Scan:
                     self._has_unsent_requests = True
                     await request.prepare()  # The login may show a dependency.
             outcomes = await readiness.warm_up(
-                sent_requests, plan.settings.timeout_seconds, deadline, plan.start_error_seconds, report_error
+                sent_requests,
+                plan.settings.timeout_seconds,
+                deadline,
+                plan.start_error_seconds,
+                report_error,
+                self._service_flows.rate_limit,
             )
         finally:
             notice_timer.cancel()
@@ -626,7 +640,12 @@ class Scan:
                 return list(by_name.values())
             by_name.update((request.name, request) for request in revised)
             sent_requests = [request for request in revised if not (self._plan.is_dry_run and request.writes)]
-            outcomes |= await readiness.warm_up(sent_requests, self._plan.settings.timeout_seconds, time.monotonic())
+            outcomes |= await readiness.warm_up(
+                sent_requests,
+                self._plan.settings.timeout_seconds,
+                time.monotonic(),
+                rate_limit=self._service_flows.rate_limit,
+            )
 
     async def _download_document(self, deadline: float) -> None:
         plan = self._plan

@@ -47,6 +47,7 @@ from raftchaos.scan.procedures.send import TrialRunner
 from raftchaos.scan.procedures.shared_runs import SharedRuns
 from raftchaos.scan.procedures.verify import Verifier
 from raftchaos.scan.proxies.addresses import HasAddresses
+from raftchaos.scan.proxies.rate_limit import RateLimit
 from raftchaos.scan.proxies.session import ScanSession
 from raftchaos.scan.proxies.tracer import Tracer, now
 from raftchaos.scan.results.places import Place
@@ -115,6 +116,7 @@ class Service:
     warm_up: WarmUp = field(default_factory=WarmUp)
     skipped_requests: Sequence[SkippedRequest] = ()
     verifier: Verifier | None = None
+    rate_limit: RateLimit = field(default_factory=RateLimit)
 
 
 def _may_fill_cache(profile: RequestProfile) -> bool:
@@ -163,7 +165,8 @@ class RequestWorkload(Workload[Check, Trial, History]):
         shard: Shard = WHOLE_SCAN,
         on_observation: Callable[[Observation], None] | None = None,
     ) -> None:
-        self.tracer = Tracer(session, {each.addresses for each in service.requests if isinstance(each, HasAddresses)})
+        address_logs = {each.addresses for each in service.requests if isinstance(each, HasAddresses)}
+        self.tracer = Tracer(session, address_logs, service.rate_limit)
         self.has_verification = service.verifier is not None
         self._service = service
         self._requests = {request.name: request for request in service.requests}

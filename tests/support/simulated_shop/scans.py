@@ -20,11 +20,12 @@ from raftchaos.scan.inputs.declared_requests import DeclaredRequest
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.procedures.request import ScanRequest
 from raftchaos.scan.procedures.verify import Verifier
+from raftchaos.scan.proxies.rate_limit import RateLimit
 from raftchaos.scan.recording.entries import Occasion
 from raftchaos.scan.results.replay_id import Replay
 from raftchaos.scan.results.scan_result import Finding, ScanResult
 from raftchaos.scan.workloads.base import AnyHistory
-from raftchaos.scan.workloads.flows.runner import FlowRunner, StepRequest, ignore_response
+from raftchaos.scan.workloads.flows.runner import FlowRunner, StepRequest
 from raftchaos.scan.workloads.flows.sequence import SequenceFlow
 from raftchaos.scan.workloads.http.requests import create_http_requests
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
@@ -89,7 +90,8 @@ class SimulatedShop:
         (request,) = create_http_requests([declared], None, None)
         await request.prepare()
         assert (await request.warm_up(_SETTINGS.timeout_seconds)).is_good
-        runner = FlowRunner(_SETTINGS.timeout_seconds)
+        rate_limit = RateLimit()
+        runner = FlowRunner(_SETTINGS.timeout_seconds, rate_limit)
         requests: Sequence[ScanRequest] = [request]
         if len(steps) > 1:
             sequence = SequenceFlow(request, ())
@@ -97,7 +99,7 @@ class SimulatedShop:
         async with http_server(verify) as address:
             verifier = Verifier(f"http://{address}/", settle_seconds=0.5) if verifies else None
             workload = RequestWorkload(
-                self._dependencies, Service(requests, self.service, verifier=verifier), _SETTINGS
+                self._dependencies, Service(requests, self.service, verifier=verifier, rate_limit=rate_limit), _SETTINGS
             )
             selection = select_checks(Check, only=checks if replay is None else [*checks, replay.check])
             engine = Engine(
@@ -108,7 +110,7 @@ class SimulatedShop:
                 on_history=note_history,
             )
             result = await engine.run()
-        await runner.finish(ignore_response)
+        await runner.clean_up()
         return result
 
 

@@ -21,6 +21,8 @@ class Shop:
     def __init__(self, database: Database, database_address: str, payments: Payments) -> None:
         self.is_repaired = False
         self.has_one_thread = False
+        self.refuse: Callable[[], web.Response | None] = lambda: None
+        """Returns the response of a rate limit, if that refuses the next request."""
         self._database = database
         self._database_address = database_address
         self._payments = payments
@@ -32,6 +34,8 @@ class Shop:
 
     async def respond(self, request: web.BaseRequest) -> web.Response:
         """Run the handler of a request, and note its status in the table `responses`."""
+        if (refusal := self.refuse()) is not None:
+            return refusal
         name = request.query["name"]
         if self._exit_code is None:
             task = self._spawn(self._handle(request.path, name))

@@ -16,7 +16,7 @@ from raftchaos.scan.model.profiles import SETUP_KINDS, CallKey, call_key
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.deployments import call_to_hold
 from raftchaos.scan.procedures.deployment.service import DeployedService
-from raftchaos.scan.procedures.in_flight import Send, Sends
+from raftchaos.scan.procedures.in_flight import Send, Sends, wait_for_rate_limit
 from raftchaos.scan.procedures.shutdown import finish_shutdown
 from raftchaos.scan.proxies.tracer import now
 from raftchaos.scan.targets.base import ServiceTarget
@@ -118,11 +118,15 @@ class StopProcedure:
         hold_seconds = min(hold_seconds, self._hold_limit_seconds or math.inf)
         (fault,) = await tracer.inject([faults.fault_at(call, "blackhole", {})])
         timeout = self._settings.stop_grace_seconds + self._settings.timeout_seconds
-        send = sends.start(self._service.requests[trial.request], timeout)
+        request = self._service.requests[trial.request]
+        send = sends.start(request, timeout)
         is_held = await tracer.wait_until(
             lambda: bool(profile.own_calls(tracer.calls_affected_by(fault), self._knowledge.background)),
             profile.response_timeout_seconds,
         )
+        if await wait_for_rate_limit(request, send.response().outcome, send.sent_at, tracer):
+            await tracer.revert_all()
+            return await self._send_with_held_call(trial, sends, sends_signal=sends_signal)
         release_at = now() + hold_seconds
         # If a poller has made the call, the service must still have time to accept the request.
         await tracer.watch(min(2 * profile.seconds, hold_seconds / 2))

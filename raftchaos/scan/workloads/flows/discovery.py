@@ -14,7 +14,7 @@ from raftchaos.scan.model.outcomes import OutcomeKind
 from raftchaos.scan.wording.sentences import describe_outcome
 from raftchaos.scan.workloads.flows.patterns import RequestPattern, StepCounter, StepKey, common_patterns, display_name
 from raftchaos.scan.workloads.flows.program import ProgramFlow, ProgramRequest, StepBaseline
-from raftchaos.scan.workloads.flows.runner import StepDescription
+from raftchaos.scan.workloads.flows.runner import FlowRunner, StepDescription
 from raftchaos.scan.workloads.http.readiness import GATEWAY_STATUSES
 
 _RETRY_SECONDS: Final = 0.5
@@ -25,7 +25,9 @@ _OWN_DATA_HINT: Final = (
 )
 
 
-async def discover_steps(flow: ProgramFlow, taken_names: Collection[str], timeout: float) -> list[ProgramRequest]:
+async def discover_steps(
+    flow: ProgramFlow, runner: FlowRunner, taken_names: Collection[str], timeout: float
+) -> list[ProgramRequest]:
     """Teach a flow its steps, and return the requests of both runs.
 
     Args:
@@ -37,13 +39,21 @@ async def discover_steps(flow: ProgramFlow, taken_names: Collection[str], timeou
         CaptureUnavailable: Its connections cannot be captured.
     """
     flow.other_request_seconds = timeout
-    first_run = await _run(flow)
+    await runner.run_through(flow)
     give_up_at = time.monotonic() + _STARTING_SECONDS
     while _may_be_starting(flow) and time.monotonic() < give_up_at:
         await asyncio.sleep(_RETRY_SECONDS)
-        first_run = await _run(flow)
+        await runner.run_through(flow)
+    # A flow may test the rate limit. Status 429 is therefore kept from it only once it has failed after one.
+    refusals = {index for index, request in enumerate(flow.requests) if request.outcome.is_rate_limited}
+    has_worked = flow.failure is None and any(request.outcome.is_good for request in flow.requests)
+    flow.usual_refusals = refusals if has_worked else set()
+    if refusals and not has_worked:
+        await runner.run_through(flow)
     _check_first_run(flow)
-    second_run = await _run(flow)
+    first_run = flow.requests
+    await runner.run_through(flow)
+    second_run = flow.requests
     if flow.failure is not None:
         raise _not_repeatable_error(flow, f"in its second run, {flow.failure.detail}; {flow.describe_output()}")
 
@@ -72,12 +82,6 @@ async def discover_steps(flow: ProgramFlow, taken_names: Collection[str], timeou
         )
     )
     return [*first_run, *second_run]
-
-
-async def _run(flow: ProgramFlow) -> list[ProgramRequest]:
-    await flow.begin()
-    await flow.next_request()  # Without known steps, this passes all requests on.
-    return flow.requests
 
 
 def _may_be_starting(flow: ProgramFlow) -> bool:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import shlex
-from collections.abc import Awaitable, Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from functools import partial
 from http import HTTPStatus
 from typing import Final
@@ -32,6 +32,7 @@ from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.untouched import UntouchedReason
 from raftchaos.scan.procedures.learn import Period
 from raftchaos.scan.proxies.addresses import AddressLog
+from raftchaos.scan.proxies.rate_limit import RateLimit
 from raftchaos.scan.proxies.tracer import now
 from raftchaos.scan.secrets.known_secrets import secrets_in_data
 from raftchaos.scan.secrets.redaction import Redactor, assigned_secrets, secrets_in
@@ -41,7 +42,7 @@ from raftchaos.scan.workloads.flows.patterns import RequestPattern, StepCounter,
 from raftchaos.scan.workloads.flows.relay import Relay, RelayedRequest, RelayedResponse, send_request
 from raftchaos.scan.workloads.flows.runner import StepDescription
 from raftchaos.scan.workloads.http.content import UsualContent
-from raftchaos.scan.workloads.http.requests import failure_outcome
+from raftchaos.scan.workloads.http.requests import failure_outcome, retry_after_seconds
 
 _MAX_PAUSE_SECONDS: Final = 120.0
 """How long a program may neither send a request nor end. Playwright and Cypress give up on a page much sooner."""
@@ -56,7 +57,7 @@ _MAX_PARSED_BODY_BYTES: Final = 1024 * 1024
 class StepBaseline:
     """The usual responses to one step, and the values of its previous request."""
 
-    def __init__(self, responses: Collection[RelayedResponse]) -> None:
+    def __init__(self, responses: Sequence[RelayedResponse]) -> None:
         """Take the responses of runs that have succeeded for good ones, whatever their status."""
         self.previous_values: frozenset[str] = frozenset()
         self._checker = ResponseChecker()
@@ -64,12 +65,12 @@ class StepBaseline:
         for response in map(RelayedResponse.decoded, responses):
             self._checker.check(ResponseExpected(status=[response.status]), response, method="")
         self._checker.baseline = self._checker.take_new_shapes()
-        self.last_good_response: RelayedResponse | None = None
+        self.last_good_response = responses[-1] if responses else None
 
     def judge(self, response: RelayedResponse) -> Outcome:
         decoded = response.decoded()
         if failure := self._checker.check(ResponseExpected(), decoded, method=""):
-            return failure_outcome(failure, decoded.status)
+            return failure_outcome(failure, decoded.status, decoded)
         self.last_good_response = response
         return self._usual_content.outcome_of(decoded)
 
@@ -145,12 +146,20 @@ class ProgramRequest:
             self._note_addresses(response.body[:_MAX_PARSED_BODY_BYTES].decode(errors="replace"))
         if self._baseline is not None:
             return self._baseline.judge(response), response
-        kind = OutcomeKind.GOOD if status < HTTPStatus.BAD_REQUEST else OutcomeKind.BAD_STATUS
-        return Outcome(kind, status), response
+        if status < HTTPStatus.BAD_REQUEST:
+            return Outcome(OutcomeKind.GOOD, status), response
+        seconds = retry_after_seconds(response.decoded())
+        return Outcome(OutcomeKind.BAD_STATUS, status, retry_after_seconds=seconds), response
 
-    async def pass_on(self) -> None:
+    async def pass_on(self, turn_seconds: float, rate_limit: RateLimit | None) -> None:
         """Send a request that is no step, and answer it. The end of the run limits the wait."""
-        self.outcome, self.response = await self._exchange(None)
+        while True:
+            sent_at = now()
+            self.outcome, self.response = await self._exchange(None)
+            if rate_limit is None or not await rate_limit.wait(str(self.pattern), self.outcome):
+                break
+        if self.response is not None and now() - sent_at <= turn_seconds:
+            self.period = Period(sent_at, now())
         self.answer(hides_failure=False)
 
 
@@ -162,7 +171,13 @@ class ProgramFlow(LoggedCommand):
         budget_seconds: The time limit of the whole scan. No pause of the program may be longer.
     """
 
-    def __init__(self, command: str, is_service_port: Callable[[int], Awaitable[bool]], budget_seconds: float) -> None:
+    def __init__(
+        self,
+        command: str,
+        is_service_port: Callable[[int], Awaitable[bool]],
+        budget_seconds: float,
+        rate_limit: RateLimit,
+    ) -> None:
         super().__init__(("/bin/sh", "-c", command))
         self.subject = "the flow"
         self.name = _public_name(command)
@@ -176,6 +191,9 @@ class ProgramFlow(LoggedCommand):
         self.other_destinations: dict[str, bool] = {}
         """The first addresses besides the service to which it has connected, each with whether it is a closed port."""
         self.other_request_seconds = _OTHER_REQUEST_SECONDS
+        self.usual_refusals: set[int] | None = None
+        """The indexes of the requests that have got status 429 in a good run, or None before the first one."""
+        self._rate_limit = rate_limit
         self._is_service_port = is_service_port
         self._max_pause_seconds = min(budget_seconds, _MAX_PAUSE_SECONDS)
         self._baselines: dict[StepKey, StepBaseline] = {}
@@ -271,13 +289,12 @@ class ProgramFlow(LoggedCommand):
             if key is not None and key in self._baselines:
                 request.assign(list(self._baselines).index(key), self._baselines[key])
                 return request
-            sent_at = now()
-            passing = asyncio.create_task(request.pass_on())
+            may_expect_refusal = self.usual_refusals is None or len(self.requests) - 1 in self.usual_refusals
+            rate_limit = None if may_expect_refusal else self._rate_limit
+            passing = asyncio.create_task(request.pass_on(self.other_request_seconds, rate_limit))
             self._other_requests.add(passing)
             passing.add_done_callback(self._other_requests.discard)
             await asyncio.wait([passing], timeout=self.other_request_seconds)
-            if request.response is not None:
-                request.period = Period(sent_at, now())
         exit_code = self.exit_code()
         await self.stop()
         if exit_code != 0:

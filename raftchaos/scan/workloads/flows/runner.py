@@ -13,20 +13,24 @@ a standalone request.
 
 If a step has no good response even without faults, a program gets that of an earlier run. This suits the flows that use
 fixed names, and only those are spoiled by what a run leaves behind.
+
+A cancellation stops the caller, but not the flow's move to its next request. So a run can always be continued.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+import asyncio
+from collections.abc import Collection, Coroutine, Sequence
 from dataclasses import dataclass
 from typing import Final, Protocol
 
-from raftchaos.scan.history.requests import Response
+from raftchaos.scan.history.requests import Response, is_server_error
 from raftchaos.scan.model.outcomes import ClientFailure, Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import RequestKind
 from raftchaos.scan.procedures.learn import Period
 from raftchaos.scan.procedures.request import FlowRun, IdenticalCopies, ResponseListener
 from raftchaos.scan.proxies.addresses import AddressLog
+from raftchaos.scan.proxies.rate_limit import RateLimit
 from raftchaos.scan.proxies.tracer import now
 
 _MIN_PAUSE_SECONDS: Final = 3.0
@@ -34,6 +38,10 @@ _MIN_PAUSE_SECONDS: Final = 3.0
 _MAX_PAUSE_SECONDS: Final = 20.0
 _PAUSE_SHARE: Final = 0.75
 """The share of the longest pause that a flow has survived for which it is kept waiting. The rest is for a last send."""
+_RUNS_AFTER_WAIT: Final = 3
+"""How often a run is begun if its client gives up while the scan waits for a rate limit."""
+_CLEAN_UP_PAUSES_SECONDS: Final = (0.0, 0.2, 1.0)
+"""The pause before each attempt at a step of the last run, which may meet what the last trial has broken."""
 
 
 class PendingRequest(Protocol):
@@ -110,32 +118,63 @@ class FlowRunner:
         timeout: The seconds for which a step without faults may wait for its response.
     """
 
-    def __init__(self, timeout: float) -> None:
+    def __init__(self, timeout: float, rate_limit: RateLimit) -> None:
         self._timeout = timeout
+        self._rate_limit = rate_limit
+        self._move: asyncio.Task[None] | None = None
         self._flow: Flow | None = None
         self._pending: PendingRequest | None = None
         self._outcome: Outcome | None = None
         """The outcome of the pending request, or None while it has not been sent."""
+        self._has_met_trial = False
+        """Whether the pending request has been sent as more than an earlier or a later step."""
         self._sent_positions: set[int] = set()
+        self._waited_seconds_before_run = 0.0
+        self._was_cut_off = False
+        """Whether the previous run has failed after a wait for a rate limit, and may have left its data behind."""
         self.run = FlowRun()
         self._paused_at = 0.0
         self._pause_limits: dict[Flow, float] = {}
 
     async def advance_to(self, flow: Flow, position: int, on_response: ResponseListener) -> PendingRequest | None:
         """Run a flow until it waits at a step, and return None if it ends before. A paused run continues if it can."""
-        if flow is not self._flow or position in self._sent_positions or self._has_failed_step:
-            await self.finish(on_response)
-            self._flow = flow
-            self._sent_positions.clear()
-            await flow.begin()
-            await self._await_request(flow)
-        while self._pending is not None and self._pending.position != position:
-            await self._pass_on(flow, self._pending, on_response)
-        if self._pending is None:
-            self._note_end_of_run()
+        await self._complete_move()
+        for _ in range(_RUNS_AFTER_WAIT):
+            if flow is not self._flow or position in self._sent_positions or self._has_failed_step:
+                await self.finish(on_response)
+                await self._make_move(self._begin(flow))
+            while self._pending is not None and self._pending.position != position:
+                await self._make_move(self._pass_on(flow, self._pending, on_response))
+            if self._pending is None:
+                self._note_end_of_run(flow)
+            if self._pending is not None or not self._was_cut_off:
+                break
         return self._pending
 
-    def _note_end_of_run(self) -> None:
+    async def run_through(self, flow: Flow) -> None:
+        """Run a flow from its beginning to its end."""
+        await self.advance_to(flow, len(flow.steps), ignore_response)
+
+    async def _make_move(self, move: Coroutine[None, None, None]) -> None:
+        self._move = asyncio.create_task(move)
+        await self._complete_move()
+
+    async def _complete_move(self) -> None:
+        if (move := self._move) is not None:
+            await asyncio.wait([move])
+            self._move = None
+            move.result()
+
+    async def _begin(self, flow: Flow) -> None:
+        self._flow = flow
+        self._sent_positions.clear()
+        self._waited_seconds_before_run = self._rate_limit.waited_seconds
+        await flow.begin()
+        await self._await_request(flow)
+
+    def _note_end_of_run(self, flow: Flow) -> None:
+        has_waited = self._rate_limit.waited_seconds > self._waited_seconds_before_run
+        self._was_cut_off = has_waited and flow.failure is not None and flow.has_given_up
         self._flow = None
         self.run = FlowRun(self.run.number + 1)
 
@@ -169,6 +208,10 @@ class FlowRunner:
 
     async def send(self, timeout: float) -> Outcome:
         """Send the request at which the flow waits. Of several sends, the first good one counts."""
+        self._has_met_trial = True
+        return await self._send(timeout)
+
+    async def _send(self, timeout: float) -> Outcome:
         assert self._pending is not None, "the flow waits at a step"
         self._sent_positions.add(self._pending.position)
         self._outcome = self._outcome or Outcome(OutcomeKind.NO_RESPONSE)  # It stays so if the caller stops waiting.
@@ -183,33 +226,67 @@ class FlowRunner:
         The flow must reach the steps that clean up, or it may leave data behind that makes its next run fail. A step
         that has failed is therefore sent once more if `may_repeat` allows, and the flow does not see its failure.
         """
+        await self._complete_move()
         flow = self._flow
         if flow is None:
             return None
         is_judged = self._outcome is not None and self._outcome.is_good and not flow.has_given_up
-        hides_failure = self._has_failed_step
-        if hides_failure and may_repeat:
+        if self._has_failed_step and may_repeat:
             self._outcome = None
         passed_count = 0
         while self._pending is not None:
-            await self._pass_on(flow, self._pending, on_response, hides_failure=hides_failure and not passed_count)
+            await self._make_move(self._pass_on(flow, self._pending, on_response))
             passed_count += 1
-        self._note_end_of_run()
+        self._note_end_of_run(flow)
         if not is_judged or flow.failure is None:
             return None
-        return ClientFailure.AT_ONCE if passed_count == 1 else ClientFailure.LATER
+        if passed_count == 1:
+            return ClientFailure.AT_ONCE
+        return None if self._was_cut_off else ClientFailure.LATER
 
-    async def _pass_on(
-        self, flow: Flow, request: PendingRequest, on_response: ResponseListener, *, hides_failure: bool = False
-    ) -> None:
-        if self._outcome is None:
+    async def clean_up(self) -> bool:
+        """Let the last run of a scan end. Return whether it has succeeded, and the service has taken all its writes."""
+        await self._complete_move()
+        flow = self._flow
+        is_clean = True
+        while flow is not None and self._pending is not None:
+            for pause in _CLEAN_UP_PAUSES_SECONDS:
+                if self._outcome is None or self._may_succeed_later:
+                    await asyncio.sleep(pause)
+                    await self._make_move(self._send_without_faults(flow, self._pending, ignore_response))
+            is_clean &= not (self._may_succeed_later and flow.steps[self._pending.position].writes)
+            await self._make_move(self._pass_on(flow, self._pending, ignore_response))
+        self._flow = None
+        return is_clean and (flow is None or flow.failure is None)
+
+    @property
+    def _may_succeed_later(self) -> bool:
+        outcome = self._outcome
+        return outcome is not None and not outcome.is_good and (is_server_error(outcome) or outcome.is_rate_limited)
+
+    async def close(self) -> None:
+        """Give up the run that is in progress, if there is one."""
+        if self._move is not None:
+            self._move.cancel()
+            await asyncio.wait([self._move])
+
+    async def _send_without_faults(self, flow: Flow, request: PendingRequest, on_response: ResponseListener) -> None:
+        name = flow.steps[request.position].name
+        while True:
             sent_at = now()
-            outcome = await self.send(self._timeout)
-            on_response(Response(flow.steps[request.position].name, outcome, now() - sent_at, sent_at))
+            outcome = await self._send(self._timeout)
+            if not await self._rate_limit.wait(name, outcome):
+                break
+        on_response(Response(name, outcome, now() - sent_at, sent_at))
+
+    async def _pass_on(self, flow: Flow, request: PendingRequest, on_response: ResponseListener) -> None:
+        if self._outcome is None:
+            await self._send_without_faults(flow, request, on_response)
         self._learn_pause_limit(flow)
-        request.answer(hides_failure=hides_failure)
+        request.answer(hides_failure=self._has_met_trial or self._was_cut_off)
         self._pending = None
         self._outcome = None
+        self._has_met_trial = False
         await self._await_request(flow)
 
     async def _await_request(self, flow: Flow) -> None:

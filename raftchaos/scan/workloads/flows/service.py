@@ -13,12 +13,15 @@ from yarl import URL
 
 from raftchaos.scan.model.cases import Gap, ScanStopped
 from raftchaos.scan.model.settings import ScanSettings
+from raftchaos.scan.proxies.rate_limit import RateLimit
+from raftchaos.scan.results.progress import FlowFinishing, ScanEvent
 from raftchaos.scan.results.scan_result import SkippedRequest
-from raftchaos.scan.targets.base import Target
+from raftchaos.scan.targets.base import ServiceTarget, Target
 from raftchaos.scan.targets.compose_service import ScannedProgram
+from raftchaos.scan.wording.sentences import UNFINISHED_FLOW
 from raftchaos.scan.workloads.flows.discovery import discover_steps
 from raftchaos.scan.workloads.flows.program import ProgramFlow
-from raftchaos.scan.workloads.flows.runner import Flow, FlowRunner, StepRequest, ignore_response
+from raftchaos.scan.workloads.flows.runner import Flow, FlowRunner, StepRequest
 from raftchaos.scan.workloads.flows.sequence import SequenceFlow
 from raftchaos.scan.workloads.http import readiness
 from raftchaos.scan.workloads.http.requests import HttpScanRequest
@@ -28,6 +31,7 @@ log = logging.getLogger(__name__)
 _POLL_SECONDS: Final = 0.1
 _FINISH_SECONDS: Final = 60.0
 """How long the end of a scan waits for a start of the service and the rest of a flow."""
+_INTERRUPTED_FINISH_SECONDS: Final = 15.0
 
 
 class ServiceFlows:
@@ -46,27 +50,34 @@ class ServiceFlows:
         origins: Sequence[str],
         dependencies: Callable[[], Iterable[str]],
         settings: ScanSettings,
+        on_event: Callable[[ScanEvent], None],
     ) -> None:
         self.origins: list[str] = []
         """The origins to which the programs have sent requests."""
         self.secrets: list[str] = []
         """The values in their requests that a report must not show."""
+        self.rate_limit = RateLimit(settings.budget_seconds, on_event)
+        self.has_unfinished_run = False
+        """Whether the last run of a flow has failed or was cut off, so that it may have left data behind."""
+        self._on_event = on_event
         self._service = service
         self._named_ports = {URL(origin).port for origin in origins}
         self._dependencies = dependencies
         self._settings = settings
-        self._runner = FlowRunner(settings.timeout_seconds)
+        self._runner = FlowRunner(settings.timeout_seconds, self.rate_limit)
         self._programs: list[ProgramFlow] = []
         self._is_service_by_port: dict[int, bool] = {}
 
     async def open(self, commands: Iterable[str], cleanup: contextlib.AsyncExitStack) -> None:
         """Add a program for each shell command. `cleanup` stops whatever is left of them."""
         for command in commands:
-            program = ProgramFlow(command, self._is_service_port, self._settings.budget_seconds)
+            program = ProgramFlow(command, self._is_service_port, self._settings.budget_seconds, self.rate_limit)
             await cleanup.enter_async_context(program)
             if self._service is not None:
                 program.redactor = self._service.redactor
             self._programs.append(program)
+        cleanup.push_async_callback(self._runner.close)
+        cleanup.push_async_callback(self._finish_without_report)
 
     @property
     def program_names(self) -> list[str]:
@@ -105,21 +116,31 @@ class ServiceFlows:
             flows.append(SequenceFlow(sequence, names))
             names.update(step.name for step in flows[-1].steps)
         for program in self._programs:
-            requests = await discover_steps(program, names, self._settings.timeout_seconds)
+            requests = await discover_steps(program, self._runner, names, self._settings.timeout_seconds)
             flows.append(program)
             names.update(step.name for step in program.steps)
             self.secrets += {secret for request in requests for secret in request.secrets()}
             self.origins = list(dict.fromkeys([*self.origins, *(f"http://{request.address}" for request in requests)]))
         return [StepRequest(self._runner, flow, position) for flow in flows for position in range(len(flow.steps))]
 
-    async def finish(self, target: Target | None) -> None:
-        """Let a paused flow clean up after itself, so that the next scan can run it. No fault may be active."""
+    async def finish(self, target: Target | None, *, is_interrupted: bool) -> None:
+        """Give a run in progress some time to clean up, so that the next scan can run it. No fault may be active."""
         if not self._runner.is_paused:
             return
-        try:
-            async with asyncio.timeout(_FINISH_SECONDS):
-                if target is not None and target.exit_code() is not None:
+        seconds = _INTERRUPTED_FINISH_SECONDS if is_interrupted else _FINISH_SECONDS
+        self._on_event(FlowFinishing(seconds))
+        self.has_unfinished_run = True
+        with contextlib.suppress(TimeoutError, ScanStopped):
+            async with asyncio.timeout(seconds):
+                if isinstance(target, ServiceTarget) and (
+                    target.exit_code() is not None or not await target.is_listening()
+                ):
                     await target.restart()
-                await self._runner.finish(ignore_response)
-        except (TimeoutError, ScanStopped):
-            log.warning("The last run of a flow could not be finished, and may have left data behind.")
+                self.has_unfinished_run = not await self._runner.clean_up()
+
+    async def _finish_without_report(self) -> None:
+        """Do the same after an error, or after an interruption before the first trial."""
+        if not self.has_unfinished_run:
+            await self.finish(None, is_interrupted=True)
+            if self.has_unfinished_run:
+                log.warning(UNFINISHED_FLOW)

@@ -21,6 +21,7 @@ from raftchaos.common.network.http_client import describe_request_error, http_se
 from raftchaos.probes.spec.http_requests import SequenceRequest
 from raftchaos.scan.inputs.declared_requests import DeclaredRequest
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.proxies.rate_limit import RateLimit
 from raftchaos.scan.targets.ports import wait_until_listening
 from raftchaos.scan.workloads.http.requests import HttpScanRequest, create_http_requests
 
@@ -84,6 +85,7 @@ async def warm_up(
     deadline: float,
     error_seconds: float = math.inf,
     on_lasting_error: Callable[[str, Outcome], None] = lambda name, outcome: None,
+    rate_limit: RateLimit | None = None,
 ) -> dict[str, Outcome]:
     """Send the requests one at a time, repeat those that fail as during a start, and return the outcomes by name.
 
@@ -92,6 +94,7 @@ async def warm_up(
         deadline: The monotonic time after which no request is repeated.
         error_seconds: How long requests are repeated after the first error that a mistyped URL would also cause.
         on_lasting_error: Called once, with a request's name and its outcome, if such errors last for a few seconds.
+        rate_limit: Waits after status 429, unless a login has got it. More attempts could lock the account.
     """
     outcomes: dict[str, Outcome] = {}
     pending = list(requests)
@@ -102,6 +105,8 @@ async def warm_up(
             if request.name not in outcomes or request.session.failure is not None:
                 await request.prepare()
             outcome = await request.warm_up(timeout)
+            while rate_limit and not request.session.failure and await rate_limit.wait(request.name, outcome):
+                outcome = await request.warm_up(timeout)
             outcomes[request.name] = outcome
             if _is_unanswered(outcome):
                 continue

@@ -8,7 +8,11 @@ request. Secrets are read by this process, and are sent only to the service.
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import re
+import time
 from collections.abc import Mapping, Sequence
+from email.utils import parsedate_to_datetime
 from http import HTTPStatus
 from pathlib import Path
 from typing import Final
@@ -203,7 +207,7 @@ class HttpScanRequest:
         self.session.may_have_expired = failure is not None
         self.is_misconfigured = failure is not None and _is_permanent(failure)
         if failure is not None:
-            return failure_outcome(failure, iteration.status or None)
+            return failure_outcome(failure, iteration.status or None, responses[-1] if responses else None)
         (response,) = responses
         self.addresses.note(response.text, is_first_run=is_first_run)
         self.first_sends.setdefault(position, Period(sent_at, now()))
@@ -224,12 +228,24 @@ def _is_permanent(failure: ProbeFailure) -> bool:
     return isinstance(cause, SecretUnavailable | CertificatesUnreadable | AddressForbidden | InvalidHttpResponse)
 
 
-def failure_outcome(failure: ProbeFailure, status: int | None) -> Outcome:
+def retry_after_seconds(response: HttpResponse | None) -> float | None:
+    """Return the pause that `Retry-After` asks for, as seconds or as a date (RFC 9110, section 10.2.3), if any."""
+    text = "" if response is None else response.headers.get("Retry-After", "").strip()
+    if re.fullmatch(r"[0-9]{1,9}(\.[0-9]+)?", text):
+        return float(text)
+    with contextlib.suppress(ValueError, OverflowError):
+        return max(0.0, parsedate_to_datetime(text).timestamp() - time.time())
+    return None
+
+
+def failure_outcome(failure: ProbeFailure, status: int | None, response: HttpResponse | None = None) -> Outcome:
     """Classify a failure. `status` is that of the response to the request that failed, if there was one."""
     cause = _cause_of(failure)
     detail = describe_failure(failure)
     if isinstance(cause, UnexpectedStatus):
-        return Outcome(OutcomeKind.BAD_STATUS, status=cause.actual, detail=detail)
+        return Outcome(
+            OutcomeKind.BAD_STATUS, cause.actual, detail=detail, retry_after_seconds=retry_after_seconds(response)
+        )
     if isinstance(cause, RedirectChanged):
         return Outcome(OutcomeKind.BAD_STATUS, status=cause.status, detail=detail)
     if isinstance(cause, ResponseTimeout):
