@@ -77,6 +77,11 @@ class Interceptor:
         """The destinations that have been overwritten in the memory of callers, who may use that memory again."""
         self._is_router_responsive = True
 
+    def close(self) -> None:
+        """Release all descriptors, once no process uses the filter any more."""
+        self.notifications.close()
+        self._listeners.close()
+
     @property
     def next_deadline(self) -> float | None:
         """The time of the monotonic clock at which `expire_queries` is due, if it is."""

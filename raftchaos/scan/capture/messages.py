@@ -25,6 +25,8 @@ class Start(Record, frozen=True, tag=True):
     """The certificates (PEM) that the command is to trust in addition to its usual ones."""
     ca_files: tuple[bytes, ...] = ()
     """The CA bundles of the command that the user has named."""
+    is_repeated: bool = False
+    """Whether the supervisor stays after this run, and waits for another `Start` or for the end of the channel."""
 
 
 class Route(Record, frozen=True):
@@ -98,5 +100,9 @@ class Exited(Record, frozen=True, tag=True):
     """The exit code, or the negated number of the fatal signal."""
 
 
+class Idle(Record, frozen=True, tag=True):
+    """All processes of a repeated command have exited."""
+
+
 ClientMessage = Start | RouteAnswer | ForwardSignal | Stop
-SupervisorMessage = Started | StartFailed | RouteQuery | PassedUntouched | Exited
+SupervisorMessage = Started | StartFailed | RouteQuery | PassedUntouched | Exited | Idle

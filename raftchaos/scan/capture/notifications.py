@@ -126,6 +126,11 @@ class Notifications:
         with contextlib.suppress(OSError):  # This is only an optimization.
             fcntl.ioctl(fd, _IOCTL_SET_FLAGS, _SYNC_WAKE_UP)
 
+    def close(self) -> None:
+        """Release the filter and the table, once no process uses the filter any more."""
+        os.close(self.fd)
+        self._table.close()
+
     @property
     def is_full(self) -> bool:
         """Whether a call must get its response before another can be received."""

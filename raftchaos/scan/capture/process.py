@@ -22,6 +22,7 @@ from raftchaos.scan.capture.messages import (
     ClientMessage,
     Exited,
     ForwardSignal,
+    Idle,
     PassedUntouched,
     Route,
     RouteAnswer,
@@ -71,6 +72,8 @@ class ProcessOptions:
     """The CA bundles that the command uses for HTTPS, besides those of the system and of well-known packages."""
     certificates: str = ""
     """The certificates (PEM) that the command is to trust in addition. `Capture` sets those of the proxies."""
+    is_repeated: bool = False
+    """Whether one supervisor serves all starts of the command, and stays until `release`."""
 
 
 class Routing(Protocol):
@@ -117,7 +120,7 @@ class SupervisedProcess:
     @property
     def supervisor_pid(self) -> int | None:
         """The process ID of the command's parent, or None if neither the command nor a descendant is running."""
-        if self._supervision is None or self._supervision.served.done():
+        if self._supervision is None or self._supervision.served.done() or self._supervision.is_idle:
             return None
         return self._supervision.supervisor.pid
 
@@ -129,7 +132,9 @@ class SupervisedProcess:
             UsageError: It does not exist or is not executable.
             HostEnvironmentError: The supervisor failed.
         """
-        self._supervision = _Supervision(self._command, self._options, self._routing)
+        if self._supervision is None or not self._supervision.is_idle:
+            self._supervision = _Supervision(self._options, self._routing)
+        self._supervision.start(self._command)
         try:
             await self._supervision.wait_until_started()
         except BaseException:
@@ -156,12 +161,17 @@ class SupervisedProcess:
         """
         supervision = self._current
         supervision.send(Stop(grace_seconds))
-        await asyncio.wait([supervision.served], timeout=grace_seconds + _KILL_TIMEOUT_SECONDS)
-        await self.release()
+        ends: list[asyncio.Future[None]] = [supervision.served, supervision.became_idle]
+        await asyncio.wait(ends, timeout=grace_seconds + _KILL_TIMEOUT_SECONDS, return_when=asyncio.FIRST_COMPLETED)
+        if not supervision.is_idle:
+            await self.release()
 
     async def release(self) -> None:
         """Give up control. The descendants of a foreground command keep running, and connect directly."""
         served = self._current.served
+        if self._current.is_idle:
+            self._current.dismiss()
+            await asyncio.wait([served], timeout=_KILL_TIMEOUT_SECONDS)
         served.cancel()
         await asyncio.wait([served])
         if not served.cancelled():
@@ -176,29 +186,13 @@ class SupervisedProcess:
 class _Supervision:
     """A supervisor process and the channel to it."""
 
-    def __init__(self, command: Sequence[str], options: ProcessOptions, routing: Routing | None) -> None:
-        self._program = command[0]
-        self._is_foreground = options.is_foreground
+    def __init__(self, options: ProcessOptions, routing: Routing | None) -> None:
+        self._options = options
         self._routing = routing
-        self.command_pid = 0
-        loop = asyncio.get_running_loop()
-        self._started: asyncio.Future[Started | StartFailed | None] = loop.create_future()
-        self.exited: asyncio.Future[int] = loop.create_future()
         self._queries: set[asyncio.Task[None]] = set()
         self._writer: asyncio.StreamWriter | None = None
-        inherited_fds = _inheritable_fds() if options.is_foreground else ()
-        environment = os.environ if options.environment is None else options.environment
-        start = Start(
-            command=tuple(map(os.fsencode, command)),
-            environment=tuple((os.fsencode(name), os.fsencode(value)) for name, value in environment.items()),
-            directory=os.fsencode((options.directory or Path()).absolute()),
-            inherited_fds=inherited_fds,
-            is_captured=routing is not None,
-            is_foreground=options.is_foreground,
-            certificates=options.certificates,
-            ca_files=tuple(os.fsencode(file.absolute()) for file in options.ca_files),
-        )
-        self._unsent: list[ClientMessage] = [start]
+        self._inherited_fds = _inheritable_fds() if options.is_foreground else ()
+        self._unsent: list[ClientMessage] = []
         self._channel, remote_channel = socket.socketpair()
         self._backup, remote_backup = socket.socketpair()
         with remote_channel, remote_backup:
@@ -209,10 +203,43 @@ class _Supervision:
                 stdin=options.stdin,
                 stdout=options.stdout,
                 stderr=options.stderr,
-                pass_fds=(*fds, *inherited_fds),
+                pass_fds=(*fds, *self._inherited_fds),
                 start_new_session=not options.is_foreground,
             )
         self.served = asyncio.create_task(self._serve())
+
+    def start(self, command: Sequence[str]) -> None:
+        """Have the supervisor start the command, with the environment as it is now."""
+        options = self._options
+        loop = asyncio.get_running_loop()
+        self._program = command[0]
+        self.command_pid = 0
+        self._started: asyncio.Future[Started | StartFailed | None] = loop.create_future()
+        self.exited: asyncio.Future[int] = loop.create_future()
+        self.became_idle: asyncio.Future[None] = loop.create_future()
+        environment = os.environ if options.environment is None else options.environment
+        start = Start(
+            command=tuple(map(os.fsencode, command)),
+            environment=tuple((os.fsencode(name), os.fsencode(value)) for name, value in environment.items()),
+            directory=os.fsencode((options.directory or Path()).absolute()),
+            inherited_fds=self._inherited_fds,
+            is_captured=self._routing is not None,
+            is_foreground=options.is_foreground,
+            certificates=options.certificates,
+            ca_files=tuple(os.fsencode(file.absolute()) for file in options.ca_files),
+            is_repeated=options.is_repeated,
+        )
+        self.send(start)
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether the supervisor waits for the next start."""
+        return self.became_idle.done() and self.supervisor.poll() is None and not self.served.done()
+
+    def dismiss(self) -> None:
+        """Make an idle supervisor exit."""
+        assert self._writer is not None, "the supervisor has reported that it is idle"
+        self._writer.close()
 
     async def wait_until_started(self) -> None:
         await asyncio.wait([self._started], timeout=_START_TIMEOUT_SECONDS)
@@ -250,7 +277,7 @@ class _Supervision:
                 await asyncio.sleep(_POLL_INTERVAL_SECONDS)
             if not self._started.done():
                 self._started.set_result(None)
-            elif self.command_pid and self.supervisor.returncode != 0:
+            elif self.command_pid and self.supervisor.returncode != 0 and not self.became_idle.done():
                 await self._survive_supervisor()
 
     async def _exchange_messages(self) -> None:
@@ -277,6 +304,10 @@ class _Supervision:
                 self._started.set_result(message)
             case Exited():
                 self.exited.set_result(message.code)
+            case Idle():
+                self.became_idle.set_result(None)
+                if self._routing is not None:  # A successor must find the descriptors of the next run.
+                    self._backup.recv(1)
             case RouteQuery():
                 query = asyncio.create_task(self._answer(message))
                 self._queries.add(query)
@@ -306,7 +337,7 @@ class _Supervision:
                 start_new_session=True,
             )
             await asyncio.to_thread(successor.wait, _START_TIMEOUT_SECONDS)
-        if not self._is_foreground:
+        if not self._options.is_foreground:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(self.command_pid, signal.SIGKILL)
         if not self.exited.done():

@@ -1,8 +1,8 @@
 """The supervisor: the process that starts a command, responds to its `connect()` calls, and stops its descendants.
 
 It is a child subreaper, so even a daemon that detaches remains its descendant. It exits when it has no descendants
-left. If its *client* (the process that started it) dies, a foreground command continues with direct connections, and
-any other command is stopped.
+left, unless the command is to be repeated. If its *client* (the process that started it) dies, a foreground
+command continues with direct connections, and any other command is stopped.
 
     python -m raftchaos.scan.capture.supervisor start CHANNEL_FD BACKUP_FD
     python -m raftchaos.scan.capture.supervisor succeed BACKUP_FD
@@ -39,6 +39,7 @@ from raftchaos.scan.capture.messages import (
     ClientMessage,
     Exited,
     ForwardSignal,
+    Idle,
     PassedUntouched,
     RouteAnswer,
     Start,
@@ -91,6 +92,7 @@ class Supervisor:
         self._outbox = bytearray()
         self._receive = frame_receiver(ClientMessage, self._handle_message, MAX_MESSAGE_BYTES)  # type: ignore[arg-type]
         self._is_foreground = False
+        self._is_repeated = False
         self._command: spawn.Process | None = None
         self._interceptor: Interceptor | None = None
         self._trust_folder: Path | None = None
@@ -134,7 +136,7 @@ class Supervisor:
         if self._wakeup_fd in events:
             received_signals = os.read(self._wakeup_fd, _READ_BYTES)
             if signal.SIGTERM in received_signals and not self._is_foreground:
-                self._stop(_ORPHAN_GRACE_SECONDS)
+                self._stop_for_good()
             self._reap_children()
         if self._kill_at is not None and self._kill_at <= time.monotonic():
             self._kill_at = time.monotonic() + _KILL_INTERVAL_SECONDS
@@ -176,14 +178,13 @@ class Supervisor:
         if self._interceptor is not None:
             self._interceptor.disconnect_router()
         if not self._is_foreground:
-            self._stop(_ORPHAN_GRACE_SECONDS)
+            self._stop_for_good()
 
     def _handle_message(self, message: ClientMessage) -> None:
         match message:
             case Start():
                 self._start(message)
-            case RouteAnswer():
-                assert self._interceptor is not None
+            case RouteAnswer() if self._interceptor is not None:
                 self._interceptor.handle_answer(message)
             case ForwardSignal():
                 self._forward_signal(message.number)
@@ -194,6 +195,7 @@ class Supervisor:
 
     def _start(self, request: Start) -> None:
         self._is_foreground = request.is_foreground
+        self._is_repeated = request.is_repeated
         become_subreaper()
         self._signal_times.clear()  # The command cannot have got these signals.
         try:
@@ -209,6 +211,8 @@ class Supervisor:
         else:
             self._send(Started(self._command.pid, has_partial_trust=self._trust_folder is not None))
         self._is_finished = self._command is None
+        if request.is_repeated:
+            return
         # A reader of the command's output must see its end when the command closes it.
         for fd in request.inherited_fds:
             os.close(fd)
@@ -263,6 +267,7 @@ class Supervisor:
         with contextlib.suppress(ConnectionError):  # The client is gone.
             socket.send_fds(self._backup, [b"\0"], [filter_fd, table_fd])
         self._interceptor = Interceptor(Notifications(filter_fd, table_fd), self._send)
+        os.close(table_fd)
         return command
 
     def _forward_signal(self, number: int) -> None:
@@ -274,9 +279,13 @@ class Supervisor:
         if self._command.returncode is None and not command_has_it:
             os.kill(self._command.pid, number)
 
+    def _stop_for_good(self) -> None:
+        self._is_repeated = False
+        self._stop(_ORPHAN_GRACE_SECONDS)
+
     def _stop(self, grace_seconds: float) -> None:
         if self._command is None:
-            self._is_finished = True
+            self._is_finished |= not self._is_repeated
         elif self._kill_at is None:
             self._kill_at = time.monotonic() + grace_seconds
             if grace_seconds > 0:  # Otherwise the command must get no chance to clean up.
@@ -294,7 +303,18 @@ class Supervisor:
                     self._command.returncode = os.waitstatus_to_exitcode(status)
                     self._send(Exited(self._command.returncode))
         except ChildProcessError:
-            self._is_finished = True
+            if self._is_repeated:
+                self._become_idle()
+            else:
+                self._is_finished = True
+
+    def _become_idle(self) -> None:
+        if self._interceptor is not None:
+            self._interceptor.close()
+        self._interceptor = None
+        self._command = None
+        self._kill_at = None
+        self._send(Idle())
 
 
 def _catch_signals(handler: Callable[[int, object], None]) -> None:

@@ -11,6 +11,7 @@ import asyncio
 import contextlib
 import shlex
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from http import HTTPStatus
 from typing import Final
@@ -215,10 +216,12 @@ class ProgramFlow(LoggedCommand):
 
     async def _acquire_resources(self, cleanup: contextlib.AsyncExitStack) -> None:
         cleanup.callback(self._listeners.close)
+        self._supervisors = await cleanup.enter_async_context(contextlib.AsyncExitStack())
 
     async def _start_first_instance(self, options: ProcessOptions) -> SupervisedProcess:
         check_support()
-        process = SupervisedProcess(self.arguments, options, routing=self)
+        process = SupervisedProcess(self.arguments, replace(options, is_repeated=True), routing=self)
+        self._supervisors.push_async_callback(process.release)
         await process.start()
         return process
 

@@ -23,7 +23,19 @@ import asyncio, sys
 from raftchaos.scan.capture.process import ProcessOptions, start_process
 
 async def main():
-    await (await start_process(sys.argv[1:], ProcessOptions(stdin=None))).wait()
+    is_repeated = sys.argv[1] == "repeated"
+    await (await start_process(sys.argv[2:], ProcessOptions(stdin=None, is_repeated=is_repeated))).wait()
+
+asyncio.run(main())
+"""
+IDLE_OWNER = """
+import asyncio
+from raftchaos.scan.capture.process import ProcessOptions, start_process
+
+async def main():
+    await (await start_process(["true"], ProcessOptions(is_repeated=True))).stop()
+    print(flush=True)
+    await asyncio.sleep(60)
 
 asyncio.run(main())
 """
@@ -62,13 +74,51 @@ async def test_stopping_ends_a_daemon_that_outlives_the_command(program: Program
     assert has_exited(daemon)
 
 
-async def test_a_command_ends_when_its_owner_is_killed(program: ProgramDriver) -> None:
+@pytest.mark.parametrize("mode", ["once", "repeated"])
+async def test_a_command_ends_when_its_owner_is_killed(program: ProgramDriver, mode: str) -> None:
     streams = {"stdin": program.stream, "stdout": program.stream}
-    owner = await asyncio.create_subprocess_exec(sys.executable, "-c", OWNER, *PROGRAM, **streams)
+    owner = await asyncio.create_subprocess_exec(sys.executable, "-c", OWNER, mode, *PROGRAM, **streams)
     pids = await program.call("process_ids")
     owner.kill()
     await owner.wait()
     await until(lambda: all(map(has_exited, pids)))
+
+
+async def test_one_supervisor_serves_all_runs_of_a_repeated_command(
+    program: ProgramDriver, server: GreetingServer
+) -> None:
+    options = ProcessOptions(stdin=program.stream, stdout=program.stream, is_repeated=True)
+    process = SupervisedProcess(PROGRAM, options, StalledRouting(""))
+    port = await server.listen()
+    supervisors = set()
+    for _ in range(2):
+        await process.start()
+        daemon = await program.call("start_daemon")
+        assert await program.call("connect", "127.0.0.1", port) == "direct"
+        command, supervisor = await program.call("process_ids")
+        await process.stop(grace_seconds=0)
+        assert has_exited(daemon)
+        assert has_exited(command)
+        supervisors.add((supervisor, psutil.Process(supervisor).num_fds()))
+    assert len(supervisors) == 1
+
+    os.kill(supervisor, signal.SIGKILL)
+    await until(lambda: has_exited(supervisor))
+    await process.restart()
+    _, successor = await program.call("process_ids")
+    await process.stop()
+    await process.release()
+    assert not psutil.pid_exists(successor)
+
+
+async def test_an_idle_supervisor_ends_when_its_owner_is_killed() -> None:
+    owner = await asyncio.create_subprocess_exec(sys.executable, "-c", IDLE_OWNER, stdout=asyncio.subprocess.PIPE)
+    assert owner.stdout is not None
+    await owner.stdout.readline()
+    (supervisor,) = psutil.Process(owner.pid).children()
+    owner.kill()
+    await owner.wait()
+    await until(lambda: has_exited(supervisor.pid))
 
 
 async def test_a_waiting_call_delays_no_other_and_survives_the_supervisor(
