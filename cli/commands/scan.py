@@ -393,8 +393,8 @@ def command(**values: Any) -> int:
     Only servers on this machine get faults, unless you name others. Requests are
     sent many times, so use data that you can throw away.
 
-    A flow is any program that sends HTTP requests to the service, such as filling a cart and paying. It runs again for
-    each trial, in which only one of its requests gets faults.
+    A flow is any program that sends HTTP requests to the service, such as filling a cart and paying. It runs many
+    times, and only one of its requests at a time gets faults.
 
     Without requests, COMMAND is a batch job, such as a nightly import, which runs again for each trial. Without
     COMMAND, the scan repeats the saved one, or else uses the configured proxies of a service that is already running.

@@ -41,6 +41,8 @@ _MAX_POSSIBLE_CULPRITS: Final = 60
 _DEVIATIONS_WITH_RESENDS: Final = 2
 _DEVIATIONS_WITH_SHARING: Final = 4
 """How often a request may leave its path before it is no longer sent again, and before its trials run alone."""
+_LONG_SERIES: Final = 8
+"""This many attempts in a row make up for one deviation, so that chance does not add up in a step with many calls."""
 
 _Leftover = tuple[str, frozenset[CallKey]]
 """A request, and the writes that a failed attempt has stored, or may have."""
@@ -205,6 +207,7 @@ class SharedRuns:
         content = self._knowledge.profiles[step.name].content
         kind = (leftover, outcome.status, *content.changed_in(outcome.content), *content.added_in(outcome.content))
         if outcome.is_good and kind not in self._flow_reactions:
+            step.run.has_trial_data = True
             self._flow_reactions[kind] = await self._end_run()
         elif self._leftover in self._blocking_leftovers or self._deviations[step.name] >= _DEVIATIONS_WITH_RESENDS:
             await self._end_run()
@@ -315,6 +318,8 @@ class SharedRuns:
         if recovery.failed_requests and self._unverified.get(name):
             self._deviations[name] += 1
             self.suspect(self._unverified[name][-_RECENT_TRIALS:])
+        elif len(self._unverified.get(name, ())) >= _LONG_SERIES and self._deviations[name]:
+            self._deviations[name] -= 1
         self._unverified.pop(name, None)
         self._worked_after[name] = len(self._attempts)
         self._good_contents[name] = recovery.content

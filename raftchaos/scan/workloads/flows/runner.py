@@ -33,8 +33,9 @@ from raftchaos.scan.proxies.addresses import AddressLog
 from raftchaos.scan.proxies.rate_limit import RateLimit
 from raftchaos.scan.proxies.tracer import now
 
-_MIN_PAUSE_SECONDS: Final = 3.0
-"""How long a flow is kept waiting for further trials at first. The shortest common timeout of clients is 5 s."""
+_FIRST_PAUSE_SECONDS: Final = 3.0
+"""How long a flow is kept waiting for further trials at first. Most clients wait for at least 5 s."""
+_MIN_PAUSE_SECONDS: Final = 0.5
 _MAX_PAUSE_SECONDS: Final = 20.0
 _PAUSE_SHARE: Final = 0.75
 """The share of the longest pause that a flow has survived for which it is kept waiting. The rest is for a last send."""
@@ -134,7 +135,10 @@ class FlowRunner:
         """Whether the previous run has failed after a wait for a rate limit, and may have left its data behind."""
         self.run = FlowRun()
         self._paused_at = 0.0
+        self._longest_pause = 0.0
+        self._has_passed_failure = False
         self._pause_limits: dict[Flow, float] = {}
+        """For each flow, the seconds after which a step gets no further trial in the same run."""
 
     async def advance_to(self, flow: Flow, position: int, on_response: ResponseListener) -> PendingRequest | None:
         """Run a flow until it waits at a step, and return None if it ends before. A paused run continues if it can."""
@@ -175,8 +179,19 @@ class FlowRunner:
     def _note_end_of_run(self, flow: Flow) -> None:
         has_waited = self._rate_limit.waited_seconds > self._waited_seconds_before_run
         self._was_cut_off = has_waited and flow.failure is not None and flow.has_given_up
+        self._learn_pause_limit(flow)
         self._flow = None
         self.run = FlowRun(self.run.number + 1)
+
+    def _learn_pause_limit(self, flow: Flow) -> None:
+        """Learn from a run how long its flow can be kept waiting. One that gives up may skip its clean-up."""
+        limit = self._pause_limits.get(flow, _FIRST_PAUSE_SECONDS)
+        if flow.failure is None:
+            self._pause_limits[flow] = max(limit, min(_PAUSE_SHARE * self._longest_pause, _MAX_PAUSE_SECONDS))
+        elif not (self._has_passed_failure or self.run.has_trial_data):  # Only a pause explains that failure.
+            self._pause_limits[flow] = min(limit, max(self._longest_pause / 2, _MIN_PAUSE_SECONDS))
+        self._longest_pause = 0.0
+        self._has_passed_failure = False
 
     def is_ahead(self, flow: Flow, position: int) -> bool:
         """Return whether the paused run has yet to send a step, and its client can be trusted to wait for that."""
@@ -184,7 +199,7 @@ class FlowRunner:
             return False
         if position != self._pending.position:
             return position > self._pending.position
-        return now() - self._paused_at < self._pause_limits.get(flow, _MIN_PAUSE_SECONDS)
+        return now() - self._paused_at < self._pause_limits.get(flow, _FIRST_PAUSE_SECONDS)
 
     def waits_with(self, request: PendingRequest | None) -> bool:
         """Return whether the flow waits with a request that has not been sent."""
@@ -282,7 +297,8 @@ class FlowRunner:
     async def _pass_on(self, flow: Flow, request: PendingRequest, on_response: ResponseListener) -> None:
         if self._outcome is None:
             await self._send_without_faults(flow, request, on_response)
-        self._learn_pause_limit(flow)
+        self._longest_pause = max(self._longest_pause, now() - self._paused_at)
+        self._has_passed_failure |= self._has_failed_step
         request.answer(hides_failure=self._has_met_trial or self._was_cut_off)
         self._pending = None
         self._outcome = None
@@ -292,15 +308,6 @@ class FlowRunner:
     async def _await_request(self, flow: Flow) -> None:
         self._pending = await flow.next_request()
         self._paused_at = now()
-
-    def _learn_pause_limit(self, flow: Flow) -> None:
-        """Raise the limit to what the client has survived. A client that gives up skips its clean-up."""
-        limit = self._pause_limits.get(flow, _MIN_PAUSE_SECONDS)
-        seconds = now() - self._paused_at
-        if flow.has_given_up:
-            self._pause_limits[flow] = min(limit, seconds / 2)
-        else:
-            self._pause_limits[flow] = max(limit, min(_PAUSE_SHARE * seconds, _MAX_PAUSE_SECONDS))
 
 
 def ignore_response(response: Response) -> None:

@@ -8,8 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.proxy.results.calls import Call
-from raftchaos.scan.history.copies import Hold, SecondCopy
-from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.requests import History, Hold, SecondCopy
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.planning.known_results import KnownResults
 from tests.support.scan_traces import call, good, in_sequence, profile, sql_transaction
