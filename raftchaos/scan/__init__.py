@@ -14,6 +14,7 @@
 | history   | What happened in one trial.                                            | `history`         |
 | check     | A kind of weakness. It plans trials, judges histories, and words both. | `checks`          |
 | case      | One check at one call of one request. Each ends with a status.         | `engine.coverage` |
+| place     | A commit point, a dependency or a call. Coverage counts these.         | `results.places`  |
 
 Each folder imports only from those further down in this list, which `setup.cfg` enforces:
 

@@ -33,6 +33,7 @@ _RAFTCHAOS = Path(sys.executable).with_name("raftchaos")
 _FLOWS = Path(__file__).with_name("flows")
 _PASSED = 0
 _FAILED = 1
+_INCONCLUSIVE = 4
 _SCAN_TIMEOUT_SECONDS = 900.0
 
 
@@ -132,10 +133,14 @@ class PreparedApplication:
         self._options = [*request_options, *options, "--peer", self._start_peer(application.name)]
 
     def scan(self, name: str, report_file: Path) -> ScanResult:
-        """Run the live scan of this name, and print its output. Raise `SuiteError` if it has no verdict."""
+        """Run the live scan of this name, and print its output. Raise `SuiteError` if it ends without a result."""
         report_file.parent.mkdir(parents=True, exist_ok=True)
-        print(self._run(f"--report={report_file}", (_PASSED, _FAILED), name), flush=True)
-        return msgspec.json.decode(report_file.read_bytes(), type=ReportWithResult).result
+        print(self._run(f"--report={report_file}", (_PASSED, _FAILED, _INCONCLUSIVE), name), flush=True)
+        result = msgspec.json.decode(report_file.read_bytes(), type=ReportWithResult).result
+        # A complete scan is inconclusive if the application handles one request at a time, or needs --verify.
+        if not (result.findings or (result.is_complete and result.passed)):
+            raise SuiteError(f"the scan {name} has no finding, and is incomplete")
+        return result
 
     def replay(self, finding: Finding) -> None:
         """Replay a finding, and raise `SuiteError` if it does not occur again."""

@@ -43,6 +43,5 @@ def test_a_scan_with_all_checks(application: Application | FlowApplication, repl
 @pytest.mark.parametrize("application", REPETITION_APPLICATIONS, ids=attrgetter("name"))
 def test_a_scan_with_repeated_requests(application: FlowApplication, replays_findings: bool) -> None:
     """Run only the checks that send a request twice, or that delay or abort its transactions."""
-    # Synapse handles a room's messages one at a time, so most of its races cannot be tested.
-    options = ["--min-coverage=0", *(f"--check={name}" for name in REPETITION_CHECKS)]
+    options = [f"--check={name}" for name in REPETITION_CHECKS]
     check_scan(application, "repetitions", options, replays_findings)

@@ -8,7 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from raftchaos.experiments.state.statuses import Verdict
 from raftchaos.scan.results.scan_result import ScanResult
+from raftchaos.scan.wording.summary import build_scan_report
 from tests.support.processes.cluster_driver import PeerProcess
 from tests.support.requirements import require
 from tests.support.services.sample_shops.catalog import SHOPS, SampleShop
@@ -64,6 +66,7 @@ def test_a_repaired_shop_has_no_finding(deployment: Deployment) -> None:
     result = deployment.scan(repaired=True, name=f"shops/{shop.language}-repaired")
 
     assert find_mistakes(result, ()) == []
+    assert build_scan_report(result).verdict is Verdict.PASSED
     # The absence of findings counts only if the scan has tried the checks that the weak version fails.
     expected = {
         (weakness.check, weakness.request)

@@ -10,7 +10,7 @@ import itertools
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final, NamedTuple
+from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
@@ -26,7 +26,6 @@ from raftchaos.scan.model.cases import (
     Gap,
     GapKind,
     NotApplicable,
-    NotTested,
     Site,
     kind_of_gap,
 )
@@ -35,8 +34,6 @@ from raftchaos.scan.results.replay_id import Replay
 from raftchaos.scan.results.same_cause import join_same_cause
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, harm_rank, severity_rank
 from raftchaos.scan.wording.sentences import describe_guess, without_backticks
-
-_NOT_TRIED: Final = (GapKind.LIMIT, GapKind.SKIPPED)
 
 
 def fingerprint(check: BaseCheck, trial: AnyTrial, weakness: Weakness) -> str:
@@ -176,8 +173,7 @@ class Coverage:
         gaps = [unfinished if gap is Gap.CANCELLED else gap for gap in gaps]
         if exemptions and not gaps:
             return Case(check, site, CaseStatus.NOT_APPLICABLE, **_reason_fields(exemptions[0]))
-        gaps.sort(key=lambda gap: (gap is not unfinished, list(GapKind).index(kind_of_gap(gap))))
-        gap = next(iter(gaps), Gap.NOT_PLANNED)
+        gap = _main_gap(gaps or [Gap.NOT_PLANNED], unfinished)
         return Case(check, site, CaseStatus.NOT_TESTED, gap_kind=kind_of_gap(gap), **_reason_fields(gap))
 
     def places(
@@ -200,28 +196,31 @@ class Coverage:
         """
         counted_kinds = (GapKind.UNTESTED,) if is_verified else (GapKind.UNTESTED, GapKind.UNVERIFIED)
         failed_keys = {key for _, key in self._sightings}
-        gaps: dict[Place, list[Gap | NotTested]] = {}
-        undecided: list[tuple[Place, object, Gap | NotTested]] = []
-        decided = set()
+        results: defaultdict[Place, list[tuple[object, Exemption | None]]] = defaultdict(list)
+        decided_kinds: set[object] = set()
         for (check, site), plan in self._plans.items():
             for gap in plan.exemptions if plan.exemptions or plan.trials else [Gap.NOT_PLANNED]:
-                if not isinstance(gap, NotApplicable) and kind_of_gap(gap) in counted_kinds:
-                    gaps.setdefault(place_of(site, gap), []).append(unfinished if gap is Gap.CANCELLED else gap)
+                if kind_of_gap(gap) in counted_kinds:
+                    results[place_of(site, gap)].append((None, unfinished if gap is Gap.CANCELLED else gap))
             for key, trial in plan.trials.items():
                 judgment = None if key in failed_keys else self._judgments.get((check, key), unfinished)
                 kind = (check, trial.site.dependency, kind_of(trial))
-                if isinstance(judgment, Gap | NotTested) and kind_of_gap(judgment) in counted_kinds:
-                    undecided.append((place_of(site, trial), kind, judgment))
-                elif not isinstance(judgment, Gap | NotTested) or kind_of_gap(judgment) not in _NOT_TRIED:
-                    gaps.setdefault(place_of(site, trial), [])
-                    decided.add(kind)
-        for place, kind, gap in undecided:
-            is_replaced = place.kind is PlaceKind.DEPENDENCY and kind in decided
-            gaps.setdefault(place, []).extend([] if is_replaced else [gap])
-        return tuple(
-            replace(place, **_reason_fields(unfinished if unfinished in found else found[0])) if found else place
-            for place, found in gaps.items()
-        )
+                if kind_of_gap(judgment) in counted_kinds:
+                    results[place_of(site, trial)].append((kind, judgment))
+                elif kind_of_gap(judgment) not in (GapKind.LIMIT, GapKind.SKIPPED):
+                    results[place_of(site, trial)].append((kind, None))
+                    decided_kinds.add(kind)
+        places = []
+        for place, found in results.items():
+            excused_kinds = decided_kinds if place.kind is PlaceKind.DEPENDENCY else ()
+            gaps = [gap for kind, gap in found if gap is not None and kind not in excused_kinds]
+            places.append(replace(place, **_reason_fields(_main_gap(gaps, unfinished))) if gaps else place)
+        return tuple(places)
+
+
+def _main_gap(gaps: Sequence[Exemption], unfinished: Gap) -> Exemption:
+    """Return the reason for trials that have not run if it is among the gaps, or else the first of the worst kind."""
+    return min(gaps, key=lambda gap: (gap is not unfinished, list(GapKind).index(kind_of_gap(gap))))
 
 
 def _reason_fields(exemption: Exemption) -> dict[str, Any]:

@@ -98,6 +98,7 @@ class Engine:
         self._trials_by_phase: defaultdict[Phase | None, set[bytes]] = defaultdict(set)
         self._deadline = math.inf
         self._is_confirming = False
+        self._is_verified = workload.has_verification and any(check.judges_verification for check in checks)
         self._disturbed_dependencies: set[str] = set()
         self._failed_reproductions: Counter[tuple[str, str, object]] = Counter()
         self._repetitions: dict[float, list[tuple[AnyHistory, float]]] = {}
@@ -131,7 +132,7 @@ class Engine:
             self._workload.place_of,
             self._workload.kind_of,
             stopped_by or Gap.CANCELLED,
-            is_verified=self._workload.has_verification,
+            is_verified=self._is_verified,
         )
         dependencies = self._workload.dependencies()
         findings = self._coverage.findings(dependencies)

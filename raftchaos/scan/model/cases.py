@@ -188,9 +188,11 @@ Exemption = Gap | NotTested | NotApplicable
 """Any reason why a case has neither passed nor failed."""
 
 
-def kind_of_gap(gap: Gap | NotTested) -> GapKind:
-    """Return what a reason means for the coverage."""
-    return gap.kind if isinstance(gap, NotTested) else _GAP_KINDS.get(gap, GapKind.UNTESTED)
+def kind_of_gap(gap: Exemption | None) -> GapKind:
+    """Return what a reason means for the coverage. A pass, and a check that does not apply, count like a note."""
+    if isinstance(gap, Gap):
+        return _GAP_KINDS.get(gap, GapKind.UNTESTED)
+    return gap.kind if isinstance(gap, NotTested) else GapKind.NOTE
 
 
 class Case(Record, frozen=True, omit_defaults=True):

@@ -347,6 +347,12 @@ class ScanResult(Record, frozen=True):
         return count_places([*places, *(Place(PlaceKind.DEPENDENCY, site, Gap.NO_EFFECT) for site in missed)])
 
     @property
+    def lacks_required_place(self) -> bool:
+        """Whether a commit point or a dependency was not tested, which rules out a pass."""
+        counts = map(self.coverage.get, (PlaceKind.COMMIT_POINT, PlaceKind.DEPENDENCY))
+        return any(count is not None and count.tested < count.total for count in counts)
+
+    @property
     def lacks_only_time(self) -> bool:
         """Whether the time ran out in a scan that has phases. It can pass if the first two are finished."""
         has_phases = not self.is_replay and any(place.kind is not PlaceKind.EVENT for place in self.places)

@@ -1,6 +1,6 @@
 """Turns the result of a scan into a `ScanReport`, which `raftchaos.experiments.report.scan` renders.
 
-Nothing here names a check.
+Nothing here depends on the evidence of a check.
 
 - `summary` builds the report, and `coverage` words the matrix and the gaps.
 - `sentences` and `workers` have the phrases that several checks share.

@@ -67,7 +67,7 @@ _LIMITS: Final[dict[str, str]] = {
 }
 
 _GAPS: Final = {
-    Gap.REQUEST_FAILS: "it fails even without faults",
+    Gap.REQUEST_FAILS: "a request fails even without faults",
     Gap.NO_CALLS: "no request called it. Add a request that does",
     Gap.CALL_NOT_HIT: "the call was not made again, perhaps because of a cache",
     Gap.NOT_REPRODUCED: "a problem showed once, but could not be confirmed",
@@ -80,8 +80,8 @@ _GAPS: Final = {
     "each dependency. A step that can be repeated gets all with `--url`",
     Gap.NOT_PLANNED: "the check planned nothing. Let its `plan` yield a trial or a reason",
     Gap.NO_OUTCOME: "the request was still waiting when the fault ended. Shorten its timeouts and retries",
-    Gap.CALL_GONE: "the call no longer occurs. Scan again without `--replay`",
-    Gap.UNDECIDED_REPLAY: "the replay has no result. Scan again without `--replay`",
+    Gap.CALL_GONE: "the call of this finding does not occur. Pass the same requests, or leave out `--replay`",
+    Gap.UNDECIDED_REPLAY: "the replay could not decide whether the finding is fixed. Scan again without `--replay`",
     Gap.NOT_CONCURRENT: "this needs a request that can be sent many times at once. If there is one, name it with "
     "`--url`",
     Gap.TOO_MANY_CALLS: "there are more calls than a scan tries",
@@ -127,12 +127,12 @@ _GAPS: Final = {
     Gap.TOO_FEW_RESETS: "the worker reconnects too slowly for more than 20 resets in a row",
     Gap.FAILS_WITHOUT_FAULT: "the worker or its jobs failed, although the fault had no effect",
     Gap.CANNOT_COUNT_JOBS: "jobs could no longer be enqueued or counted",
-    Gap.CHECK_FAILED: "the check raised an exception. Correct it, or leave it out with `--skip-check`",
+    Gap.CHECK_FAILED: "a check raised an exception. Correct it, or leave it out with `--skip-check`",
     Gap.LEFT_TO_OTHER_SHARD: "the shard for it is missing, or did not see the call",
-    Gap.SHARDS_DIFFER: "the shards saw different requests or dependencies",
+    Gap.SHARDS_DIFFER: "the shards saw different requests or dependencies. Give them the same options, ports and data",
     Gap.OUT_OF_TIME: "the time was up",
     Gap.SIDECAR_FAILED: "the sidecar of raftchaos failed",
-    Gap.CANCELLED: "the scan was stopped",
+    Gap.CANCELLED: "the run was interrupted",
 }
 
 
@@ -180,7 +180,7 @@ def _matrix_cell(entry: DependencyCriticality, request: ScannedRequest) -> Matri
     return MatrixCell(entry.criticality, text)
 
 
-def explain_gap(gap: Gap, request: str, requests: Iterable[ScannedRequest]) -> str:
+def explain_gap(gap: Gap, request: str = "", requests: Iterable[ScannedRequest] = ()) -> str:
     """Return a clause that says why something was not tested, followed by the remedy if there is one."""
     if gap is Gap.REQUEST_FAILS:
         for scanned in requests:
@@ -208,7 +208,7 @@ def _join_with_and(phrases: Sequence[str]) -> str:
 
 
 def describe_gaps(result: ScanResult, *, is_brief: bool = False) -> tuple[str, ...]:
-    """Return a sentence for each reason why places were not tested, for each left-out service, and for each note.
+    """Return a sentence for each left-out service, for each reason why places were not tested, and for each note.
 
     Commit points come first, and then the reasons with the most places. A brief sentence names only one of them.
     """
@@ -216,7 +216,7 @@ def describe_gaps(result: ScanResult, *, is_brief: bool = False) -> tuple[str, .
     for place in sorted(result.places, key=lambda place: list(PlaceKind).index(place.kind)):
         if place.reason is not None and (place.site.dependency or place.site.event):
             untested[_explain(place, result)].append(place)
-    sentences = []
+    sentences = _describe_left_out_services(result)
     for explanation, places in sorted(
         untested.items(), key=lambda item: (list(PlaceKind).index(item[1][0].kind), -len(item[1]))
     ):
@@ -228,7 +228,6 @@ def describe_gaps(result: ScanResult, *, is_brief: bool = False) -> tuple[str, .
     for case in sorted(result.not_tested, key=lambda case: case.site.request not in writing):
         if case.gap_kind not in (GapKind.LIMIT, GapKind.SKIPPED) and _explain(case, result) not in untested:
             notes[_explain(case, result)].append(case)
-    sentences += _describe_left_out_services(result)
     return (*sentences, *(f"{_describe_sites(cases, is_brief=is_brief)}: {text}." for text, cases in notes.items()))
 
 
@@ -249,7 +248,7 @@ def _describe_sites(gaps: Sequence[Case | Place], *, is_brief: bool) -> str:
     return f"{first} and {len(others)} more" if is_brief and others else format_names([first, *others])
 
 
-def _describe_left_out_services(result: ScanResult) -> tuple[str, ...]:
+def _describe_left_out_services(result: ScanResult) -> list[str]:
     """Return one sentence and its remedy for each service that shares a dependency, but got no faults."""
     sentences = []
     for service in result.left_out_services:
@@ -263,7 +262,7 @@ def _describe_left_out_services(result: ScanResult) -> tuple[str, ...]:
         subject = f"The service {name}" if service.is_container else f"The program {name}"
         uses = f"it also uses {format_names(service.dependencies)}, but its calls got no faults"
         sentences.append(f"{subject}: {uses}. {remedy}")
-    return tuple(sentences)
+    return sentences
 
 
 def check_outcomes(result: ScanResult, accepted: Collection[str]) -> tuple[CheckOutcome, ...]:

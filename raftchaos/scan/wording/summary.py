@@ -20,14 +20,13 @@ from raftchaos.experiments.results.scan_report import (
     ScanReport,
     Severity,
 )
-from raftchaos.experiments.state.statuses import Verdict
 from raftchaos.scan.model.cases import Gap, GapKind
 from raftchaos.scan.model.former_names import accepting_entry, accepting_fingerprints
 from raftchaos.scan.model.settings import MIN_COVERAGE_PERCENT
 from raftchaos.scan.model.untouched import OVERRIDABLE_REASONS
 from raftchaos.scan.results.merge import merge_results
 from raftchaos.scan.results.places import PlaceKind
-from raftchaos.scan.results.scan_result import NORMAL_ENDINGS, Finding, NeededRestart, ReportWithResult, ScanResult
+from raftchaos.scan.results.scan_result import Finding, NeededRestart, ReportWithResult, ScanResult
 from raftchaos.scan.wording.coverage import (
     call_rows,
     check_outcomes,
@@ -36,39 +35,15 @@ from raftchaos.scan.wording.coverage import (
     describe_destinations,
     describe_gaps,
     describe_limits,
+    explain_gap,
 )
 from raftchaos.scan.wording.sentences import UNFINISHED_FLOW, describe_damage, format_times, paragraph, request_label
 from raftchaos.scan.wording.workers import trial_table
 
 _MAX_LISTED_RESTART_REASONS: Final = 2
 """The progress and the JSON report have all of them."""
-_REQUIRED_PLACES: Final = (PlaceKind.COMMIT_POINT, PlaceKind.DEPENDENCY)
 _TIME_MARGIN: Final = 1.2
 """The factor by which the advised `--max-duration` exceeds the estimate, since trials may call for further ones."""
-_EARLY_ENDINGS: Final = {
-    Gap.CHECK_FAILED: "is incomplete, because a check raised an exception",
-    Gap.SIDECAR_FAILED: "ended early, because its own sidecar failed",
-    Gap.SHARDS_DIFFER: "is incomplete, because its shards saw different requests or dependencies. Give all of them the "
-    "same options, ports and data",
-    Gap.NOT_REPRODUCED: "ended while it was confirming a weakness",
-    Gap.REQUEST_FAILS: "left out a request that fails even without faults",
-    Gap.SERVICE_DOWN: "ended early, because the service was down",
-    Gap.STORED_DAMAGE: "ended early, because a request no longer worked as before, even after a restart",
-    Gap.REQUEST_REJECTED: "ended early, because the service kept rejecting a request with a 4xx status",
-    Gap.UNEXPLAINED_DAMAGE: "saw the service exit or stay broken, but found no fault that does so again",
-    Gap.BATCH_JOB_FAILS: "ended, because the batch job no longer worked without faults",
-    Gap.FLOW_FAILS: "ended, because a flow often failed without faults",
-    Gap.INVARIANT_FAILS: "injected no fault, because --verify fails even without one",
-    Gap.INVARIANT_BROKEN: "ended early, because --verify kept failing after a trial",
-    Gap.NO_EFFECT: "could not make any fault reach the worker's connections",
-    Gap.CALL_GONE: "did not see the call of this finding. Pass the same requests, or scan again without --replay",
-    Gap.UNDECIDED_REPLAY: "could not decide whether the finding is fixed",
-    Gap.TOO_FEW_RESETS: "could not reset the connections often enough",
-    Gap.NO_BACKLOG: "could not keep the worker busy",
-    Gap.JOB_NOT_HIT: "could not confirm that a fault met a job",
-    Gap.FAILS_WITHOUT_FAULT: "saw the worker fail without a fault",
-    Gap.CANNOT_COUNT_JOBS: "ended early, because jobs could not be enqueued or counted",
-}
 
 
 def build_scan_report(
@@ -93,7 +68,7 @@ def build_scan_report(
     counts = _count_results(result, findings, tolerated_severities)
     summary = paragraph(_summary(result, findings), _describe_restarts(result.restarts))
     if shortfall := _describe_shortfall(result, min_coverage):
-        summary = paragraph(summary, shortfall if counts.verdict is Verdict.PASSED else "")
+        summary = paragraph(summary, shortfall if counts.is_complete and not counts.new_findings else "")
         counts = msgspec.structs.replace(counts, is_complete=False)
     if result.has_unfinished_flow:
         summary = paragraph(summary, UNFINISHED_FLOW)
@@ -185,13 +160,15 @@ def _describe_shortfall(result: ScanResult, min_coverage: int) -> str:
     if result.is_replay or result.selected_trials:
         return ""
     coverage = result.coverage
-    if any(count.tested < count.total for kind, count in coverage.items() if kind in _REQUIRED_PLACES):
+    if result.lacks_required_place:
         unverified = {case.reason for case in result.not_tested if case.gap_kind is GapKind.UNVERIFIED}
-        needs_verification = any(place.reason in unverified for place in result.places)
-        remedy = (
-            " The scan cannot judge some of the writes, so let --verify check your data." if needs_verification else ""
-        )
+        remedy = ""
+        if any(place.reason in unverified for place in result.places):
+            option = "--verify with --check=invariant" if "invariant" in result.skipped_checks else "--verify"
+            remedy = f" The scan cannot judge some of the writes, so let {option} check your data."
         return f"A pass needs every commit point and every dependency.{remedy}"
+    if coverage and not result.tested:
+        return "No check could decide its trials."
     count = coverage.get(PlaceKind.CALL) or coverage.get(PlaceKind.EVENT)
     if count is None or result.shard is not None or 100 * count.tested >= min_coverage * count.total:
         return ""
@@ -224,8 +201,8 @@ def _summary(result: ScanResult, findings: Sequence[ReportedFinding]) -> str:
         f"Tested {describe_coverage(counts.values())}." if counts else "No check had anything to test.",
         _describe_missing_time(result),
     ]
-    if result.stopped_by not in NORMAL_ENDINGS:
-        sentences.append(f"The scan {_EARLY_ENDINGS.get(result.stopped_by, 'was stopped before it had finished')}.")
+    if result.stopped_by is not None and result.stopped_by is not Gap.OUT_OF_TIME:
+        sentences.append(f"The scan is incomplete, because {explain_gap(result.stopped_by).replace('`', '')}.")
     elif result.stopped_by is None and result.missed_dependencies:
         sentences.append(f"Faults could not be injected into {format_names(result.missed_dependencies)}.")
     if spared := [entry.address for entry in result.untouched_destinations if entry.reason in OVERRIDABLE_REASONS]:

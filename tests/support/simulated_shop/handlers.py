@@ -130,6 +130,13 @@ async def note(request: Request) -> int:
     return 201
 
 
+@_handler()
+async def rewrite(request: Request) -> int:
+    """Write in a way that does not show whether a repetition is harmless."""
+    await request.sql("REPLACE INTO notes (name) VALUES (?)")
+    return 200
+
+
 # ---- Races
 
 

@@ -71,6 +71,7 @@ class SimulatedShop:
         replay: Finding | None = None,
         verifies: bool = False,
         on_trial: Callable[[History, int], bool | None] = lambda history, run_number: None,
+        budget_seconds: float = _SETTINGS.budget_seconds,
     ) -> ScanResult:
         """Scan a flow with some checks, or replay a finding. If it `verifies`, `damaged_names` serves as `--verify`.
 
@@ -105,7 +106,7 @@ class SimulatedShop:
             engine = Engine(
                 workload,
                 (*selection.checks, *selection.observers),
-                _SETTINGS.budget_seconds,
+                budget_seconds,
                 replay=None if replay is None else Replay.parse(replay.replay),
                 on_history=note_history,
             )

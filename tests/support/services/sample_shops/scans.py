@@ -82,7 +82,10 @@ def run_scan(
         result.missed_dependencies,
         log_file.read_text(),
     )
-    assert exit_code == (_EXIT_FINDINGS if result.findings else _EXIT_PASSED)
+    exit_code_without_findings = (
+        _EXIT_INCONCLUSIVE if result.lacks_required_place and not result.is_replay else _EXIT_PASSED
+    )
+    assert exit_code == (_EXIT_FINDINGS if result.findings else exit_code_without_findings)
     return result
 
 
