@@ -73,6 +73,8 @@ def _read_shard(file: Path) -> ReportWithResult:
         raise UsageError(f"{file} has the format {report.format_version}, expected {FORMAT_VERSION}", hint=_HINT)
     if report.result.shard is None:
         raise UsageError(f"{file} is the report of a whole scan, expected that of a shard", hint=_HINT)
-    if unknown_reasons := {case.reason for case in report.result.not_tested if not case.explanation} - set(Gap):
+    reasons = {case.reason for case in report.result.not_tested if not case.explanation}
+    reasons |= {place.reason for place in report.result.places if place.reason and not place.explanation}
+    if unknown_reasons := reasons - set(Gap):
         raise UsageError(f"{file} has the reason {min(unknown_reasons)!r}, which this version lacks", hint=_HINT)
     return report

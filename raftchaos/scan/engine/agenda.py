@@ -29,8 +29,6 @@ class Agenda:
         self._planners: defaultdict[bytes, dict[str, None]] = defaultdict(dict)
         self._finished: set[bytes] = set()
         self.pending: dict[bytes, AnyTrial] = {}
-        self._delegated: dict[tuple[str, Site], None] = {}
-        """The checks and the sites of the cases that have trials, but belong to other shards."""
         workload.note_checks(self._planning_checks, is_replay=False)
 
     async def plan(self) -> None:
@@ -41,8 +39,6 @@ class Agenda:
             for check in self._planning_checks:
                 if self._workload.owns_case(check, site):
                     self._open_case(check, site, self._ask(check, site))
-                elif (check.name, site) not in self._delegated and _trials_among(self._ask(check, site)):
-                    self._delegated[check.name, site] = None
         self._add(self._workload.exploratory_trials())
 
     def finish(self, trial: AnyTrial) -> None:
@@ -69,7 +65,7 @@ class Agenda:
 
     def complete(self, result: ScanResult) -> ScanResult:
         """Add what follows from the selection of trials to the result."""
-        return msgspec.structs.replace(result, delegated_cases=tuple(self._delegated))
+        return result
 
     def _ask(self, check: BaseCheck, site: Site) -> list[AnyTrial | Exemption]:
         return self._coverage.errors.call(check, lambda: list(self._workload.plan(check, site)), [Gap.CHECK_FAILED])

@@ -123,8 +123,6 @@ class Gap(StrEnum):
     """The code of a check has raised an exception."""
     SIDECAR_FAILED = "sidecar_failed"
     """The sidecar of a Compose service has failed, which looks like a failure of the service."""
-    LEFT_TO_OTHER_SHARD = "left_to_other_shard"
-    """The shard of the case is missing, or has not seen its call."""
     SHARDS_DIFFER = "shards_differ"
     """The shards have seen different requests or dependencies, so each may have left some cases to another."""
     OUT_OF_TIME = "out_of_time"

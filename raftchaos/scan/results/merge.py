@@ -13,7 +13,6 @@ from raftchaos.common.errors import UsageError
 from raftchaos.experiments.results.scan_report import CaseStatus
 from raftchaos.scan.model.cases import Case, Gap
 from raftchaos.scan.model.roles import NO_OVERRIDES
-from raftchaos.scan.results.places import Place, PlaceKind
 from raftchaos.scan.results.same_cause import join_same_cause, with_joined_fingerprints
 from raftchaos.scan.results.scan_result import NORMAL_ENDINGS, Finding, ScannedShard, ScanResult, severity_rank
 
@@ -37,13 +36,14 @@ def merge_results(results: Sequence[ScanResult]) -> ScanResult:
     findings = join_same_cause(_merge_findings(finding for result in results for finding in result.findings))
     disturbed = {name for result in results for name in result.disturbed_dependencies}
     undisturbed = {name for result in results for name in result.undisturbed_dependencies} - disturbed
-    cases = _merge_cases(results)
+    # A place is tested only if no shard lacks one of its trials.
+    places = sorted((place for result in results for place in result.places), key=lambda place: place.reason is None)
     return ScanResult(
         dependencies=_distinct((result.dependencies for result in results), lambda dependency: dependency.name),
         requests=_distinct((result.requests for result in results), lambda request: request.name),
         findings=tuple(findings),
-        cases=with_joined_fingerprints(cases, findings),
-        places=_merge_places(results, cases),
+        cases=with_joined_fingerprints(_merge_cases(results), findings),
+        places=_distinct([places], lambda place: (place.kind, place.site)),
         skipped_checks=results[0].skipped_checks,
         disturbed_dependencies=tuple(sorted(disturbed)),
         undisturbed_dependencies=tuple(sorted(undisturbed)),
@@ -109,24 +109,7 @@ def _merge_cases(results: Sequence[ScanResult]) -> tuple[Case, ...]:
     called = {case.site.dependency for case in cases if case.site.call}
     cases = [case for case in cases if case.reason != Gap.NO_CALLS or case.site.dependency not in called]
     cases.sort(key=lambda case: list(CaseStatus).index(case.status))
-    # The shard to which a case was left may not have seen its call.
-    delegated = [
-        Case(check, site, CaseStatus.NOT_TESTED, reason=Gap.LEFT_TO_OTHER_SHARD)
-        for result in results
-        for check, site in result.delegated_cases
-    ]
-    return _distinct([cases, delegated], lambda case: (case.check, case.site))
-
-
-def _merge_places(results: Sequence[ScanResult], cases: Sequence[Case]) -> tuple[Place, ...]:
-    """Return each place once. It is tested only if no shard lacks one of its trials."""
-    places = [place for result in results for place in result.places]
-    places += [
-        Place(PlaceKind.EVENT if case.site.event else PlaceKind.CALL, case.site, case.reason)
-        for case in cases
-        if case.reason == Gap.LEFT_TO_OTHER_SHARD
-    ]
-    return _distinct([sorted(places, key=lambda place: place.reason is None)], lambda place: (place.kind, place.site))
+    return _distinct([cases], lambda case: (case.check, case.site))
 
 
 def _merge_findings(findings: Iterable[Finding]) -> tuple[Finding, ...]:

@@ -309,8 +309,6 @@ class ScanResult(Record, frozen=True):
     """The worker and its trials, if the scan was one of a worker. It then has no `requests`."""
     shard: ScannedShard | None = None
     """The shard, if the result covers only one."""
-    delegated_cases: tuple[tuple[Text, Site], ...] = ()
-    """The check and the site of each case that a shard has left to the others."""
     missing_shards: tuple[Count, ...] = ()
     """The numbers of the shards that a merged result lacks."""
 

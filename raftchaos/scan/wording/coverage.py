@@ -128,7 +128,6 @@ _GAPS: Final = {
     Gap.FAILS_WITHOUT_FAULT: "the worker or its jobs failed, although the fault had no effect",
     Gap.CANNOT_COUNT_JOBS: "jobs could no longer be enqueued or counted",
     Gap.CHECK_FAILED: "a check raised an exception. Correct it, or leave it out with `--skip-check`",
-    Gap.LEFT_TO_OTHER_SHARD: "the shard for it is missing, or did not see the call",
     Gap.SHARDS_DIFFER: "the shards saw different requests or dependencies. Give them the same options, ports and data",
     Gap.OUT_OF_TIME: "the time was up",
     Gap.SIDECAR_FAILED: "the sidecar of raftchaos failed",

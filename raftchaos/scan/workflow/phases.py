@@ -90,7 +90,6 @@ def _join(first: ScanResult, second: ScanResult) -> ScanResult:
         findings=tuple(findings),
         cases=(*first.cases, *second.cases),
         places=(*first.places, *second.places),
-        delegated_cases=(*first.delegated_cases, *second.delegated_cases),
         is_replay=second.is_replay,
         has_replayed_finding=second.has_replayed_finding,
         restarts=second.restarts,

@@ -77,7 +77,6 @@ async def test_shards_find_what_the_whole_scan_finds_and_share_no_trial(dependen
     assert finding.requests == ("GET /a", "GET /b")
     first_trials, second_trials = ({name for case in shard.cases for name in case.trials} for shard in shards)
     assert first_trials.isdisjoint(second_trials)
-    assert len(merge_results(shards[:1]).not_tested) >= len(shards[1].tested) > 0
     assert verdict_of(shards[:1]) is Verdict.FAILED
     accepted = (AcceptedFinding(finding.fingerprint),)
     assert (
