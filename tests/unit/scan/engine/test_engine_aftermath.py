@@ -228,7 +228,7 @@ async def test_a_poller_that_comes_to_its_own_end_is_not_reported(service: BusyS
 
 async def test_the_trial_of_one_step_is_blamed_for_the_stopped_work_of_another(shop: SimulatedShop) -> None:
     flow = "audit enqueue open_order"
-    result = await shop.scan(flow, ["cache"])
+    result = await shop.scan(flow, ["race_condition", "cache"])
     assert fingerprints(result) == {"recovery:database:work_stopped"}
     assert result.findings[0].requests == ("POST /audit",)
     await shop.repair()
