@@ -26,13 +26,12 @@ from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.trials import Procedure, Stage, Trial
+from raftchaos.scan.planning.faults import MIN_REFUSALS
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
 from raftchaos.scan.wording.sentences import describe_outcome, request_label
 
 _NAME: Final = "failover"
-_MIN_REFUSALS: Final = 3
-"""The number of errors on one connection which shows that the service keeps it."""
 _NO_DEMOTION: Final = NotApplicable("no_demotion", "the protocol has no replicas, or its clients discover the primary")
 STILL_REPLACING: Final = NotTested(
     "still_replacing",
@@ -92,7 +91,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     refusals = Counter((call.connection, call.name) for call in refused)
     calls_per_send = {call.name: call.max_count for call in profile.calls_to(history.trial.dependency)}
     most_calls = max(calls_per_send.values())
-    if all(count < _MIN_REFUSALS * calls_per_send.get(name, most_calls) for (_, name), count in refusals.items()):
+    if all(count < MIN_REFUSALS * calls_per_send.get(name, most_calls) for (_, name), count in refusals.items()):
         return STILL_REPLACING
     evidence = StaysOnReplica(history.failed_sends, history.seconds, history.outcome)
     return Weakness(harms.FAULT_AMPLIFIED, evidence, is_reproduced=True)

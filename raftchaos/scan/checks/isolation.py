@@ -20,7 +20,6 @@ from raftchaos.common.records.record import Count, Finite, Texts
 from raftchaos.common.text import format_names
 from raftchaos.scan.checks.framework.check import (
     SERVICE_EXITED,
-    WHOLE_DEPENDENCY,
     Check,
     Evidence,
     Judgment,
@@ -29,7 +28,7 @@ from raftchaos.scan.checks.framework.check import (
 )
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model import harms
-from raftchaos.scan.model.cases import Gap, GapKind, NotTested
+from raftchaos.scan.model.cases import WHOLE_DEPENDENCY, Gap, GapKind, NotTested
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
 from raftchaos.scan.model.trials import Procedure
 from raftchaos.scan.planning import faults

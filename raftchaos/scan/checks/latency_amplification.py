@@ -18,10 +18,10 @@ from raftchaos.common.records.record import Count, Finite, Text
 from raftchaos.experiments.report import fixes
 from raftchaos.proxy.results.calls import Call, CallKind
 from raftchaos.proxy.spec.trials import TrialFault
-from raftchaos.scan.checks.framework.check import WHOLE_DEPENDENCY, Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model import harms
-from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
+from raftchaos.scan.model.cases import WHOLE_DEPENDENCY, Gap, NotApplicable, NotTested
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.trials import Stage, Trial

@@ -89,12 +89,12 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
     yield from faults.resets(profile, call)
     if call.is_regular and profile.is_first_call(call):
         yield faults.outage(profile, [call.dependency])
-        # A held call shows whether the client keeps a silent connection, even if no other check holds one.
-        users = (other for other in knowledge.working_profiles if call.dependency in other.dependencies)
-        if profile is next(users) and call.kind is not CallKind.BLOCKING:
-            yield faults.held_calls(profile, call)[0]
         if _first_to_keep_silent_connection(call.dependency, knowledge) == profile.name:
             yield faults.half_open(profile, call.dependency)
+    # A held call shows whether the client keeps a silent connection, even if no other check holds one.
+    user = knowledge.first_user(call.dependency) if call.is_regular and call.kind is not CallKind.BLOCKING else None
+    if user is not None and (not user.is_concurrent or (user is profile and profile.is_first_call(call))):
+        yield faults.held_calls(profile, call)[0]
 
 
 def _first_to_keep_silent_connection(dependency: str, knowledge: Knowledge) -> str | None:

@@ -64,9 +64,6 @@ class RetryAfterIgnored(Evidence, frozen=True, tag="retry_after_ignored"):
 
 
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
-    if not faults.is_affordable(profile, call):
-        yield Gap.NOT_SAMPLED
-        return
     failures = faults.lasting_failures(profile, call)
     # Logging in again looks like a pause on a busy machine, so the finding from an error reply replays more reliably.
     yield from reversed(failures) if traits_of(call.protocol).is_database else failures

@@ -1,7 +1,8 @@
 """The timeout check: a request must not wait without limit for a dependency that does not reply.
 
-Each call is held, and it is a weakness if the request still waits after `--timeout`. If each call has a timeout, but
-the attempts may add up to more than that, the whole dependency hangs too. That trial is slow, so it runs only then.
+A call is held, and it is a weakness if the request still waits after `--timeout`. Standalone requests get that at each
+call, and flows and batch jobs once for each client. If each call has a timeout, but the attempts may add up to more
+than that, the whole dependency hangs too. That trial is slow, so it runs only then.
 
 Not a finding: any response in time, even an error. A call that is meant to block is not tested. A new connection is
 left silent, but its TCP handshake never hangs.
@@ -16,7 +17,7 @@ from raftchaos.proxy.results.calls import CallKind
 from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model import harms
-from raftchaos.scan.model.cases import Gap, GapKind, NotTested
+from raftchaos.scan.model.cases import WHOLE_DEPENDENCY, Gap, GapKind, NotTested
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.trials import Procedure, Stage
@@ -41,8 +42,8 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
         yield NotTested(
             "blocking_call", "the call is meant to wait, so the scan cannot tell how long is too long", GapKind.LIMIT
         )
-    elif not faults.is_affordable(profile, call):
-        yield Gap.NOT_SAMPLED
+    elif not (profile.is_concurrent or call.is_regular) and knowledge.first_user(call.dependency) is not None:
+        yield WHOLE_DEPENDENCY
     else:
         yield from faults.held_calls(profile, call)
         if profile.is_first_call(call) and _timeouts_may_add_up(profile, call.dependency, knowledge):

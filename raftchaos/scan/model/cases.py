@@ -37,8 +37,6 @@ class Gap(StrEnum):
     """Only some sends made the call, such as the first one, and the scan could not bring it about again."""
     UNATTRIBUTED_CALL = "unattributed_call"
     """The call accompanied every send, but background traffic may explain that."""
-    NOT_SAMPLED = "not_sampled"
-    """The trials of steps and of batch jobs cannot overlap, so only some of their calls get the slow ones."""
     NOT_PLANNED = "not_planned"
     """The check gave neither a trial nor a reason."""
     NO_OUTCOME = "no_outcome"
@@ -59,8 +57,6 @@ class Gap(StrEnum):
     """The peer could not inject the fault into the dependency's proxy."""
     SIMILAR_FINDING = "similar_finding"
     """The trial takes seconds, and the same check already has a finding for this dependency."""
-    SHARED_CALL = "shared_call"
-    """The call carries no data, and had the same trial in other requests that make it in the same context."""
     ENOUGH_LOAD = "enough_load"
     """The trial sends many requests, and others of its kind have used up the time for this dependency."""
     ONE_AT_A_TIME = "one_at_a_time"
@@ -152,7 +148,6 @@ _GAP_KINDS: Final = {
     Gap.CHANGES_AT_START: GapKind.NOTE,
     Gap.PROGRAM_EXITED: GapKind.NOTE,
     Gap.COLD_CALL: GapKind.LIMIT,
-    Gap.NOT_SAMPLED: GapKind.LIMIT,
     Gap.NOT_CONCURRENT: GapKind.LIMIT,
     Gap.TOO_MANY_CALLS: GapKind.LIMIT,
     Gap.ENOUGH_LOAD: GapKind.LIMIT,
@@ -160,7 +155,6 @@ _GAP_KINDS: Final = {
     Gap.CANNOT_KILL: GapKind.LIMIT,
     Gap.LONG_LEASE: GapKind.LIMIT,
     Gap.SIMILAR_FINDING: GapKind.SKIPPED,
-    Gap.SHARED_CALL: GapKind.SKIPPED,
 }
 
 
@@ -181,6 +175,9 @@ class NotApplicable:
     code: str
     explanation: str
 
+
+WHOLE_DEPENDENCY: Final = NotApplicable("whole_dependency", "the check tests the whole dependency at another call")
+"""The plan for the other calls, if a check has one trial for each dependency, or for each of its clients."""
 
 Exemption = Gap | NotTested | NotApplicable
 """Any reason why a case has neither passed nor failed."""

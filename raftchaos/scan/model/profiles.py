@@ -121,6 +121,8 @@ class DistinctCall:
     """The largest number of calls in one send that have the same content."""
     stable_digests: frozenset[str] = frozenset()
     """The digests of the contents that every send has."""
+    connections: frozenset[int] = frozenset()
+    """The numbers of the connections that have carried the call, if it is regular."""
     occurrence: Occurrence = Occurrence.ALWAYS
     fallback_for: str | None = None
     """The dependency during whose outage, or after whose miss, the request makes the call."""
@@ -234,8 +236,6 @@ class RequestProfile(RequestTraits):
     last_responded_at: float = 0.0
     other_calls: tuple[DistinctCall, ...] = ()
     """The calls that are not regular; see `raftchaos.scan.planning.irregular_calls`."""
-    connections: frozenset[tuple[str, int]] = frozenset()
-    """The dependency and the number of each connection that has carried a regular call."""
     content: StableContent = field(default_factory=StableContent)
     """What the responses had in common. Compare it with `Outcome.content`."""
     effect: tuple[UsualWrite, ...] = ()
@@ -360,7 +360,8 @@ def learn_profile(traits: RequestTraits, samples: Sequence[Sample], background: 
         calls_per_send = [calls.get(key, []) for calls in calls_by_key]
         distinct = _regular_call(calls_per_send, idle_calls_by_key.get(key, []), window / background.seconds)
         if distinct is not None:
-            regular[key] = distinct
+            connections = (call.connection for sample in samples for call in sample.calls if call_key(call) == key)
+            regular[key] = replace(distinct, connections=frozenset(connections))
 
     # A call that does not follow every send, yet starts between two sends, is background traffic with a long period.
     keys_between_sends = {
@@ -384,9 +385,6 @@ def learn_profile(traits: RequestTraits, samples: Sequence[Sample], background: 
         last_calls=last_calls,
         last_sent_at=last.sent_at,
         last_responded_at=last.responded_at,
-        connections=frozenset(
-            (call.proxy, call.connection) for sample in samples for call in sample.calls if call_key(call) in regular
-        ),
         content=StableContent.of(sample.outcome.content for sample in samples),
     )
 

@@ -1,7 +1,7 @@
 """The knowledge of a scan, and the trials that follow from it. Nothing here performs I/O.
 
 - `knowledge` is everything that a check may look at. `background` recognizes the calls between requests.
-- `irregular_calls` adds the calls that only some sends make, and `shared_calls` finds those that many requests make.
+- `irregular_calls` adds the calls that only some sends make, and `clients` chooses the trials that run only once.
 - `destinations` tells a request's outside writes from alerts, and from other writes of the same name.
 - `faults`, `interruptions` and `repetitions` build the trials that checks choose from.
 - `paths` compares an attempt with a clean run, and `known_results` recognizes a trial that equals an earlier one.

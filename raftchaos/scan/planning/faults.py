@@ -19,31 +19,18 @@ from raftchaos.scan.model.profiles import DistinctCall, Occurrence, RequestProfi
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.trials import Preparation, Procedure, Stage, Trial
 
-_SLOW_TRIAL_SAMPLE_SIZE: Final = 3
 MAX_CALLS_PER_NAME: Final = 5
 """More calls of one name usually come from a loop. Only some of them are tried, so their case cannot pass."""
 CONCURRENT_REQUESTS: Final = 12
 """The number of requests that saturate a service. It fills the common pools of up to ten."""
+MIN_REFUSALS: Final = 3
+"""The number of errors on one connection which shows that the service keeps it."""
 _OVERLAP_DELAY_MS: Final = 30
 """It is longer than a service takes to accept a dozen requests, and shorter than the usual timeouts of caches."""
 _PREPARATIONS: Final = {
     Occurrence.ON_NEW_CONNECTION: Preparation.RECONNECT,
     Occurrence.AFTER_START: Preparation.RESTART,
 }
-
-
-def is_affordable(profile: RequestProfile, call: DistinctCall) -> bool:
-    """Return whether a call gets the slow trials.
-
-    If those cannot overlap, as in a flow or a batch job, only a few calls do. They are evenly spread, because the first
-    and the last often come from different clients.
-    """
-    if profile.is_concurrent:
-        return True
-    calls = profile.calls_to(call.dependency)
-    calls = [other for other in calls if other.kind is not CallKind.CONTROL] or calls
-    steps = _SLOW_TRIAL_SAMPLE_SIZE - 1
-    return bool(calls) and any(calls[step * (len(calls) - 1) // steps] == call for step in range(steps + 1))
 
 
 def trial_at(profile: RequestProfile, call: DistinctCall, fault: TrialFault, stage: Stage) -> Trial:
@@ -112,8 +99,8 @@ def held_calls(profile: RequestProfile, call: DistinctCall) -> list[Trial | Gap]
         call = next((step for step in steps if step.dependency == call.dependency), call)
     if call.occurrence is not Occurrence.ALWAYS:
         return [trial_at(profile, call, fault_at(call, "blackhole", {}), Stage.SLOW)]
-    if not profile.is_concurrent and call.count > 1:
-        return [_held_call(profile, call), Gap.NOT_SAMPLED]
+    if not profile.is_concurrent:
+        return [_held_call(profile, call)]
     return at_each_position(call, partial(_held_call, profile, call))
 
 

@@ -121,7 +121,8 @@ def _setup_calls(
 ) -> list[DistinctCall]:
     """Return the connects and handshakes. Each dependency has a connect, even if that preceded the scan."""
     steps = [_connect_to(dependency) for dependency in profile.dependencies]
-    steps += [call for call in handshakes if (call.proxy, call.connection) in profile.connections]
+    connections = {(call.dependency, number) for call in profile.calls for number in call.connections}
+    steps += [call for call in handshakes if (call.proxy, call.connection) in connections]
     calls = {call_key(call): DistinctCall(call, occurrence=Occurrence.ON_NEW_CONNECTION) for call in steps}
     background_keys = set(map(call_key, background.calls))
     for call in _in_every_send([sample.calls for sample in samples]):

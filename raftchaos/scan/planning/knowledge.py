@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import math
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
@@ -176,6 +177,12 @@ class Knowledge:
             profiles = (each for each in self.working_profiles if each.is_concurrent and not each.may_use(dependency))
             self._independent_profiles[dependency] = sorted(profiles, key=lambda each: (bool(each.calls), each.writes))
         return self._independent_profiles[dependency]
+
+    def first_user(self, dependency: str) -> RequestProfile | None:
+        """Return the first request that always calls a dependency, if possible a standalone one."""
+        standalone = (profile for profile in self.working_profiles if profile.is_concurrent)
+        profiles = itertools.chain(standalone, self.working_profiles)
+        return next((profile for profile in profiles if profile.calls_to(dependency)), None)
 
     def remember(self, history: History) -> None:
         """Add a trial that has taken effect, and the calls that it has revealed."""

@@ -183,7 +183,9 @@ class Schedule:
         if not self._can_restart and profile.is_concurrent and trial.stage is Stage.SINGLE_FAILURE:
             return _Group.CALL_BEFORE_DEPENDENCIES
         group = _group_if_first(trial)
-        if group is not None and (trial.dependency, group, trial.procedure) not in self._first_trials:
+        # The slow faults that do not overlap are planned only once for each client of the dependency.
+        is_of_client = group is _Group.FIRST_SLOW_FAULT and trial.stage is Stage.SLOW
+        if group is not None and (is_of_client or (trial.dependency, group, trial.procedure) not in self._first_trials):
             self._first_trials.add((trial.dependency, group, trial.procedure))
             return group
         return _Group.CALL if can_share_run(trial, profile) else _Group.SLOW_CALL

@@ -22,9 +22,9 @@ from raftchaos.scan.history.requests import History, Recovery, Response
 from raftchaos.scan.history.transactions import may_write
 from raftchaos.scan.model.cases import Gap, ScanStopped
 from raftchaos.scan.model.outcomes import Outcome
-from raftchaos.scan.model.profiles import RequestProfile
+from raftchaos.scan.model.profiles import RequestKind, RequestProfile
 from raftchaos.scan.model.trials import Preparation, Procedure, Stage, Trial
-from raftchaos.scan.planning.faults import CONCURRENT_REQUESTS, brief_delay, outage
+from raftchaos.scan.planning.faults import CONCURRENT_REQUESTS, MIN_REFUSALS, brief_delay, outage
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.paths import follows_path, path_shows_health
 from raftchaos.scan.procedures import late_effects
@@ -52,6 +52,8 @@ _LATE_CALL_SECONDS: Final = 0.1
 """How long a call that has not come by the time of the response is still awaited."""
 _SEND_PAUSE_SECONDS: Final = 0.1
 """The pause before a failed request is sent again, which keeps the scan from being a load."""
+_STUCK_PAUSE_SECONDS: Final = 1.0
+"""The pause once only time can help, because further failures do not make the service replace its connections."""
 _BLOCKED_SECONDS: Final = 2.0
 """The delay that counts as being blocked. It is far more than a busy machine adds to a request."""
 _NORMAL_TIME_FACTOR: Final = 5.0
@@ -401,7 +403,8 @@ class TrialRunner:
         profile = self._knowledge.profiles[trial.request]
         settings = self._knowledge.settings
         request = self._requests[trial.request]
-        await self._reopen_pool(trial)
+        if trial.faults:
+            await self._reopen_pool(trial)
         await self._tracer.look_for(request.unique_values)
         earlier_bursts = self._burst_count
         faults = await self._tracer.inject(trial.faults)
@@ -423,7 +426,8 @@ class TrialRunner:
             failed_sends += 1
             if clock() - start >= settings.recovery_seconds:
                 break
-            await self._tracer.watch(_SEND_PAUSE_SECONDS)
+            is_stuck = _keeps_its_connections(trial, profile, failed_sends, self._tracer.calls_since(started_at))
+            await self._tracer.watch(_STUCK_PAUSE_SECONDS if is_stuck else _SEND_PAUSE_SECONDS)
         seconds = clock() - start
         await self._tracer.revert_all()
         await self._tracer.watch(grace_seconds)
@@ -454,7 +458,10 @@ class TrialRunner:
         profile = self._knowledge.profiles[trial.request]
         timeout = self._knowledge.settings.timeout_seconds + profile.seconds
         deadline = now() + timeout
-        for _ in range(CONCURRENT_REQUESTS):
+        # Each send of a step is a run of its flow, whose other steps use the pool too.
+        steps = (each for each in self._knowledge.working_profiles if each.kind is RequestKind.STEP)
+        uses = sum(trial.dependency in step.dependencies for step in steps) if profile.kind is RequestKind.STEP else 1
+        for _ in range(max(1, CONCURRENT_REQUESTS // max(1, uses))):
             await send_once(self._tracer, self._requests[trial.request], timeout)
             if now() >= deadline:
                 break
@@ -544,6 +551,13 @@ class TrialRunner:
         ]
         await sends.wait(bystanders, math.inf)
         return {name: send.response() for name, send in zip(names, bystanders, strict=True)}
+
+
+def _keeps_its_connections(trial: Trial, profile: RequestProfile, failed_sends: int, calls: Sequence[Call]) -> bool:
+    """Return whether so many sends have failed that each connection must have had several of them."""
+    connections = {call.connection for call in calls if call.proxy == trial.dependency}
+    calls_per_send = max((call.max_count for call in profile.calls_to(trial.dependency)), default=1)
+    return failed_sends >= MIN_REFUSALS * calls_per_send * len(connections) > 0
 
 
 def _with_only_fault(call: Call, fault: TrialFault) -> Call:

@@ -57,7 +57,6 @@ _PLACE_NOUNS: Final = {
 }
 _LIMITS: Final[dict[str, str]] = {
     Gap.COLD_CALL: "calls that only some sends make",
-    Gap.NOT_SAMPLED: "slow faults at every call",
     Gap.NOT_CONCURRENT: "many requests at once",
     Gap.TOO_MANY_CALLS: "every call of a long series",
     Gap.ENOUGH_LOAD: "repeated failures of every call",
@@ -76,8 +75,6 @@ _GAPS: Final = {
     "or name a mail server with `--allow-host smtp://HOST:PORT`",
     Gap.COLD_CALL: "only some sends make the call, as when a connection is set up or a cache is filled",
     Gap.UNATTRIBUTED_CALL: "the calls may be background traffic. Stop pollers and other clients during the scan",
-    Gap.NOT_SAMPLED: "these trials are slow, so a step of a flow or a batch job gets them at only three calls to "
-    "each dependency. A step that can be repeated gets all with `--url`",
     Gap.NOT_PLANNED: "the check planned nothing. Let its `plan` yield a trial or a reason",
     Gap.NO_OUTCOME: "the request was still waiting when the fault ended. Shorten its timeouts and retries",
     Gap.CALL_GONE: "the call of this finding does not occur. Pass the same requests, or leave out `--replay`",
@@ -87,8 +84,6 @@ _GAPS: Final = {
     Gap.TOO_MANY_CALLS: "there are more calls than a scan tries",
     Gap.FAULT_REFUSED: "the fault could not be injected into this proxy",
     Gap.SIMILAR_FINDING: "it was skipped to save time, because a similar trial has a finding",
-    Gap.SHARED_CALL: "the call carries no data, and was tried in two similar requests instead. Scan a request alone "
-    "to try all of its calls",
     Gap.ENOUGH_LOAD: "other calls have used up the time for repeated failures. If you scan many requests, try fewer",
     Gap.ONE_AT_A_TIME: "the service handled one such request at a time, so two could not race. Start it with several "
     "processes, as in production. A lock within one process does not protect against the others",

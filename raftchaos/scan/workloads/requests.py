@@ -28,6 +28,7 @@ from raftchaos.scan.model.profiles import Occurrence, RequestProfile
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.model.trials import Phase, Preparation, Procedure, Stage, Trial
 from raftchaos.scan.planning import faults, interruptions, matrix
+from raftchaos.scan.planning.clients import ClientTrials
 from raftchaos.scan.planning.irregular_calls import forced_misses
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.known_results import KnownResults
@@ -36,7 +37,6 @@ from raftchaos.scan.planning.pace import Cost, request_cost
 from raftchaos.scan.planning.places import place_of_exemption, place_of_trial
 from raftchaos.scan.planning.schedule import Schedule
 from raftchaos.scan.planning.shards import WHOLE_SCAN, Shard, ShardAssignment
-from raftchaos.scan.planning.shared_calls import is_setup_represented
 from raftchaos.scan.procedures.aftermath import requests_without_later_work
 from raftchaos.scan.procedures.deployment.service import DeployedService
 from raftchaos.scan.procedures.health import Health
@@ -184,6 +184,8 @@ class RequestWorkload(Workload[Check, Trial, History]):
         """Whether the trials of a deployment will follow, which are planned from the matrix."""
         self._schedule = Schedule(self._knowledge, can_restart=self._health.can_restart)
         self._known_results = KnownResults()
+        self._client_trials = ClientTrials(self._knowledge)
+        self._undecided_trials: set[tuple[str, bytes]] = set()
         self._gaps = {Site(skipped.request): skipped.reason for skipped in service.skipped_requests}
         """The sites whose calls are not known."""
         self._cold_trial_seconds: defaultdict[str, float] = defaultdict(float)
@@ -237,6 +239,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
         return self.assignment.owns_case(check.name, site, is_regular=call is not None and call.is_regular)
 
     def sites(self) -> Iterable[Site]:
+        self._client_trials = ClientTrials(self._knowledge, self._undecided_trials)
         working = {profile.name: profile for profile in self._knowledge.working_profiles}
         calls = [Site(name, *key) for name, profile in working.items() for key in profile.all_calls]
         calls += [Site("", *key) for key in self._knowledge.background_calls]
@@ -256,9 +259,10 @@ class RequestWorkload(Workload[Check, Trial, History]):
             return [_NOT_A_SERVICE]
         call = profile.all_calls[site.dependency, site.call]
         gap = _UNREACHABLE_CALLS.get(call.occurrence)
-        if profile.is_concurrent and is_setup_represented(profile, call, self._knowledge):
-            gap = Gap.SHARED_CALL
-        items = check.plan(profile, call, self._knowledge)
+        if gap is not None or self._knowledge.is_replay:  # A replay must find its trial wherever that was.
+            items = check.plan(profile, call, self._knowledge)
+        else:
+            items = self._client_trials.select(check.name, check.plan, profile, call)
         if not profile.is_concurrent:
             # A second send would run the earlier steps of a flow, or a whole batch job, under the faults.
             items = [Gap.NOT_CONCURRENT if _needs_independent_sends(item) else item for item in items]
@@ -591,7 +595,10 @@ class RequestWorkload(Workload[Check, Trial, History]):
     # ---- Judging
 
     def judge(self, check: Check, history: History) -> Judgment:
-        return judge_request(check, history, self._knowledge)
+        judgment = judge_request(check, history, self._knowledge)
+        if isinstance(judgment, NotTested):
+            self._undecided_trials.add((check.name, history.trial.key))
+        return judgment
 
     async def passes_control(self, history: History) -> bool:
         with self._blaming_last_trial():

@@ -63,7 +63,7 @@ def test_a_weakness_replays_until_it_is_repaired(tmp_path: Path, check: str, wor
 @pytest.mark.servers
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("repaired", [False, True])
-def test_a_failover_is_tried_at_each_step_of_a_flow(tmp_path: Path, repaired: bool) -> None:
+def test_a_failover_is_tried_at_each_dependency_of_a_flow(tmp_path: Path, repaired: bool) -> None:
     require_programs("curl")
     steps = ["POST /sql_write", "POST /redis_write"]
     with running_dependencies(tmp_path) as ports, running_peer(tmp_path) as peer:

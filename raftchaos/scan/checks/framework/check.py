@@ -16,7 +16,7 @@ from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.history.deployments import DeploymentEvent
 from raftchaos.scan.history.jobs import WorkerTrialResult
 from raftchaos.scan.history.requests import History
-from raftchaos.scan.model.cases import Exemption, GapKind, NotApplicable, NotTested
+from raftchaos.scan.model.cases import Exemption, GapKind, NotTested
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
 from raftchaos.scan.model.roles import TableGuess
 from raftchaos.scan.model.settings import ScanSettings, WorkerSettings
@@ -171,8 +171,6 @@ class CheckErrors:
             return fallback
 
 
-WHOLE_DEPENDENCY: Final = NotApplicable("whole_dependency", "the check tests the whole dependency, at its first call")
-"""The plan for the other calls, if a check has one trial for each request and dependency."""
 SERVICE_EXITED: Final = NotTested(
     "service_exited", "the service exited during the trial. Fix that first", GapKind.UNTESTED
 )

@@ -84,15 +84,19 @@ class StartProcedure:
     async def _sample_normal_responses(self) -> None:
         profiles = self._knowledge.working_profiles
         await self._service.ensure_working(*(profile.name for profile in profiles))
-        names = [profile.name for profile in profiles if not profile.writes and not is_health_check(profile)]
-        before_login = {name: (await self._service.send(name)).content for name in names}
+        readers = [profile for profile in profiles if not profile.writes and not is_health_check(profile)]
+        before_login = {
+            each.name: [(await self._service.send(each.name)).content] for each in readers if each.is_concurrent
+        }
         # A login follows each start, and may change a value, such as the time of the last login.
         self._target.expire_sessions()
         for profile in profiles:
             await self._service.requests[profile.name].prepare()
-        for name in names:
-            content = StableContent.of([before_login[name], (await self._service.send(name)).content])
-            self._normal[name] = content.shared_with(self._normal.get(name, self._knowledge.profiles[name].content))
+        # A step costs a run of its flow, and learning has already dropped the values that any run changes.
+        for profile in (each for each in readers if each.is_concurrent or each.name not in self._normal):
+            name = profile.name
+            content = StableContent.of([*before_login.get(name, ()), (await self._service.send(name)).content])
+            self._normal[name] = content.shared_with(self._normal.get(name, profile.content))
 
     async def _wait_until_listening(self, deadline: float) -> bool:
         while self._is_running() and now() < deadline:
@@ -118,10 +122,13 @@ class StartProcedure:
         is_listening = await self._wait_until_listening(reverted_at + seconds)
         if not is_listening:
             seconds = 0.0
-        # Writes come last, because they change what the other requests read.
-        deviations = await self._compare_responses((each.name for each in profiles if not each.writes), seconds)
-        if not deviations:
-            deviations = await self._compare_responses((each.name for each in profiles if each.writes), seconds)
+        # Writes come last, because they change what the other requests read. One run serves all steps of a flow.
+        readers = [each.name for each in profiles if each.is_concurrent and not each.writes]
+        steps = [each.name for each in profiles if not each.is_concurrent]
+        writers = [each.name for each in profiles if each.is_concurrent and each.writes]
+        deviations = Deviations()
+        for names in (readers, steps, writers):
+            deviations = deviations or await self._compare_responses(names, seconds)
         if not deviations:
             deviations = await self._compare_connection(history.trial.site.dependency, reverted_at, seconds)
         if not deviations and self._is_running():

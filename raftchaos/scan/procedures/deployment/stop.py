@@ -63,6 +63,7 @@ class StopProcedure:
         self._settings = service.knowledge.settings
         self._work: dict[str, _AcceptedWork | None] = {}
         self._hold_limit_seconds: float | None = None
+        self._has_survived_held_call = False
 
     # ---- A request in flight
 
@@ -71,6 +72,7 @@ class StopProcedure:
         if self._hold_limit_seconds is None:
             # A replay has held no call yet, so it does not know whether the client gives up early.
             response = await self._response_without_signal(trial)
+            self._has_survived_held_call = response is not None and response.outcome.is_good
             self._hold_limit_seconds = (
                 math.inf if response is None or response.outcome.is_good else response.seconds / 2
             )
@@ -99,6 +101,8 @@ class StopProcedure:
 
     async def survives_held_call(self, trial: DeploymentTrial) -> bool:
         """Return whether the request succeeds if its call is held in the same way, but there is no signal."""
+        if self._has_survived_held_call:
+            return True
         response = await self._response_without_signal(trial)
         return response is not None and response.outcome.is_good
 

@@ -29,7 +29,7 @@ IRRELEVANT = NotApplicable("irrelevant", "it cannot happen")
         ([IRRELEVANT], [], CaseStatus.NOT_APPLICABLE, "irrelevant"),
         ([FIRST, LAST], [None], CaseStatus.NOT_TESTED, Gap.OUT_OF_TIME),
         ([FIRST, LAST], [None, Gap.CALL_NOT_HIT], CaseStatus.NOT_TESTED, Gap.CALL_NOT_HIT),
-        ([FIRST, LAST], [Gap.SHARED_CALL, Gap.CALL_NOT_HIT], CaseStatus.NOT_TESTED, Gap.CALL_NOT_HIT),
+        ([FIRST, LAST], [Gap.SIMILAR_FINDING, Gap.CALL_NOT_HIT], CaseStatus.NOT_TESTED, Gap.CALL_NOT_HIT),
         ([FIRST, LAST], [Gap.SIMILAR_FINDING], CaseStatus.NOT_TESTED, Gap.OUT_OF_TIME),
         ([FIRST, NotTested("guess", "it is a guess")], [None], CaseStatus.NOT_TESTED, "guess"),
         ([FIRST], [None, Gap.NOT_REPRODUCED], CaseStatus.NOT_TESTED, Gap.NOT_REPRODUCED),

@@ -7,11 +7,15 @@ import pytest
 from raftchaos.scan.checks.framework.check import Check
 from raftchaos.scan.checks.framework.registry import select_checks
 from raftchaos.scan.engine.loop import Engine
+from raftchaos.scan.planning.faults import MIN_REFUSALS
 from raftchaos.scan.procedures.learn import Period, WarmUp
 from raftchaos.scan.proxies import tracer
 from raftchaos.scan.wording.coverage import dependency_matrix
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
 from tests.support.scanned_services import SETTINGS, BreakableService, Dependencies, Endpoint
+from tests.support.simulated_shop.scans import SimulatedShop
+
+FLOW = "open_order start_shift end_shift"
 
 
 @pytest.mark.parametrize(("check", "is_explored"), [("race_condition", False), ("wrong_status", True)])
@@ -43,3 +47,19 @@ async def test_the_cold_start_and_the_matrix_are_left_out_unless_a_check_needs_t
 
     assert result.trials
     assert (loads > 1) is has_met_outage is bool(dependency_matrix(result).rows) is is_explored
+
+
+async def test_a_flow_hangs_and_fails_over_once(shop: SimulatedShop) -> None:
+    result = await shop.scan(FLOW, ["timeout", "failover"])
+
+    tried = [(case.check, case.site.request) for case in result.cases if case.trials]
+    assert sorted(tried) == [("failover", "POST /open_order"), ("timeout", "POST /open_order")]
+    (finding,) = result.findings
+    assert finding.fingerprint == "failover:database"
+    assert MIN_REFUSALS <= finding.evidence.failed_requests <= 2 * MIN_REFUSALS
+
+
+async def test_a_replay_finds_its_trial_in_a_step_that_a_scan_does_not_choose(shop: SimulatedShop) -> None:
+    (finding,) = (await shop.scan("start_shift end_shift", ["failover"])).findings
+    assert finding.site.request == "POST /start_shift"
+    assert (await shop.scan(FLOW, replay=finding)).has_replayed_finding

@@ -147,10 +147,10 @@ async def test_the_connect_of_one_request_does_not_pass_for_another(dependencies
 
         return Endpoint(name, handle)
 
-    endpoints = [endpoint("GET /a", CLIENT_TIMEOUT_SECONDS), endpoint("GET /b", None), endpoint("GET /c", None)]
+    endpoints = [endpoint("GET /a", CLIENT_TIMEOUT_SECONDS), endpoint("GET /b", None)]
     result = await engine_for(dependencies, endpoints, checks=select_checks(Check, only=["timeout"]).checks).run()
     connects = [case for case in result.cases if case.site.call == "connect"]
-    assert [case.status for case in connects] == [CaseStatus.PASSED, CaseStatus.FINDING, CaseStatus.NOT_TESTED]
+    assert [case.status for case in connects] == [CaseStatus.PASSED, CaseStatus.NOT_APPLICABLE]
 
 
 @pytest.mark.parametrize(("call_count", "status"), [(3, CaseStatus.FINDING), (8, CaseStatus.NOT_TESTED)])

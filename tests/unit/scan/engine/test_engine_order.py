@@ -90,7 +90,7 @@ async def test_planning_lets_other_tasks_run_after_each_site(dependencies: Depen
         observations.append(has_other_task_run.is_set())
         has_other_task_run.clear()
         asyncio.get_running_loop().call_soon(has_other_task_run.set)
-        return [Gap.NOT_SAMPLED]
+        return [Gap.NOT_CONCURRENT]
 
     async def cart() -> int:
         return 200 if await dependencies.call("a") and await dependencies.call("b") else 503
