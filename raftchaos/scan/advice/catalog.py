@@ -9,9 +9,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftchaos.experiments.results.finding_details import FindingDetails
-from raftchaos.proxy.results.calls import CallProtocol
 from raftchaos.scan.advice import java, node, python
-from raftchaos.scan.advice.model import Advice, Library
+from raftchaos.scan.advice.model import SQL, Advice, Library
 from raftchaos.scan.results.scan_result import Dependency, Finding, Problem
 
 ADVICE_BY_LANGUAGE: Final = {"Python": python.ADVICE, "JavaScript": node.ADVICE, "Java": java.ADVICE}
@@ -20,8 +19,6 @@ _HOW_TO_APPLY: Final = "Keep your other settings, and replace names in capitals 
 _HOW_TO_APPLY_EXAMPLE: Final = "The code is an example to adapt to your own data."
 _HOW_TO_CHOOSE_TIMEOUT: Final = "Choose a timeout above your slowest call, and below a third of the scan's `--timeout`."
 """A request may wait for a ping and for a new connection before it waits for its call."""
-_SQL_PROTOCOLS: Final = (CallProtocol.POSTGRESQL, CallProtocol.MYSQL)
-"""An ORM is recognized with both, even if it has advice for only one."""
 
 
 def with_advice(findings: Sequence[Finding], dependencies: Sequence[Dependency]) -> list[Finding]:
@@ -70,8 +67,7 @@ def _select_advice(finding: Finding, witnesses: Sequence[Finding], dependency: D
     for advice in CATALOG.values():
         if advice.needs_direct_call and not all(_is_among(advice.libraries[0], [each]) for each in outermost_modules):
             continue
-        protocols = (advice.protocol, *advice.other_protocols)
-        is_relevant = dependency.protocol in protocols and finding.description.problem in advice.problems
+        is_relevant = dependency.protocol in advice.protocols and finding.description.problem in advice.problems
         if is_relevant and wrappers <= set(advice.libraries) <= libraries:
             return advice
     return None
@@ -94,9 +90,10 @@ def _identify_libraries(witnesses: Sequence[Finding], dependency: Dependency) ->
 
 
 def _known_libraries(language: str, protocol: str) -> set[Library]:
-    protocols = _SQL_PROTOCOLS if protocol in _SQL_PROTOCOLS else (protocol,)
-    pieces = ADVICE_BY_LANGUAGE.get(language, ())
-    return {library for advice in pieces if advice.protocol in protocols for library in advice.libraries}
+    # An ORM is recognized with both SQL protocols, even if it has advice for only one.
+    protocols = SQL if protocol in SQL else (protocol,)
+    libraries = (library for advice in ADVICE_BY_LANGUAGE.get(language, ()) for library in advice.libraries)
+    return {library for library in libraries if any(each in protocols for each in library.protocols)}
 
 
 def _libraries_in_stack(details: FindingDetails, protocol: str) -> frozenset[Library]:

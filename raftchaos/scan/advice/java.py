@@ -4,19 +4,17 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.proxy.results.calls import CallProtocol
-from raftchaos.scan.advice.model import Advice, Library, snippet
+from raftchaos.scan.advice.model import HTTP, POSTGRESQL, Advice, Library, snippet
 from raftchaos.scan.results.scan_result import Problem
 
-HIKARI: Final = Library("HikariCP", "HikariCP", "2.7.9", ("com.zaxxer.hikari",), hides_driver=True)
-PGJDBC: Final = Library("pgjdbc", "postgresql", "42.5.5", ("org.postgresql",))
-HTTP_CLIENT: Final = Library("Java", "", "17", ("jdk.internal.net.http",), "java-http-client")
+HIKARI: Final = Library("HikariCP", "HikariCP", "2.7.9", POSTGRESQL, ("com.zaxxer.hikari",), hides_driver=True)
+PGJDBC: Final = Library("pgjdbc", "postgresql", "42.5.5", POSTGRESQL, ("org.postgresql",))
+HTTP_CLIENT: Final = Library("Java", "", "17", HTTP, ("jdk.internal.net.http",), "java-http-client")
 
 ADVICE: Final = (
     Advice(
         name="hikari",
         libraries=(HIKARI, PGJDBC),
-        protocol=CallProtocol.POSTGRESQL,
         problems=(Problem.TIMEOUT, Problem.FAILOVER),
         text="Set pgjdbc's `socketTimeout` and `connectTimeout` in seconds, and HikariCP's own timeouts in "
         "milliseconds. Evict a connection after a read-only error.",
@@ -39,7 +37,6 @@ ADVICE: Final = (
     Advice(
         name="java-http",
         libraries=(HTTP_CLIENT,),
-        protocol=CallProtocol.HTTP,
         problems=(Problem.TIMEOUT,),
         text="With Java's `HttpClient`, give each request a `timeout`: `connectTimeout` is not enough.",
         code=snippet(

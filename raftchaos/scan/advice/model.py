@@ -4,9 +4,18 @@ from __future__ import annotations
 
 import textwrap
 from dataclasses import dataclass
+from typing import Final
 
 from raftchaos.proxy.results.calls import CallProtocol
 from raftchaos.scan.results.scan_result import Problem
+
+Protocols = tuple[CallProtocol, ...]
+POSTGRESQL: Final = (CallProtocol.POSTGRESQL,)
+MYSQL: Final = (CallProtocol.MYSQL,)
+SQL: Final = POSTGRESQL + MYSQL
+MONGODB: Final = (CallProtocol.MONGODB,)
+REDIS: Final = (CallProtocol.REDIS,)
+HTTP: Final = (CallProtocol.HTTP,)
 
 
 @dataclass(frozen=True)
@@ -18,6 +27,8 @@ class Library:
     """The name under which it is installed. It is empty for a part of the runtime."""
     version: str
     """The version with which its advice is tested."""
+    protocols: Protocols
+    """The protocols with which its advice works. An ORM may have several, because it writes the SQL."""
     modules: tuple[str, ...]
     """Its Python modules, npm packages or Java packages, as they appear in a stack."""
     handshake: str = ""
@@ -37,9 +48,8 @@ class Advice:
     name: str
     libraries: tuple[Library, ...]
     """The libraries that must all take part in the call, the outermost first."""
-    protocol: CallProtocol
-    other_protocols: tuple[CallProtocol, ...] = ()
-    """The protocols with which the same code works, because the library writes the SQL."""
+    only_protocols: Protocols = ()
+    """The protocols with which the code works, if those are not all that its libraries have in common."""
     problems: tuple[Problem, ...]
     text: str
     """Full sentences that make sense without the code, which a peer does not store."""
@@ -49,6 +59,12 @@ class Advice:
     """Whether the code shows a pattern on the models of a shop, and so cannot be pasted as it is."""
     needs_direct_call: bool = False
     """Whether it does not help if another library makes the call, such as a job queue with retries of its own."""
+
+    @property
+    def protocols(self) -> Protocols:
+        """The protocols with which the code works."""
+        candidates = self.only_protocols or self.libraries[0].protocols
+        return tuple(each for each in candidates if all(each in library.protocols for library in self.libraries))
 
     @property
     def tested_with(self) -> str:

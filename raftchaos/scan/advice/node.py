@@ -4,26 +4,25 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.proxy.results.calls import CallProtocol
-from raftchaos.scan.advice.model import Advice, Library, snippet
+from raftchaos.scan.advice.model import HTTP, MONGODB, MYSQL, POSTGRESQL, REDIS, SQL, Advice, Library, snippet
 from raftchaos.scan.results.scan_result import Problem
 
-PG: Final = Library("node-postgres", "pg", "8.23.1", ("pg", "pg-pool"))
-DRIZZLE: Final = Library("Drizzle", "drizzle-orm", "0.45.4", ("drizzle-orm",), hides_driver=True)
-KNEX: Final = Library("Knex", "knex", "3.3.0", ("knex",), hides_driver=True)
-TYPEORM: Final = Library("TypeORM", "typeorm", "1.1.4", ("typeorm",), hides_driver=True)
-PG_PROMISE: Final = Library("pg-promise", "pg-promise", "12.7.1", ("pg-promise",), hides_driver=True)
-SEQUELIZE: Final = Library("Sequelize", "sequelize", "6.37.8", ("sequelize",), hides_driver=True)
+PG: Final = Library("node-postgres", "pg", "8.23.1", POSTGRESQL, ("pg", "pg-pool"))
+DRIZZLE: Final = Library("Drizzle", "drizzle-orm", "0.45.4", POSTGRESQL, ("drizzle-orm",), hides_driver=True)
+KNEX: Final = Library("Knex", "knex", "3.3.0", POSTGRESQL, ("knex",), hides_driver=True)
+TYPEORM: Final = Library("TypeORM", "typeorm", "1.1.4", POSTGRESQL, ("typeorm",), hides_driver=True)
+PG_PROMISE: Final = Library("pg-promise", "pg-promise", "12.7.1", POSTGRESQL, ("pg-promise",), hides_driver=True)
+SEQUELIZE: Final = Library("Sequelize", "sequelize", "6.37.8", SQL, ("sequelize",), hides_driver=True)
 MIKRO_ORM: Final = Library(
-    "MikroORM", "@mikro-orm/core", "7.2.16", ("@mikro-orm/core", "@mikro-orm/sql"), hides_driver=True
+    "MikroORM", "@mikro-orm/core", "7.2.16", POSTGRESQL, ("@mikro-orm/core", "@mikro-orm/sql"), hides_driver=True
 )
-MONGOOSE: Final = Library("Mongoose", "mongoose", "9.14.1", ("mongoose",), r".*\bmongoose", hides_driver=True)
-MYSQL2: Final = Library("mysql2", "mysql2", "3.27.0", ("mysql2",), "node-mysql-2")
-IOREDIS: Final = Library("ioredis", "ioredis", "6.2.0", ("ioredis",), "ioredis")
-NODE_REDIS: Final = Library("node-redis", "redis", "6.4.0", ("@redis/client",), "node-redis")
-KEYV: Final = Library("Keyv", "keyv", "5.6.0", ("keyv", "@keyv/redis"), hides_driver=True)
-FETCH: Final = Library("Node.js", "", "20", ("fetch",), "node$")
-AXIOS: Final = Library("axios", "axios", "1.23.0", ("axios",), "axios", hides_driver=True)
+MONGOOSE: Final = Library("Mongoose", "mongoose", "9.14.1", MONGODB, ("mongoose",), r".*\bmongoose", hides_driver=True)
+MYSQL2: Final = Library("mysql2", "mysql2", "3.27.0", MYSQL, ("mysql2",), "node-mysql-2")
+IOREDIS: Final = Library("ioredis", "ioredis", "6.2.0", REDIS, ("ioredis",), "ioredis")
+NODE_REDIS: Final = Library("node-redis", "redis", "6.4.0", REDIS, ("@redis/client",), "node-redis")
+KEYV: Final = Library("Keyv", "keyv", "5.6.0", REDIS, ("keyv", "@keyv/redis"), hides_driver=True)
+FETCH: Final = Library("Node.js", "", "20", HTTP, ("fetch",), "node$")
+AXIOS: Final = Library("axios", "axios", "1.23.0", HTTP, ("axios",), "axios", hides_driver=True)
 
 _CLOSING_ROLLS_BACK: Final = (
     "Closing rolls the transaction back. A ROLLBACK alone can time out too, and the next request then "
@@ -40,7 +39,6 @@ ADVICE: Final = (
     Advice(
         name="pg",
         libraries=(PG,),
-        protocol=CallProtocol.POSTGRESQL,
         problems=(Problem.TIMEOUT, Problem.LEAKED_TRANSACTION, Problem.FAILOVER),
         text="In node-postgres, set both timeouts, and call `client.release(true)` after an error. "
         f"{_CLOSING_ROLLS_BACK}",
@@ -69,7 +67,6 @@ ADVICE: Final = (
     Advice(
         name="pg-listeners",
         libraries=(PG,),
-        protocol=CallProtocol.POSTGRESQL,
         problems=(Problem.UNHANDLED_ERROR_EVENT,),
         text="In node-postgres, both the pool and each of its clients need an `error` listener.",
         code=snippet(
@@ -82,7 +79,6 @@ ADVICE: Final = (
     Advice(
         name="drizzle",
         libraries=(DRIZZLE, PG),
-        protocol=CallProtocol.POSTGRESQL,
         problems=(Problem.TIMEOUT, Problem.LEAKED_TRANSACTION, Problem.FAILOVER),
         text="In Drizzle, set both timeouts of the driver, check out the connection for a transaction yourself, "
         f"and close it after an error. {_CLOSING_ROLLS_BACK}",
@@ -111,7 +107,6 @@ ADVICE: Final = (
     Advice(
         name="knex",
         libraries=(KNEX,),
-        protocol=CallProtocol.POSTGRESQL,
         problems=(Problem.TIMEOUT, Problem.LEAKED_TRANSACTION, Problem.FAILOVER),
         text="In Knex, set both timeouts of the driver, check out the connection for a transaction yourself, and "
         f"close it after an error. {_CLOSING_ROLLS_BACK}",
@@ -142,7 +137,6 @@ ADVICE: Final = (
     Advice(
         name="knex-commit",
         libraries=(KNEX,),
-        protocol=CallProtocol.POSTGRESQL,
         problems=(Problem.IGNORED_COMMIT_ERROR,),
         text="In Knex, `trx.commit()` resolves although COMMIT has failed. Pass `transaction` a callback instead.",
         code=snippet(
@@ -156,7 +150,6 @@ ADVICE: Final = (
     Advice(
         name="typeorm",
         libraries=(TYPEORM,),
-        protocol=CallProtocol.POSTGRESQL,
         problems=(Problem.TIMEOUT, Problem.LEAKED_TRANSACTION, Problem.FAILOVER),
         text="In TypeORM, set both timeouts of the driver, check out the connection for a transaction yourself, "
         f"and close it after an error. {_CLOSING_ROLLS_BACK}",
@@ -184,7 +177,6 @@ ADVICE: Final = (
     Advice(
         name="pg-promise",
         libraries=(PG_PROMISE,),
-        protocol=CallProtocol.POSTGRESQL,
         problems=(Problem.TIMEOUT, Problem.LEAKED_TRANSACTION, Problem.FAILOVER),
         text="In pg-promise, set both timeouts of the driver, check out the connection for a transaction yourself, "
         f"and close it after an error. {_CLOSING_ROLLS_BACK}",
@@ -209,7 +201,7 @@ ADVICE: Final = (
     Advice(
         name="sequelize",
         libraries=(SEQUELIZE,),
-        protocol=CallProtocol.POSTGRESQL,
+        only_protocols=POSTGRESQL,
         problems=(Problem.TIMEOUT,),
         text="In Sequelize, pass both timeouts of the driver in `dialectOptions`, and set `pool.acquire`.",
         code=snippet(
@@ -226,7 +218,7 @@ ADVICE: Final = (
     Advice(
         name="sequelize-after-commit",
         libraries=(SEQUELIZE,),
-        protocol=CallProtocol.POSTGRESQL,
+        only_protocols=POSTGRESQL,
         problems=(Problem.EFFECT_AFTER_FAILED_COMMIT,),
         text="Sequelize's `afterCommit` also runs when COMMIT has failed. Make the call after `transaction` has "
         "resolved.",
@@ -242,7 +234,6 @@ ADVICE: Final = (
     Advice(
         name="mysql2",
         libraries=(MYSQL2,),
-        protocol=CallProtocol.MYSQL,
         problems=(Problem.TIMEOUT, Problem.FAILOVER),
         text="In mysql2, set `connectTimeout`, pass `timeout` with every statement including BEGIN and COMMIT, and "
         "destroy the connection after an error.",
@@ -271,7 +262,6 @@ ADVICE: Final = (
     Advice(
         name="ioredis",
         libraries=(IOREDIS,),
-        protocol=CallProtocol.REDIS,
         problems=(Problem.TIMEOUT, Problem.LATE_WRITE, Problem.FAILOVER),
         text="In ioredis, set both timeouts together with `maxRetriesPerRequest: 0` and `enableOfflineQueue: "
         "false`, or a command that has failed is sent after reconnecting. Commands then fail until the "
@@ -294,7 +284,6 @@ ADVICE: Final = (
     Advice(
         name="ioredis-no-retry",
         libraries=(IOREDIS,),
-        protocol=CallProtocol.REDIS,
         problems=(Problem.DUPLICATE_WRITE,),
         text="In ioredis, `maxRetriesPerRequest: 0` makes a command fail with its connection. Otherwise it is sent "
         "again after reconnecting.",
@@ -307,7 +296,6 @@ ADVICE: Final = (
     Advice(
         name="ioredis-watch",
         libraries=(IOREDIS,),
-        protocol=CallProtocol.REDIS,
         problems=(Problem.LOST_GUARD,),
         text="In ioredis, `retryStrategy: () => null` keeps a client from reconnecting.",
         code=snippet(
@@ -322,7 +310,6 @@ ADVICE: Final = (
     Advice(
         name="node-redis",
         libraries=(NODE_REDIS,),
-        protocol=CallProtocol.REDIS,
         problems=(Problem.TIMEOUT,),
         text="In node-redis, `commandOptions.timeout` covers only the wait to be sent. Give each command a "
         "deadline, and replace the connection when it expires.",
@@ -355,7 +342,6 @@ ADVICE: Final = (
     Advice(
         name="node-redis-listener",
         libraries=(NODE_REDIS,),
-        protocol=CallProtocol.REDIS,
         problems=(Problem.UNHANDLED_ERROR_EVENT,),
         text="In node-redis, every client needs an `error` listener.",
         code=snippet(
@@ -368,7 +354,6 @@ ADVICE: Final = (
     Advice(
         name="keyv",
         libraries=(KEYV,),
-        protocol=CallProtocol.REDIS,
         problems=(Problem.IGNORED_WRITE_ERROR, Problem.STALE_CACHE),
         text="Keyv, also under cache-manager, hides failed writes unless both it and its adapter have `throwOnErrors`.",
         code=snippet(
@@ -387,7 +372,6 @@ ADVICE: Final = (
     Advice(
         name="fetch",
         libraries=(FETCH,),
-        protocol=CallProtocol.HTTP,
         problems=(Problem.TIMEOUT,),
         text="Pass `fetch` a `signal` from `AbortSignal.timeout`.",
         code=snippet(
@@ -401,7 +385,6 @@ ADVICE: Final = (
     Advice(
         name="axios",
         libraries=(AXIOS,),
-        protocol=CallProtocol.HTTP,
         problems=(Problem.TIMEOUT,),
         text="In axios, set `timeout`: it has no default.",
         code=snippet(
@@ -414,8 +397,6 @@ ADVICE: Final = (
     Advice(
         name="sequelize-row-lock",
         libraries=(SEQUELIZE,),
-        protocol=CallProtocol.POSTGRESQL,
-        other_protocols=(CallProtocol.MYSQL,),
         problems=(Problem.ROW_LOCK,),
         text="In Sequelize, read the row with the options `transaction` and `lock`, and check it after that. Pass "
         "the transaction to every write.",
@@ -436,8 +417,6 @@ ADVICE: Final = (
     Advice(
         name="sequelize-unique",
         libraries=(SEQUELIZE,),
-        protocol=CallProtocol.POSTGRESQL,
-        other_protocols=(CallProtocol.MYSQL,),
         problems=(Problem.UNIQUE_CONSTRAINT,),
         text="In Sequelize, add `unique: true` with a migration, and catch `UniqueConstraintError`.",
         code=snippet(
@@ -460,8 +439,6 @@ ADVICE: Final = (
     Advice(
         name="sequelize-atomic-update",
         libraries=(SEQUELIZE,),
-        protocol=CallProtocol.POSTGRESQL,
-        other_protocols=(CallProtocol.MYSQL,),
         problems=(Problem.ATOMIC_UPDATE,),
         text="In Sequelize, call `increment()` or `decrement()` instead of saving a value that you have calculated.",
         code=snippet(
@@ -476,7 +453,6 @@ ADVICE: Final = (
     Advice(
         name="mongoose-atomic-update",
         libraries=(MONGOOSE,),
-        protocol=CallProtocol.MONGODB,
         problems=(Problem.ATOMIC_UPDATE,),
         text="In Mongoose, update with `$inc`. By default, the version key protects only arrays, so `save()` "
         "overwrites a number that has changed meanwhile.",
@@ -492,7 +468,6 @@ ADVICE: Final = (
     Advice(
         name="mongoose-transaction",
         libraries=(MONGOOSE,),
-        protocol=CallProtocol.MONGODB,
         problems=(Problem.TRANSACTION_RETRY,),
         text="In Mongoose, `transaction()` and `withTransaction()` themselves repeat their callback after a "
         "conflict. A change to a document that was loaded earlier is then saved twice or not at all, so load it "
@@ -514,7 +489,6 @@ ADVICE: Final = (
     Advice(
         name="mikro-orm",
         libraries=(MIKRO_ORM,),
-        protocol=CallProtocol.POSTGRESQL,
         problems=(Problem.TRANSACTION_RETRY,),
         text="In MikroORM, a second `flush()` after a failed one can resolve without writing anything. Repeat the "
         "whole work on a new `em.fork()`.",

@@ -4,27 +4,30 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.proxy.results.calls import CallProtocol
-from raftchaos.scan.advice.model import Advice, Library, snippet
+from raftchaos.scan.advice.model import HTTP, MYSQL, POSTGRESQL, REDIS, SQL, Advice, Library, snippet
 from raftchaos.scan.results.scan_result import Problem
 
-PSYCOPG2: Final = Library("psycopg2", "psycopg2-binary", "2.9.13", ("psycopg2",))
-PSYCOPG: Final = Library("psycopg", "psycopg", "3.3.11", ("psycopg",))
-ASYNC_PSYCOPG: Final = Library("psycopg", "psycopg", "3.3.11", ("psycopg.connection_async",), hides_driver=True)
-ASYNCPG: Final = Library("asyncpg", "asyncpg", "0.32.0", ("asyncpg", "sqlalchemy.dialects.postgresql.asyncpg"))
-PYMYSQL: Final = Library("PyMySQL", "PyMySQL", "1.2.4", ("pymysql",), "pymysql")
-SQLALCHEMY: Final = Library("SQLAlchemy", "SQLAlchemy", "2.1.10", ("sqlalchemy",), hides_driver=True)
-DJANGO: Final = Library("Django", "Django", "5.2.20", ("django.db",), hides_driver=True)
-PONY: Final = Library("Pony", "pony", "0.7.20", ("pony",), hides_driver=True)
-DBUTILS: Final = Library("DBUtils", "DBUtils", "3.2.0", ("dbutils",), hides_driver=True)
-PICCOLO: Final = Library("Piccolo", "piccolo", "1.40.0", ("piccolo",), hides_driver=True)
-DBOS: Final = Library("DBOS", "dbos", "3.9.0", ("dbos",))
-REDIS_PY: Final = Library("redis-py", "redis", "8.2.1", ("redis",), "redis-py")
-ASYNC_REDIS_PY: Final = Library("redis-py", "redis", "8.2.1", ("redis.asyncio",), hides_driver=True)
-REQUESTS: Final = Library("requests", "requests", "2.34.2", ("requests",), "python-requests")
-HTTPX: Final = Library("HTTPX", "httpx", "0.29.0", ("httpx",), "python-httpx")
-ASYNC_HTTPX: Final = Library("HTTPX", "httpx", "0.29.0", ("httpcore._async",), hides_driver=True)
-AIOHTTP: Final = Library("aiohttp", "aiohttp", "3.14.5", ("aiohttp.client",), r"python/\S+ aiohttp")
+PSYCOPG2: Final = Library("psycopg2", "psycopg2-binary", "2.9.13", POSTGRESQL, ("psycopg2",))
+PSYCOPG: Final = Library("psycopg", "psycopg", "3.3.11", POSTGRESQL, ("psycopg",))
+ASYNC_PSYCOPG: Final = Library(
+    "psycopg", "psycopg", "3.3.11", POSTGRESQL, ("psycopg.connection_async",), hides_driver=True
+)
+ASYNCPG: Final = Library(
+    "asyncpg", "asyncpg", "0.32.0", POSTGRESQL, ("asyncpg", "sqlalchemy.dialects.postgresql.asyncpg")
+)
+PYMYSQL: Final = Library("PyMySQL", "PyMySQL", "1.2.4", MYSQL, ("pymysql",), "pymysql")
+SQLALCHEMY: Final = Library("SQLAlchemy", "SQLAlchemy", "2.1.10", SQL, ("sqlalchemy",), hides_driver=True)
+DJANGO: Final = Library("Django", "Django", "5.2.20", SQL, ("django.db",), hides_driver=True)
+PONY: Final = Library("Pony", "pony", "0.7.20", POSTGRESQL, ("pony",), hides_driver=True)
+DBUTILS: Final = Library("DBUtils", "DBUtils", "3.2.0", POSTGRESQL, ("dbutils",), hides_driver=True)
+PICCOLO: Final = Library("Piccolo", "piccolo", "1.40.0", POSTGRESQL, ("piccolo",), hides_driver=True)
+DBOS: Final = Library("DBOS", "dbos", "3.9.0", POSTGRESQL, ("dbos",))
+REDIS_PY: Final = Library("redis-py", "redis", "8.2.1", REDIS, ("redis",), "redis-py")
+ASYNC_REDIS_PY: Final = Library("redis-py", "redis", "8.2.1", REDIS, ("redis.asyncio",), hides_driver=True)
+REQUESTS: Final = Library("requests", "requests", "2.34.2", HTTP, ("requests",), "python-requests")
+HTTPX: Final = Library("HTTPX", "httpx", "0.29.0", HTTP, ("httpx",), "python-httpx")
+ASYNC_HTTPX: Final = Library("HTTPX", "httpx", "0.29.0", HTTP, ("httpcore._async",), hides_driver=True)
+AIOHTTP: Final = Library("aiohttp", "aiohttp", "3.14.5", HTTP, ("aiohttp.client",), r"python/\S+ aiohttp")
 
 _PSYCOPG2_TEXT: Final = (
     "psycopg2 has no setting for a query timeout, so install a wait callback at startup. It applies to "
@@ -82,7 +85,6 @@ ADVICE: Final = (
     Advice(
         name="psycopg2",
         libraries=(PSYCOPG2,),
-        protocol=CallProtocol.POSTGRESQL,
         problems=(Problem.TIMEOUT,),
         text=_PSYCOPG2_TEXT,
         code=snippet(_PSYCOPG2_WAIT),
@@ -90,7 +92,6 @@ ADVICE: Final = (
     Advice(
         name="psycopg2-pool",
         libraries=(PSYCOPG2,),
-        protocol=CallProtocol.POSTGRESQL,
         problems=(Problem.FAILOVER,),
         text="With a pool of psycopg2, return a connection with `close=True` after an error.",
         code=snippet(
@@ -113,7 +114,6 @@ ADVICE: Final = (
     Advice(
         name="psycopg",
         libraries=(PSYCOPG,),
-        protocol=CallProtocol.POSTGRESQL,
         problems=(Problem.TIMEOUT, Problem.FAILOVER),
         text=_PSYCOPG_TEXT,
         code=snippet(
@@ -138,7 +138,6 @@ ADVICE: Final = (
     Advice(
         name="psycopg-async",
         libraries=(ASYNC_PSYCOPG,),
-        protocol=CallProtocol.POSTGRESQL,
         problems=(Problem.TIMEOUT,),
         text=_PSYCOPG_TEXT,
         code=snippet(
@@ -163,7 +162,6 @@ ADVICE: Final = (
     Advice(
         name="asyncpg",
         libraries=(ASYNCPG,),
-        protocol=CallProtocol.POSTGRESQL,
         problems=(Problem.TIMEOUT, Problem.FAILOVER),
         text="In asyncpg, set `command_timeout` and both kinds of `timeout`, and terminate a connection after an "
         "error instead of waiting for its ROLLBACK.",
@@ -195,7 +193,6 @@ ADVICE: Final = (
     Advice(
         name="pymysql",
         libraries=(PYMYSQL,),
-        protocol=CallProtocol.MYSQL,
         problems=(Problem.TIMEOUT,),
         text="In PyMySQL, set `connect_timeout`, `read_timeout` and `write_timeout`.",
         code=snippet(
@@ -210,7 +207,6 @@ ADVICE: Final = (
     Advice(
         name="sqlalchemy-psycopg2",
         libraries=(SQLALCHEMY, PSYCOPG2),
-        protocol=CallProtocol.POSTGRESQL,
         problems=(Problem.TIMEOUT, Problem.FAILOVER),
         text="In SQLAlchemy, set `pool_timeout` and `pool_pre_ping`, and treat a read-only error as a disconnect. "
         f"{_PSYCOPG2_TEXT}",
@@ -230,7 +226,6 @@ ADVICE: Final = (
     Advice(
         name="sqlalchemy-psycopg",
         libraries=(SQLALCHEMY, PSYCOPG),
-        protocol=CallProtocol.POSTGRESQL,
         problems=(Problem.TIMEOUT, Problem.FAILOVER),
         text=f"In SQLAlchemy, set `pool_timeout` and `pool_pre_ping`. {_PSYCOPG_TEXT}",
         code=snippet(
@@ -248,7 +243,6 @@ ADVICE: Final = (
     Advice(
         name="sqlalchemy-asyncpg",
         libraries=(SQLALCHEMY, ASYNCPG),
-        protocol=CallProtocol.POSTGRESQL,
         problems=(Problem.TIMEOUT, Problem.FAILOVER),
         text="In SQLAlchemy, set `pool_timeout`, pass the timeouts of asyncpg in `connect_args`, and terminate a "
         "connection after a timeout or a read-only error.",
@@ -276,7 +270,6 @@ ADVICE: Final = (
     Advice(
         name="sqlalchemy-pymysql",
         libraries=(SQLALCHEMY, PYMYSQL),
-        protocol=CallProtocol.MYSQL,
         problems=(Problem.TIMEOUT, Problem.FAILOVER),
         text="In SQLAlchemy, set `pool_timeout` and `pool_pre_ping`, pass the timeouts of PyMySQL in "
         "`connect_args`, and treat a read-only error as a disconnect.",
@@ -298,7 +291,6 @@ ADVICE: Final = (
     Advice(
         name="django-psycopg2",
         libraries=(DJANGO, PSYCOPG2),
-        protocol=CallProtocol.POSTGRESQL,
         problems=(Problem.TIMEOUT,),
         text=f"{_PSYCOPG2_TEXT} In Django, do that in the server's settings, but not for migrations.",
         code=snippet(_PSYCOPG2_WAIT),
@@ -306,7 +298,6 @@ ADVICE: Final = (
     Advice(
         name="django-psycopg",
         libraries=(DJANGO, PSYCOPG),
-        protocol=CallProtocol.POSTGRESQL,
         problems=(Problem.TIMEOUT,),
         text=f"{_PSYCOPG_TEXT} In Django, do that in the server's settings, but not for migrations. "
         "This does not cover the option `pool`.",
@@ -321,7 +312,6 @@ ADVICE: Final = (
     Advice(
         name="django-pymysql",
         libraries=(DJANGO, PYMYSQL),
-        protocol=CallProtocol.MYSQL,
         problems=(Problem.TIMEOUT,),
         text="In Django, add `connect_timeout`, `read_timeout` and `write_timeout` to the database's `OPTIONS`, "
         "but not for migrations.",
@@ -335,7 +325,6 @@ ADVICE: Final = (
     Advice(
         name="pony",
         libraries=(PONY,),
-        protocol=CallProtocol.POSTGRESQL,
         problems=(Problem.PARTIAL_WRITE,),
         text="Pony reconnects within a transaction and commits the rest of it. It has no setting for that, so "
         "replace the `should_reconnect` of its provider.",
@@ -351,7 +340,6 @@ ADVICE: Final = (
     Advice(
         name="dbutils",
         libraries=(DBUTILS,),
-        protocol=CallProtocol.POSTGRESQL,
         problems=(Problem.PARTIAL_WRITE,),
         text="DBUtils reconnects within a transaction unless you call `begin()` first.",
         code=snippet(
@@ -365,7 +353,6 @@ ADVICE: Final = (
     Advice(
         name="redis-py",
         libraries=(REDIS_PY,),
-        protocol=CallProtocol.REDIS,
         problems=(Problem.TIMEOUT, Problem.FAILOVER),
         text=_REDIS_PY_TEXT,
         code=snippet(
@@ -385,7 +372,6 @@ ADVICE: Final = (
     Advice(
         name="redis-py-async",
         libraries=(ASYNC_REDIS_PY,),
-        protocol=CallProtocol.REDIS,
         problems=(Problem.TIMEOUT, Problem.FAILOVER),
         text=_REDIS_PY_TEXT,
         code=snippet(
@@ -405,7 +391,6 @@ ADVICE: Final = (
     Advice(
         name="redis-py-no-retry",
         libraries=(REDIS_PY,),
-        protocol=CallProtocol.REDIS,
         problems=(Problem.DUPLICATE_WRITE,),
         text=_REDIS_PY_RETRY_TEXT,
         code=snippet(
@@ -422,7 +407,6 @@ ADVICE: Final = (
     Advice(
         name="redis-py-async-no-retry",
         libraries=(ASYNC_REDIS_PY,),
-        protocol=CallProtocol.REDIS,
         problems=(Problem.DUPLICATE_WRITE,),
         text=_REDIS_PY_RETRY_TEXT,
         code=snippet(
@@ -439,7 +423,6 @@ ADVICE: Final = (
     Advice(
         name="redis-py-watch",
         libraries=(REDIS_PY,),
-        protocol=CallProtocol.REDIS,
         problems=(Problem.DUPLICATE_TRANSACTION,),
         text="In redis-py, use a client with `retry=Retry(NoBackoff(), 0)`. Even then, a lost reply to EXEC after "
         "WATCH raises `WatchError`, and `transaction()` applies the change again. Call `watch()` and "
@@ -457,7 +440,6 @@ ADVICE: Final = (
     Advice(
         name="requests",
         libraries=(REQUESTS,),
-        protocol=CallProtocol.HTTP,
         problems=(Problem.TIMEOUT,),
         text="In requests, pass `timeout` to every call: it has no default.",
         code=snippet(
@@ -472,7 +454,6 @@ ADVICE: Final = (
     Advice(
         name="httpx",
         libraries=(HTTPX,),
-        protocol=CallProtocol.HTTP,
         problems=(Problem.TIMEOUT,),
         text="In HTTPX, pass `timeout` to the client.",
         code=snippet(
@@ -486,7 +467,6 @@ ADVICE: Final = (
     Advice(
         name="httpx-async",
         libraries=(ASYNC_HTTPX,),
-        protocol=CallProtocol.HTTP,
         problems=(Problem.TIMEOUT,),
         text="In HTTPX, pass `timeout` to the client.",
         code=snippet(
@@ -500,7 +480,6 @@ ADVICE: Final = (
     Advice(
         name="aiohttp",
         libraries=(AIOHTTP,),
-        protocol=CallProtocol.HTTP,
         problems=(Problem.TIMEOUT,),
         text="In aiohttp, give the session a `ClientTimeout`.",
         code=snippet(
@@ -515,8 +494,6 @@ ADVICE: Final = (
     Advice(
         name="django-row-lock",
         libraries=(DJANGO,),
-        protocol=CallProtocol.POSTGRESQL,
-        other_protocols=(CallProtocol.MYSQL,),
         problems=(Problem.ROW_LOCK,),
         text="In Django, read the row with `select_for_update()` inside `transaction.atomic()`, and check it after "
         "that. `atomic()` alone does not lock what it reads.",
@@ -539,8 +516,6 @@ ADVICE: Final = (
     Advice(
         name="django-unique",
         libraries=(DJANGO,),
-        protocol=CallProtocol.POSTGRESQL,
-        other_protocols=(CallProtocol.MYSQL,),
         problems=(Problem.UNIQUE_CONSTRAINT,),
         text="In Django, add a `UniqueConstraint` with a migration, and call `get_or_create()` with exactly its "
         "fields. That handles the `IntegrityError`, but prevents no duplicate without the constraint.",
@@ -563,8 +538,6 @@ ADVICE: Final = (
     Advice(
         name="django-atomic-update",
         libraries=(DJANGO,),
-        protocol=CallProtocol.POSTGRESQL,
-        other_protocols=(CallProtocol.MYSQL,),
         problems=(Problem.ATOMIC_UPDATE,),
         text="In Django, call `update()` with an `F()` expression. A later `save()` of an object that was read "
         "earlier writes the old value back, unless it has `update_fields`.",
@@ -581,8 +554,6 @@ ADVICE: Final = (
     Advice(
         name="django-redelivery",
         libraries=(DJANGO,),
-        protocol=CallProtocol.POSTGRESQL,
-        other_protocols=(CallProtocol.MYSQL,),
         problems=(Problem.REDELIVERY,),
         text="In Django, make the ID the primary key of a model, and call `get_or_create()` in the "
         "`transaction.atomic()` block that does the work.",
@@ -605,8 +576,6 @@ ADVICE: Final = (
     Advice(
         name="django-single-transaction",
         libraries=(DJANGO,),
-        protocol=CallProtocol.POSTGRESQL,
-        other_protocols=(CallProtocol.MYSQL,),
         problems=(Problem.SINGLE_TRANSACTION,),
         text="Django commits each write by itself, unless `transaction.atomic` encloses them. Let errors leave that "
         "block, so that it rolls back.",
@@ -627,8 +596,6 @@ ADVICE: Final = (
     Advice(
         name="django-on-commit",
         libraries=(DJANGO,),
-        protocol=CallProtocol.POSTGRESQL,
-        other_protocols=(CallProtocol.MYSQL,),
         problems=(Problem.EFFECT_AFTER_COMMIT,),
         text="In Django, pass the call to `transaction.on_commit()`. It is lost if the process ends right after "
         "COMMIT, so store a job that must not be lost in the same transaction instead.",
@@ -647,7 +614,6 @@ ADVICE: Final = (
     Advice(
         name="requests-idempotency-key",
         libraries=(REQUESTS,),
-        protocol=CallProtocol.HTTP,
         problems=(Problem.IDEMPOTENCY_KEY,),
         text="In requests, pass the key in `headers`, under the name that the provider documents. Derive it from an "
         "ID that is the same in every attempt, and not from `uuid4()` or a row that may be rolled back.",
@@ -666,8 +632,6 @@ ADVICE: Final = (
     Advice(
         name="sqlalchemy-row-lock",
         libraries=(SQLALCHEMY,),
-        protocol=CallProtocol.POSTGRESQL,
-        other_protocols=(CallProtocol.MYSQL,),
         problems=(Problem.ROW_LOCK,),
         text="In SQLAlchemy, read the row with `with_for_update`, and check it after that. Add `populate_existing`, "
         "in case the session has already loaded it.",
@@ -688,8 +652,6 @@ ADVICE: Final = (
     Advice(
         name="sqlalchemy-unique",
         libraries=(SQLALCHEMY,),
-        protocol=CallProtocol.POSTGRESQL,
-        other_protocols=(CallProtocol.MYSQL,),
         problems=(Problem.UNIQUE_CONSTRAINT,),
         text="In SQLAlchemy, add `unique=True` or a `UniqueConstraint` with a migration, and catch `IntegrityError` "
         "around the commit, which is where the row is inserted.",
@@ -717,8 +679,6 @@ ADVICE: Final = (
     Advice(
         name="sqlalchemy-atomic-update",
         libraries=(SQLALCHEMY,),
-        protocol=CallProtocol.POSTGRESQL,
-        other_protocols=(CallProtocol.MYSQL,),
         problems=(Problem.ATOMIC_UPDATE,),
         text="In SQLAlchemy, assign an expression on the column of the class, and not on the value of the object, so "
         "that the database calculates the result.",
@@ -736,7 +696,6 @@ ADVICE: Final = (
     Advice(
         name="redis-py-atomic-update",
         libraries=(REDIS_PY,),
-        protocol=CallProtocol.REDIS,
         problems=(Problem.ATOMIC_UPDATE,),
         text="In redis-py, call `incrby()` or `hincrby()`. Use a client with `retry=Retry(NoBackoff(), 0)`, since a "
         "retry after a lost reply would count twice.",
@@ -751,7 +710,6 @@ ADVICE: Final = (
     Advice(
         name="piccolo",
         libraries=(PICCOLO,),
-        protocol=CallProtocol.POSTGRESQL,
         problems=(Problem.TRANSACTION_RETRY,),
         text="After a failed COMMIT, Piccolo keeps the connection, and later `transaction()` blocks of the same task "
         "send no BEGIN. Run each attempt in a task of its own, and return the connection to the pool yourself.",
@@ -776,7 +734,6 @@ ADVICE: Final = (
     Advice(
         name="dbos",
         libraries=(DBOS, SQLALCHEMY),
-        protocol=CallProtocol.POSTGRESQL,
         problems=(Problem.DUPLICATE_WRITE,),
         text="DBOS itself repeats a `@datasource.transaction` after a connection error. It recognizes one that was "
         "committed only if a workflow has called it directly, so do not call it from a step or from plain code.",

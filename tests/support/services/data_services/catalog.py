@@ -76,7 +76,7 @@ class DataService:
     """The check to which its scans are limited, because it is not written to pass the others."""
     workload: Workload = Workload.NO_BODY
     protocol: CallProtocol | None = None
-    """The protocol of its database, if that is among the `other_protocols` of its advice."""
+    """The protocol of its database, if that is not the first of the `protocols` of its advice."""
 
     @property
     def runtime(self) -> str:
@@ -88,7 +88,7 @@ class DataService:
 
     @property
     def needed_protocol(self) -> CallProtocol | None:
-        return self.protocol or (CATALOG[self.advice].protocol if self.advice else None)
+        return self.protocol or (CATALOG[self.advice].protocols[0] if self.advice else None)
 
     def scan_arguments(
         self, folder: Path, ports: Mapping[str, int], *, repaired: bool, port: int | None = None
