@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.scan.advice.model import HTTP, POSTGRESQL, Advice, Library, snippet
+from raftchaos.scan.advice.model import HTTP, POSTGRESQL, Advice, Library
 from raftchaos.scan.results.scan_result import Problem
 
 HIKARI: Final = Library("HikariCP", "HikariCP", "2.7.9", POSTGRESQL, ("com.zaxxer.hikari",), hides_driver=True)
@@ -18,8 +18,7 @@ ADVICE: Final = (
         problems=(Problem.TIMEOUT, Problem.FAILOVER),
         text="Set pgjdbc's `socketTimeout` and `connectTimeout` in seconds, and HikariCP's own timeouts in "
         "milliseconds. Evict a connection after a read-only error.",
-        code=snippet(
-            """
+        snippet="""
             static void configure(HikariConfig config) {
                 config.addDataSourceProperty("socketTimeout", String.valueOf(TIMEOUT_SECONDS));
                 config.addDataSourceProperty("connectTimeout", String.valueOf(TIMEOUT_SECONDS));
@@ -31,20 +30,17 @@ ADVICE: Final = (
             static void afterError(HikariDataSource pool, Connection connection, SQLException error) {
                 if ("25006".equals(error.getSQLState())) pool.evictConnection(connection); // read-only
             }
-            """
-        ),
+        """,
     ),
     Advice(
         name="java-http",
         libraries=(HTTP_CLIENT,),
         problems=(Problem.TIMEOUT,),
         text="With Java's `HttpClient`, give each request a `timeout`: `connectTimeout` is not enough.",
-        code=snippet(
-            """
+        snippet="""
             static HttpRequest.Builder newRequest(URI uri) {
                 return HttpRequest.newBuilder(uri).timeout(Duration.ofSeconds(TIMEOUT_SECONDS));
             }
-            """
-        ),
+        """,
     ),
 )

@@ -53,12 +53,18 @@ class Advice:
     problems: tuple[Problem, ...]
     text: str
     """Full sentences that make sense without the code, which a peer does not store."""
-    code: str
-    """Names in capitals, such as `TIMEOUT_MS`, stand for the user's own values."""
+    snippet: str | tuple[str, ...]
+    """One block of code or several. Names in capitals, such as `TIMEOUT_MS`, stand for the user's own values."""
     is_example: bool = False
     """Whether the code shows a pattern on the models of a shop, and so cannot be pasted as it is."""
     needs_direct_call: bool = False
     """Whether it does not help if another library makes the call, such as a job queue with retries of its own."""
+
+    @property
+    def code(self) -> str:
+        """The blocks of the snippet without their indentation, separated by empty lines."""
+        blocks = [self.snippet] if isinstance(self.snippet, str) else self.snippet
+        return "\n\n".join(textwrap.dedent(block).strip() for block in blocks)
 
     @property
     def protocols(self) -> Protocols:
@@ -70,8 +76,3 @@ class Advice:
     def tested_with(self) -> str:
         """The libraries with their versions."""
         return " and ".join(f"{library.name} {library.version}" for library in self.libraries)
-
-
-def snippet(*blocks: str) -> str:
-    """Return blocks of code without their indentation, separated by empty lines."""
-    return "\n\n".join(textwrap.dedent(block).strip() for block in blocks)

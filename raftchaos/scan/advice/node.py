@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.scan.advice.model import HTTP, MONGODB, MYSQL, POSTGRESQL, REDIS, SQL, Advice, Library, snippet
+from raftchaos.scan.advice.model import HTTP, MONGODB, MYSQL, POSTGRESQL, REDIS, SQL, Advice, Library
 from raftchaos.scan.results.scan_result import Problem
 
 PG: Final = Library("node-postgres", "pg", "8.23.1", POSTGRESQL, ("pg", "pg-pool"))
@@ -42,7 +42,7 @@ ADVICE: Final = (
         problems=(Problem.TIMEOUT, Problem.LEAKED_TRANSACTION, Problem.FAILOVER),
         text="In node-postgres, set both timeouts, and call `client.release(true)` after an error. "
         f"{_CLOSING_ROLLS_BACK}",
-        code=snippet(
+        snippet=(
             'const pg = require("pg");',
             _PG_TIMEOUTS,
             _PG_POOL,
@@ -69,12 +69,10 @@ ADVICE: Final = (
         libraries=(PG,),
         problems=(Problem.UNHANDLED_ERROR_EVENT,),
         text="In node-postgres, both the pool and each of its clients need an `error` listener.",
-        code=snippet(
-            """
+        snippet="""
             pool.on("error", console.error);
             pool.on("connect", (client) => client.on("error", console.error));
-            """
-        ),
+        """,
     ),
     Advice(
         name="drizzle",
@@ -82,7 +80,7 @@ ADVICE: Final = (
         problems=(Problem.TIMEOUT, Problem.LEAKED_TRANSACTION, Problem.FAILOVER),
         text="In Drizzle, set both timeouts of the driver, check out the connection for a transaction yourself, "
         f"and close it after an error. {_CLOSING_ROLLS_BACK}",
-        code=snippet(
+        snippet=(
             """
             const { drizzle } = require("drizzle-orm/node-postgres");
             const pg = require("pg");
@@ -110,7 +108,7 @@ ADVICE: Final = (
         problems=(Problem.TIMEOUT, Problem.LEAKED_TRANSACTION, Problem.FAILOVER),
         text="In Knex, set both timeouts of the driver, check out the connection for a transaction yourself, and "
         f"close it after an error. {_CLOSING_ROLLS_BACK}",
-        code=snippet(
+        snippet=(
             'const Knex = require("knex");',
             _PG_TIMEOUTS,
             """
@@ -139,13 +137,11 @@ ADVICE: Final = (
         libraries=(KNEX,),
         problems=(Problem.IGNORED_COMMIT_ERROR,),
         text="In Knex, `trx.commit()` resolves although COMMIT has failed. Pass `transaction` a callback instead.",
-        code=snippet(
-            """
+        snippet="""
             async function transaction(work, options) {
               return await knex.transaction((trx) => work(trx), options);
             }
-            """
-        ),
+        """,
     ),
     Advice(
         name="typeorm",
@@ -153,7 +149,7 @@ ADVICE: Final = (
         problems=(Problem.TIMEOUT, Problem.LEAKED_TRANSACTION, Problem.FAILOVER),
         text="In TypeORM, set both timeouts of the driver, check out the connection for a transaction yourself, "
         f"and close it after an error. {_CLOSING_ROLLS_BACK}",
-        code=snippet(
+        snippet=(
             'const { DataSource } = require("typeorm");',
             _PG_TIMEOUTS,
             """
@@ -180,7 +176,7 @@ ADVICE: Final = (
         problems=(Problem.TIMEOUT, Problem.LEAKED_TRANSACTION, Problem.FAILOVER),
         text="In pg-promise, set both timeouts of the driver, check out the connection for a transaction yourself, "
         f"and close it after an error. {_CLOSING_ROLLS_BACK}",
-        code=snippet(
+        snippet=(
             'const pgp = require("pg-promise")();',
             _PG_TIMEOUTS,
             """
@@ -204,7 +200,7 @@ ADVICE: Final = (
         only_protocols=POSTGRESQL,
         problems=(Problem.TIMEOUT,),
         text="In Sequelize, pass both timeouts of the driver in `dialectOptions`, and set `pool.acquire`.",
-        code=snippet(
+        snippet=(
             'const { Sequelize } = require("sequelize");',
             _PG_TIMEOUTS,
             """
@@ -222,14 +218,12 @@ ADVICE: Final = (
         problems=(Problem.EFFECT_AFTER_FAILED_COMMIT,),
         text="Sequelize's `afterCommit` also runs when COMMIT has failed. Make the call after `transaction` has "
         "resolved.",
-        code=snippet(
-            """
+        snippet="""
             async function commitAndNotify(work, notify) {
               await sequelize.transaction(work);
               await notify();
             }
-            """
-        ),
+        """,
     ),
     Advice(
         name="mysql2",
@@ -237,7 +231,7 @@ ADVICE: Final = (
         problems=(Problem.TIMEOUT, Problem.FAILOVER),
         text="In mysql2, set `connectTimeout`, pass `timeout` with every statement including BEGIN and COMMIT, and "
         "destroy the connection after an error.",
-        code=snippet(
+        snippet=(
             'const mysql = require("mysql2/promise");',
             """
             const pool = mysql.createPool({ ...MYSQL_SETTINGS, connectTimeout: TIMEOUT_MS });
@@ -266,7 +260,7 @@ ADVICE: Final = (
         text="In ioredis, set both timeouts together with `maxRetriesPerRequest: 0` and `enableOfflineQueue: "
         "false`, or a command that has failed is sent after reconnecting. Commands then fail until the "
         "`ready` event. `reconnectOnError` reconnects when the server has become read-only.",
-        code=snippet(
+        snippet=(
             'const Redis = require("ioredis");',
             """
             const redis = new Redis(REDIS_URL, {
@@ -287,7 +281,7 @@ ADVICE: Final = (
         problems=(Problem.DUPLICATE_WRITE,),
         text="In ioredis, `maxRetriesPerRequest: 0` makes a command fail with its connection. Otherwise it is sent "
         "again after reconnecting.",
-        code=snippet(
+        snippet=(
             'const Redis = require("ioredis");',
             "const redis = new Redis(REDIS_URL, { maxRetriesPerRequest: 0 });",
         ),
@@ -298,7 +292,7 @@ ADVICE: Final = (
         libraries=(IOREDIS,),
         problems=(Problem.LOST_GUARD,),
         text="In ioredis, `retryStrategy: () => null` keeps a client from reconnecting.",
-        code=snippet(
+        snippet=(
             'const Redis = require("ioredis");',
             """
             function connectForTransaction() {
@@ -313,7 +307,7 @@ ADVICE: Final = (
         problems=(Problem.TIMEOUT,),
         text="In node-redis, `commandOptions.timeout` covers only the wait to be sent. Give each command a "
         "deadline, and replace the connection when it expires.",
-        code=snippet(
+        snippet=(
             'const { createClient } = require("redis");',
             """
             function connect() {
@@ -344,7 +338,7 @@ ADVICE: Final = (
         libraries=(NODE_REDIS,),
         problems=(Problem.UNHANDLED_ERROR_EVENT,),
         text="In node-redis, every client needs an `error` listener.",
-        code=snippet(
+        snippet=(
             'const { createClient } = require("redis");',
             """
             const redis = createClient({ url: REDIS_URL }).on("error", console.error);
@@ -356,7 +350,7 @@ ADVICE: Final = (
         libraries=(KEYV,),
         problems=(Problem.IGNORED_WRITE_ERROR, Problem.STALE_CACHE),
         text="Keyv, also under cache-manager, hides failed writes unless both it and its adapter have `throwOnErrors`.",
-        code=snippet(
+        snippet=(
             """
             const KeyvRedis = require("@keyv/redis").default;
             const { Keyv } = require("keyv");
@@ -374,20 +368,18 @@ ADVICE: Final = (
         libraries=(FETCH,),
         problems=(Problem.TIMEOUT,),
         text="Pass `fetch` a `signal` from `AbortSignal.timeout`.",
-        code=snippet(
-            """
+        snippet="""
             async function post(url, body) {
               return await fetch(url, { method: "POST", body, signal: AbortSignal.timeout(TIMEOUT_MS) });
             }
-            """
-        ),
+        """,
     ),
     Advice(
         name="axios",
         libraries=(AXIOS,),
         problems=(Problem.TIMEOUT,),
         text="In axios, set `timeout`: it has no default.",
-        code=snippet(
+        snippet=(
             'const axios = require("axios");',
             """
             const client = axios.create({ timeout: TIMEOUT_MS });
@@ -400,8 +392,7 @@ ADVICE: Final = (
         problems=(Problem.ROW_LOCK,),
         text="In Sequelize, read the row with the options `transaction` and `lock`, and check it after that. Pass "
         "the transaction to every write.",
-        code=snippet(
-            """
+        snippet="""
             async function checkOut(cartId) {
               await sequelize.transaction(async (transaction) => {
                 const cart = await Cart.findByPk(cartId, { transaction, lock: transaction.LOCK.UPDATE });
@@ -410,8 +401,7 @@ ADVICE: Final = (
                 await cart.update({ state: "ordered" }, { transaction });
               });
             }
-            """
-        ),
+        """,
         is_example=True,
     ),
     Advice(
@@ -419,8 +409,7 @@ ADVICE: Final = (
         libraries=(SEQUELIZE,),
         problems=(Problem.UNIQUE_CONSTRAINT,),
         text="In Sequelize, add `unique: true` with a migration, and catch `UniqueConstraintError`.",
-        code=snippet(
-            """
+        snippet="""
             const { DataTypes, UniqueConstraintError } = require("sequelize");
 
             const Member = sequelize.define("member", { name: { type: DataTypes.STRING, unique: true } });
@@ -432,8 +421,7 @@ ADVICE: Final = (
                 throw error instanceof UniqueConstraintError ? new AlreadyDoneError() : error;
               }
             }
-            """
-        ),
+        """,
         is_example=True,
     ),
     Advice(
@@ -441,13 +429,11 @@ ADVICE: Final = (
         libraries=(SEQUELIZE,),
         problems=(Problem.ATOMIC_UPDATE,),
         text="In Sequelize, call `increment()` or `decrement()` instead of saving a value that you have calculated.",
-        code=snippet(
-            """
+        snippet="""
             async function addItem(cartId) {
               await Cart.increment({ quantity: 1 }, { where: { id: cartId } });
             }
-            """
-        ),
+        """,
         is_example=True,
     ),
     Advice(
@@ -456,13 +442,11 @@ ADVICE: Final = (
         problems=(Problem.ATOMIC_UPDATE,),
         text="In Mongoose, update with `$inc`. By default, the version key protects only arrays, so `save()` "
         "overwrites a number that has changed meanwhile.",
-        code=snippet(
-            """
+        snippet="""
             async function addItem(cartId) {
               await Cart.updateOne({ _id: cartId }, { $inc: { quantity: 1 } });
             }
-            """
-        ),
+        """,
         is_example=True,
     ),
     Advice(
@@ -472,8 +456,7 @@ ADVICE: Final = (
         text="In Mongoose, `transaction()` and `withTransaction()` themselves repeat their callback after a "
         "conflict. A change to a document that was loaded earlier is then saved twice or not at all, so load it "
         "inside the callback.",
-        code=snippet(
-            """
+        snippet="""
             async function addItem(cartId) {
               await mongoose.connection.transaction(async (session) => {
                 const cart = await Cart.findById(cartId).session(session);
@@ -482,8 +465,7 @@ ADVICE: Final = (
                 await Item.create([{ cartId }], { session });
               });
             }
-            """
-        ),
+        """,
         is_example=True,
     ),
     Advice(
@@ -492,8 +474,7 @@ ADVICE: Final = (
         problems=(Problem.TRANSACTION_RETRY,),
         text="In MikroORM, a second `flush()` after a failed one can resolve without writing anything. Repeat the "
         "whole work on a new `em.fork()`.",
-        code=snippet(
-            """
+        snippet="""
             async function saveWithRetries(orm, work) {
               for (let attempt = 1; ; attempt++) {
                 const em = orm.em.fork();
@@ -506,7 +487,6 @@ ADVICE: Final = (
                 }
               }
             }
-            """
-        ),
+        """,
     ),
 )

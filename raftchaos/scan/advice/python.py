@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.scan.advice.model import HTTP, MYSQL, POSTGRESQL, REDIS, SQL, Advice, Library, snippet
+from raftchaos.scan.advice.model import HTTP, MYSQL, POSTGRESQL, REDIS, SQL, Advice, Library
 from raftchaos.scan.results.scan_result import Problem
 
 PSYCOPG2: Final = Library("psycopg2", "psycopg2-binary", "2.9.13", POSTGRESQL, ("psycopg2",))
@@ -87,15 +87,14 @@ ADVICE: Final = (
         libraries=(PSYCOPG2,),
         problems=(Problem.TIMEOUT,),
         text=_PSYCOPG2_TEXT,
-        code=snippet(_PSYCOPG2_WAIT),
+        snippet=_PSYCOPG2_WAIT,
     ),
     Advice(
         name="psycopg2-pool",
         libraries=(PSYCOPG2,),
         problems=(Problem.FAILOVER,),
         text="With a pool of psycopg2, return a connection with `close=True` after an error.",
-        code=snippet(
-            """
+        snippet="""
             from contextlib import contextmanager
 
             @contextmanager
@@ -108,15 +107,14 @@ ADVICE: Final = (
                     pool.putconn(connection, close=True)
                     raise
                 pool.putconn(connection)
-            """
-        ),
+        """,
     ),
     Advice(
         name="psycopg",
         libraries=(PSYCOPG,),
         problems=(Problem.TIMEOUT, Problem.FAILOVER),
         text=_PSYCOPG_TEXT,
-        code=snippet(
+        snippet=(
             "import psycopg_pool",
             _PSYCOPG_CONNECTION,
             """
@@ -140,8 +138,7 @@ ADVICE: Final = (
         libraries=(ASYNC_PSYCOPG,),
         problems=(Problem.TIMEOUT,),
         text=_PSYCOPG_TEXT,
-        code=snippet(
-            """
+        snippet="""
             import psycopg
 
             class Connection(psycopg.AsyncConnection):
@@ -156,8 +153,7 @@ ADVICE: Final = (
 
             async def connect():
                 return await Connection.connect(DATABASE_URL, connect_timeout=TIMEOUT_SECONDS)
-            """
-        ),
+        """,
     ),
     Advice(
         name="asyncpg",
@@ -165,8 +161,7 @@ ADVICE: Final = (
         problems=(Problem.TIMEOUT, Problem.FAILOVER),
         text="In asyncpg, set `command_timeout` and both kinds of `timeout`, and terminate a connection after an "
         "error instead of waiting for its ROLLBACK.",
-        code=snippet(
-            """
+        snippet="""
             import asyncpg
             from contextlib import asynccontextmanager, suppress
 
@@ -187,15 +182,14 @@ ADVICE: Final = (
                         with suppress(asyncpg.InterfaceError):  # It is already closed.
                             connection.terminate()
                         raise
-            """
-        ),
+        """,
     ),
     Advice(
         name="pymysql",
         libraries=(PYMYSQL,),
         problems=(Problem.TIMEOUT,),
         text="In PyMySQL, set `connect_timeout`, `read_timeout` and `write_timeout`.",
-        code=snippet(
+        snippet=(
             "import pymysql",
             _PYMYSQL_TIMEOUTS,
             """
@@ -210,7 +204,7 @@ ADVICE: Final = (
         problems=(Problem.TIMEOUT, Problem.FAILOVER),
         text="In SQLAlchemy, set `pool_timeout` and `pool_pre_ping`, and treat a read-only error as a disconnect. "
         f"{_PSYCOPG2_TEXT}",
-        code=snippet(
+        snippet=(
             "import sqlalchemy",
             _PSYCOPG2_WAIT,
             """
@@ -228,7 +222,7 @@ ADVICE: Final = (
         libraries=(SQLALCHEMY, PSYCOPG),
         problems=(Problem.TIMEOUT, Problem.FAILOVER),
         text=f"In SQLAlchemy, set `pool_timeout` and `pool_pre_ping`. {_PSYCOPG_TEXT}",
-        code=snippet(
+        snippet=(
             "import sqlalchemy",
             _PSYCOPG_CONNECTION,
             """
@@ -246,8 +240,7 @@ ADVICE: Final = (
         problems=(Problem.TIMEOUT, Problem.FAILOVER),
         text="In SQLAlchemy, set `pool_timeout`, pass the timeouts of asyncpg in `connect_args`, and terminate a "
         "connection after a timeout or a read-only error.",
-        code=snippet(
-            """
+        snippet="""
             import sqlalchemy
             from sqlalchemy.ext.asyncio import create_async_engine
 
@@ -264,8 +257,7 @@ ADVICE: Final = (
             @sqlalchemy.event.listens_for(engine.sync_engine, "invalidate")
             def close_without_waiting(connection, record, error):
                 connection.driver_connection.terminate()
-            """
-        ),
+        """,
     ),
     Advice(
         name="sqlalchemy-pymysql",
@@ -273,7 +265,7 @@ ADVICE: Final = (
         problems=(Problem.TIMEOUT, Problem.FAILOVER),
         text="In SQLAlchemy, set `pool_timeout` and `pool_pre_ping`, pass the timeouts of PyMySQL in "
         "`connect_args`, and treat a read-only error as a disconnect.",
-        code=snippet(
+        snippet=(
             "import sqlalchemy",
             _PYMYSQL_TIMEOUTS,
             """
@@ -293,7 +285,7 @@ ADVICE: Final = (
         libraries=(DJANGO, PSYCOPG2),
         problems=(Problem.TIMEOUT,),
         text=f"{_PSYCOPG2_TEXT} In Django, do that in the server's settings, but not for migrations.",
-        code=snippet(_PSYCOPG2_WAIT),
+        snippet=_PSYCOPG2_WAIT,
     ),
     Advice(
         name="django-psycopg",
@@ -301,7 +293,7 @@ ADVICE: Final = (
         problems=(Problem.TIMEOUT,),
         text=f"{_PSYCOPG_TEXT} In Django, do that in the server's settings, but not for migrations. "
         "This does not cover the option `pool`.",
-        code=snippet(
+        snippet=(
             _PSYCOPG_CONNECTION,
             """
             psycopg.connect = Connection.connect
@@ -315,7 +307,7 @@ ADVICE: Final = (
         problems=(Problem.TIMEOUT,),
         text="In Django, add `connect_timeout`, `read_timeout` and `write_timeout` to the database's `OPTIONS`, "
         "but not for migrations.",
-        code=snippet(
+        snippet=(
             _PYMYSQL_TIMEOUTS,
             """
             DATABASES["default"].setdefault("OPTIONS", {}).update(timeouts)
@@ -328,35 +320,30 @@ ADVICE: Final = (
         problems=(Problem.PARTIAL_WRITE,),
         text="Pony reconnects within a transaction and commits the rest of it. It has no setting for that, so "
         "replace the `should_reconnect` of its provider.",
-        code=snippet(
-            """
+        snippet="""
             from pony import orm
 
             database = orm.Database("postgres", **DATABASE)
             database.provider.should_reconnect = lambda error: False
-            """
-        ),
+        """,
     ),
     Advice(
         name="dbutils",
         libraries=(DBUTILS,),
         problems=(Problem.PARTIAL_WRITE,),
         text="DBUtils reconnects within a transaction unless you call `begin()` first.",
-        code=snippet(
-            """
+        snippet="""
             def start_transaction(connection):
                 connection.begin()
                 return connection.cursor()
-            """
-        ),
+        """,
     ),
     Advice(
         name="redis-py",
         libraries=(REDIS_PY,),
         problems=(Problem.TIMEOUT, Problem.FAILOVER),
         text=_REDIS_PY_TEXT,
-        code=snippet(
-            """
+        snippet="""
             import redis
             from redis.backoff import NoBackoff
             from redis.retry import Retry
@@ -366,16 +353,14 @@ ADVICE: Final = (
                 socket_timeout=TIMEOUT_SECONDS, socket_connect_timeout=TIMEOUT_SECONDS,
                 retry=Retry(NoBackoff(), 0), retry_on_error=[redis.ReadOnlyError],
             )
-            """
-        ),
+        """,
     ),
     Advice(
         name="redis-py-async",
         libraries=(ASYNC_REDIS_PY,),
         problems=(Problem.TIMEOUT, Problem.FAILOVER),
         text=_REDIS_PY_TEXT,
-        code=snippet(
-            """
+        snippet="""
             import redis.asyncio
             from redis.backoff import NoBackoff
             from redis.asyncio.retry import Retry
@@ -385,23 +370,20 @@ ADVICE: Final = (
                 socket_timeout=TIMEOUT_SECONDS, socket_connect_timeout=TIMEOUT_SECONDS,
                 retry=Retry(NoBackoff(), 0), retry_on_error=[redis.ReadOnlyError],
             )
-            """
-        ),
+        """,
     ),
     Advice(
         name="redis-py-no-retry",
         libraries=(REDIS_PY,),
         problems=(Problem.DUPLICATE_WRITE,),
         text=_REDIS_PY_RETRY_TEXT,
-        code=snippet(
-            """
+        snippet="""
             import redis
             from redis.backoff import NoBackoff
             from redis.retry import Retry
 
             client = redis.Redis(**REDIS_SETTINGS, retry=Retry(NoBackoff(), 0))
-            """
-        ),
+        """,
         needs_direct_call=True,
     ),
     Advice(
@@ -409,15 +391,13 @@ ADVICE: Final = (
         libraries=(ASYNC_REDIS_PY,),
         problems=(Problem.DUPLICATE_WRITE,),
         text=_REDIS_PY_RETRY_TEXT,
-        code=snippet(
-            """
+        snippet="""
             import redis.asyncio
             from redis.backoff import NoBackoff
             from redis.asyncio.retry import Retry
 
             client = redis.asyncio.Redis(**REDIS_SETTINGS, retry=Retry(NoBackoff(), 0))
-            """
-        ),
+        """,
         needs_direct_call=True,
     ),
     Advice(
@@ -427,69 +407,59 @@ ADVICE: Final = (
         text="In redis-py, use a client with `retry=Retry(NoBackoff(), 0)`. Even then, a lost reply to EXEC after "
         "WATCH raises `WatchError`, and `transaction()` applies the change again. Call `watch()` and "
         "`execute()` yourself, and let that error fail the request.",
-        code=snippet(
-            """
+        snippet="""
             def update(client, change, key):
                 with client.pipeline() as pipeline:
                     pipeline.watch(key)
                     change(pipeline)
                     return pipeline.execute()
-            """
-        ),
+        """,
     ),
     Advice(
         name="requests",
         libraries=(REQUESTS,),
         problems=(Problem.TIMEOUT,),
         text="In requests, pass `timeout` to every call: it has no default.",
-        code=snippet(
-            """
+        snippet="""
             import requests
 
             def post(url, body):
                 return requests.post(url, json=body, timeout=TIMEOUT_SECONDS)
-            """
-        ),
+        """,
     ),
     Advice(
         name="httpx",
         libraries=(HTTPX,),
         problems=(Problem.TIMEOUT,),
         text="In HTTPX, pass `timeout` to the client.",
-        code=snippet(
-            """
+        snippet="""
             import httpx
 
             client = httpx.Client(timeout=TIMEOUT_SECONDS)
-            """
-        ),
+        """,
     ),
     Advice(
         name="httpx-async",
         libraries=(ASYNC_HTTPX,),
         problems=(Problem.TIMEOUT,),
         text="In HTTPX, pass `timeout` to the client.",
-        code=snippet(
-            """
+        snippet="""
             import httpx
 
             client = httpx.AsyncClient(timeout=TIMEOUT_SECONDS)
-            """
-        ),
+        """,
     ),
     Advice(
         name="aiohttp",
         libraries=(AIOHTTP,),
         problems=(Problem.TIMEOUT,),
         text="In aiohttp, give the session a `ClientTimeout`.",
-        code=snippet(
-            """
+        snippet="""
             import aiohttp
 
             async def create_session():
                 return aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=TIMEOUT_SECONDS))
-            """
-        ),
+        """,
     ),
     Advice(
         name="django-row-lock",
@@ -497,8 +467,7 @@ ADVICE: Final = (
         problems=(Problem.ROW_LOCK,),
         text="In Django, read the row with `select_for_update()` inside `transaction.atomic()`, and check it after "
         "that. `atomic()` alone does not lock what it reads.",
-        code=snippet(
-            """
+        snippet="""
             from django.db import transaction
 
             def check_out(cart_id):
@@ -509,8 +478,7 @@ ADVICE: Final = (
                     Order.objects.create(cart_id=cart_id)
                     cart.state = "ordered"
                     cart.save()
-            """
-        ),
+        """,
         is_example=True,
     ),
     Advice(
@@ -519,8 +487,7 @@ ADVICE: Final = (
         problems=(Problem.UNIQUE_CONSTRAINT,),
         text="In Django, add a `UniqueConstraint` with a migration, and call `get_or_create()` with exactly its "
         "fields. That handles the `IntegrityError`, but prevents no duplicate without the constraint.",
-        code=snippet(
-            """
+        snippet="""
             from django.db import models
 
             class Member(models.Model):
@@ -531,8 +498,7 @@ ADVICE: Final = (
 
             def add_member(name):
                 return Member.objects.get_or_create(name=name)
-            """
-        ),
+        """,
         is_example=True,
     ),
     Advice(
@@ -541,14 +507,12 @@ ADVICE: Final = (
         problems=(Problem.ATOMIC_UPDATE,),
         text="In Django, call `update()` with an `F()` expression. A later `save()` of an object that was read "
         "earlier writes the old value back, unless it has `update_fields`.",
-        code=snippet(
-            """
+        snippet="""
             from django.db.models import F
 
             def add_item(cart_id):
                 Cart.objects.filter(pk=cart_id).update(quantity=F("quantity") + 1)
-            """
-        ),
+        """,
         is_example=True,
     ),
     Advice(
@@ -557,8 +521,7 @@ ADVICE: Final = (
         problems=(Problem.REDELIVERY,),
         text="In Django, make the ID the primary key of a model, and call `get_or_create()` in the "
         "`transaction.atomic()` block that does the work.",
-        code=snippet(
-            """
+        snippet="""
             from django.db import models, transaction
 
             class HandledEvent(models.Model):
@@ -569,8 +532,7 @@ ADVICE: Final = (
                     _, is_new = HandledEvent.objects.get_or_create(pk=event_id)
                     if is_new:
                         work()
-            """
-        ),
+        """,
         is_example=True,
     ),
     Advice(
@@ -579,8 +541,7 @@ ADVICE: Final = (
         problems=(Problem.SINGLE_TRANSACTION,),
         text="Django commits each write by itself, unless `transaction.atomic` encloses them. Let errors leave that "
         "block, so that it rolls back.",
-        code=snippet(
-            """
+        snippet="""
             from django.db import transaction
 
             @transaction.atomic
@@ -589,8 +550,7 @@ ADVICE: Final = (
                 if not open_cart.update(state="ordered"):
                     raise AlreadyDoneError
                 Order.objects.create(cart_id=cart_id)
-            """
-        ),
+        """,
         is_example=True,
     ),
     Advice(
@@ -599,16 +559,14 @@ ADVICE: Final = (
         problems=(Problem.EFFECT_AFTER_COMMIT,),
         text="In Django, pass the call to `transaction.on_commit()`. It is lost if the process ends right after "
         "COMMIT, so store a job that must not be lost in the same transaction instead.",
-        code=snippet(
-            """
+        snippet="""
             from django.db import transaction
 
             def place_order(cart_id):
                 with transaction.atomic():
                     order = Order.objects.create(cart_id=cart_id)
                     transaction.on_commit(lambda: enqueue_confirmation(order.pk))
-            """
-        ),
+        """,
         is_example=True,
     ),
     Advice(
@@ -617,16 +575,14 @@ ADVICE: Final = (
         problems=(Problem.IDEMPOTENCY_KEY,),
         text="In requests, pass the key in `headers`, under the name that the provider documents. Derive it from an "
         "ID that is the same in every attempt, and not from `uuid4()` or a row that may be rolled back.",
-        code=snippet(
-            """
+        snippet="""
             import requests
 
             def charge(cart_id, amount):
                 body = {"cart": cart_id, "amount": amount}
                 headers = {"Idempotency-Key": f"charge-{cart_id}"}
                 requests.post(CHARGES_URL, json=body, headers=headers, timeout=TIMEOUT_SECONDS).raise_for_status()
-            """
-        ),
+        """,
         is_example=True,
     ),
     Advice(
@@ -635,8 +591,7 @@ ADVICE: Final = (
         problems=(Problem.ROW_LOCK,),
         text="In SQLAlchemy, read the row with `with_for_update`, and check it after that. Add `populate_existing`, "
         "in case the session has already loaded it.",
-        code=snippet(
-            """
+        snippet="""
             def check_out(cart_id):
                 with Session() as session:
                     cart = session.get(Cart, cart_id, with_for_update=True, populate_existing=True)
@@ -645,8 +600,7 @@ ADVICE: Final = (
                     session.add(Order(cart_id=cart_id))
                     cart.state = "ordered"
                     session.commit()
-            """
-        ),
+        """,
         is_example=True,
     ),
     Advice(
@@ -655,8 +609,7 @@ ADVICE: Final = (
         problems=(Problem.UNIQUE_CONSTRAINT,),
         text="In SQLAlchemy, add `unique=True` or a `UniqueConstraint` with a migration, and catch `IntegrityError` "
         "around the commit, which is where the row is inserted.",
-        code=snippet(
-            """
+        snippet="""
             from sqlalchemy import String
             from sqlalchemy.exc import IntegrityError
             from sqlalchemy.orm import Mapped, mapped_column
@@ -672,8 +625,7 @@ ADVICE: Final = (
                         session.add(Member(name=name))
                 except IntegrityError as error:
                     raise AlreadyDoneError from error
-            """
-        ),
+        """,
         is_example=True,
     ),
     Advice(
@@ -682,15 +634,13 @@ ADVICE: Final = (
         problems=(Problem.ATOMIC_UPDATE,),
         text="In SQLAlchemy, assign an expression on the column of the class, and not on the value of the object, so "
         "that the database calculates the result.",
-        code=snippet(
-            """
+        snippet="""
             def add_item(cart_id):
                 with Session() as session:
                     cart = session.get(Cart, cart_id)
                     cart.quantity = Cart.quantity + 1
                     session.commit()
-            """
-        ),
+        """,
         is_example=True,
     ),
     Advice(
@@ -699,12 +649,10 @@ ADVICE: Final = (
         problems=(Problem.ATOMIC_UPDATE,),
         text="In redis-py, call `incrby()` or `hincrby()`. Use a client with `retry=Retry(NoBackoff(), 0)`, since a "
         "retry after a lost reply would count twice.",
-        code=snippet(
-            """
+        snippet="""
             def count_visit(client):
                 return client.incrby("visits", 1)
-            """
-        ),
+        """,
         is_example=True,
     ),
     Advice(
@@ -713,8 +661,7 @@ ADVICE: Final = (
         problems=(Problem.TRANSACTION_RETRY,),
         text="After a failed COMMIT, Piccolo keeps the connection, and later `transaction()` blocks of the same task "
         "send no BEGIN. Run each attempt in a task of its own, and return the connection to the pool yourself.",
-        code=snippet(
-            """
+        snippet="""
             import asyncio
 
             async def run_transaction(engine, work):
@@ -728,8 +675,7 @@ ADVICE: Final = (
                             await engine.pool.release(transaction.connection)
 
                 return await asyncio.create_task(attempt())
-            """
-        ),
+        """,
     ),
     Advice(
         name="dbos",
@@ -737,15 +683,13 @@ ADVICE: Final = (
         problems=(Problem.DUPLICATE_WRITE,),
         text="DBOS itself repeats a `@datasource.transaction` after a connection error. It recognizes one that was "
         "committed only if a workflow has called it directly, so do not call it from a step or from plain code.",
-        code=snippet(
-            """
+        snippet="""
             from dbos import DBOS
 
             @DBOS.workflow()
             def transfer():
                 add_entries()  # This is the function with @datasource.transaction.
-            """
-        ),
+        """,
         is_example=True,
     ),
 )
