@@ -35,6 +35,19 @@ _PG_POOL: Final = """
     pool.on("connect", (client) => client.on("error", console.error));
 """
 
+
+def _own_transaction(name: str, libraries: tuple[Library, ...], *blocks: str) -> Advice:
+    """Return the advice for a library on top of node-postgres whose transactions can use a given connection."""
+    return Advice(
+        name=name,
+        libraries=libraries,
+        problems=(Problem.TIMEOUT, Problem.LEAKED_TRANSACTION, Problem.FAILOVER),
+        text=f"In {libraries[0].name}, set both timeouts of the driver, check out the connection for a transaction "
+        f"yourself, and close it after an error. {_CLOSING_ROLLS_BACK}",
+        snippet=blocks,
+    )
+
+
 ADVICE: Final = (
     Advice(
         name="pg",
@@ -74,63 +87,53 @@ ADVICE: Final = (
             pool.on("connect", (client) => client.on("error", console.error));
         """,
     ),
-    Advice(
-        name="drizzle",
-        libraries=(DRIZZLE, PG),
-        problems=(Problem.TIMEOUT, Problem.LEAKED_TRANSACTION, Problem.FAILOVER),
-        text="In Drizzle, set both timeouts of the driver, check out the connection for a transaction yourself, "
-        f"and close it after an error. {_CLOSING_ROLLS_BACK}",
-        snippet=(
-            """
-            const { drizzle } = require("drizzle-orm/node-postgres");
-            const pg = require("pg");
-            """,
-            _PG_TIMEOUTS,
-            _PG_POOL,
-            """
-            async function transaction(work) {
-              const client = await pool.connect();
-              try {
-                const result = await drizzle(client).transaction(work);
-                client.release();
-                return result;
-              } catch (error) {
-                client.release(true);
-                throw error;
-              }
-            }
-            """,
-        ),
+    _own_transaction(
+        "drizzle",
+        (DRIZZLE, PG),
+        """
+        const { drizzle } = require("drizzle-orm/node-postgres");
+        const pg = require("pg");
+        """,
+        _PG_TIMEOUTS,
+        _PG_POOL,
+        """
+        async function transaction(work) {
+          const client = await pool.connect();
+          try {
+            const result = await drizzle(client).transaction(work);
+            client.release();
+            return result;
+          } catch (error) {
+            client.release(true);
+            throw error;
+          }
+        }
+        """,
     ),
-    Advice(
-        name="knex",
-        libraries=(KNEX,),
-        problems=(Problem.TIMEOUT, Problem.LEAKED_TRANSACTION, Problem.FAILOVER),
-        text="In Knex, set both timeouts of the driver, check out the connection for a transaction yourself, and "
-        f"close it after an error. {_CLOSING_ROLLS_BACK}",
-        snippet=(
-            'const Knex = require("knex");',
-            _PG_TIMEOUTS,
-            """
-            const knex = Knex({
-              client: "pg",
-              connection: { ...DATABASE, ...timeouts },
-              acquireConnectionTimeout: 2 * TIMEOUT_MS,
-            });
+    _own_transaction(
+        "knex",
+        (KNEX,),
+        'const Knex = require("knex");',
+        _PG_TIMEOUTS,
+        """
+        const knex = Knex({
+          client: "pg",
+          connection: { ...DATABASE, ...timeouts },
+          acquireConnectionTimeout: 2 * TIMEOUT_MS,
+        });
 
-            async function transaction(work) {
-              const connection = await knex.client.acquireConnection();
-              try {
-                return await knex.transaction(work, { connection });
-              } catch (error) {
-                await connection.end();
-                throw error;
-              } finally {
-                await knex.client.releaseConnection(connection);
-              }
-            }
-            """,
-        ),
+        async function transaction(work) {
+          const connection = await knex.client.acquireConnection();
+          try {
+            return await knex.transaction(work, { connection });
+          } catch (error) {
+            await connection.end();
+            throw error;
+          } finally {
+            await knex.client.releaseConnection(connection);
+          }
+        }
+        """,
     ),
     Advice(
         name="knex-commit",
@@ -143,56 +146,46 @@ ADVICE: Final = (
             }
         """,
     ),
-    Advice(
-        name="typeorm",
-        libraries=(TYPEORM,),
-        problems=(Problem.TIMEOUT, Problem.LEAKED_TRANSACTION, Problem.FAILOVER),
-        text="In TypeORM, set both timeouts of the driver, check out the connection for a transaction yourself, "
-        f"and close it after an error. {_CLOSING_ROLLS_BACK}",
-        snippet=(
-            'const { DataSource } = require("typeorm");',
-            _PG_TIMEOUTS,
-            """
-            const source = new DataSource({ type: "postgres", url: DATABASE_URL, extra: timeouts });
+    _own_transaction(
+        "typeorm",
+        (TYPEORM,),
+        'const { DataSource } = require("typeorm");',
+        _PG_TIMEOUTS,
+        """
+        const source = new DataSource({ type: "postgres", url: DATABASE_URL, extra: timeouts });
 
-            async function transaction(work) {
-              const runner = source.createQueryRunner();
-              const client = await runner.connect();
-              try {
-                return await runner.manager.transaction(work);
-              } catch (error) {
-                client.end();
-                throw error;
-              } finally {
-                await runner.release();
-              }
-            }
-            """,
-        ),
+        async function transaction(work) {
+          const runner = source.createQueryRunner();
+          const client = await runner.connect();
+          try {
+            return await runner.manager.transaction(work);
+          } catch (error) {
+            client.end();
+            throw error;
+          } finally {
+            await runner.release();
+          }
+        }
+        """,
     ),
-    Advice(
-        name="pg-promise",
-        libraries=(PG_PROMISE,),
-        problems=(Problem.TIMEOUT, Problem.LEAKED_TRANSACTION, Problem.FAILOVER),
-        text="In pg-promise, set both timeouts of the driver, check out the connection for a transaction yourself, "
-        f"and close it after an error. {_CLOSING_ROLLS_BACK}",
-        snippet=(
-            'const pgp = require("pg-promise")();',
-            _PG_TIMEOUTS,
-            """
-            const database = pgp({ ...DATABASE, ...timeouts });
+    _own_transaction(
+        "pg-promise",
+        (PG_PROMISE,),
+        'const pgp = require("pg-promise")();',
+        _PG_TIMEOUTS,
+        """
+        const database = pgp({ ...DATABASE, ...timeouts });
 
-            async function transaction(work) {
-              const connection = await database.connect();
-              const result = await connection.tx(work).catch((error) => {
-                connection.done(true);
-                throw error;
-              });
-              connection.done();
-              return result;
-            }
-            """,
-        ),
+        async function transaction(work) {
+          const connection = await database.connect();
+          const result = await connection.tx(work).catch((error) => {
+            connection.done(true);
+            throw error;
+          });
+          connection.done();
+          return result;
+        }
+        """,
     ),
     Advice(
         name="sequelize",

@@ -72,14 +72,58 @@ _PYMYSQL_TIMEOUTS: Final = """
         "write_timeout": TIMEOUT_SECONDS,
     }
 """
-_REDIS_PY_TEXT: Final = (
-    "In redis-py, set both socket timeouts and `retry=Retry(NoBackoff(), 0)`, since each retry waits "
-    "again and can repeat a write. `retry_on_error` closes a connection whose server has become read-only. "
-    "With WATCH, `transaction()` still retries without limit, and repeats a change whose reply was lost."
-)
-_REDIS_PY_RETRY_TEXT: Final = (
-    "In redis-py, `retry=Retry(NoBackoff(), 0)` keeps the client from sending a command again."
-)
+
+
+def _redis_py_timeouts(name: str, library: Library) -> Advice:
+    (module,) = library.modules
+    return Advice(
+        name=name,
+        libraries=(library,),
+        problems=(Problem.TIMEOUT, Problem.FAILOVER),
+        text="In redis-py, set both socket timeouts and `retry=Retry(NoBackoff(), 0)`, since each retry waits "
+        "again and can repeat a write. `retry_on_error` closes a connection whose server has become read-only. "
+        "With WATCH, `transaction()` still retries without limit, and repeats a change whose reply was lost.",
+        snippet=f"""
+            import {module}
+            from redis.backoff import NoBackoff
+            from {module}.retry import Retry
+
+            client = {module}.Redis(
+                **REDIS_SETTINGS,
+                socket_timeout=TIMEOUT_SECONDS, socket_connect_timeout=TIMEOUT_SECONDS,
+                retry=Retry(NoBackoff(), 0), retry_on_error=[redis.ReadOnlyError],
+            )
+        """,
+    )
+
+
+def _redis_py_no_retry(name: str, library: Library) -> Advice:
+    (module,) = library.modules
+    return Advice(
+        name=name,
+        libraries=(library,),
+        problems=(Problem.DUPLICATE_WRITE,),
+        text="In redis-py, `retry=Retry(NoBackoff(), 0)` keeps the client from sending a command again.",
+        snippet=f"""
+            import {module}
+            from redis.backoff import NoBackoff
+            from {module}.retry import Retry
+
+            client = {module}.Redis(**REDIS_SETTINGS, retry=Retry(NoBackoff(), 0))
+        """,
+        needs_direct_call=True,
+    )
+
+
+def _httpx_timeout(name: str, library: Library, client_class: str) -> Advice:
+    return Advice(
+        name=name,
+        libraries=(library,),
+        problems=(Problem.TIMEOUT,),
+        text="In HTTPX, pass `timeout` to the client.",
+        snippet=("import httpx", f"client = httpx.{client_class}(timeout=TIMEOUT_SECONDS)"),
+    )
+
 
 ADVICE: Final = (
     Advice(
@@ -338,68 +382,10 @@ ADVICE: Final = (
                 return connection.cursor()
         """,
     ),
-    Advice(
-        name="redis-py",
-        libraries=(REDIS_PY,),
-        problems=(Problem.TIMEOUT, Problem.FAILOVER),
-        text=_REDIS_PY_TEXT,
-        snippet="""
-            import redis
-            from redis.backoff import NoBackoff
-            from redis.retry import Retry
-
-            client = redis.Redis(
-                **REDIS_SETTINGS,
-                socket_timeout=TIMEOUT_SECONDS, socket_connect_timeout=TIMEOUT_SECONDS,
-                retry=Retry(NoBackoff(), 0), retry_on_error=[redis.ReadOnlyError],
-            )
-        """,
-    ),
-    Advice(
-        name="redis-py-async",
-        libraries=(ASYNC_REDIS_PY,),
-        problems=(Problem.TIMEOUT, Problem.FAILOVER),
-        text=_REDIS_PY_TEXT,
-        snippet="""
-            import redis.asyncio
-            from redis.backoff import NoBackoff
-            from redis.asyncio.retry import Retry
-
-            client = redis.asyncio.Redis(
-                **REDIS_SETTINGS,
-                socket_timeout=TIMEOUT_SECONDS, socket_connect_timeout=TIMEOUT_SECONDS,
-                retry=Retry(NoBackoff(), 0), retry_on_error=[redis.ReadOnlyError],
-            )
-        """,
-    ),
-    Advice(
-        name="redis-py-no-retry",
-        libraries=(REDIS_PY,),
-        problems=(Problem.DUPLICATE_WRITE,),
-        text=_REDIS_PY_RETRY_TEXT,
-        snippet="""
-            import redis
-            from redis.backoff import NoBackoff
-            from redis.retry import Retry
-
-            client = redis.Redis(**REDIS_SETTINGS, retry=Retry(NoBackoff(), 0))
-        """,
-        needs_direct_call=True,
-    ),
-    Advice(
-        name="redis-py-async-no-retry",
-        libraries=(ASYNC_REDIS_PY,),
-        problems=(Problem.DUPLICATE_WRITE,),
-        text=_REDIS_PY_RETRY_TEXT,
-        snippet="""
-            import redis.asyncio
-            from redis.backoff import NoBackoff
-            from redis.asyncio.retry import Retry
-
-            client = redis.asyncio.Redis(**REDIS_SETTINGS, retry=Retry(NoBackoff(), 0))
-        """,
-        needs_direct_call=True,
-    ),
+    _redis_py_timeouts("redis-py", REDIS_PY),
+    _redis_py_timeouts("redis-py-async", ASYNC_REDIS_PY),
+    _redis_py_no_retry("redis-py-no-retry", REDIS_PY),
+    _redis_py_no_retry("redis-py-async-no-retry", ASYNC_REDIS_PY),
     Advice(
         name="redis-py-watch",
         libraries=(REDIS_PY,),
@@ -427,28 +413,8 @@ ADVICE: Final = (
                 return requests.post(url, json=body, timeout=TIMEOUT_SECONDS)
         """,
     ),
-    Advice(
-        name="httpx",
-        libraries=(HTTPX,),
-        problems=(Problem.TIMEOUT,),
-        text="In HTTPX, pass `timeout` to the client.",
-        snippet="""
-            import httpx
-
-            client = httpx.Client(timeout=TIMEOUT_SECONDS)
-        """,
-    ),
-    Advice(
-        name="httpx-async",
-        libraries=(ASYNC_HTTPX,),
-        problems=(Problem.TIMEOUT,),
-        text="In HTTPX, pass `timeout` to the client.",
-        snippet="""
-            import httpx
-
-            client = httpx.AsyncClient(timeout=TIMEOUT_SECONDS)
-        """,
-    ),
+    _httpx_timeout("httpx", HTTPX, "Client"),
+    _httpx_timeout("httpx-async", ASYNC_HTTPX, "AsyncClient"),
     Advice(
         name="aiohttp",
         libraries=(AIOHTTP,),
