@@ -58,6 +58,14 @@ def decode_sockaddr(sockaddr: bytes) -> tuple[int, str] | None:
     return family, format_address(canonical_host(socket.inet_ntop(family, packed_host)), port)
 
 
+def decode_proc_address(text: str) -> tuple[str, int]:
+    """Return the IP address and the port in a column of /proc/net/tcp or tcp6, which has 32-bit words in host order."""
+    hex_host, _, hex_port = text.partition(":")
+    packed = b"".join(struct.pack("=I", *word) for word in struct.iter_unpack("!I", bytes.fromhex(hex_host)))
+    host = socket.inet_ntop(socket.AF_INET if len(packed) == 4 else socket.AF_INET6, packed)
+    return host if host in _LOOPBACK_BY_WILDCARD else canonical_host(host), int(hex_port, 16)
+
+
 def socket_address(family: int, address: str) -> SocketAddress:
     """Return an address in the form that a socket of this family connects to."""
     if (path := unix_socket_name(address)) is not None:

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from raftchaos.common.network.address import unix_socket_name
-from raftchaos.scan.capture.addresses import canonical_host, family_of, split_address
+from raftchaos.scan.capture.addresses import decode_proc_address, family_of, split_address
 
 # From linux/netlink.h, linux/sock_diag.h and linux/inet_diag.h.
 _NETLINK_SOCK_DIAG: Final = 4
@@ -85,28 +85,22 @@ def _search_proc(host: str, port: int) -> Listener | None:
     """Search the kernel's tables, which do not say whether a socket at `::` also accepts IPv4. It is assumed to."""
     listeners = {
         bound_host: listener
-        for family in (socket.AF_INET, socket.AF_INET6)
-        for bound_host, bound_port, listener in _read_tcp_table(family)
+        for path in ("/proc/net/tcp", "/proc/net/tcp6")
+        for bound_host, bound_port, listener in _read_tcp_table(path)
         if bound_port == port
     }
     matching_hosts = (host, "0.0.0.0", "::") if family_of(host) == socket.AF_INET else (host, "::")
     return next((listeners[bound_host] for bound_host in matching_hosts if bound_host in listeners), None)
 
 
-def _read_tcp_table(family: socket.AddressFamily) -> Iterator[tuple[str, int, Listener]]:
-    path = "/proc/net/tcp" if family == socket.AF_INET else "/proc/net/tcp6"
+def _read_tcp_table(path: str) -> Iterator[tuple[str, int, Listener]]:
     with contextlib.suppress(FileNotFoundError), open(path) as table:  # A machine may have no IPv6.
         next(table)
         for line in table:
             _, local_address, _, state, _, _, _, uid, _, inode, *_ = line.split()
             if int(state, 16) != _TCP_LISTEN:
                 return  # The listening sockets come first.
-            hex_host, _, hex_port = local_address.partition(":")
-            words = struct.iter_unpack("!I", bytes.fromhex(hex_host))
-            host = socket.inet_ntop(family, b"".join(struct.pack("=I", *word) for word in words))
-            if host not in ("0.0.0.0", "::"):
-                host = canonical_host(host)
-            yield host, int(hex_port, 16), Listener(int(inode), int(uid))
+            yield *decode_proc_address(local_address), Listener(int(inode), int(uid))
 
 
 def list_unix_listeners() -> Iterator[tuple[str, int]]:

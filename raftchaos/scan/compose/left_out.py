@@ -6,19 +6,17 @@ with the dependency's name is no evidence, because all services of a project oft
 
 from __future__ import annotations
 
-import ipaddress
-import sys
 from collections.abc import Collection
 from typing import Final
 
 from raftchaos.common.network.container_engine import COMPOSE_PROJECT_LABEL, REPLACED_PROJECT_LABEL
+from raftchaos.scan.capture.addresses import decode_proc_address
 from raftchaos.scan.compose.docker import Container
 from raftchaos.scan.compose.project import Project
 from raftchaos.scan.compose.sidecar_client import sidecar_image
 from raftchaos.scan.results.scan_result import LeftOutService
 
 _PRINT_TCP_TABLES: Final = "import glob; [print(open(table).read()) for table in glob.glob('/proc/net/tcp*')]"
-_WORD_BYTES: Final = 4
 
 
 async def find_left_out_services(
@@ -49,28 +47,10 @@ async def find_left_out_services(
 
 
 async def _read_connections(project: Project, server: Container, replacement: str) -> set[tuple[int, str]]:
-    """Return the connections of a container. Its own image may have no program that could read them."""
+    """Return the local port and the remote IP address of each socket of a container, whose image may lack tools."""
     labels = (f"--label={COMPOSE_PROJECT_LABEL}={replacement}", f"--label={REPLACED_PROJECT_LABEL}={project.name}")
     options = ("--rm", f"--network=container:{server.id}", "--cap-drop=ALL", "--entrypoint=python3", *labels)
     tables = await project.engine.docker.run("run", *options, sidecar_image(), "-c", _PRINT_TCP_TABLES)
-    return parse_connections(tables.decode())
-
-
-def parse_connections(tables: str) -> set[tuple[int, str]]:
-    """Return the local port and the remote IP address of each socket in the text of /proc/net/tcp and tcp6."""
-    rows = (line.split() for line in tables.splitlines())
-    return {
-        (int(row[1].partition(":")[2], 16), _parse_host(row[2].partition(":")[0]))
-        for row in rows
-        if row and row[0].endswith(":")
-    }
-
-
-def _parse_host(digits: str) -> str:
-    """Decode an address that the kernel has printed as 32-bit words in its own byte order."""
-    printed = bytes.fromhex(digits)
-    words = (printed[start : start + _WORD_BYTES] for start in range(0, len(printed), _WORD_BYTES))
-    address = ipaddress.ip_address(
-        b"".join(int.from_bytes(word).to_bytes(_WORD_BYTES, sys.byteorder) for word in words)
-    )
-    return str(getattr(address, "ipv4_mapped", None) or address)
+    rows = (line.split() for line in tables.decode().splitlines())
+    sockets = (map(decode_proc_address, row[1:3]) for row in rows if row and row[0].endswith(":"))
+    return {(local_port, remote_host) for (_, local_port), (remote_host, _) in sockets}
