@@ -344,6 +344,12 @@ class _Supervision:
             self.exited.set_result(await _wait_for_orphan(self.command_pid))
 
 
+def open_pipe() -> tuple[IO[bytes], IO[bytes]]:
+    """Return the reading and the writing end of a new pipe, without buffers."""
+    read_fd, write_fd = os.pipe()
+    return os.fdopen(read_fd, "rb", buffering=0), os.fdopen(write_fd, "wb", buffering=0)
+
+
 async def _wait_for_orphan(pid: int) -> int:
     """Return the exit code of a command that this process has adopted as a subreaper. Any other counts as killed."""
     with contextlib.suppress(ChildProcessError):

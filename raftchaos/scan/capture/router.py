@@ -342,11 +342,7 @@ class Router:
             if (name := await self._find_vacant_proxy(destination, decision)) is not None:
                 proxy = await self._proxies.redirect(name, upstream)
             else:
-                database = (
-                    ""
-                    if self._verifies_database_tls or decision.service is None
-                    else DATABASE_PROTOCOLS.get(decision.service, "")
-                )
+                database = "" if self._verifies_database_tls else DATABASE_PROTOCOLS.get(decision.service or "", "")
                 smtp_hosts = (entry.host for entry in self._https.smtp_hosts if self._resolver.matches(entry, address))
                 smtp_host = next(smtp_hosts, "")
                 ca_files = self._https.ca_files if smtp_host else ()

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Final
 
-from raftchaos.common.network.container_engine import COMPOSE_PROJECT_LABEL, REPLACED_PROJECT_LABEL
 from raftchaos.scan.capture.addresses import decode_proc_address
 from raftchaos.scan.compose.docker import Container
 from raftchaos.scan.compose.project import Project
@@ -48,7 +47,7 @@ async def find_left_out_services(
 
 async def _read_connections(project: Project, server: Container, replacement: str) -> set[tuple[int, str]]:
     """Return the local port and the remote IP address of each socket of a container, whose image may lack tools."""
-    labels = (f"--label={COMPOSE_PROJECT_LABEL}={replacement}", f"--label={REPLACED_PROJECT_LABEL}={project.name}")
+    labels = project.replacement_labels(replacement)
     options = ("--rm", f"--network=container:{server.id}", "--cap-drop=ALL", "--entrypoint=python3", *labels)
     tables = await project.engine.docker.run("run", *options, sidecar_image(), "-c", _PRINT_TCP_TABLES)
     rows = (line.split() for line in tables.decode().splitlines())

@@ -12,7 +12,6 @@ import json
 from collections.abc import Sequence
 from typing import Final
 
-from raftchaos.common.network.container_engine import COMPOSE_PROJECT_LABEL, REPLACED_PROJECT_LABEL
 from raftchaos.scan.compose.docker import Container
 from raftchaos.scan.compose.replacement import Replacement
 from raftchaos.scan.compose.sidecar_client import sidecar_image
@@ -24,10 +23,7 @@ _MAX_PER_NETWORK: Final = 16
 async def start_placeholders(replacement: Replacement) -> None:
     """Occupy the free addresses below those of the running original. Raises `DockerFailed`."""
     docker = replacement.project.engine.docker
-    labels = (
-        f"--label={COMPOSE_PROJECT_LABEL}={replacement.name}",
-        f"--label={REPLACED_PROJECT_LABEL}={replacement.project.name}",
-    )
+    labels = replacement.project.replacement_labels(replacement.name)
     program = ("--cap-drop=ALL", "--entrypoint=python3", sidecar_image(), "-c", "import signal; signal.pause()")
     numbers = itertools.count(1)
     for name in replacement.original.network_settings.networks or ():

@@ -18,7 +18,7 @@ from subprocess import PIPE, STDOUT
 from typing import Any, Final
 
 from raftchaos.common.errors import HostEnvironmentError, UsageError
-from raftchaos.common.network.container_engine import COMPOSE_PROJECT_LABEL
+from raftchaos.common.network.container_engine import COMPOSE_PROJECT_LABEL, REPLACED_PROJECT_LABEL
 from raftchaos.scan.compose.docker import SLOW_COMMAND_SECONDS, Config, Container, Docker, DockerFailed, Mount
 from raftchaos.scan.compose.options import ComposeOptions
 
@@ -135,6 +135,10 @@ class Project:
     def label(self) -> str:
         """The label of its containers, networks and volumes."""
         return f"{COMPOSE_PROJECT_LABEL}={self.name}"
+
+    def replacement_labels(self, replacement: str) -> tuple[str, str]:
+        """Return the options that add a container to a replacement of this project, which the watchdog removes."""
+        return f"--label={COMPOSE_PROJECT_LABEL}={replacement}", f"--label={REPLACED_PROJECT_LABEL}={self.name}"
 
     @property
     def services(self) -> dict[str, Json]:

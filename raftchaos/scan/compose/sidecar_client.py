@@ -18,6 +18,7 @@ from typing import IO, Any, Final
 from raftchaos.common.errors import HostEnvironmentError
 from raftchaos.common.network import redirect
 from raftchaos.common.system import portability
+from raftchaos.scan.capture.process import open_pipe
 from raftchaos.scan.compose import netfilter, sidecar, tunnel
 from raftchaos.scan.compose.docker import SLOW_COMMAND_SECONDS, Container, Docker, DockerFailed
 from raftchaos.scan.compose.project import DockerEngine
@@ -94,8 +95,8 @@ class SidecarClient:
         async with contextlib.AsyncExitStack() as stack:
             errors = stack.enter_context(tempfile.TemporaryFile())  # noqa: SIM115 - The stack closes it.
             control = Tunnel(dial, {}, is_sidecar=False)
-            stdin, outgoing = map(stack.enter_context, _pipe())
-            incoming, stdout = map(stack.enter_context, _pipe())
+            stdin, outgoing = map(stack.enter_context, open_pipe())
+            incoming, stdout = map(stack.enter_context, open_pipe())
             with stdin, stdout:
                 command = ("start", "--attach", "--interactive", name)
                 await stack.enter_async_context(
@@ -177,11 +178,6 @@ class SidecarClient:
             on_error.pop_all()
         _, self.data = await loop.create_connection(lambda: Tunnel(dial, {}, is_sidecar=False), sock=sock)
         self.has_shortcut = True
-
-
-def _pipe() -> tuple[IO[bytes], IO[bytes]]:
-    read_fd, write_fd = os.pipe()
-    return os.fdopen(read_fd, "rb", buffering=0), os.fdopen(write_fd, "wb", buffering=0)
 
 
 def _read(file: IO[bytes]) -> str:

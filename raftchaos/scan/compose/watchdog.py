@@ -147,7 +147,7 @@ class Watchdog:
         The lock is a container that never runs, because the engine gives a name to only one of them.
         """
         replaced_label = f"{REPLACED_PROJECT_LABEL}={self._project.name}"
-        labels = (f"--label={replaced_label}", f"--label={COMPOSE_PROJECT_LABEL}={self.record.replacement}")
+        labels = self._project.replacement_labels(self.record.replacement)
         name = f"raftchaos-lock-{self._project.name}"
         try:
             await self._docker.run("create", f"--name={name}", "--network=none", *labels, sidecar_image(), "python3")

@@ -92,7 +92,7 @@ class LoggedProgram(ABC):
             # In append mode, the output continues at the beginning after the file was emptied.
             self._log = cleanup.enter_context(self.log_file.open("a+b", buffering=0))
             self._limit_log()
-            cleanup.callback(self._stop_limiting_log)
+            cleanup.callback(lambda: self._log_timer.cancel())  # Each check sets a new timer.
             await self._acquire_resources(cleanup)
             cleanup.push_async_callback(self.stop)
             self._cleanup = cleanup.pop_all()
@@ -108,9 +108,6 @@ class LoggedProgram(ABC):
         """Shorten the log now and at regular intervals. Unlike a pipe, a file never blocks the command."""
         self._log_timer = asyncio.get_running_loop().call_later(_LOG_CHECK_SECONDS, self._limit_log)
         shorten_log(self._log, _MAX_LOG_BYTES, _KEPT_LOG_BYTES)
-
-    def _stop_limiting_log(self) -> None:
-        self._log_timer.cancel()
 
     def _remove_log(self) -> None:
         if not self._keeps_log:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
-import os
 from collections.abc import Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Final
 
@@ -15,7 +15,7 @@ from raftchaos.probes.jobs.completions import CommandReader, CompletionReader, F
 from raftchaos.probes.jobs.producer import CommandProducer
 from raftchaos.probes.jobs.tracker import JobTracker, new_ledger_id
 from raftchaos.probes.results.job_ledger import JobLedger
-from raftchaos.scan.capture.process import ProcessOptions, SupervisedProcess, start_process
+from raftchaos.scan.capture.process import ProcessOptions, SupervisedProcess, open_pipe, start_process
 from raftchaos.scan.inputs.plan import WorkerPlan
 
 if TYPE_CHECKING:
@@ -40,17 +40,11 @@ def create_job_tracker(plan: WorkerPlan, worker: ScannedCommand | None) -> JobTr
     return JobTracker(ledger, CommandProducer(start), reader)
 
 
-def _open_pipe() -> tuple[IO[bytes], IO[bytes]]:
-    """Return the reading and the writing end of a new pipe."""
-    read_fd, write_fd = os.pipe()
-    return os.fdopen(read_fd, "rb", buffering=0), os.fdopen(write_fd, "wb", buffering=0)
-
-
 async def _open_output(
     own_ends: contextlib.ExitStack, producer_ends: contextlib.ExitStack
 ) -> tuple[asyncio.StreamReader, IO[bytes]]:
     """Return a stream and the file from which it receives. Each is closed by its stack."""
-    own_end, producer_end = _open_pipe()
+    own_end, producer_end = open_pipe()
     producer_ends.enter_context(producer_end)
     stream = asyncio.StreamReader()
     loop = asyncio.get_running_loop()
@@ -59,22 +53,15 @@ async def _open_output(
     return stream, producer_end
 
 
+@dataclass
 class _SupervisedProducer:
     """A `ProducerProcess` under a supervisor, which can capture its connections, and stops it if the scan is killed."""
 
-    def __init__(
-        self,
-        process: SupervisedProcess,
-        stdin: asyncio.WriteTransport,
-        stdout: asyncio.StreamReader,
-        stderr: StderrTail,
-        files: contextlib.ExitStack,
-    ) -> None:
-        self._files = files
-        self.stdin = stdin
-        self.stdout = stdout
-        self._process = process
-        self._stderr = stderr
+    process: SupervisedProcess
+    stdin: asyncio.WriteTransport
+    stdout: asyncio.StreamReader
+    stderr: StderrTail
+    files: contextlib.ExitStack
 
     @classmethod
     async def start(cls, command: Sequence[str], captured_with: ScannedCommand | None) -> _SupervisedProducer:
@@ -86,7 +73,7 @@ class _SupervisedProducer:
         start = captured_with.capture.start if captured_with and captured_with.is_captured else start_process
         loop = asyncio.get_running_loop()
         with contextlib.ExitStack() as on_error, contextlib.ExitStack() as producer_ends:
-            producer_stdin, own_stdin = _open_pipe()
+            producer_stdin, own_stdin = open_pipe()
             producer_ends.enter_context(producer_stdin)
             stdin, _ = await loop.connect_write_pipe(asyncio.Protocol, own_stdin)
             on_error.callback(stdin.close)
@@ -100,18 +87,18 @@ class _SupervisedProducer:
 
     @property
     def exit_code(self) -> int | None:
-        return self._process.exit_code()
+        return self.process.exit_code()
 
     @property
     def last_error_line(self) -> str:
-        return self._stderr.last_line
+        return self.stderr.last_line
 
     async def wait_for_exit(self) -> None:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(_EXIT_TIMEOUT_SECONDS):
-                await self._process.wait()
-                await asyncio.wait([self._stderr.reader])
+                await self.process.wait()
+                await asyncio.wait([self.stderr.reader])
 
     async def stop(self) -> None:
-        with self._files:
-            await self._process.stop(grace_seconds=0)
+        with self.files:
+            await self.process.stop(grace_seconds=0)
