@@ -5,6 +5,7 @@ A start erases whatever damage earlier trials have left, and its trials are plan
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Callable, Sequence
 from typing import Final
 
@@ -40,8 +41,7 @@ class ServicePhases:
     ) -> None:
         self._workload = workload
         self._collector = collector or DetailCollector(workload)
-        self._on_event = on_event
-        self._on_history = on_history
+        self._create_engine = functools.partial(Engine, on_event=on_event, on_history=on_history)
         self._replay = replay
         self._deployment_checks = [
             check
@@ -50,10 +50,12 @@ class ServicePhases:
         ]
         workload.precedes_deployment = bool(self._deployment_checks)
         if replay is not None and self._deployment_checks:  # Without checks, the engine only fills the matrix.
-            self._engine = Engine(workload, (), budget_seconds, on_event, collector=collector, on_history=on_history)
+            self._engine = self._create_engine(workload, (), budget_seconds, collector=collector)
         else:
             request_checks = [check for check in checks if not isinstance(check, DeploymentCheck)]
-            self._engine = Engine(workload, request_checks, budget_seconds, on_event, replay, collector, on_history)
+            self._engine = self._create_engine(
+                workload, request_checks, budget_seconds, replay=replay, collector=collector
+            )
         self._is_cancelled = False
 
     def cancel(self) -> None:
@@ -68,15 +70,9 @@ class ServicePhases:
             return first
         stopped_by = None if first.stopped_by in _ALLOWS_FURTHER_TRIALS else first.stopped_by
         workload = self._workload.deployment(Gap.CANCELLED if self._is_cancelled else stopped_by)
-        remaining_seconds = self._engine.remaining_seconds
-        self._engine = Engine(
-            workload,
-            self._deployment_checks,
-            remaining_seconds,
-            self._on_event,
-            self._replay,
-            self._collector.continued_with(workload),
-            self._on_history,
+        collector = self._collector.continued_with(workload)
+        self._engine = self._create_engine(
+            workload, self._deployment_checks, self._engine.remaining_seconds, replay=self._replay, collector=collector
         )
         return _join(first, await self._engine.run())
 

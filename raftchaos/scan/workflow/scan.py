@@ -243,7 +243,7 @@ class Scan:
                 self._requests = RequestWorkload(
                     self._trial_session(session), service, settings, on_event, shard, self._record
                 )
-                result = await self._run_engine(session, self._service_phases(self._requests, on_event), service.target)
+                result = await self._run_engine(session, self._create_engine(self._requests, on_event), service.target)
                 keeps_log = service.target is not None and bool(result.findings)
             else:
                 assert command is not None, "a worker has a command"
@@ -254,16 +254,7 @@ class Scan:
                 if not workload.has_seen_calls:
                     raise self._no_dependency_error(command)
                 self._start_recording(plan.settings, stack)
-                engine = Engine(
-                    workload,
-                    self._checks,
-                    plan.settings.budget_seconds,
-                    on_event,
-                    self._replay,
-                    self._collector(workload),
-                    self._record,
-                )
-                result = await self._run_engine(session, engine)
+                result = await self._run_engine(session, self._create_engine(workload, on_event))
                 self.workload_error = self.workload_error or workload.error
                 keeps_log = bool(result.findings) or result.stopped_by is not None
             if command is not None and keeps_log:
@@ -354,22 +345,17 @@ class Scan:
             service, requests=requests, skipped_requests=self.skipped_requests, verifier=self._verifier
         )
 
-    def _service_phases(self, workload: RequestWorkload, on_event: Callable[[ScanEvent], None]) -> ServicePhases:
+    def _create_engine(
+        self, workload: RequestWorkload | JobWorkload, on_event: Callable[[ScanEvent], None]
+    ) -> Engine | ServicePhases:
         checks = self._checks
         if self._batch_job is not None and self._replay is None:  # A batch job is not deployed.
             checks = tuple(check for check in checks if isinstance(check, Check))
-        return ServicePhases(
-            workload,
-            checks,
-            self._plan.settings.budget_seconds,
-            on_event,
-            self._replay,
-            self._collector(workload),
-            self._record,
-        )
-
-    def _collector(self, workload: RequestWorkload | JobWorkload) -> DetailCollector:
-        return DetailCollector(workload, self._inspector, self._secrets())
+        collector = DetailCollector(workload, self._inspector, self._secrets())
+        arguments = (checks, self._plan.settings.budget_seconds, on_event, self._replay, collector, self._record)
+        if isinstance(workload, JobWorkload):
+            return Engine(workload, *arguments)
+        return ServicePhases(workload, *arguments)
 
     def _secrets(self) -> list[str]:
         secrets = known_secrets(self._plan, self._declared)
