@@ -92,7 +92,6 @@ class WorkerTrialRunner:
         protocols: Mapping[str, str],
         use: DependencyUse,
         settings: ScanSettings,
-        recovery_seconds: float,
     ) -> None:
         self._worker = worker
         self._tracer = tracer
@@ -100,7 +99,7 @@ class WorkerTrialRunner:
         self._speed = speed
         self._protocols = protocols
         self._settings = settings
-        self._recovery_seconds = recovery_seconds
+        self._recovery_seconds = worker.recovery_seconds
         self._throttle_seconds = 0.0
         self._throttles: list[TrialFault] = []
         self._first_number = 1  # That of the current trial's first job.
@@ -115,7 +114,7 @@ class WorkerTrialRunner:
         self._tracer.forget()
         if not trial.needs_backlog:
             await worker.enqueue(1)
-            is_working = await worker.wait_until(lambda: not worker.open_count(self._first_number))
+            is_working = await worker.wait_until(lambda: worker.are_done(self._first_number))
             await self._tracer.watch(_JOB_INTERVAL_SECONDS)  # The job is acknowledged after it is done.
             if trial.is_idle:
                 await worker.wait_until_idle()
@@ -328,10 +327,7 @@ class WorkerTrialRunner:
                 if await worker.jobs.submit(timeout) is not None:
                     return 0  # The producer may depend on the worker's process.
             (fault,) = await self._inject([worker_trials.withheld_replies(trial)])
-
-        def are_jobs_done() -> bool:
-            return not worker.open_count(self._first_number)
-
+        are_jobs_done = partial(worker.are_done, self._first_number)
         if await worker.wait_until(lambda: are_jobs_done() or self._tracer.has_affected_traffic(fault)):
             self._may_have_missed_jobs = not self._tracer.has_affected_traffic(fault)
             await worker.wait_until(are_jobs_done, timeout)  # The first call may have polled another queue.
@@ -357,7 +353,7 @@ class WorkerTrialRunner:
             open_count = worker.open_count(self._first_number)
             while now() < end and 0 < worker.open_count(self._first_number) == open_count:
                 await worker.poll()
-            if now() >= end or not worker.open_count(self._first_number):
+            if now() >= end or worker.are_done(self._first_number):
                 break
         return lost_count
 
@@ -366,7 +362,7 @@ class WorkerTrialRunner:
         end = now() + 3 * self._speed.backlog_seconds
         next_job_at = now()
         while now() < end and not self._tracer.has_affected_traffic(fault) and self._is_running():
-            if now() >= next_job_at and not self._worker.open_count(self._first_number):
+            if now() >= next_job_at and self._worker.are_done(self._first_number):
                 next_job_at = now() + _JOB_INTERVAL_SECONDS
                 await self._offer_job()
             await self._worker.poll()
@@ -437,13 +433,13 @@ class WorkerTrialRunner:
         for restart_count in range(_MAX_RESTARTS + 1):
             is_working = await self._wait_for_new_job()
             if is_working:
-                await worker.wait_until(partial(self._are_done, first_number))
+                await worker.wait_until(partial(worker.are_done, first_number))
                 # A worker may catch up when it reconnects, and yet never notice a job that arrives later.
                 await worker.wait_until_idle()
                 first_late_job = worker.next_number
                 is_working = await self._wait_for_new_job()
                 if is_working:
-                    await worker.wait_until(partial(self._are_done, first_late_job))
+                    await worker.wait_until(partial(worker.are_done, first_late_job))
             if self._is_running():
                 break
             exit_code = worker.command.exit_code() if exit_code is None else exit_code
@@ -452,9 +448,6 @@ class WorkerTrialRunner:
                 await worker.start_again()
         state = WorkerState.WORKING if is_working else WorkerState.STALLED
         return WorkerRecovery(state if exit_code is None else WorkerState.EXITED, exit_code, now() - started_at)
-
-    def _are_done(self, first_number: int) -> bool:
-        return not self._worker.open_count(first_number)
 
     async def _wait_for_subscriptions(self, dependency: str) -> tuple[str, ...] | None:
         """Return the names of the subscriptions that do not return, or None if there are none or the worker exits."""

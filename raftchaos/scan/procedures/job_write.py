@@ -8,6 +8,7 @@ The write of a first job is only delayed. That tells it from an acknowledgment, 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from typing import Final
 
 from raftchaos.proxy.results.calls import Call, CallOutcome
@@ -33,10 +34,7 @@ async def fail_write(
 ) -> FailedWrite | None:
     """Run one job whose write is delayed, and then one whose write fails. Return None if a job did not make it."""
     key = (trial.dependency, trial.call)
-    first_number = worker.next_number
-
-    def are_jobs_done() -> bool:
-        return not worker.open_count(first_number)
+    are_jobs_done = partial(worker.are_done, worker.next_number)
 
     def stored_since(start: float) -> list[Call]:
         return stored_writes(tracer.calls_since(start))

@@ -49,7 +49,7 @@ class Worker:
         self.jobs = jobs
         self.ledger = jobs.ledger
         self._tracer = tracer
-        self._recovery_seconds = recovery_seconds
+        self.recovery_seconds = recovery_seconds
         self._start_timeout = start_timeout
         self._startup_seconds = 0.0
         self._ready_at = -math.inf
@@ -73,14 +73,18 @@ class Worker:
         """Return how many of the jobs from this number on were accepted, and are not done."""
         return self.ledger.backlog(self.numbers_from(first_number))
 
+    def are_done(self, first_number: int) -> bool:
+        """Return whether all accepted jobs from this number on are done."""
+        return not self.open_count(first_number)
+
     async def enqueue(self, count: int) -> None:
         """Enqueue jobs until `count` have been accepted."""
         for _ in range(count):
-            give_up_at = now() + self._recovery_seconds
+            give_up_at = now() + self.recovery_seconds
             while (refusal := await self.jobs.submit()) is not None:
                 if now() >= give_up_at:
                     raise JobsRefused(
-                        f"the producer accepted no job for {self._recovery_seconds:g} s: {describe_failure(refusal)}",
+                        f"the producer accepted no job for {self.recovery_seconds:g} s: {describe_failure(refusal)}",
                         hint="make sure that the queue is running, and that the producer reconnects after an error",
                     )
                 await asyncio.sleep(_REFUSAL_PAUSE_SECONDS)
@@ -126,7 +130,7 @@ class Worker:
     async def wait_until(self, condition: Callable[[], bool], max_idle_seconds: float | None = None) -> bool:
         """Wait until a condition holds, the worker exits, or it has been idle for too long. Return whether it holds."""
         started_at = now()
-        limit = self._recovery_seconds if max_idle_seconds is None else max_idle_seconds
+        limit = self.recovery_seconds if max_idle_seconds is None else max_idle_seconds
         while not condition():
             is_overdue = self.command.exit_code() is not None or self.idle_seconds(started_at) >= limit
             await self.poll()  # The last read must begin after the deadline.
@@ -150,7 +154,7 @@ class Worker:
     async def replace(self, subscriptions: Collection[CallKey]) -> None:
         """Start a new worker, and wait until it does a job. Raises `ScanStopped` if it does not."""
         await self.command.start()
-        timeout = max(self._start_timeout, self._recovery_seconds)
+        timeout = max(self._start_timeout, self.recovery_seconds)
         await self.poll()
         # A job that is published before the worker has subscribed may never reach it.
         await self.wait_until(lambda: self._tracer.background.subscriptions.keys() >= set(subscriptions), timeout)
@@ -181,7 +185,7 @@ class Worker:
         started_at = now()
         first_number = self.next_number
         await self.enqueue(size)
-        if await self.wait_until(lambda: not self.open_count(first_number), max_idle_seconds):
+        if await self.wait_until(lambda: self.are_done(first_number), max_idle_seconds):
             return now() - started_at
         output = self.command.describe_output()
         if (exit_code := self.command.exit_code()) is not None:

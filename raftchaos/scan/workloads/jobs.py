@@ -121,9 +121,7 @@ class JobWorkload(Workload[JobCheck, WorkerTrial, WorkerTrialResult]):
             _check_selection(self._settings.selection, schedule)
         self._plans = {**{trial.site: trial for trial in schedule.trials}, **schedule.impossible}
         protocols = {dependency.name: dependency.protocol for dependency in dependencies}
-        self._runner = WorkerTrialRunner(
-            self._worker, self.tracer, self._speed, protocols, use, self._scan_settings, self._settings.recovery_seconds
-        )
+        self._runner = WorkerTrialRunner(self._worker, self.tracer, self._speed, protocols, use, self._scan_settings)
 
     async def _watch_idle_worker(self, busy_calls: Sequence[Call]) -> DependencyUse:
         tracer = self.tracer
