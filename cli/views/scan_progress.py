@@ -86,7 +86,7 @@ class ScanDisplay:
         self._trial: progress.TrialStarted | None = None
         self._started_at = clock()
         self._fraction = 0.0
-        self._activity = "Waiting until the service works without faults"
+        self._activity = "Checking that everything works without faults"
         self._last_line_at = clock()
         self._ends_with_blank_line = False
         self._restart_reasons: set[str] = set()

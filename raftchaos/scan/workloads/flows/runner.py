@@ -123,6 +123,7 @@ class FlowRunner:
         self._timeout = timeout
         self._rate_limit = rate_limit
         self._move: asyncio.Task[None] | None = None
+        """The work in progress on the way to the next request. It outlasts a cancellation of its caller."""
         self._flow: Flow | None = None
         self._pending: PendingRequest | None = None
         self._outcome: Outcome | None = None
@@ -215,7 +216,7 @@ class FlowRunner:
     @property
     def is_paused(self) -> bool:
         """Whether a run has begun, and has not ended."""
-        return self._flow is not None
+        return self._pending is not None or self._move is not None
 
     @property
     def _has_failed_step(self) -> bool:

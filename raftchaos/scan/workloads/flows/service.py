@@ -11,6 +11,7 @@ from typing import Final
 
 from yarl import URL
 
+from raftchaos.common.errors import RaftchaosError
 from raftchaos.scan.model.cases import Gap, ScanStopped
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.proxies.rate_limit import RateLimit
@@ -130,17 +131,22 @@ class ServiceFlows:
         seconds = _INTERRUPTED_FINISH_SECONDS if is_interrupted else _FINISH_SECONDS
         self._on_event(FlowFinishing(seconds))
         self.has_unfinished_run = True
-        with contextlib.suppress(TimeoutError, ScanStopped):
+        try:
             async with asyncio.timeout(seconds):
-                if isinstance(target, ServiceTarget) and (
-                    target.exit_code() is not None or not await target.is_listening()
-                ):
+                if isinstance(target, ServiceTarget) and await _is_down(target):
                     await target.restart()
                 self.has_unfinished_run = not await self._runner.clean_up()
+        except (TimeoutError, ScanStopped, RaftchaosError) as error:  # None is worth the loss of the findings.
+            log.debug("the last run of a flow was given up: %r", error)
 
     async def _finish_without_report(self) -> None:
         """Do the same after an error, or after an interruption before the first trial."""
-        if not self.has_unfinished_run:
+        is_reported = self.has_unfinished_run
+        if not is_reported:
             await self.finish(None, is_interrupted=True)
-            if self.has_unfinished_run:
-                log.warning(UNFINISHED_FLOW)
+        if self.has_unfinished_run and not is_reported:
+            log.warning(UNFINISHED_FLOW)
+
+
+async def _is_down(target: ServiceTarget) -> bool:
+    return target.exit_code() is not None or not await target.is_listening()
