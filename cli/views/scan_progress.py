@@ -27,7 +27,6 @@ from raftchaos.cli.views.scan_text import COLUMN_GAP, first_destinations, one_li
 from raftchaos.common.schema.errors import spelling_hint
 from raftchaos.experiments.report.scan.findings import check_label
 from raftchaos.experiments.report.text import count_of, format_duration
-from raftchaos.scan.history.deployments import DeploymentEvent
 from raftchaos.scan.model.trials import Phase
 from raftchaos.scan.results import progress
 from raftchaos.scan.results.scan_result import Finding
@@ -91,6 +90,7 @@ class ScanDisplay:
         self._ends_with_blank_line = False
         self._restart_reasons: set[str] = set()
         self._has_met_rate_limit = False
+        self._is_worker = False
 
     @contextmanager
     def running(self) -> Iterator[None]:
@@ -137,6 +137,7 @@ class ScanDisplay:
             case progress.TableNotFound():
                 self.print_line(one_line(_describe_unknown_table(event)))
             case progress.WorkerMeasured(dependencies, jobs_per_second, backlog):
+                self._is_worker = True
                 self.print_line(f"The worker does {jobs_per_second:.1f} jobs per second.")
                 self._print_targets(f"Scanning it with backlogs of {count_of(backlog, 'job')}.", dependencies)
             case progress.TrialStarted():
@@ -146,7 +147,8 @@ class ScanDisplay:
                 # Trials reveal further trials, but a progress bar should not move backward.
                 self._fraction = max(self._fraction, elapsed_seconds / max(elapsed_seconds + seconds, 1.0))
                 checks = ", ".join(map(check_label, event.checks))
-                self._set_status(_describe_phase(event), f"Trying {site_label(event.site)}: {checks or 'outage'}")
+                phase = "Faults of the worker" if self._is_worker else _describe_phase(event.phase)
+                self._set_status(phase, f"Trying {site_label(event.site)}: {checks or 'outage'}")
             case progress.FindingConfirmed(finding):
                 self._print_finding(finding)
             case progress.ServiceRestarting(restart):
@@ -247,10 +249,8 @@ class ScanDisplay:
             self.print_line(line)
 
 
-def _describe_phase(event: progress.TrialStarted) -> str:
-    if event.phase is not None:
-        return f"Phase {event.phase.value} of {len(Phase)} ({_PHASE_NAMES[event.phase]})"
-    return "Starts and stops" if event.site.event in tuple(DeploymentEvent) else "Faults of the worker"
+def _describe_phase(phase: Phase | None) -> str:
+    return "Starts and stops" if phase is None else f"Phase {phase.value} of {len(Phase)} ({_PHASE_NAMES[phase]})"
 
 
 def _describe_estimate(event: progress.TrialStarted) -> str:

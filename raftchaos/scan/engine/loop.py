@@ -94,7 +94,7 @@ class Engine:
         self._max_reproductions = 1 if replay is None else _REPLAY_REPRODUCTIONS
         self._cancelled = asyncio.Event()
         self._attempts: Counter[bytes] = Counter()
-        self._pace = Pace(workload.cost_of)
+        self._pace = Pace(workload.cost_of, lambda trial: self._reason_to_skip(trial) is not None)
         self._trials_by_phase: defaultdict[Phase | None, set[bytes]] = defaultdict(set)
         self._deadline = math.inf
         self._is_confirming = False
@@ -245,8 +245,10 @@ class Engine:
             self._coverage.withdraw(check, trial)
 
     def _needs_run(self, trial: AnyTrial) -> bool:
-        if self._conclude_if_known(trial) or self._skip_if_pointless(trial):
+        if self._conclude_if_known(trial):
             self._pace.note([trial], 0.0)
+        elif (reason := self._reason_to_skip(trial)) is not None:
+            self._skip(trial, reason)
         return trial.key in self._agenda.pending
 
     def _conclude_if_known(self, trial: AnyTrial) -> bool:
@@ -264,13 +266,10 @@ class Engine:
         self._agenda.finish(trial)
         return True
 
-    def _skip_if_pointless(self, trial: AnyTrial) -> bool:
+    def _reason_to_skip(self, trial: AnyTrial) -> Gap | None:
         planners = self._agenda.planners_of(trial)
         have_findings = all(self._coverage.has_finding(check, trial.site.dependency) for check in planners)
-        reason = self._workload.reason_to_skip(trial, has_similar_finding=bool(planners) and have_findings)
-        if reason is not None:
-            self._skip(trial, reason)
-        return reason is not None
+        return self._workload.reason_to_skip(trial, has_similar_finding=bool(planners) and have_findings)
 
     def _skip(self, trial: AnyTrial, reason: Gap) -> None:
         for check in self._agenda.judges_of(trial):

@@ -1,11 +1,12 @@
 """Estimates how long the pending trials of a scan will take.
 
 Each trial has a first guess, which is multiplied by the ratio of measured to guessed time among the finished trials of
-its kind (a ratio estimator). Those that needed no run count with no time. Confirming findings is not included.
+its kind (a ratio estimator). One whose result was known counts with no time. Confirming findings is not included.
 """
 
 from __future__ import annotations
 
+import math
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from typing import Final, Generic, NamedTuple, TypeVar
@@ -21,6 +22,8 @@ _SEND_OVERHEAD_SECONDS: Final = 0.08
 """The time for switching faults and reading the trace."""
 _SENDS_WHEN_ALONE: Final = 3
 """A trial that runs alone has a health check before it and after it."""
+_SLOW_SECONDS: Final = 1.0
+"""Only a slower trial is worth the time to find out whether it will be skipped."""
 _LASTING_FAILURES_RUN: Final = 0.1
 """The share of lasting failures that need a run. Most have the result of a single failure."""
 
@@ -31,13 +34,16 @@ class Cost(NamedTuple):
     kind: Hashable
     """A value that is equal for trials whose guesses are wrong by a similar factor."""
     seconds: float
+    max_total_seconds: float = math.inf
+    """The time after which the workload skips all further trials of this kind."""
 
 
 class Pace(Generic[_TrialT]):
-    """The measured pace of each kind of trial."""
+    """The measured pace of each kind of trial. `is_skipped` tells whether a trial would be left out by now."""
 
-    def __init__(self, cost_of: Callable[[_TrialT], Cost]) -> None:
+    def __init__(self, cost_of: Callable[[_TrialT], Cost], is_skipped: Callable[[_TrialT], bool]) -> None:
         self._cost_of = cost_of
+        self._is_skipped = is_skipped
         self._costs: dict[bytes, Cost] = {}
         self._measured_seconds: defaultdict[Hashable, float] = defaultdict(float)
         self._guessed_seconds: defaultdict[Hashable, float] = defaultdict(float)
@@ -54,7 +60,13 @@ class Pace(Generic[_TrialT]):
     def seconds_for(self, trials: Iterable[_TrialT]) -> float:
         """Return the time that trials are expected to take."""
         ratios = {kind: self._measured_seconds[kind] / seconds for kind, seconds in self._guessed_seconds.items()}
-        return sum(cost.seconds * ratios.get(cost.kind, 1.0) for cost in map(self._cost, trials))
+        totals: defaultdict[Hashable, float] = defaultdict(float)
+        for trial in trials:
+            cost = self._cost(trial)
+            is_time_up = totals[cost.kind] > cost.max_total_seconds
+            if not (is_time_up or (cost.seconds > _SLOW_SECONDS and self._is_skipped(trial))):
+                totals[cost.kind] += cost.seconds * ratios.get(cost.kind, 1.0)
+        return sum(totals.values())
 
     def _cost(self, trial: _TrialT) -> Cost:
         if trial.key not in self._costs:

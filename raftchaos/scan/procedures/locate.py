@@ -21,7 +21,7 @@ from raftchaos.scan.model.profiles import DistinctCall, Occurrence, RequestProfi
 from raftchaos.scan.model.trials import Stage, Trial
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.procedures.in_flight import Sends, run_earlier_steps, tear_down_flows
+from raftchaos.scan.procedures.in_flight import Sends, run_earlier_steps, tear_down_flows, wait_for_rate_limit
 from raftchaos.scan.procedures.request import ScanRequest
 from raftchaos.scan.proxies.tracer import Tracer, now
 from raftchaos.scan.source_lines.inspector import Inspector
@@ -114,12 +114,14 @@ class Locator:
                     holds[key] = hold
             await self._tracer.revert_all()
             await sends.wait([send], self._profile.response_timeout_seconds)
-            is_good = send.response().outcome.is_good
+            outcome = send.response().outcome
+        if await wait_for_rate_limit(self._request, outcome, send.sent_at, self._tracer):
+            return await self._send(trials, before)
         await self._tracer.watch(self._profile.linger_seconds)
         calls = [call for call in self._tracer.calls_since(0.0) if call.kind in DATA_KINDS]
         await tear_down_flows([self._request], self._tracer)
-        self.has_caused_failure |= not is_good
-        if not is_good or (after := await self._inspector.stacks()) is None:
+        self.has_caused_failure |= not outcome.is_good
+        if not outcome.is_good or (after := await self._inspector.stacks()) is None:
             return {}
         self._is_quiet &= Counter(before) == Counter(after) and all(map(self._profile.distinct_call, calls))
         return {key: waiting_stacks(Snapshots(before, during, after, at)) for key, (during, at) in holds.items()}

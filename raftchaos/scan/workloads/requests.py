@@ -336,7 +336,12 @@ class RequestWorkload(Workload[Check, Trial, History]):
         return self._schedule.phase_of(trial)
 
     def cost_of(self, trial: Trial) -> Cost:
-        return request_cost(trial, self._knowledge, self._service.warm_up.seconds)
+        cost = request_cost(trial, self._knowledge, self._service.warm_up.seconds)
+        if trial.preparation is Preparation.RESTART:
+            return Cost((trial.preparation, trial.dependency), cost.seconds, _COLD_TRIALS_SECONDS)
+        if trial.procedure is Procedure.FAIL_REPEATEDLY:
+            return Cost((trial.procedure, trial.dependency), cost.seconds, _REPEATED_FAILURES_SECONDS)
+        return cost
 
     def _shares_run(self, trial: Trial) -> bool:
         # The first outage of a dependency fills its pool.

@@ -188,6 +188,19 @@ def test_a_log_has_one_line_for_each_phase_with_its_count_and_an_estimate(capsys
     ]
 
 
+def test_the_first_wait_for_a_rate_limit_gets_a_line(capsys: Capture) -> None:
+    display = ScanDisplay(FindingsView())
+    for request in ("GET /cart", "GET /orders"):
+        display.update(progress.RateLimitReached(request, 5.0))
+    (line,) = capsys.readouterr().err.splitlines()
+    assert "GET /cart got status 429" in line
+
+
+def test_the_report_says_that_a_flow_has_not_cleaned_up() -> None:
+    assert "left data behind" not in build_scan_report(RESULT).summary
+    assert "left data behind" in build_scan_report(replace(RESULT, has_unfinished_flow=True)).summary
+
+
 def test_a_log_gets_the_status_after_a_silence_without_any_event(capsys: Capture) -> None:
     seconds = 0
     display = ScanDisplay(FindingsView(), clock=lambda: seconds)

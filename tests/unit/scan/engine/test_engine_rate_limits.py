@@ -46,10 +46,10 @@ def statuses(result: ScanResult) -> set[tuple[object, ...]]:
 @pytest.mark.parametrize(
     ("flow", "limit", "has_retry_after"),
     [
-        ("open_order dispatch", 7, True),
+        pytest.param("open_order dispatch", 7, True, marks=pytest.mark.simulation),
         pytest.param("open_order dispatch", 5, False, marks=pytest.mark.simulation),
         pytest.param("open_order pay", 9, False, marks=pytest.mark.simulation),
-        pytest.param("join", 5, True, marks=pytest.mark.simulation),
+        ("join", 5, True),
     ],
 )
 async def test_a_rate_limit_changes_no_result(

@@ -16,7 +16,7 @@ def trials(stage: Stage, count: int) -> list[Trial]:
 
 @pytest.fixture
 def pace() -> Pace[Trial]:
-    return Pace(lambda trial: Cost(trial.stage, GUESSES[trial.stage]))
+    return Pace(lambda trial: Cost(trial.stage, GUESSES[trial.stage]), lambda trial: False)
 
 
 def test_measurements_correct_only_the_guesses_of_their_own_kind(pace: Pace[Trial]) -> None:
@@ -31,3 +31,9 @@ def test_trials_that_overlap_or_need_no_run_lower_the_estimate(pace: Pace[Trial]
     pace.note(trials(Stage.LASTING_FAILURE, 9), 0.0)
     assert pace.seconds_for(trials(Stage.HELD_CALL, 10)) == pytest.approx(20.0)
     assert pace.seconds_for(trials(Stage.LASTING_FAILURE, 100)) == pytest.approx(1.0)
+
+
+def test_slow_trials_that_will_be_skipped_do_not_count() -> None:
+    pending = trials(Stage.HELD_CALL, 10)
+    assert Pace[Trial](lambda trial: Cost(None, 10.0), lambda trial: trial in pending[2:]).seconds_for(pending) == 20.0
+    assert Pace[Trial](lambda trial: Cost(None, 10.0, 25.0), lambda trial: False).seconds_for(pending) == 30.0

@@ -9,6 +9,7 @@ import sys
 from collections.abc import AsyncIterator
 from email.utils import formatdate
 
+import psutil
 import pytest
 from aiohttp import web
 from multidict import CIMultiDict
@@ -125,6 +126,22 @@ async def test_a_program_does_not_see_a_rate_limit(notes: Notes, posts: list[int
         await send(create)
         assert await create.tear_down(ignore_response) is None
     assert notes.events == [RateLimitReached("POST /note", 0.01), RateLimitReached("DELETE /note", 0.01)]
+    assert not notes.has_note
+
+
+async def test_a_run_is_repeated_if_its_client_gives_up_during_the_wait(notes: Notes) -> None:
+    async with notes.flows() as flows:
+        _, delete = await flows.discover([], [])
+        notes.failures["POST"] = [429]
+        notes.held_method = "POST"
+        setting_up = asyncio.create_task(delete.set_up(ignore_response))
+        await until(lambda: notes.is_holding)
+        for process in psutil.Process().children(recursive=True):
+            if CLIENT in process.cmdline():
+                process.kill()
+        notes.held_method = None
+        assert await setting_up  # The first run has left its note behind.
+        await delete.tear_down(ignore_response)
     assert not notes.has_note
 
 
