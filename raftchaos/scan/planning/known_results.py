@@ -2,7 +2,7 @@
 
 If a call has failed once and the request has not made it again, a lasting failure would have met nothing else. That is
 no guess about similar code: the trace shows that both faults select the same calls. Likewise, a second copy that has
-waited for a lock of the first would wait there again if the first were held later in the same transaction.
+waited for a lock of the first would wait there again wherever else the first is held while it has that lock.
 
 The checks then judge the earlier history. The trial runs after all if one of them sees a new weakness, in a replay, and
 with `--verify`, which sees more than the trace does.
@@ -66,9 +66,10 @@ def _selects_same_calls(trial: Trial, history: History) -> bool:
 
 
 def _meets_same_lock(trial: Trial, history: History) -> bool:
-    """Return whether a race only holds the first copy later in a transaction for whose lock the second has waited.
+    """Return whether a race only holds the first copy elsewhere under a lock for which the second has waited.
 
-    The second copy must not have stored anything by then, and the first must do nothing in between that it could meet.
+    The second copy must not have stored anything by then, and the first must do nothing between the two places that the
+    second could meet.
     """
     assert history.hold is not None, "the race has taken effect"
     released_at = history.hold.released_at
@@ -78,15 +79,19 @@ def _meets_same_lock(trial: Trial, history: History) -> bool:
     first_calls = [call for call in history.trace if call not in second_calls]
     target = next(iter(selected_calls(trial, first_calls)), None)
     transaction = next((each for each in split_transactions(first_calls) if held in each.calls), None)
-    if transaction is None or transaction.commit is None or target not in transaction.calls or target.id <= held.id:
+    if transaction is None or transaction.commit is None or target not in transaction.calls:
         return False
     commit = transaction.commit
     handover_end = (commit.ended_at or 0.0) + _LOCK_HANDOVER_SECONDS
-    handed_over = (call for call in second_calls if commit.started_at <= (call.ended_at or 0.0) <= handover_end)
-    has_met_lock = _claims(handed_over) & _claims(call for call in transaction.calls if call.id < held.id)
-    between = [call for call in first_calls if held.id <= call.id < target.id]
+    waiting = [call for call in second_calls if commit.started_at <= (call.ended_at or 0.0) <= handover_end]
+    start, end = sorted((held.id, target.id))
+    before = [call for call in transaction.calls if call.id < start]
+    between = [call for call in first_calls if start <= call.id < end]
+    if target.id < held.id and _claims(between) & _claims(waiting):  # Only the same statement needs the same lock.
+        digests = {call.digest for call in waiting}
+        before = [call for call in before if call.digest in digests and (call.takes_lock or call.rows_changed)]
     is_visible = _claims(between) & _claims(done) or _claims(call for call in between if call not in transaction.calls)
-    return bool(has_met_lock) and not is_visible and not stored_writes(done)
+    return bool(_claims(waiting) & _claims(before)) and not is_visible and not stored_writes(done)
 
 
 def _claims(calls: Iterable[Call]) -> set[tuple[str, str]]:
