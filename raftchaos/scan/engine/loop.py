@@ -41,6 +41,8 @@ _MAX_FAILED_REPRODUCTIONS: Final = 2
 _REPLAY_REPRODUCTIONS: Final = 6
 _REPLAY_REPRODUCTION_SECONDS: Final = 20.0
 """A scan has many trials in which to confirm a weakness. A replay has one, so it tries again within these limits."""
+_FINAL_BUDGET_SHARE: Final = 0.2
+"""The last part of the budget, in which no confirmation is postponed, so that the time limit loses no finding."""
 _LOCATING_SECONDS: Final = 30.0
 """The time for all source locations, in addition to the budget. Each takes about half a second."""
 
@@ -106,6 +108,9 @@ class Engine:
 
         Each comes with its duration in seconds. All checks that see a weakness in that history share them.
         """
+        self._postponed: dict[tuple[str, bytes], tuple[BaseCheck, AnyHistory]] = {}
+        """The weaknesses of low severity that wait for the end of the first phase, by their checks and trials."""
+        self._final_seconds = math.inf if replay or workload.has_verification else _FINAL_BUDGET_SHARE * budget_seconds
         self._unannounced: dict[str, AnyTrial] = {}
         """The trial of each finding that has no event yet, by its fingerprint."""
 
@@ -137,7 +142,7 @@ class Engine:
         dependencies = self._workload.dependencies()
         findings = self._coverage.findings(dependencies)
         missing_seconds = self._pace.seconds_for(self._agenda.pending.values())
-        if stopped_by is Gap.OUT_OF_TIME and self._is_confirming:
+        if stopped_by is Gap.OUT_OF_TIME and (self._is_confirming or self._postponed):
             stopped_by = Gap.NOT_REPRODUCED
         if stopped_by in NORMAL_ENDINGS and self._coverage.errors.failed_checks:
             stopped_by = Gap.CHECK_FAILED
@@ -187,8 +192,7 @@ class Engine:
             while batch := await self._next_batch():
                 if batch := [trial for trial in batch if self._needs_run(trial)]:
                     await self._run_batch(batch)
-                    await self._locate_new_findings()
-                    self._announce_findings()
+                    await self._show_new_findings()
         except ScanStopped as stop:
             return stop.reason
         except ScanEnded:
@@ -197,8 +201,8 @@ class Engine:
 
     # ---- Showing findings
 
-    async def _locate_new_findings(self) -> None:
-        """Look for the source locations that are cheap. The others have to wait until all cases are decided."""
+    async def _show_new_findings(self) -> None:
+        """Announce findings with the source locations that are cheap. The others wait until all cases are decided."""
         for key, trial in list(self._unannounced.items()):
             if not (self._collector.can_locate and self._workload.can_locate_between_trials(trial)):
                 continue
@@ -206,6 +210,7 @@ class Engine:
             if self._workload.can_locate_between_trials(trial):
                 await self._locate([key])
                 await self._workload.tracer.revert_all()
+        self._announce_findings()
 
     def _announce_findings(self) -> None:
         if not self._unannounced:
@@ -228,9 +233,14 @@ class Engine:
         self._reopen_suspects()
         if not self._agenda.pending:
             await self._agenda.plan()
+        if self._postponed and not any(map(self._may_postpone_for, self._upcoming())):
+            await self._confirm_postponed()
         if not self._agenda.pending and not self._agenda.is_decided():
             await self._judge_late_damage(())
             self._reopen_suspects()
+        return self._upcoming()
+
+    def _upcoming(self) -> Sequence[AnyTrial]:
         return self._workload.next_batch(self._agenda.pending) if self._agenda.pending else ()
 
     def _reopen_suspects(self) -> None:
@@ -324,10 +334,14 @@ class Engine:
         is_final = history.took_effect
         self._repetitions.clear()
         for check in self._agenda.judges_of(trial):
-            judgment = None
-            if history.took_effect or check.judges_aftermath:
-                judgment = await self._confirmed_judgment(check, history)
-            self._record(check, history, judgment)
+            judgment = self._judge(check, history) if history.took_effect or check.judges_aftermath else None
+            self._postponed.pop((check.name, trial.key), None)
+            is_minor = isinstance(judgment, Weakness) and judgment.severity is Severity.LOW
+            if is_minor and check.needs_reproduction and not check.judges_aftermath and self._may_postpone_for(trial):
+                self._postponed[check.name, trial.key] = (check, history)
+                self._coverage.withdraw(check.name, trial)
+            else:
+                self._record(check, history, await self._confirmed(check, history, judgment))
             if isinstance(judgment, Weakness) and not check.needs_reproduction:
                 is_final = True  # Another attempt would replace the only history that shows the weakness.
         if is_final or self._attempts[trial.key] >= self._workload.attempts_allowed(trial):
@@ -337,11 +351,12 @@ class Engine:
         await self._workload.look_for_late_damage(upcoming)
         await self._workload.tracer.verify()
         for check, history in self._revisions():
-            if isinstance(self._judge(check, history), Weakness):  # Its reproduction may also end as a pass.
+            judgment = self._judge(check, history)
+            if isinstance(judgment, Weakness):  # Its reproduction may also end as a pass.
                 self._repetitions.clear()
-                self._record(check, history, await self._confirmed_judgment(check, history))
+                self._record(check, history, await self._confirmed(check, history, judgment))
             else:
-                self._revise(check, history, self._judge(check, history))
+                self._revise(check, history, judgment)
 
     def _judge_last_revisions(self) -> None:
         """Judge what can no longer be reproduced, such as the fault that has left the target down for good."""
@@ -383,9 +398,21 @@ class Engine:
 
     # ---- Confirming
 
-    async def _confirmed_judgment(self, check: BaseCheck, history: AnyHistory) -> Judgment:
+    def _may_postpone_for(self, trial: AnyTrial) -> bool:
+        """Return whether a trial may reveal much worse than a weakness of low severity, and there is time for both."""
+        return self._workload.phase_of(trial) is Phase.COMMIT_POINTS and self._deadline - now() > self._final_seconds
+
+    async def _confirm_postponed(self) -> None:
+        await self._judge_late_damage([history.trial for _, history in self._postponed.values()][:1])
+        for key, (check, history) in list(self._postponed.items()):
+            self._repetitions.clear()
+            self._record(check, history, await self._confirmed(check, history, self._judge(check, history)))
+            del self._postponed[key]
+            await self._show_new_findings()
+        self._reopen_suspects()
+
+    async def _confirmed(self, check: BaseCheck, history: AnyHistory, judgment: Judgment) -> Judgment:
         """Return a check's judgment, but a new weakness only if it can be reproduced."""
-        judgment = self._judge(check, history)
         if not isinstance(judgment, Weakness) or not check.needs_reproduction:
             return judgment
         key = fingerprint(check, history.trial, judgment)

@@ -6,6 +6,7 @@ import asyncio
 import dataclasses
 import itertools
 from collections.abc import Sequence
+from typing import Any
 
 import pytest
 
@@ -15,10 +16,11 @@ from raftchaos.scan.engine.finding_details import DetailCollector
 from raftchaos.scan.engine.loop import Engine
 from raftchaos.scan.evidence.stacks import Frame, Stack
 from raftchaos.scan.model.profiles import RequestKind
+from raftchaos.scan.model.trials import Procedure
 from raftchaos.scan.recording.entries import Occasion
 from raftchaos.scan.results.progress import FindingConfirmed, ScanEvent
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
-from tests.support.scanned_services import SETTINGS, Dependencies, Endpoint, engine_for, fingerprints
+from tests.support.scanned_services import SETTINGS, Dependencies, Endpoint, engine_for, fingerprints, passed
 from tests.support.simulated_shop.scans import SimulatedShop
 
 
@@ -34,7 +36,7 @@ class TaskInspector:
     async def stacks(self) -> Sequence[Stack]:
         stacks = []
         for task in asyncio.all_tasks():
-            awaited = task.get_coro()
+            awaited: Any = task.get_coro()
             while (frame := getattr(awaited, "cr_frame", None)) is not None:
                 if frame.f_code.co_name in self._functions:
                     stacks.append(Stack((Frame(__file__, frame.f_lineno, frame.f_code.co_name),)))
@@ -128,6 +130,26 @@ async def test_a_race_behind_a_lock_that_has_been_met_passes_without_running(
         delays = [fault for fault in dependencies.faults if fault.type == "latency"]
         held_calls += [name for delay in delays for name in delay.parameters["call"]["name"] or ()]
 
-    assert "INSERT addresses" in held_calls
-    assert "COMMIT" not in held_calls
-    assert ("race_condition", "COMMIT") in {(case.check, case.site.call) for case in scan.result().passed}
+    behind_lock = {"INSERT addresses", "INSERT shipments", "COMMIT"}
+    assert len(behind_lock.intersection(held_calls)) == 1
+    assert behind_lock <= {case.site.call for case in scan.result().passed if case.check == "race_condition"}
+
+
+@pytest.mark.simulation
+async def test_a_weakness_of_low_severity_is_confirmed_after_the_first_phase_or_before_the_time_is_up(
+    shop: SimulatedShop,
+) -> None:
+    flow = "register join order open_order pay"
+    checks = ["race_condition", "unsafe_retry"]
+    minor = "race_condition:POST /register:server_error"
+
+    stopped = await shop.scan(flow, checks, on_trial=lambda history, _: history.trial.procedure is Procedure.RETRY)
+    complete = await shop.scan(flow, checks)
+    cut_short = await shop.scan(flow, checks, budget_seconds=complete.duration_seconds / 2)
+
+    assert "race_condition:POST /join:duplicate members" in fingerprints(stopped)
+    assert minor not in fingerprints(stopped)
+    assert ("race_condition", "POST /register", "database") not in passed(stopped)
+    assert minor in fingerprints(complete)
+    assert minor in fingerprints(cut_short)
+    assert cut_short.missing_seconds
