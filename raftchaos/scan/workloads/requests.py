@@ -450,7 +450,8 @@ class RequestWorkload(Workload[Check, Trial, History]):
     async def _send(self, trial: Trial) -> History:
         trial = self._with_short_wait(trial)
         started_at = now()
-        history = await self._runner.run(trial)
+        resends = trial.preparation is Preparation.RESTART or trial.procedure is Procedure.KEEP_SENDING
+        history = await self._runner.run(trial, resends=resends)
         is_excused = self._health.has_excused_slow_recovery(trial.request, history.recovery)
         if is_excused and trial.stage is Stage.SINGLE_FAILURE and self._health.can_restart:
             await self._health.restart()  # Only earlier trials can have opened a circuit breaker.

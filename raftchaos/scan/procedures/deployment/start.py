@@ -127,8 +127,8 @@ class StartProcedure:
         steps = [each.name for each in profiles if not each.is_concurrent]
         writers = [each.name for each in profiles if each.is_concurrent and each.writes]
         deviations = Deviations()
-        for names in (readers, steps, writers):
-            deviations = deviations or await self._compare_responses(names, seconds)
+        for group in (readers, steps, writers):
+            deviations = deviations or await self._compare_responses(group, seconds)
         if not deviations:
             deviations = await self._compare_connection(history.trial.site.dependency, reverted_at, seconds)
         if not deviations and self._is_running():
