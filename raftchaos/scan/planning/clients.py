@@ -100,7 +100,7 @@ def _rank(site: tuple[RequestProfile, DistinctCall]) -> tuple[bool, ...]:
     profile, call = site
     return (
         call.is_regular and call.example.started_at > profile.last_responded_at,
-        is_health_check(profile),
+        call.is_regular and is_health_check(profile),
         not profile.is_concurrent,
         not profile.writes,
         call.kind not in DATA_KINDS,
