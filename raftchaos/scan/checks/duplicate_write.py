@@ -78,7 +78,7 @@ class WriteRepeated(Evidence, frozen=True, tag="write_repeated"):
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
     if _follows_outside_write(call, profile):
         yield from faults.resets(profile, call)
-    yield from _late_replies(profile, call, knowledge)
+    yield from _late_replies(profile, call, knowledge, is_commit_point=False)
     namesakes = (other for other in (call.example, *profile.last_calls) if call_key(other) == call.key)
     is_idempotent = call.kind is CallKind.WRITE and all(_is_idempotent(other, profile) for other in namesakes)
     points = _IDEMPOTENT if is_idempotent else commit_points(profile, call)
@@ -93,7 +93,7 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
         else:
             lost_reply = partial(faults.single_failure, profile, point.call, "lose_reply", {}, **point.selector)
             yield from [lost_reply()] if point.selector else faults.at_each_position(point.call, lost_reply)
-            yield from _late_replies(profile, point.call, knowledge)
+            yield from _late_replies(profile, point.call, knowledge, is_commit_point=True)
 
 
 def _follows_outside_write(call: DistinctCall, profile: RequestProfile) -> bool:
@@ -104,9 +104,11 @@ def _follows_outside_write(call: DistinctCall, profile: RequestProfile) -> bool:
     return call.kind in (*DATA_KINDS, CallKind.COMMIT) and call.key in map(call_key, later_calls)
 
 
-def _late_replies(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
+def _late_replies(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge, *, is_commit_point: bool) -> Plan:
     """Yield the trial that shows how a request has got over a held call, as by a retry that only a timeout causes."""
-    holds = (past for past in knowledge.past_at_call(call.dependency, call.name) if past.trial.request == profile.name)
+    holds = [past for past in knowledge.past_at_call(call.dependency, call.name) if past.trial.request == profile.name]
+    if is_commit_point and not profile.is_concurrent:  # Its client is held only once, perhaps at another call.
+        holds = holds or [past for past in knowledge.held_call_trials if past.trial.dependency == call.dependency]
     if profile.writes and any(past.trial.procedure is Procedure.HOLD and past.outcome.is_good for past in holds):
         yield from [
             interruptions.late_reply(profile, each) for each in profile.last_calls if call_key(each) == call.key

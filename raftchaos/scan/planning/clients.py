@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Hashable, Iterable
 from typing import Final
 
-from raftchaos.proxy.results.calls import CONNECT_CALL
+from raftchaos.proxy.results.calls import CONNECT_CALL, CallKind
 from raftchaos.scan.history.transactions import DATA_KINDS, may_write
 from raftchaos.scan.history.writes import resource_of
 from raftchaos.scan.model.cases import WHOLE_DEPENDENCY, Exemption
@@ -89,6 +89,9 @@ def _kind_of(trial: Trial, call: DistinctCall) -> Hashable | None:
         return (kind, call.name, call.example.digest) if call.kind in DATA_KINDS and has_table else kind
     if trial.call and call.is_setup:
         return kind, trial.call
+    is_within_transaction = call.example.in_transaction and call.kind is not CallKind.COMMIT
+    if trial.procedure is Procedure.REPLY_LATE and not (is_within_transaction and trial.call == call.name):
+        return None  # Whether a repetition does harm depends on the commit point.
     if trial.has_fault("blackhole") and trial.call and not trial.is_repetition:
         # An HTTP client takes a timeout with each call.
         return kind, trial.call if traits_of(call.protocol).is_http else None

@@ -8,12 +8,15 @@ from dataclasses import replace
 import pytest
 
 from raftchaos.proxy.results.calls import Call
-from raftchaos.scan.checks import failover, recovery, timeout, wrong_status
+from raftchaos.scan.checks import duplicate_write, failover, leak, recovery, timeout, wrong_status
 from raftchaos.scan.checks.framework.check import Check
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import DistinctCall, Occurrence, RequestKind, RequestProfile
 from raftchaos.scan.model.trials import Preparation, Procedure, Trial
+from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.clients import ClientTrials
-from tests.support.scan_traces import call, knowledge_of, profile
+from tests.support.scan_traces import bad, call, good, knowledge_of, profile, sql_transaction
 
 SELECT = call("postgresql", "SELECT orders")
 INSERT = call("postgresql", "INSERT orders")
@@ -27,8 +30,13 @@ def with_other_calls(request: RequestProfile, occurrence: Occurrence, *calls: Ca
     return replace(request, other_calls=tuple(DistinctCall(each, occurrence=occurrence) for each in calls))
 
 
-def trials_of(check: Check, *requests: RequestProfile, undecided: Sequence[Trial] = ()) -> list[Trial]:
-    clients = ClientTrials(knowledge_of(*requests), {(check.name, trial.key) for trial in undecided})
+def trials_of(
+    check: Check, *requests: RequestProfile, undecided: Sequence[Trial] = (), past: Sequence[History] = ()
+) -> list[Trial]:
+    knowledge = knowledge_of(*requests)
+    for history in past:
+        knowledge.remember(history)
+    clients = ClientTrials(knowledge, {(check.name, trial.key) for trial in undecided})
     items = (
         item
         for request in requests
@@ -81,6 +89,23 @@ def test_standalone_requests_keep_all_held_calls_and_stand_in_for_steps() -> Non
 def test_neither_a_health_check_nor_later_work_stands_in_for_a_call_that_a_step_waits_for() -> None:
     requests = [profile("GET /health", [SELECT]), step("POST /a", SELECT, later=[INSERT])]
     assert held_calls(*requests) == [("GET /health", "SELECT orders"), ("POST /a", "SELECT orders")]
+
+
+def test_only_one_transaction_of_a_flow_gets_a_late_reply() -> None:
+    flow = [step(name, *sql_transaction("INSERT orders", "COMMIT")) for name in ("POST /a", "POST /b")]
+    trials = trials_of(leak.TRANSACTION_CHECK, *flow)
+    assert [trial.request for trial in trials if trial.procedure is Procedure.REPLY_LATE] == ["POST /a"]
+
+
+@pytest.mark.parametrize(("outcome", "expected"), [(good(), ["POST /a", "POST /b"]), (bad(), [])])
+def test_each_commit_point_gets_a_late_reply_if_its_client_has_got_over_a_held_call(
+    outcome: Outcome, expected: list[str]
+) -> None:
+    reader = profile("GET /cart", [call("redis", "GET")])
+    held = History(faults.held_calls(reader, reader.calls[0])[0], outcome, 1.0, took_effect=True)
+    flow = [step(name, call("redis", "LPUSH")) for name in ("POST /a", "POST /b")]
+    trials = trials_of(duplicate_write.CHECK, reader, *flow, past=[held])
+    assert [trial.request for trial in trials if trial.procedure is Procedure.REPLY_LATE] == expected
 
 
 def test_a_failover_that_cannot_be_judged_goes_to_the_next_request_but_not_to_all() -> None:
