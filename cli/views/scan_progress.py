@@ -42,7 +42,7 @@ if TYPE_CHECKING:
     from raftchaos.scan.results.scan_result import Dependency
 
 SILENCE_SECONDS: Final = 20
-"""Without a terminal, the status is printed after this time without output. A busy machine must still keep to 30 s."""
+"""Without a terminal, the status is printed after this time without a line on stderr. It must never reach 30 s."""
 _SILENCE_CHECK_SECONDS: Final = 0.5
 _PHASE_NAMES: Final = {Phase.COMMIT_POINTS: "commit points", Phase.DEPENDENCIES: "dependencies", Phase.CALLS: "calls"}
 
@@ -229,7 +229,6 @@ class ScanDisplay:
             render(*lines)
             emit("")
         self._ends_with_blank_line = True
-        self._last_line_at = self._clock()
         if self._live is not None:
             self._live.start()
 
