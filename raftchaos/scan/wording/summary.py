@@ -196,9 +196,10 @@ def _summary(result: ScanResult, findings: Sequence[ReportedFinding]) -> str:
     events = counts.get(PlaceKind.EVENT)
     if len(counts) > 1 and events is not None and events.tested == events.total:
         del counts[PlaceKind.EVENT]
+    nothing = "No check had anything to test." if result.stopped_by is None else "Nothing was tested."
     sentences = [
         as_sentence(f"{_count_findings(findings)} in {format_duration(result.duration_seconds)}"),
-        f"Tested {describe_coverage(counts.values())}." if counts else "No check had anything to test.",
+        f"Tested {describe_coverage(counts.values())}." if counts else nothing,
         _describe_missing_time(result),
     ]
     if result.stopped_by is not None and result.stopped_by is not Gap.OUT_OF_TIME:

@@ -276,6 +276,11 @@ def test_only_calls_may_lack_time(kind: PlaceKind, changes: dict[str, Any], verd
     )
 
 
+@pytest.mark.parametrize(("stopped_by", "text"), [(None, "No check had"), (Gap.OUT_OF_TIME, "Nothing was tested")])
+def test_the_summary_says_why_nothing_was_tested(stopped_by: Gap | None, text: str) -> None:
+    assert text in build_scan_report(ScanResult(stopped_by=stopped_by)).summary
+
+
 def test_time_is_not_blamed_if_every_case_has_had_it() -> None:
     report = build_scan_report(result_with(REQUIRED, stopped_by=Gap.OUT_OF_TIME))
     assert report.verdict is Verdict.PASSED
