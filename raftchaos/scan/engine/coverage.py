@@ -180,6 +180,7 @@ class Coverage:
         self,
         place_of: Callable[[Site, AnyTrial | Exemption], Place],
         kind_of: Callable[[AnyTrial], object],
+        is_slow: Callable[[AnyTrial], bool],
         unfinished: Gap,
         *,
         is_verified: bool,
@@ -187,16 +188,19 @@ class Coverage:
         """Return the places for which a check needs a trial. One is tested if all of its trials have been decided.
 
         A trial with a finding is decided for all checks. A dependency needs only one trial of each check and kind.
+        A call that has a decided trial does not need the slow ones for which the time was too short.
 
         Args:
             place_of: Returns the place of an item in the plan for a site.
             kind_of: Returns a value that is equal for trials with the same kind of fault.
+            is_slow: Returns whether a trial is more than a quick failure of a call.
             unfinished: The reason for the trials that have not been judged.
             is_verified: Whether the user's own verification has followed the trials.
         """
         counted_kinds = (GapKind.UNTESTED,) if is_verified else (GapKind.UNTESTED, GapKind.UNVERIFIED)
         failed_keys = {key for _, key in self._sightings}
         results: defaultdict[Place, list[tuple[object, Exemption | None]]] = defaultdict(list)
+        slow_calls: dict[Place, list[tuple[object, Exemption | None]]] = {}
         decided_kinds: set[object] = set()
         for (check, site), plan in self._plans.items():
             for gap in plan.exemptions if plan.exemptions or plan.trials else [Gap.NOT_PLANNED]:
@@ -205,13 +209,15 @@ class Coverage:
             for key, trial in plan.trials.items():
                 judgment = None if key in failed_keys else self._judgments.get((check, key), unfinished)
                 kind = (check, trial.site.dependency, kind_of(trial))
-                if kind_of_gap(judgment) in counted_kinds:
+                if judgment is Gap.OUT_OF_TIME and is_slow(trial) and place_of(site, trial).kind is PlaceKind.CALL:
+                    slow_calls[place_of(site, trial)] = [(None, judgment)]
+                elif kind_of_gap(judgment) in counted_kinds:
                     results[place_of(site, trial)].append((kind, judgment))
                 elif kind_of_gap(judgment) not in (GapKind.LIMIT, GapKind.SKIPPED):
                     results[place_of(site, trial)].append((kind, None))
                     decided_kinds.add(kind)
         places = []
-        for place, found in results.items():
+        for place, found in (slow_calls | results).items():
             excused_kinds = decided_kinds if place.kind is PlaceKind.DEPENDENCY else ()
             gaps = [gap for kind, gap in found if gap is not None and kind not in excused_kinds]
             places.append(replace(place, **_reason_fields(_main_gap(gaps, unfinished))) if gaps else place)

@@ -136,6 +136,7 @@ class Engine:
         places = self._coverage.places(
             self._workload.place_of,
             self._workload.kind_of,
+            self._workload.is_slow,
             stopped_by or Gap.CANCELLED,
             is_verified=self._is_verified,
         )

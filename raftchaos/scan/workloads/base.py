@@ -166,6 +166,10 @@ class Workload(ABC, Generic[CheckT, TrialT, HistoryT]):
 
     # ---- The result
 
+    def is_slow(self, trial: TrialT) -> bool:
+        """Return whether a trial is more than a quick failure of a call."""
+        return False
+
     def place_of(self, site: Site, item: TrialT | Exemption) -> Place:
         """Return the place for whose coverage an item in the plan for a site counts."""
         return Place(PlaceKind.EVENT, site)

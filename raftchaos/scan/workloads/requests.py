@@ -728,6 +728,9 @@ class RequestWorkload(Workload[Check, Trial, History]):
             dependencies.append(msgspec.structs.replace(dependency, background_call_names=names[:_MAX_LISTED_CALLS]))
         return tuple(dependencies)
 
+    def is_slow(self, trial: Trial) -> bool:
+        return trial.procedure is not Procedure.SEND or trial.stage is Stage.SLOW or bool(trial.only_for)
+
     def place_of(self, site: Site, item: Trial | Exemption) -> Place:
         if isinstance(item, Trial):
             return place_of_trial(site, item, self.phase_of(item), self._knowledge.profiles[item.request])

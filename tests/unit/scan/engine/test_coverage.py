@@ -56,7 +56,11 @@ def reasons_of_places(plan, judgments, kind=PlaceKind.COMMIT_POINT, *, is_verifi
     for trial, judgment in zip((FIRST, LAST), judgments, strict=False):
         coverage.conclude(timeout.CHECK, trial, judgment)
     places = coverage.places(
-        lambda site, _: Place(kind, site), lambda trial: "hold", Gap.OUT_OF_TIME, is_verified=is_verified
+        lambda site, _: Place(kind, site),
+        lambda trial: "hold",
+        lambda trial: trial == LAST,
+        Gap.OUT_OF_TIME,
+        is_verified=is_verified,
     )
     return [place.reason for place in places]
 
@@ -81,6 +85,19 @@ def reasons_of_places(plan, judgments, kind=PlaceKind.COMMIT_POINT, *, is_verifi
 )
 def test_a_place_is_tested_if_all_of_its_possible_trials_are_decided(plan, judgments, reasons):
     assert reasons_of_places(plan, judgments) == reasons
+
+
+@pytest.mark.parametrize(
+    ("plan", "judgments", "reason"),
+    [
+        ([FIRST, LAST], [None], None),
+        ([FIRST, LAST], [], Gap.OUT_OF_TIME),
+        ([LAST], [], Gap.OUT_OF_TIME),
+        ([FIRST, LAST], [None, Gap.CALL_NOT_HIT], Gap.CALL_NOT_HIT),
+    ],
+)
+def test_a_call_with_a_decided_trial_needs_no_time_for_its_slow_one(plan, judgments, reason):
+    assert reasons_of_places(plan, judgments, PlaceKind.CALL) == [reason]
 
 
 def test_a_verification_decides_an_unknown_write():
