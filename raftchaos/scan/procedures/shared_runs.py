@@ -98,8 +98,6 @@ class SharedRuns:
         """The content of each request's latest clean response, which checks compare with that of an attempt."""
         self._sensitive_steps: set[str] = set()
         """The steps that leave their path if trials at earlier steps have changed the data of the run."""
-        self._latest_runs: dict[str, int] = {}
-        """For each step, the number of the run in which it had its latest attempt."""
 
     # ---- Choosing
 
@@ -117,8 +115,7 @@ class SharedRuns:
             return (False, trial.request != self._current, 0, 0)
         if not self._needs_new_run(trial):
             return (False, trial.request != self._current, 1, step.position)
-        # Only a new run can serve a sensitive step, so such a run goes to the step that has waited the longest.
-        return (True, True, self._latest_runs.get(step.name, 0) if self._sensitive_steps else 0, step.position)
+        return (True, True, 0, 0)  # A new run may go to any step, so the value of the trials decides.
 
     def _needs_new_run(self, trial: Trial) -> bool:
         step = self._step_of(trial)
@@ -159,8 +156,6 @@ class SharedRuns:
             return None
         if trial.faults:
             self._attempts.append(trial)
-        if step is not None:
-            self._latest_runs[name] = step.run.number
         if trial.is_repetition:
             history = await self._after_copies(history)
         else:
@@ -282,7 +277,11 @@ class SharedRuns:
         if upcoming is None or not self._may_stay_for(upcoming):
             await self.leave()
         while upcoming is None and self._unverified and not self._health.is_restart_due:
-            await self._probe(min(self.unverified_trials, key=self.distance).request)
+            await self._probe(min(self.unverified_trials, key=self._order_in_flow).request)
+
+    def _order_in_flow(self, trial: Trial) -> tuple[object, ...]:
+        step = self._step_of(trial)
+        return (self.distance(trial), 0 if step is None else step.position)
 
     def _may_stay_for(self, trial: Trial) -> bool:
         is_fit = not (trial.is_repetition and self._leftover is not None) and not self._has_exited
