@@ -10,6 +10,9 @@ only if it precedes so many responses in a row that a coincidence is improbable.
 Both rules lose their power when a send takes about half of the time between two background calls, or more. A call that
 other clients also cause is then not attributed. And a poller that was seen only once while the service was idle can be
 taken for a call of the request.
+
+BEGIN, COMMIT and the other calls without data look the same whoever makes them. Within a transaction, they therefore
+belong to whoever has made its statements.
 """
 
 from __future__ import annotations
@@ -17,7 +20,7 @@ from __future__ import annotations
 import math
 import statistics
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from functools import cached_property
@@ -53,6 +56,7 @@ _RESPONSE_TIMEOUT_FACTOR: Final = 3.0
 _MAX_TRAILING_SECONDS: Final = 0.12
 """Twice the time for which learning watches the calls after a response or its last write."""
 SETUP_KINDS: Final = frozenset({CallKind.CONNECT, CallKind.HANDSHAKE})
+_TRANSACTION_CONTROL_KINDS: Final = frozenset({CallKind.BEGIN, CallKind.COMMIT, CallKind.ROLLBACK, CallKind.CONTROL})
 
 
 def call_key(call: Call) -> CallKey:
@@ -86,6 +90,16 @@ class Background:
     def keys(self) -> frozenset[CallKey]:
         return frozenset(call_key(call) for call in self.calls if call.kind not in SETUP_KINDS)
 
+    @cached_property
+    def digests(self) -> frozenset[str]:
+        return frozenset(call.digest for call in self.calls)
+
+    @cached_property
+    def control_keys(self) -> frozenset[CallKey]:
+        """The calls without data that the transactions of the idle service make, such as BEGIN and COMMIT."""
+        calls = (call for transaction in _group_by_transaction(self.calls) for call in transaction)
+        return frozenset(call_key(call) for call in calls if call.kind in _TRANSACTION_CONTROL_KINDS)
+
     def uses(self, dependency: str) -> bool:
         return any(call.proxy == dependency for call in self.calls)
 
@@ -106,6 +120,8 @@ class Occurrence(Enum):
     """Some sends made the call, and the scan knows no way to bring it about."""
     UNCERTAIN = auto()
     """The call accompanied every send, but so does background traffic."""
+    LIKE_BACKGROUND = auto()
+    """The request's transactions make the call, such as BEGIN, but a fault could not tell it from that of a poller."""
 
 
 @dataclass(frozen=True)
@@ -123,6 +139,8 @@ class DistinctCall:
     """The digests of the contents that every send has."""
     connections: frozenset[int] = frozenset()
     """The numbers of the connections that have carried the call, if it is regular."""
+    previous_names: tuple[str, ...] = ()
+    """If a poller commits too, the name of the call before each COMMIT. Faults select it by that."""
     occurrence: Occurrence = Occurrence.ALWAYS
     fallback_for: str | None = None
     """The dependency during whose outage, or after whose miss, the request makes the call."""
@@ -231,7 +249,7 @@ class RequestProfile(RequestTraits):
     linger_seconds: float = 0.0
     """How long after the response the last regular call ends."""
     last_calls: tuple[Call, ...] = ()
-    """All calls of the last send that have the name of a regular call, in order."""
+    """The calls of the last send that have the name of a regular call or control its transaction, in order."""
     last_sent_at: float = 0.0
     last_responded_at: float = 0.0
     other_calls: tuple[DistinctCall, ...] = ()
@@ -294,32 +312,48 @@ class RequestProfile(RequestTraits):
         return distinct if distinct is not None and distinct.is_regular else None
 
     def own_calls(self, calls: Iterable[Call], background: Background) -> tuple[Call, ...]:
-        """Return the calls of a trial that background traffic does not explain."""
-        background_keys = background.keys
-        background_digests = {call.digest for call in background.calls}
+        """Return the calls of a trace that background traffic does not explain. A COMMIT needs its statements."""
+        own_calls = self.without_background_transactions(calls, background)
+        return tuple(
+            call for call in own_calls if call_key(call) in background.control_keys or self._is_own(call, background)
+        )
 
-        def is_own(call: Call) -> bool:
-            if call_key(call) not in background_keys:
-                return True
-            distinct = self.distinct_call(call)
-            if distinct is None:
-                return False
-            if distinct.stable_digests:
-                return call.digest in distinct.stable_digests
-            return call.digest not in background_digests
+    def without_background_transactions(self, calls: Iterable[Call], background: Background) -> tuple[Call, ...]:
+        """Return a trace in which the calls that a poller's transactions have, too, remain only in the request's."""
+        if not background.control_keys:
+            return tuple(calls)
+        calls = tuple(calls)
+        is_own_by_id: dict[int, bool] = {}
+        for transaction in _group_by_transaction(calls):
+            if statements := [call for call in transaction if call.kind not in _TRANSACTION_CONTROL_KINDS]:
+                is_own = any(self._is_own(statement, background) for statement in statements)
+                is_own_by_id.update((call.id, is_own) for call in transaction)
+        return tuple(call for call in calls if is_own_by_id.get(call.id, call_key(call) not in background.control_keys))
 
-        return tuple(filter(is_own, calls))
+    def _is_own(self, call: Call, background: Background) -> bool:
+        if call_key(call) not in background.keys:
+            return True
+        distinct = self.distinct_call(call)
+        if distinct is None:
+            return False
+        if distinct.stable_digests:
+            return call.digest in distinct.stable_digests
+        return call.digest not in background.digests
 
 
-def has_enough_samples(traits: RequestTraits, samples: Sequence[Sample]) -> bool:
-    """Return whether further sends would teach nothing new: one has failed, or the last ones made the same calls."""
+def has_enough_samples(traits: RequestTraits, samples: Sequence[Sample], idle_keys: Set[CallKey] = frozenset()) -> bool:
+    """Return whether further sends would teach nothing new: one has failed, or the last ones made the same calls.
+
+    Args:
+        idle_keys: The calls that the service repeats by itself. They come and go however warm it is.
+    """
     if samples and not samples[-1].outcome.is_good:
         return True
     if traits.is_batch_job:
         return len(samples) >= _BATCH_JOB_SENDS
     if len(samples) <= WARM_SENDS:
         return False
-    key_sets = {frozenset(map(call_key, calls_in_flight(sample))) for sample in samples[-WARM_SENDS:]}
+    key_sets = {frozenset(map(call_key, calls_in_flight(sample))) - idle_keys for sample in samples[-WARM_SENDS:]}
     return len(key_sets) == 1 or len(samples) >= MAX_SENDS
 
 
@@ -343,14 +377,9 @@ def learn_profile(traits: RequestTraits, samples: Sequence[Sample], background: 
     warm_samples = samples[-WARM_SENDS:]
     last = samples[-1]
     seconds = statistics.median(sample.responded_at - sample.sent_at for sample in warm_samples)
+    profile = RequestProfile(traits.name, traits.writes, traits.kind, outcome=last.outcome, seconds=seconds)
     if not last.outcome.is_good:
-        return RequestProfile(
-            name=traits.name,
-            writes=traits.writes,
-            kind=traits.kind,
-            outcome=last.outcome,
-            seconds=seconds,
-        )
+        return profile
 
     calls_by_key = [_group_by_key(sample.calls) for sample in warm_samples]
     idle_calls_by_key = _group_by_key(_unrelated_idle_calls(samples, background))
@@ -359,9 +388,19 @@ def learn_profile(traits: RequestTraits, samples: Sequence[Sample], background: 
     for key in calls_by_key[-1]:
         calls_per_send = [calls.get(key, []) for calls in calls_by_key]
         distinct = _regular_call(calls_per_send, idle_calls_by_key.get(key, []), window / background.seconds)
-        if distinct is not None:
+        if distinct is not None and key not in background.control_keys:
             connections = (call.connection for sample in samples for call in sample.calls if call_key(call) == key)
             regular[key] = replace(distinct, connections=frozenset(connections))
+
+    profile = replace(profile, calls=tuple(regular.values()))
+    kept_keys = regular.keys() | background.control_keys
+    traces = [
+        profile.without_background_transactions(
+            (call for call in each.calls if call_key(call) in kept_keys), background
+        )
+        for each in warm_samples
+    ]
+    regular |= {commit.key: commit for commit in _commits_among_background(traces, background)}
 
     # A call that does not follow every send, yet starts between two sends, is background traffic with a long period.
     keys_between_sends = {
@@ -369,16 +408,12 @@ def learn_profile(traits: RequestTraits, samples: Sequence[Sample], background: 
     }
     keys_in_flight = {call_key(call) for sample in samples for call in calls_in_flight(sample)}
     background_keys = background.keys
-    last_calls = tuple(call for call in last.calls if call_key(call) in regular)
+    last_calls = traces[-1]
     ends = [call.ended_at or last.watched_until for call in last_calls if call_key(call) not in background_keys]
-    return RequestProfile(
-        name=traits.name,
-        writes=traits.writes,
-        kind=traits.kind,
+    return replace(
+        profile,
         is_webhook=traits.is_webhook,
         has_delivery_id=traits.has_delivery_id,
-        outcome=last.outcome,
-        seconds=seconds,
         calls=tuple(sorted(regular.values(), key=lambda distinct: distinct.example.started_at)),
         occasional_calls=frozenset(keys_in_flight - regular.keys() - background_keys - keys_between_sends),
         linger_seconds=max([last.responded_at, *ends]) - last.responded_at,
@@ -387,6 +422,24 @@ def learn_profile(traits: RequestTraits, samples: Sequence[Sample], background: 
         last_responded_at=last.responded_at,
         content=StableContent.of(sample.outcome.content for sample in samples),
     )
+
+
+def _commits_among_background(traces: Sequence[Sequence[Call]], background: Background) -> Iterator[DistinctCall]:
+    """Yield the regular commits whose names background traffic has too, from traces without its transactions."""
+    for key in background.control_keys:
+        commits_per_send = [
+            [call for call in trace if call_key(call) == key and call.kind is CallKind.COMMIT] for trace in traces
+        ]
+        names = {commit.previous_name for commit in commits_per_send[-1] if commit.previous_name}
+        # A poller would take most faults that select a name which ends its own transactions too.
+        names = names - {call.previous_name for call in background.calls if call_key(call) == key} or names
+        commits_per_send = [[call for call in calls if call.previous_name in names] for calls in commits_per_send]
+        if (distinct := _regular_call(commits_per_send, (), 0.0)) is not None:
+            yield replace(
+                distinct,
+                connections=frozenset(commit.connection for commits in commits_per_send for commit in commits),
+                previous_names=tuple(commit.previous_name for commit in commits_per_send[-1]),
+            )
 
 
 def _unrelated_idle_calls(samples: Sequence[Sample], background: Background) -> list[Call]:
@@ -461,6 +514,24 @@ def _group_by_key(calls: Iterable[Call]) -> dict[CallKey, list[Call]]:
         if call.kind not in SETUP_KINDS:
             calls_by_key[call_key(call)].append(call)
     return calls_by_key
+
+
+def _group_by_transaction(calls: Iterable[Call]) -> list[list[Call]]:
+    """Return the calls of each explicit transaction. A pool may give the next one on a connection to anybody."""
+    transactions: list[list[Call]] = []
+    current: dict[tuple[str, int | str], list[Call]] = {}
+    for call in calls:
+        session = (call.proxy, call.session or call.connection)
+        if not call.in_transaction:
+            current.pop(session, None)
+        if call.in_transaction or call.kind is CallKind.BEGIN:
+            if session not in current:
+                current[session] = []
+                transactions.append(current[session])
+            current[session].append(call)
+        if call.kind in (CallKind.COMMIT, CallKind.ROLLBACK) or call.commits:
+            current.pop(session, None)
+    return transactions
 
 
 def calls_in_flight(sample: Sample) -> list[Call]:

@@ -47,7 +47,15 @@ def trial_at(profile: RequestProfile, call: DistinctCall, fault: TrialFault, sta
 
 
 def fault_at(call: DistinctCall, fault_type: str, parameters: dict[str, Any], **selector: int | str) -> TrialFault:
-    """Return a fault that selects the calls with the name of `call`. `selector` adds `number`, `count` or `after`."""
+    """Return a fault that selects the calls with the name of `call`. `selector` adds `number`, `count` or `after`.
+
+    If a poller commits too, `number` counts only the request's commits, and is translated into the call before one.
+    """
+    if call.previous_names and "after" not in selector:
+        names = call.previous_names[: int(selector.pop("number", 1))]
+        selector["after"] = names[-1]
+        if (number := names.count(names[-1])) > 1:
+            selector["number"] = number
     return TrialFault(fault_type, call.dependency, fault_type, {**parameters, "call": {"name": call.name, **selector}})
 
 

@@ -8,6 +8,7 @@ A warm service hides them, yet they are what it depends on after an outage. Each
 | as fallback       | the calls during an outage that it survives      | That outage is the trial's `context`.      |
 | after miss        | the calls during a forced miss in a cache        | That miss is the trial's `context`.        |
 | after start       | the very first send, and the first after a start | The service is restarted.                  |
+| like background   | a BEGIN or the like that a poller makes too      | It does not, which is a limit of the scan. |
 | any other         | any other call during a send                     | It does not, so the case is not tested.    |
 
 The checks for writes, isolation and latency test only regular calls. Only the cache check tests those after a miss,
@@ -55,13 +56,17 @@ def with_irregular_calls(
     if not profile.outcome.is_good:
         return profile
     background_keys = background.keys
+    control_keys = background.control_keys
     calls = _setup_calls(profile, samples, handshakes, background)
     cold_calls = [
         call for call in first_calls if call.kind not in SETUP_KINDS and call_key(call) not in background_keys
     ]
     cold_calls += [call for sample in samples for call in sample.calls if call_key(call) in profile.occasional_calls]
     calls += _distinct(cold_calls, Occurrence.SOMETIMES)
-    calls += _distinct(_in_every_send([calls_in_flight(sample) for sample in samples]), Occurrence.UNCERTAIN)
+    in_every_send = _in_every_send([calls_in_flight(sample) for sample in samples])
+    calls += _distinct((call for call in in_every_send if call_key(call) not in control_keys), Occurrence.UNCERTAIN)
+    control_calls = (call for call in profile.last_calls if call_key(call) in control_keys)
+    calls += _distinct(control_calls, Occurrence.LIKE_BACKGROUND)
     return replace(profile, other_calls=tuple(call for call in calls if call.key not in profile.all_calls))
 
 

@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple
 from raftchaos.proxy.results.calls import Call, CallProtocol
 from raftchaos.scan.history.effects import normal_transactions
 from raftchaos.scan.history.transactions import DATA_KINDS, Transaction, returns_data
+from raftchaos.scan.history.writes import is_outside_write
 from raftchaos.scan.model.profiles import RequestProfile
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.trials import Phase, Preparation, Procedure, Stage, Trial
@@ -31,7 +32,7 @@ class _Group(IntEnum):
 
     COMMIT_POINT = auto()
     POSSIBLE_COMMIT_POINT = auto()
-    """The call may only read, as a SELECT of a function, or it keeps a cache or a job queue in order."""
+    """The call may only read, as a SELECT of a function, keep a cache or a job queue in order, or send a mail later."""
     CRASH = auto()
     CALL_BEFORE_DEPENDENCIES = auto()
     """Without a restart, a slow recovery after a heavier fault could not be told from a circuit breaker."""
@@ -42,7 +43,7 @@ class _Group(IntEnum):
     """A dependency hangs or fails over."""
     CALL = auto()
     SLOW_CALL = auto()
-    """The trial needs a run of its own, or takes seconds."""
+    """The trial needs a run of its own, or takes seconds, as when it waits for the work that follows a response."""
     COLD_CALL = auto()
     """The trial needs a restart."""
 
@@ -178,8 +179,13 @@ class Schedule:
         is_sure = transaction is None or _surely_commits(transaction, profile)
         if trial.is_repetition:
             return _Group.COMMIT_POINT if is_sure else _Group.POSSIBLE_COMMIT_POINT
+        first_call = call if transaction is None else transaction.writes[0]
+        is_later_work = first_call is not None and first_call.started_at > profile.last_responded_at
         if is_sure and transaction is not None and _interrupts_commit(trial, call, transaction):
-            return _Group.COMMIT_POINT
+            if not is_later_work:
+                return _Group.COMMIT_POINT
+            if any(map(is_outside_write, transaction.writes)):
+                return _Group.POSSIBLE_COMMIT_POINT
         if not self._can_restart and profile.is_concurrent and trial.stage is Stage.SINGLE_FAILURE:
             return _Group.CALL_BEFORE_DEPENDENCIES
         group = _group_if_first(trial)
@@ -188,7 +194,7 @@ class Schedule:
         if group is not None and (is_of_client or (trial.dependency, group, trial.procedure) not in self._first_trials):
             self._first_trials.add((trial.dependency, group, trial.procedure))
             return group
-        return _Group.CALL if can_share_run(trial, profile) else _Group.SLOW_CALL
+        return _Group.CALL if can_share_run(trial, profile) and not is_later_work else _Group.SLOW_CALL
 
     def _rank_of(self, trial: Trial, request_position: int) -> _Rank:
         profile = self._knowledge.profiles[trial.request]

@@ -132,9 +132,9 @@ class HeldCalls:
 
     def _held_call(self, launch: _Launch) -> Call | None:
         """Return the call that the launch's fault has caught, unless it is background traffic."""
-        caught = [call for fault in launch.faults for call in self._tracer.calls_affected_by(fault)]
-        own_calls = self._knowledge.profiles[launch.trial.request].own_calls(caught, self._knowledge.background)
-        return next((call for call in own_calls if call.started_at >= launch.send.sent_at), None)
+        trace = self._tracer.calls_since(launch.send.sent_at)
+        own_calls = self._knowledge.profiles[launch.trial.request].own_calls(trace, self._knowledge.background)
+        return next((call for fault in launch.faults for call in own_calls if fault.id in call.fault_ids), None)
 
     def _is_call_pending(self, launch: _Launch) -> bool:
         call = self._held_call(launch)

@@ -161,7 +161,9 @@ async def _sample_in_turns(
     """Return the samples of requests by their names. In turns, one run of a flow gives a sample of each step."""
     samples: dict[str, list[Sample]] = {request.name: [] for request in requests}
     settings = knowledge.settings
-    while pending := [each for each in requests if not has_enough_samples(_traits_of(each), samples[each.name])]:
+    while pending := [
+        each for each in requests if not has_enough_samples(_traits_of(each), samples[each.name], sampler.idle_keys)
+    ]:
         for request in pending:
             if not samples[request.name]:
                 on_event(LearningStarted(request.name))

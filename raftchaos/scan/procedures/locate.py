@@ -127,8 +127,10 @@ class Locator:
         return {key: waiting_stacks(Snapshots(before, during, after, at)) for key, (during, at) in holds.items()}
 
     def _held_call(self, delay: TrialFault) -> Call | None:
-        calls = self._profile.own_calls(self._tracer.calls_affected_by(delay), self._background)
-        return next((call for call in calls if call.outcome is CallOutcome.PENDING), None)
+        calls = self._profile.own_calls(self._tracer.calls_since(0.0), self._background)
+        return next(
+            (call for call in calls if delay.id in call.fault_ids and call.outcome is CallOutcome.PENDING), None
+        )
 
     async def _inspect_and_release(self, delay: TrialFault) -> tuple[Sequence[Stack], float] | None:
         """Return the stacks while a call is held, and the Unix time of that call."""

@@ -81,8 +81,10 @@ class Repetition:
                 remaining_seconds = first.sent_at + first.response().seconds + grace_seconds - now()
                 await self._tracer.wait_until(self._is_as_usual, remaining_seconds)
         history = self._history()
-        # A background call may have taken the fault before the first copy was sent.
-        return replace(history, took_effect=took_effect and (bool(history.affected_calls) or not self._trial.faults))
+        # A background call may have taken the fault, even before the first copy was sent.
+        calls = self._profile.without_background_transactions(history.trace, self._knowledge.background)
+        has_met_fault = any(call.fault_ids for call in calls)
+        return replace(history, took_effect=took_effect and (has_met_fault or not self._trial.faults))
 
     def _start_copy(self) -> Send:
         return self._sends.start(self._request, self._timeout)

@@ -35,7 +35,7 @@ class Sampler:
 
     def __init__(self, tracer: Tracer) -> None:
         self._tracer = tracer
-        self._idle_keys: set[CallKey] = set()
+        self.idle_keys: set[CallKey] = set()
         """The calls that the service repeats by itself, which are no sign of a request's work."""
 
     async def wait_for_earlier_work(self) -> None:
@@ -43,7 +43,7 @@ class Sampler:
         started_at = now()
         await self._wait_until_quiet(started_at, stored_writes, _QUIET_SECONDS, _MAX_DRAIN_SECONDS)
         idle_seconds = max(_QUIET_SECONDS, (now() - started_at) / 2)
-        self._idle_keys = set(map(call_key, self._tracer.calls_since(now() - idle_seconds)))
+        self.idle_keys = set(map(call_key, self._tracer.calls_since(now() - idle_seconds)))
 
     async def take(
         self, request: ScanRequest, timeout: float, max_jitter_seconds: float = 0.0, *, learns: bool = True
@@ -69,7 +69,7 @@ class Sampler:
         await tracer.watch(LINGER_SECONDS)
         if request.writes and response.outcome.is_good and request.name not in tracer.expected_work.usual:
             has_message = any(
-                call.is_message and call_key(call) not in self._idle_keys
+                call.is_message and call_key(call) not in self.idle_keys
                 for call in tracer.calls_since(response.sent_at)
             )
             is_promise = has_message or response.outcome.status == HTTPStatus.ACCEPTED
@@ -87,7 +87,7 @@ class Sampler:
         return [
             call
             for call in calls
-            if call_key(call) not in self._idle_keys
+            if call_key(call) not in self.idle_keys
             and call.kind is not CallKind.BLOCKING
             and not is_live_notification(call)
             and not may_manage_queue(call)

@@ -392,8 +392,9 @@ class TrialRunner:
         affected = [call for fault in faults for call in self._tracer.calls_affected_by(fault)]
         if is_reconnecting and faults:
             return any(call.ended_at is None or call.ended_at >= sent_at for call in affected)
-        own_calls = self._knowledge.profiles[trial.request].own_calls(affected, self._knowledge.background)
-        return not faults or any(call.started_at >= sent_at for call in own_calls)
+        trace = self._tracer.calls_since(sent_at)
+        own_calls = self._knowledge.profiles[trial.request].own_calls(trace, self._knowledge.background)
+        return not faults or any(fault.id in call.fault_ids for fault in faults for call in own_calls)
 
     async def _keep_sending(self, trial: Trial, grace_seconds: float) -> History:
         """Send a request under its faults until it succeeds. A step is retried while its flow waits.

@@ -85,10 +85,13 @@ _REPLAYED_OUTAGES_SECONDS: Final = 10.0
 _BACKGROUND_CALL: Final = NotApplicable("background_call", "the check tests the calls of requests")
 _NOT_A_SERVICE: Final = NotApplicable("not_a_service", "a batch job has no response, and serves no other requests")
 _MAX_LISTED_CALLS: Final = 50
-_UNREACHABLE_CALLS: Final = {
+_UNREACHABLE_CALLS: Final[dict[Occurrence, Exemption]] = {
     Occurrence.SOMETIMES: Gap.COLD_CALL,
     Occurrence.AFTER_MISS: Gap.COLD_CALL,
     Occurrence.UNCERTAIN: Gap.UNATTRIBUTED_CALL,
+    Occurrence.LIKE_BACKGROUND: NotTested(
+        "like_background", "the call has no data, so a fault cannot tell it from that of a poller", GapKind.LIMIT
+    ),
 }
 _MAKES_NO_CALL: Final = NotApplicable("makes_no_call", "the request made no call, even right after a start")
 _MAY_SHARE_CACHE: Final = NotTested(

@@ -26,6 +26,7 @@ TABLES: Final = {
     "addresses": "name text",
     "notes": "name text",
     "attempts": "name text",
+    "jobs": "name text",
     "newsletters": "name text, batch text UNIQUE",
     # The shop does not use these two. They are the provider's own data, and what the shop's clients were told.
     "charges": "name text, idempotency_key text UNIQUE",

@@ -6,13 +6,16 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
 from signal import Signals
-from typing import Any
+from typing import Any, Final
 
 from aiohttp import web
 
 from tests.support.simulated_shop.clients import CallFailed, Connection, Payments
 from tests.support.simulated_shop.database import Database
 from tests.support.simulated_shop.handlers import HANDLERS, Request
+
+_POLL_SECONDS: Final = 0.03
+"""The pause of the poller. Every send is watched for longer, so that each has its calls."""
 
 
 class Shop:
@@ -23,6 +26,7 @@ class Shop:
         self.has_one_thread = False
         self.refuse: Callable[[], web.Response | None] = lambda: None
         """Returns the response of a rate limit, if that refuses the next request."""
+        self._has_poller = False
         self._database = database
         self._database_address = database_address
         self._payments = payments
@@ -73,6 +77,18 @@ class Shop:
 
         self._spawn(run())
 
+    def start_poller(self) -> None:
+        """Look for jobs in a transaction from now on, even after a restart, with the connections of the requests."""
+        self._has_poller = True
+        self._spawn(self._poll())
+
+    async def _poll(self) -> None:
+        while True:
+            with self._pooled_connection() as connection, contextlib.suppress(CallFailed):
+                async with connection.transaction():
+                    await connection.execute("SELECT name FROM jobs FOR UPDATE")
+            await asyncio.sleep(_POLL_SECONDS)
+
     def _spawn(self, coroutine: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
         task = asyncio.create_task(coroutine)
         self._tasks.add(task)
@@ -103,6 +119,8 @@ class Shop:
         await self.stop()
         self._flags.clear()
         self._exit_code = None
+        if self._has_poller:
+            self._spawn(self._poll())
 
     restart = start
     kill = stop

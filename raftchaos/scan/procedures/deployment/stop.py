@@ -124,10 +124,12 @@ class StopProcedure:
         timeout = self._settings.stop_grace_seconds + self._settings.timeout_seconds
         request = self._service.requests[trial.request]
         send = sends.start(request, timeout)
-        is_held = await tracer.wait_until(
-            lambda: bool(profile.own_calls(tracer.calls_affected_by(fault), self._knowledge.background)),
-            profile.response_timeout_seconds,
-        )
+
+        def holds_own_call() -> bool:
+            calls = profile.own_calls(tracer.calls_since(0.0), self._knowledge.background)
+            return any(fault.id in each.fault_ids for each in calls)
+
+        is_held = await tracer.wait_until(holds_own_call, profile.response_timeout_seconds)
         if await wait_for_rate_limit(request, send.response().outcome, send.sent_at, tracer):
             await tracer.revert_all()
             return await self._send_with_held_call(trial, sends, sends_signal=sends_signal)

@@ -5,7 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from raftchaos.scan.model.profiles import MAX_SENDS, Background, has_enough_samples, learn_profile, needs_another_send
-from tests.support.scan_traces import bad, call, in_sequence, sample, traits
+from raftchaos.scan.planning.faults import fault_at
+from tests.support.scan_traces import bad, call, in_sequence, sample, sql_transaction, traits
 
 CART = traits("GET /cart")
 QUERY = call("postgresql", "SELECT carts")
@@ -46,6 +47,44 @@ def test_the_content_separates_a_request_from_a_poller_of_the_same_name():
     profile = learn([[poll, own]] * 4, idle_calls=[poll] * 15)
     assert counts(profile) == {"GET": 1}
     assert profile.own_calls([poll, own], Background((poll,))) == (own,)
+
+
+def committed(*statements, connection=1):
+    """Return a transaction whose COMMIT knows the call before it."""
+    commit = call("postgresql", "COMMIT", previous_name=statements[-1])
+    return sql_transaction(*statements, commit, connection=connection)
+
+
+POLL = committed("SELECT jobs")
+POLLING = Background(in_sequence(POLL * 15), 0.5)
+
+
+def test_the_calls_without_data_belong_to_whoever_made_the_statements_of_their_transaction():
+    order = committed("SAVEPOINT", "INSERT orders", "UPDATE carts")
+    calls = [POLL[-1], *POLL, *order[:2], *committed("SELECT jobs", connection=2), *order[2:], *POLL, POLL[0]]
+
+    profile = learn([calls] * 4, POLLING.calls)
+
+    own_calls = profile.own_calls(in_sequence(calls), POLLING)
+    assert [each.id for each in own_calls] == [4, 5, 9, 10, 11]
+    assert profile.last_calls == own_calls
+    assert counts(profile) == {"SAVEPOINT": 1, "INSERT orders": 1, "UPDATE carts": 1, "COMMIT": 1}
+
+
+def test_a_request_without_a_transaction_gets_no_commit_from_a_poller():
+    assert counts(learn([[*POLL, QUERY, *POLL]] * 4, POLLING.calls)) == {"SELECT carts": 1}
+
+
+def test_a_fault_selects_a_commit_by_a_previous_call_that_the_poller_does_not_have():
+    orders = committed("INSERT orders")
+    calls = [*committed("INSERT jobs", "SELECT jobs"), *orders, *POLL, *committed("UPDATE carts"), *orders]
+    commit = learn([calls] * 4, POLLING.calls).all_calls["postgresql", "COMMIT"]
+
+    assert [fault_at(commit, "reset_peer", {}, number=number).parameters["call"] for number in (1, 2, 3)] == [
+        {"name": "COMMIT", "after": "INSERT orders"},
+        {"name": "COMMIT", "after": "UPDATE carts"},
+        {"name": "COMMIT", "after": "INSERT orders", "number": 2},
+    ]
 
 
 def test_a_call_that_a_slow_poller_also_makes_is_attributed():
@@ -91,5 +130,6 @@ def test_learning_continues_until_the_sends_agree():
     cold = sample([QUERY])
     assert has_enough_samples(CART, [cold, warm, warm, warm])
     assert not has_enough_samples(CART, [cold, cold, warm, warm])
+    assert has_enough_samples(CART, [cold, cold, warm, warm], idle_keys={("postgresql", QUERY.name)})
     assert has_enough_samples(CART, [cold, warm] * (MAX_SENDS // 2))
     assert has_enough_samples(CART, [replace(warm, outcome=bad())])

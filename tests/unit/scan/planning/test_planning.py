@@ -14,7 +14,7 @@ from raftchaos.scan.checks.framework.registry import select_checks
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import WARM_SENDS, RequestKind
-from raftchaos.scan.model.trials import Stage, Trial
+from raftchaos.scan.model.trials import Procedure, Stage, Trial
 from raftchaos.scan.planning import matrix
 from raftchaos.scan.planning.minimal_sets import SetResult, search_minimal_sets
 from raftchaos.scan.planning.schedule import Schedule
@@ -120,6 +120,16 @@ def test_the_writes_to_a_cache_are_no_sure_commit_points():
     names = [trial.call for trial in lost_replies]
     assert set(names[: names.index("SET")]) == {"INSERT orders", "LPUSH"}
     assert set(names[names.index("SET") :]) == {"SET"}
+
+
+def test_the_work_after_the_response_comes_last_unless_it_leaves_the_service():
+    later = [call("postgresql", "UPDATE jobs"), call("redis", "LPUSH")]
+    order = profile("POST /orders", [QUERY, *sql_transaction("INSERT orders", "COMMIT")], later=later)
+    trials = [trial for batch in batches_of(order) for trial in batch]
+    first_outage = next(position for position, trial in enumerate(trials) if trial.stage is Stage.OUTAGE)
+    quick_calls = [trial.call for trial in trials if trial.procedure is Procedure.SEND and trial.stage < Stage.SLOW]
+    assert "LPUSH" in {trial.call for trial in trials[:first_outage]}
+    assert set(quick_calls[quick_calls.index("UPDATE jobs") :]) <= {"UPDATE jobs", "LPUSH"}
 
 
 def test_the_repeated_redis_calls_of_a_step_wait_until_its_database_is_tested():
