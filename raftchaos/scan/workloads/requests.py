@@ -698,7 +698,9 @@ class RequestWorkload(Workload[Check, Trial, History]):
     ) -> tuple[Sequence[TimelineEvent], Sequence[TimelineEvent]]:
         request = history.trial.site.request
         if len(history.copies) > 1:
-            return copies_timeline(history, self._knowledge.profiles[request], weakness.read), ()
+            profile = self._knowledge.profiles[request]
+            trace = profile.without_background_transactions(history.trace, self._knowledge.background)
+            return copies_timeline(replace(history, trace=trace), profile, weakness.read), ()
         return trial_timeline(history), normal_timeline(self._knowledge.profiles[request], history) if request else ()
 
     def can_locate_between_trials(self, trial: Trial) -> bool:

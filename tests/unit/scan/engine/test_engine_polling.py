@@ -7,7 +7,6 @@ import pytest
 from raftchaos.experiments.state.statuses import Verdict
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.wording.summary import build_scan_report
-from tests.support.scanned_services import fingerprints
 from tests.support.simulated_shop.scans import SimulatedShop
 
 
@@ -25,7 +24,10 @@ async def test_a_weakness_of_a_transaction_is_found_until_it_is_repaired(
     checks = [fingerprint.partition(":")[0]]
     shop.service.start_poller()
 
-    assert fingerprints(await shop.scan(flow, checks)) == {fingerprint}
+    (finding,) = (await shop.scan(flow, checks)).findings
+
+    assert finding.fingerprint == fingerprint
+    assert not any(event.copy and "jobs" in event.text for event in finding.details.timeline)
     assert shop.damaged_names(flow)
 
     await shop.repair()
