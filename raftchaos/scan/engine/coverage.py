@@ -26,6 +26,7 @@ from raftchaos.scan.model.cases import (
     Gap,
     GapKind,
     NotApplicable,
+    NotTested,
     Site,
     kind_of_gap,
 )
@@ -173,6 +174,8 @@ class Coverage:
         gaps = [unfinished if gap is Gap.CANCELLED else gap for gap in gaps]
         if exemptions and not gaps:
             return Case(check, site, CaseStatus.NOT_APPLICABLE, **_reason_fields(exemptions[0]))
+        if any(isinstance(judgment, NotTested) for judgment in judgments.values()):
+            gaps = [gap for gap in gaps if gap is not Gap.CALL_NOT_HIT]  # What the check has seen may explain that.
         gap = _main_gap(gaps or [Gap.NOT_PLANNED], unfinished)
         return Case(check, site, CaseStatus.NOT_TESTED, gap_kind=kind_of_gap(gap), **_reason_fields(gap))
 

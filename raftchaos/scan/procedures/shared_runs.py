@@ -204,12 +204,19 @@ class SharedRuns:
         if outcome.is_good and kind not in self._flow_reactions:
             step.run.has_trial_data = True
             self._flow_reactions[kind] = await self._end_run()
-        elif self._leftover in self._blocking_leftovers or self._deviations[step.name] >= _DEVIATIONS_WITH_RESENDS:
+        elif self._is_blocked() or self._deviations[step.name] >= _DEVIATIONS_WITH_RESENDS:
             await self._end_run()
         else:
             step.take_back()
         failure = self._flow_reactions[kind] if outcome.is_good else None
         return history if failure is None else replace(history, outcome=outcome.with_client_failure(failure))
+
+    def _is_blocked(self) -> bool:
+        """Return whether the failed attempts have stored at least as much as one after which the path has changed."""
+        if self._leftover is None:
+            return False
+        name, writes = self._leftover
+        return any(other == name and blocking <= writes for other, blocking in self._blocking_leftovers)
 
     async def _after_copies(self, history: History) -> History:
         """Let the flow go on with the response to a good copy. One that makes all usual calls shows the recovery."""
