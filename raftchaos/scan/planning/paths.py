@@ -15,7 +15,9 @@ from raftchaos.proxy.results.calls import Call, CallOutcome
 from raftchaos.scan.history.effects import count_calls
 from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.totals import TotalEffect
 from raftchaos.scan.history.transactions import DATA_KINDS
+from raftchaos.scan.history.writes import stored_writes
 from raftchaos.scan.model.profiles import Background, CallKey, RequestKind, RequestProfile, call_key
 from raftchaos.scan.model.trials import Procedure, Stage, Trial
 
@@ -28,6 +30,11 @@ def can_share_run(trial: Trial, profile: RequestProfile) -> bool:
         return trial.procedure is not Procedure.CRASH
     is_plain = trial.procedure is Procedure.SEND and trial.sends_once and not (trial.context or trial.only_for)
     return is_plain and trial.stage is not Stage.SLOW
+
+
+def closes_connections(trial: Trial) -> bool:
+    """Return whether a trial makes the service replace a connection, and with it any bad state of that connection."""
+    return trial.has_fault("reset_peer", "lose_reply")
 
 
 def path_shows_health(profile: RequestProfile) -> bool:
@@ -80,6 +87,17 @@ def follows_path(history: History, profile: RequestProfile, background: Backgrou
 def makes_whole_path(calls: Sequence[Call], profile: RequestProfile, background: Background) -> bool:
     """Return whether some calls include all those of a clean run."""
     return _count_done(_path_of(profile, background), profile) <= _count_done(calls, profile)
+
+
+def has_usual_effect(serial_run: History, profile: RequestProfile) -> bool:
+    """Return whether the first copy of a serial run has stored as many rows and messages as a clean run does."""
+    keys = {write.key for write in profile.effect}
+    first_calls = [call for call in serial_run.calls if call.started_at < serial_run.copies[1].sent_at]
+    actual, usual = (
+        TotalEffect(write for write in stored_writes(calls) if call_key(write) in keys).counts
+        for calls in (first_calls, profile.last_calls)
+    )
+    return actual == usual
 
 
 def _path_of(profile: RequestProfile, background: Background) -> list[Call]:

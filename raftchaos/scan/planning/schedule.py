@@ -21,7 +21,7 @@ from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.trials import Phase, Preparation, Procedure, Stage, Trial
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.paths import can_share_run, faulted_call
+from raftchaos.scan.planning.paths import can_share_run, closes_connections, faulted_call
 
 _MAX_OVERLAPPING_TRIALS: Final = 24
 """The number of trials whose calls are held at once. Each needs two faults, and a session allows 64."""
@@ -69,6 +69,8 @@ class _Rank(NamedTuple):
     stores_data: bool
     is_outage: bool
     """Whether the trial may break a pool, whose recovery takes a send that succeeds."""
+    keeps_connection: bool
+    """Such trials follow each other, because the request must be verified before a trial closes their connection."""
     call: int
     stage: Stage
     is_error_reply: bool
@@ -211,6 +213,7 @@ class Schedule:
             request=request_position,
             stores_data=any(commit_id <= last_id for commit_id in commits),
             is_outage=trial.stage is Stage.OUTAGE,
+            keeps_connection=not closes_connections(trial),
             call=0 if call is None else call.id,
             stage=trial.stage,
             is_error_reply=not trial.has_fault("reset_peer"),

@@ -6,7 +6,8 @@ is treated like a step that is always at hand.
 
 An attempt counts only if it follows the request's path up to its fault (`planning.paths`). Damage that only the end of
 a request meets is not seen that way, so trials stay *unverified* until their request has worked again. Whatever is
-unusual makes the recent trials *suspects*, which run again alone, each on a service that is known to work.
+unusual makes the recent trials *suspects*, which run again alone, each on a service that is known to work. A
+reset would repair a connection that an error reply has damaged, so the request is verified between the two.
 
 A step that keeps leaving its path, as with a token that is valid only once, gets one trial in each run. If that does
 not help either, as with a circuit breaker, all of its trials run alone.
@@ -26,7 +27,13 @@ from raftchaos.scan.model.outcomes import ClientFailure
 from raftchaos.scan.model.profiles import CallKey, RequestProfile, call_key
 from raftchaos.scan.model.trials import Stage, Trial
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.paths import can_share_run, follows_path, makes_whole_path
+from raftchaos.scan.planning.paths import (
+    can_share_run,
+    closes_connections,
+    follows_path,
+    has_usual_effect,
+    makes_whole_path,
+)
 from raftchaos.scan.procedures.health import Health
 from raftchaos.scan.procedures.in_flight import run_earlier_steps, send_once, tear_down_flows
 from raftchaos.scan.procedures.late_effects import with_closed_connections
@@ -113,7 +120,7 @@ class SharedRuns:
         step = self._step_of(trial)
         if step is None:
             return (False, trial.request != self._current, 0, 0)
-        if not self._needs_new_run(trial):
+        if not self._needs_new_run(trial) and not self._would_hide_damage(trial):
             return (False, trial.request != self._current, 1, step.position)
         return (True, True, 0, 0)  # A new run may go to any step, so the value of the trials decides.
 
@@ -122,6 +129,14 @@ class SharedRuns:
         if step is None:
             return False
         return not step.is_ahead or (step.run.has_trial_data and step.name in self._sensitive_steps)
+
+    def _would_hide_damage(self, trial: Trial) -> bool:
+        """Return whether a trial would close a connection that an unverified error reply may have left unusable."""
+        if trial.request != self._current or not closes_connections(trial):
+            return False
+        unverified = self._unverified.get(trial.request, ())
+        dependencies = {each.dependency for each in unverified if not (each.is_repetition or closes_connections(each))}
+        return any(map(self._tracer.open_connections, dependencies.intersection(trial.dependencies)))
 
     def _step_of(self, trial: Trial) -> FlowStep | None:
         """Return the step that a trial sends, or None if it needs no flow."""
@@ -151,7 +166,10 @@ class SharedRuns:
             self._health.note_faults(replace(trial, stage=Stage.LASTING_FAILURE) if name in self._unverified else trial)
         connection_count = max((len(self._tracer.open_connections(each)) for each in trial.dependencies), default=0)
         history = with_closed_connections(await self._runner.attempt(trial), self._tracer)
-        if not follows_path(history, self._knowledge.profiles[name], self._knowledge.background):
+        profile = self._knowledge.profiles[name]
+        is_on_path = follows_path(history, profile, self._knowledge.background)
+        # A serial run becomes the standard for other runs, so it must not process what earlier trials have added.
+        if not is_on_path or (has_trial_data and not trial.faults and not has_usual_effect(history, profile)):
             await self._discard(trial, has_trial_data=has_trial_data)
             return None
         if trial.faults:
@@ -292,7 +310,8 @@ class SharedRuns:
 
     def _may_stay_for(self, trial: Trial) -> bool:
         is_fit = not (trial.is_repetition and self._leftover is not None) and not self._has_exited
-        return is_fit and trial.request == self._current and not self._needs_new_run(trial)
+        is_at_hand = trial.request == self._current and not self._needs_new_run(trial)
+        return is_fit and is_at_hand and not self._would_hide_damage(trial)
 
     async def leave(self) -> None:
         """Send the request of the latest attempts without a fault, which gives a paused flow its response."""

@@ -39,11 +39,14 @@ class Connection:
     """A connection to the database. It opens with its first statement, and again after it has broken."""
 
     def __init__(self, address: str) -> None:
+        self.settings: set[str] = set()
+        """The state of the session, which ends with the connection."""
         self._address = address
         self._turn = asyncio.Lock()
         self._streams: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
 
     def close(self) -> None:
+        self.settings.clear()
         if self._streams is not None:
             self._streams[1].transport.abort()
             self._streams = None

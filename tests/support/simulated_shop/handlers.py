@@ -119,7 +119,9 @@ async def start_shift(request: Request) -> int:
 
 @_handler()
 async def end_shift(request: Request) -> int:
-    """Leave the desk."""
+    """Leave the desk, unless the circuit breaker of `quote` is open."""
+    if "breaker open" in request.flags:
+        return 503
     return 200 if await request.sql("DELETE FROM guests WHERE name = 'clerk'") else 409
 
 
@@ -563,3 +565,31 @@ async def join_with_note(request: Request) -> int:
     if await request.sql("SELECT name FROM notes WHERE name = ?") != 1:
         return 200
     return await join(request)
+
+
+@_handler()
+async def draft(request: Request) -> int:
+    """Leave the connection read-only after an error of the first read."""
+    try:
+        await request.sql("SELECT name FROM members WHERE name = ?")
+    except CallFailed as error:
+        if error.code is not None and not request.is_repaired:
+            request.database.settings.add("read only")
+        raise
+    await request.sql("SELECT name FROM accounts WHERE name = ?")
+    if "read only" in request.database.settings:
+        return 503
+    await request.sql("INSERT INTO notes (name) VALUES (?)")
+    return 201
+
+
+@_handler(_twice("shipments"))
+async def ship_notes(request: Request) -> int:
+    """Have the race of `dispatch`, with a shipment for each row that the earlier step `note` has added."""
+    lock = " FOR UPDATE" if request.is_repaired else ""
+    async with request.database.transaction():
+        if not await request.sql(f"SELECT name FROM orders WHERE name = ? AND state = 'new'{lock}"):
+            return 409
+        await request.sql("INSERT INTO shipments (name) SELECT name FROM notes WHERE name = ?")
+        await request.sql("UPDATE orders SET state = 'shipped' WHERE name = ?")
+    return 200

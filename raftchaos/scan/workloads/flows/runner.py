@@ -12,7 +12,8 @@ reverted. The exceptions are the starts and the readiness during an outage, whic
 a standalone request.
 
 If a step has no good response even without faults, a program gets that of an earlier run. This suits the flows that use
-fixed names, and only those are spoiled by what a run leaves behind.
+fixed names, and only those are spoiled by what a run leaves behind. If a trial has kept such a flow from its clean-up,
+and an earlier step of the next run is then refused, one further run goes on to the end in spite of all failures.
 
 A cancellation stops the caller, but not the flow's move to its next request. So a run can always be continued.
 """
@@ -133,18 +134,22 @@ class FlowRunner:
         self._sent_positions: set[int] = set()
         self._waited_seconds_before_run = 0.0
         self._was_cut_off = False
-        """Whether the previous run has failed after a wait for a rate limit, and may have left its data behind."""
+        """Whether a run may have left its data behind, so that the next one must reach its clean-up in any case."""
+        self._unfinished_flows: set[Flow] = set()
+        """The flows whose clean-up a trial may have prevented, as by opening a circuit breaker."""
+        self._has_run_met_trial = False
         self.run = FlowRun()
         self._paused_at = 0.0
         self._longest_pause = 0.0
-        self._has_passed_failure = False
+        self._failures: list[Outcome] = []
+        """The outcomes of the steps that have failed in this run."""
         self._pause_limits: dict[Flow, float] = {}
         """For each flow, the seconds after which a step gets no further trial in the same run."""
 
     async def advance_to(self, flow: Flow, position: int, on_response: ResponseListener) -> PendingRequest | None:
         """Run a flow until it waits at a step, and return None if it ends before. A paused run continues if it can."""
         await self._complete_move()
-        for _ in range(_RUNS_AFTER_WAIT):
+        for attempt in range(_RUNS_AFTER_WAIT):
             if flow is not self._flow or position in self._sent_positions or self._has_failed_step:
                 await self.finish(on_response)
                 await self._make_move(self._begin(flow))
@@ -152,6 +157,9 @@ class FlowRunner:
                 await self._make_move(self._pass_on(flow, self._pending, on_response))
             if self._pending is None:
                 self._note_end_of_run(flow)
+                if attempt == 0 and self._is_blocked_by_leftover(flow):
+                    await self._remove_leftover(flow, on_response)
+                    continue
             if self._pending is not None or not self._was_cut_off:
                 break
         return self._pending
@@ -173,11 +181,29 @@ class FlowRunner:
     async def _begin(self, flow: Flow) -> None:
         self._flow = flow
         self._sent_positions.clear()
+        self._failures.clear()
+        self._has_run_met_trial = False
         self._waited_seconds_before_run = self._rate_limit.waited_seconds
         await flow.begin()
         await self._await_request(flow)
 
+    def _is_blocked_by_leftover(self, flow: Flow) -> bool:
+        is_refused = flow.failure is not None and any(failure.blames_client for failure in self._failures)
+        return is_refused and flow in self._unfinished_flows and not self._has_run_met_trial
+
+    async def _remove_leftover(self, flow: Flow, on_response: ResponseListener) -> None:
+        """Run a flow to its end whatever its steps answer. It serves no trial, because its data is unusual."""
+        self._was_cut_off = True
+        await self._make_move(self._begin(flow))
+        await self.finish(on_response)
+        if not any(map(is_server_error, self._failures)):
+            self._unfinished_flows.discard(flow)
+
     def _note_end_of_run(self, flow: Flow) -> None:
+        if flow.failure is None and not self._failures:
+            self._unfinished_flows.discard(flow)
+        elif self._has_run_met_trial:
+            self._unfinished_flows.add(flow)
         has_waited = self._rate_limit.waited_seconds > self._waited_seconds_before_run
         self._was_cut_off = has_waited and flow.failure is not None and flow.has_given_up
         self._learn_pause_limit(flow)
@@ -189,10 +215,9 @@ class FlowRunner:
         limit = self._pause_limits.get(flow, _FIRST_PAUSE_SECONDS)
         if flow.failure is None:
             self._pause_limits[flow] = max(limit, min(_PAUSE_SHARE * self._longest_pause, _MAX_PAUSE_SECONDS))
-        elif not (self._has_passed_failure or self.run.has_trial_data):  # Only a pause explains that failure.
+        elif not (self._failures or self.run.has_trial_data):  # Only a pause explains that failure.
             self._pause_limits[flow] = min(limit, max(self._longest_pause / 2, _MIN_PAUSE_SECONDS))
         self._longest_pause = 0.0
-        self._has_passed_failure = False
 
     def is_ahead(self, flow: Flow, position: int) -> bool:
         """Return whether the paused run has yet to send a step, and its client can be trusted to wait for that."""
@@ -225,6 +250,7 @@ class FlowRunner:
     async def send(self, timeout: float) -> Outcome:
         """Send the request at which the flow waits. Of several sends, the first good one counts."""
         self._has_met_trial = True
+        self._has_run_met_trial = True
         return await self._send(timeout)
 
     async def _send(self, timeout: float) -> Outcome:
@@ -299,7 +325,8 @@ class FlowRunner:
         if self._outcome is None:
             await self._send_without_faults(flow, request, on_response)
         self._longest_pause = max(self._longest_pause, now() - self._paused_at)
-        self._has_passed_failure |= self._has_failed_step
+        if self._outcome is not None and self._has_failed_step:
+            self._failures.append(self._outcome)
         request.answer(hides_failure=self._has_met_trial or self._was_cut_off)
         self._pending = None
         self._outcome = None

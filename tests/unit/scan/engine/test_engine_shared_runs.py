@@ -6,7 +6,7 @@ import pytest
 
 from raftchaos.experiments.results.scan_report import CaseStatus
 from raftchaos.scan.history.requests import History
-from raftchaos.scan.model.trials import Procedure, Stage, Trial
+from raftchaos.scan.model.trials import Procedure, Trial
 from tests.support.scanned_services import fingerprints
 from tests.support.simulated_shop.scans import SimulatedShop
 
@@ -82,7 +82,7 @@ async def test_a_step_that_the_data_of_earlier_trials_diverts_gets_runs_without_
 
 async def test_a_recovery_does_not_pass_before_the_request_has_worked_again(shop: SimulatedShop) -> None:
     def is_past_first_reads(history: History, run_number: int) -> bool:
-        return history.trial.call == "SELECT addresses" and history.trial.stage is Stage.LASTING_FAILURE
+        return history.trial.call == "SELECT addresses" and history.trial.has_fault("postgresql_error")
 
     await shop.repair()
 
@@ -90,3 +90,28 @@ async def test_a_recovery_does_not_pass_before_the_request_has_worked_again(shop
 
     statuses = {case.check: case.status for case in result.cases if case.site.call == "SELECT entries"}
     assert statuses == {"wrong_status": CaseStatus.PASSED, "recovery": CaseStatus.NOT_TESTED}
+
+
+@pytest.mark.simulation
+async def test_a_reset_does_not_hide_that_an_error_reply_has_left_its_connection_unusable(shop: SimulatedShop) -> None:
+    result = await shop.scan("draft", ["recovery", "wrong_status"])
+
+    (finding,) = result.findings
+    assert finding.fingerprint == "recovery:database:never_recovered"
+    assert finding.calls == ("SELECT members",)
+
+
+@pytest.mark.simulation
+async def test_a_race_is_not_compared_with_runs_in_which_an_earlier_step_was_sent_twice(shop: SimulatedShop) -> None:
+    result = await shop.scan("open_order note ship_notes", ["race_condition"])
+
+    assert fingerprints(result) == {"race_condition:POST /ship_notes:duplicate shipments"}
+
+
+@pytest.mark.simulation
+async def test_a_flow_gets_to_clean_up_after_a_series_of_failures_has_opened_a_breaker(shop: SimulatedShop) -> None:
+    result = await shop.scan("start_shift quote end_shift", ["recovery", "wrong_status"])
+
+    assert not result.findings
+    assert result.is_complete
+    assert not shop.damaged_names("start_shift")
