@@ -15,6 +15,7 @@ from raftchaos.proxy.results.calls import CONNECT_CALL, CallKind
 from raftchaos.scan.history.transactions import DATA_KINDS, may_write
 from raftchaos.scan.history.writes import resource_of
 from raftchaos.scan.model.cases import WHOLE_DEPENDENCY, Exemption
+from raftchaos.scan.model.outcomes import OutcomeKind
 from raftchaos.scan.model.profiles import CallKey, DistinctCall, Occurrence, RequestProfile
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.trials import Preparation, Procedure, Trial
@@ -50,7 +51,7 @@ class ClientTrials:
         """Return a check's plan for a call, with `WHOLE_DEPENDENCY` in place of the trials that run at another."""
         items: list[Trial | Exemption] = []
         for item in plan(profile, call, self._knowledge):
-            if isinstance(item, Trial) and (kind := _kind_of(item, call)) and not _overlaps(item, profile):
+            if isinstance(item, Trial) and (kind := _kind_of(item, call)) and not self._is_for_request(item, profile):
                 choice = (check, self._clients_at(profile, call), kind)
                 if choice not in self._chosen:
                     self._chosen[choice] = self._choose(plan, *choice)
@@ -58,6 +59,19 @@ class ClientTrials:
             else:
                 items.append(item)
         return items
+
+    def _is_for_request(self, trial: Trial, profile: RequestProfile) -> bool:
+        """Return whether a call is held in this request, even if its client has had that trial in another.
+
+        Those of standalone requests overlap, and are cheap. And once a client is known to give up, each writing step
+        must show at its first call what it makes of that.
+        """
+        if not trial.has_fault("blackhole") or trial.preparation is not Preparation.NONE:
+            return False
+        held = (past for past in self._knowledge.held_call_trials if past.trial.dependency == trial.dependency)
+        has_timeout = any(past.outcome.kind is not OutcomeKind.NO_RESPONSE for past in held)
+        first_names = [call.name for call in profile.calls_to(trial.dependency) if call.kind in DATA_KINDS][:1]
+        return profile.is_concurrent or (has_timeout and profile.writes and trial.call in first_names)
 
     def _choose(self, plan: _Planner, check: str, clients: Hashable, kind: Hashable) -> set[bytes]:
         chosen = set()
@@ -73,11 +87,6 @@ class ClientTrials:
         """Return the dependency of a call and its clients, as far as known. A set-up may be that of any of them."""
         calls = profile.calls_to(call.dependency) if call.is_setup else [call] if call.is_regular else []
         return call.dependency, frozenset(self._clients[profile.name, each.key] for each in calls)
-
-
-def _overlaps(trial: Trial, profile: RequestProfile) -> bool:
-    """Return whether a trial holds a call of a standalone request, which is cheap enough to be done at each."""
-    return profile.is_concurrent and trial.has_fault("blackhole") and trial.preparation is Preparation.NONE
 
 
 def _kind_of(trial: Trial, call: DistinctCall) -> Hashable | None:

@@ -122,6 +122,14 @@ async def test_the_effect_is_compared_in_the_trials_of_other_checks(
     assert_sound(shop, "enroll", await shop.scan("enroll", checks, replay=finding))
 
 
+@pytest.mark.simulation
+async def test_each_writing_step_meets_the_timeout_of_its_client(shop: SimulatedShop) -> None:
+    result = await shop.scan("note enroll members", ["timeout", "duplicate_write", "swallowed_error"])
+
+    assert "swallowed_error:database:POST /enroll" in {finding.fingerprint for finding in result.findings}
+    assert shop.damaged_names("enroll")
+
+
 @pytest.mark.parametrize(
     ("flow", "check"),
     [("note", "race_condition"), ("note", "unsafe_retry"), ("join", "unsafe_retry"), ("order", "race_condition")],

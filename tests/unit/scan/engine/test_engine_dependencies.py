@@ -49,11 +49,12 @@ async def test_the_cold_start_and_the_matrix_are_left_out_unless_a_check_needs_t
     assert (loads > 1) is has_met_outage is bool(dependency_matrix(result).rows) is is_explored
 
 
-async def test_a_flow_hangs_and_fails_over_once(shop: SimulatedShop) -> None:
+async def test_a_flow_fails_over_once_and_each_writing_step_meets_the_timeout_once(shop: SimulatedShop) -> None:
     result = await shop.scan(FLOW, ["timeout", "failover"])
 
     tried = [(case.check, case.site.request) for case in result.cases if case.trials]
-    assert sorted(tried) == [("failover", "POST /open_order"), ("timeout", "POST /open_order")]
+    timeouts = [("timeout", f"POST /{step}") for step in ("end_shift", "open_order", "start_shift")]
+    assert sorted(tried) == [("failover", "POST /open_order"), *timeouts]
     (finding,) = result.findings
     assert finding.fingerprint == "failover:database"
     assert MIN_REFUSALS <= finding.evidence.failed_requests <= 2 * MIN_REFUSALS
