@@ -190,8 +190,9 @@ class Coverage:
     ) -> tuple[Place, ...]:
         """Return the places for which a check needs a trial. One is tested if all of its trials have been decided.
 
-        A trial with a finding is decided for all checks. A dependency needs only one trial of each check and kind.
-        A call that has a decided trial does not need the slow ones for which the time was too short.
+        A trial with a finding is decided for all checks. At a dependency, a trial that could not be decided is replaced
+        by another of its check and kind, but not one that has yet to run or has shown a weakness: it may test another
+        client. A call that has a decided trial does not need the slow ones for which the time was too short.
 
         Args:
             place_of: Returns the place of an item in the plan for a site.
@@ -214,6 +215,8 @@ class Coverage:
                 kind = (check, trial.site.dependency, kind_of(trial))
                 if judgment is Gap.OUT_OF_TIME and is_slow(trial) and place_of(site, trial).kind is PlaceKind.CALL:
                     slow_calls[place_of(site, trial)] = [(None, judgment)]
+                elif judgment in (unfinished, Gap.NOT_REPRODUCED):
+                    results[place_of(site, trial)].append((None, judgment))
                 elif kind_of_gap(judgment) in counted_kinds:
                     results[place_of(site, trial)].append((kind, judgment))
                 elif kind_of_gap(judgment) not in (GapKind.LIMIT, GapKind.SKIPPED):

@@ -104,9 +104,17 @@ def test_a_verification_decides_an_unknown_write():
     assert reasons_of_places([FIRST, UNKNOWN_WRITE], [UNKNOWN_WRITE], is_verified=True) == [None]
 
 
-@pytest.mark.parametrize(("other", "reason"), [(None, None), (Gap.NO_OUTCOME, Gap.CALL_NOT_HIT)])
-def test_a_dependency_needs_one_trial_of_each_kind(other, reason):
-    assert reasons_of_places([FIRST, LAST], [Gap.CALL_NOT_HIT, other], PlaceKind.DEPENDENCY) == [reason]
+@pytest.mark.parametrize(
+    ("judgments", "reason"),
+    [
+        ([Gap.CALL_NOT_HIT, None], None),
+        ([Gap.CALL_NOT_HIT, Gap.NO_OUTCOME], Gap.CALL_NOT_HIT),
+        ([None], Gap.OUT_OF_TIME),
+        ([None, Gap.NOT_REPRODUCED], Gap.NOT_REPRODUCED),
+    ],
+)
+def test_a_trial_of_a_dependency_replaces_only_one_that_could_not_be_decided(judgments, reason):
+    assert reasons_of_places([FIRST, LAST], judgments, PlaceKind.DEPENDENCY) == [reason]
 
 
 def test_one_root_cause_is_one_finding():
