@@ -99,6 +99,8 @@ class Engine:
         self._pace = Pace(workload.cost_of, lambda trial: self._reason_to_skip(trial) is not None)
         self._trials_by_phase: defaultdict[Phase | None, set[bytes]] = defaultdict(set)
         self._deadline = math.inf
+        self._has_tried_dependency = False
+        """Whether the second phase has had a trial since the last plan. What that calls for precedes the third."""
         self._is_confirming = False
         self._is_verified = workload.has_verification and any(check.judges_verification for check in checks)
         self._disturbed_dependencies: set[str] = set()
@@ -232,7 +234,9 @@ class Engine:
     async def _next_batch(self) -> Sequence[AnyTrial]:
         await asyncio.sleep(0)  # Thousands of trials in a row may need no run, and the lease must still be renewed.
         self._reopen_suspects()
-        if not self._agenda.pending:
+        has_ended_second_phase = self._has_tried_dependency and Phase.CALLS in self._phases_of(self._upcoming()[:1])
+        if not self._agenda.pending or has_ended_second_phase:
+            self._has_tried_dependency = False
             await self._agenda.plan()
         if self._postponed and not any(map(self._may_postpone_for, self._upcoming())):
             await self._confirm_postponed()
@@ -243,6 +247,9 @@ class Engine:
 
     def _upcoming(self) -> Sequence[AnyTrial]:
         return self._workload.next_batch(self._agenda.pending) if self._agenda.pending else ()
+
+    def _phases_of(self, trials: Iterable[AnyTrial]) -> set[Phase | None]:
+        return set(map(self._workload.phase_of, trials))
 
     def _reopen_suspects(self) -> None:
         suspects = self._workload.take_suspects()
@@ -307,6 +314,7 @@ class Engine:
         started_at = now()
         await self._judge_late_damage(batch)
         self._report_progress(batch[0])
+        self._has_tried_dependency |= Phase.DEPENDENCIES in self._phases_of(batch)
         try:
             await self._workload.prepare_batch(batch)
             self._collector.note_output(())

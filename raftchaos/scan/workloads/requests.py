@@ -397,6 +397,9 @@ class RequestWorkload(Workload[Check, Trial, History]):
             replace(history, has_all_calls=self.tracer.dropped_calls == dropped_calls) for history in histories
         ]
         self._runner.idle_service.notice_slow_pollers(self.tracer.calls_since(0.0))
+        for history in histories:
+            if not history.took_effect and self.phase_of(history.trial) is Phase.DEPENDENCIES:
+                self._undecided_trials.update((check.name, history.trial.key) for check in self._checks)
         if not self._has_had_effect(histories):
             for history in histories:
                 if not history.recovery.is_complete:
@@ -607,6 +610,8 @@ class RequestWorkload(Workload[Check, Trial, History]):
         judgment = judge_request(check, history, self._knowledge)
         if isinstance(judgment, NotTested):
             self._undecided_trials.add((check.name, history.trial.key))
+        elif history.took_effect:
+            self._undecided_trials.discard((check.name, history.trial.key))
         return judgment
 
     async def passes_control(self, history: History) -> bool:

@@ -7,9 +7,12 @@ import pytest
 from raftchaos.scan.checks.framework.check import Check
 from raftchaos.scan.checks.framework.registry import select_checks
 from raftchaos.scan.engine.loop import Engine
+from raftchaos.scan.model.profiles import RequestKind
+from raftchaos.scan.model.trials import Phase
 from raftchaos.scan.planning.faults import MIN_REFUSALS
 from raftchaos.scan.procedures.learn import Period, WarmUp
 from raftchaos.scan.proxies import tracer
+from raftchaos.scan.results.progress import ScanEvent, TrialStarted
 from raftchaos.scan.wording.coverage import dependency_matrix
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
 from tests.support.scanned_services import SETTINGS, BreakableService, Dependencies, Endpoint
@@ -64,3 +67,34 @@ async def test_a_replay_finds_its_trial_in_a_step_that_a_scan_does_not_choose(sh
     (finding,) = (await shop.scan("start_shift end_shift", ["failover"])).findings
     assert finding.site.request == "POST /start_shift"
     assert (await shop.scan(FLOW, replay=finding)).has_replayed_finding
+
+
+async def test_a_hang_that_misses_its_call_moves_to_another_request_before_the_third_phase(
+    dependencies: Dependencies,
+) -> None:
+    phases = []
+
+    async def cached() -> int:
+        is_hit = any(fault.type == "blackhole" for fault in dependencies.faults)
+        return 200 if is_hit or await dependencies.call("a") else 503
+
+    async def uncached() -> int:
+        return 200 if await dependencies.call("a") else 503
+
+    def note_phase(event: ScanEvent) -> None:
+        if isinstance(event, TrialStarted):
+            phases.append(event.phase)
+
+    requests = [
+        Endpoint("first", cached, kind=RequestKind.BATCH_JOB),
+        Endpoint("second", uncached, kind=RequestKind.BATCH_JOB),
+    ]
+    workload = RequestWorkload(dependencies, Service(requests), SETTINGS)
+    checks = select_checks(Check, only=["timeout"]).checks
+
+    result = await Engine(workload, checks, SETTINGS.budget_seconds, note_phase).run()
+
+    assert [case.site.request for case in result.passed] == ["second"]
+    assert not result.lacks_required_place
+    assert phases[-1] is Phase.CALLS
+    assert phases == sorted(phases, key=list(Phase).index)
