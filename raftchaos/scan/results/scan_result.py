@@ -354,7 +354,10 @@ class ScanResult(Record, frozen=True):
     def lacks_only_time(self) -> bool:
         """Whether the time ran out in a scan that has phases. It can pass if the first two are finished."""
         has_phases = not self.is_replay and any(place.kind is not PlaceKind.EVENT for place in self.places)
-        lacks_more = bool(self.missed_dependencies or self.missing_shards)
+        # The commit points of a request that a shard had no time to learn are missing from the counts.
+        late = (place for place in self.places if place.reason == Gap.OUT_OF_TIME)
+        is_unlearned = any(place.kind is PlaceKind.CALL and not place.site.dependency for place in late)
+        lacks_more = bool(is_unlearned or self.missed_dependencies or self.missing_shards)
         return self.stopped_by is Gap.OUT_OF_TIME and has_phases and not lacks_more
 
     @property

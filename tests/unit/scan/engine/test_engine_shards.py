@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections import Counter
 from collections.abc import Sequence
 
@@ -185,3 +186,15 @@ def test_the_findings_of_different_shards_are_joined_if_they_have_one_cause(colu
 
     assert len(merged.findings) == count
     assert {case.fingerprints for case in merged.cases} == {(finding.fingerprint,) for finding in merged.findings}
+
+
+async def test_a_shard_that_had_no_time_to_learn_its_requests_prevents_a_pass(dependencies: Dependencies) -> None:
+    async def handle() -> int:
+        await asyncio.sleep(0.1)
+        return 200 if await dependencies.call("a") else 503
+
+    service = Service([Endpoint("POST /a", handle, writes=True)])
+    workload = RequestWorkload(dependencies, service, SETTINGS, shard=Shard(1, 2))
+    unlearned = await Engine(workload, select_checks(Check, only=["wrong_status"]).checks, 0.05).run()
+
+    assert verdict_of([replace(unlearned, shard=SHARD), passing(2)]) is Verdict.INCONCLUSIVE
