@@ -179,7 +179,7 @@ class History:
             return Gap.CALL_NOT_HIT
         if self.outcome.kind is OutcomeKind.NO_CONNECTION and self.recovery.exit_code is not None:
             return Gap.SERVICE_EXITED
-        return None if self.has_all_calls else Gap.TOO_MANY_CALLS
+        return None if self.has_all_calls else Gap.CALLS_DROPPED
 
     @property
     def responded_at(self) -> float:

@@ -82,6 +82,7 @@ _GAPS: Final = {
     Gap.NOT_CONCURRENT: "this needs a request that can be sent many times at once. If there is one, name it with "
     "`--url`",
     Gap.TOO_MANY_CALLS: "there are more calls than a scan tries",
+    Gap.CALLS_DROPPED: "there were more calls than a scan records. Use less data, and stop other clients",
     Gap.FAULT_REFUSED: "the fault could not be injected into this proxy",
     Gap.SIMILAR_FINDING: "it was skipped to save time, because a similar trial has a finding",
     Gap.ENOUGH_LOAD: "other calls have used up the time for repeated failures. If you scan many requests, try fewer",

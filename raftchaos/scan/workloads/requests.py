@@ -213,7 +213,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
         if self._needs_exploration:
             await learn_cold_start(self._requests, self.tracer, knowledge, self._health, self._service.warm_up)
         if self.tracer.dropped_calls:
-            self._gaps[Site()] = Gap.TOO_MANY_CALLS
+            self._gaps[Site()] = Gap.CALLS_DROPPED
         self._on_event(LearningFinished(self.dependencies(), self._scanned_requests()))
         if not knowledge.is_replay:  # A replay may have learned only one request.
             calls = [call for profile in knowledge.working_profiles for call in profile.last_calls]

@@ -90,3 +90,14 @@ async def test_a_weakness_whose_confirmation_lacks_time_prevents_a_pass(dependen
 
     assert result.stopped_by is Gap.NOT_REPRODUCED
     assert not result.lacks_only_time
+
+
+async def test_a_commit_point_whose_trials_have_lost_calls_is_not_tested(dependencies: Dependencies) -> None:
+    async def order() -> int:
+        workload.tracer.dropped_calls += bool(dependencies.faults)
+        return 200 if await dependencies.call("a") else 503
+
+    workload = RequestWorkload(dependencies, Service([Endpoint("POST /order", order, writes=True)]), SETTINGS)
+    result = await Engine(workload, select_checks(Check, only=["wrong_status"]).checks, SETTINGS.budget_seconds).run()
+
+    assert {place.reason for place in result.places if place.kind is PlaceKind.COMMIT_POINT} == {Gap.CALLS_DROPPED}
