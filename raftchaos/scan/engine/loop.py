@@ -435,8 +435,8 @@ class Engine:
         for _ in range(self._max_reproductions):
             self._is_confirming = True
             reproduction = await self._reproduce(check, history, judgment)
-            self._is_confirming = False
             await self._workload.tracer.verify()
+            self._is_confirming = False
             if reproduction is _Reproduction.CONFIRMED:
                 return judgment
             self._repetitions.clear()  # A further attempt needs runs of its own.

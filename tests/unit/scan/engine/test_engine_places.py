@@ -76,13 +76,22 @@ async def test_a_scan_that_runs_out_of_time_in_the_first_phase_never_passes(shop
     assert "--max-duration=" in report.summary
 
 
-async def test_a_weakness_whose_confirmation_lacks_time_prevents_a_pass(dependencies: Dependencies) -> None:
+@pytest.mark.parametrize("is_control_slow", [True, False])
+async def test_a_weakness_whose_confirmation_lacks_time_prevents_a_pass(
+    dependencies: Dependencies, is_control_slow: bool
+) -> None:
     async def cart() -> int:
         return 200 if await dependencies.call("a") else 404
 
-    async def endless_control(history: History) -> bool:
+    async def slow_exchange() -> None:
+        del workload.tracer.verify
         await asyncio.sleep(2 * SETTINGS.budget_seconds)
-        return True
+
+    async def endless_control(history: History) -> bool:
+        if is_control_slow:
+            await asyncio.sleep(2 * SETTINGS.budget_seconds)
+        workload.tracer.verify = slow_exchange
+        return False
 
     workload = RequestWorkload(dependencies, Service([Endpoint("GET /cart", cart)]), SETTINGS)
     workload.passes_control = endless_control
