@@ -192,7 +192,7 @@ class Coverage:
 
         A trial with a finding is decided for all checks. At a dependency, a trial that could not be decided is replaced
         by another of its check and kind, but not one that has yet to run or has shown a weakness: it may test another
-        client. A call that has a decided trial does not need the slow ones for which the time was too short.
+        client. A call that has a decided trial does not need the slow ones that lacked the time to run or to end.
 
         Args:
             place_of: Returns the place of an item in the plan for a site.
@@ -213,7 +213,8 @@ class Coverage:
             for key, trial in plan.trials.items():
                 judgment = None if key in failed_keys else self._judgments.get((check, key), unfinished)
                 kind = (check, trial.site.dependency, kind_of(trial))
-                if judgment is Gap.OUT_OF_TIME and is_slow(trial) and place_of(site, trial).kind is PlaceKind.CALL:
+                lacks_time = judgment in (Gap.OUT_OF_TIME, Gap.NO_OUTCOME)
+                if lacks_time and is_slow(trial) and place_of(site, trial).kind is PlaceKind.CALL:
                     slow_calls[place_of(site, trial)] = [(None, judgment)]
                 elif judgment in (unfinished, Gap.NOT_REPRODUCED):
                     results[place_of(site, trial)].append((None, judgment))

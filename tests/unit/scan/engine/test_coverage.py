@@ -91,6 +91,8 @@ def test_a_place_is_tested_if_all_of_its_possible_trials_are_decided(plan, judgm
     ("plan", "judgments", "reason"),
     [
         ([FIRST, LAST], [None], None),
+        ([FIRST, LAST], [None, Gap.NO_OUTCOME], None),
+        ([FIRST, LAST], [Gap.NO_OUTCOME, None], Gap.NO_OUTCOME),
         ([FIRST, LAST], [], Gap.OUT_OF_TIME),
         ([LAST], [], Gap.OUT_OF_TIME),
         ([FIRST, LAST], [None, Gap.CALL_NOT_HIT], Gap.CALL_NOT_HIT),
