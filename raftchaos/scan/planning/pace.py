@@ -24,6 +24,10 @@ _SENDS_WHEN_ALONE: Final = 3
 """A trial that runs alone has a health check before it and after it."""
 _SLOW_SECONDS: Final = 1.0
 """Only a slower trial is worth the time to find out whether it will be skipped."""
+_HOLDS_AT_ONCE: Final = 8
+"""The typical number of held calls that share one wait."""
+_WAITING_PROCEDURES: Final = (Procedure.KEEP_SENDING, Procedure.IDLE, Procedure.AWAIT_RELAY)
+"""These may wait for as long as a call that hangs."""
 _LASTING_FAILURES_RUN: Final = 0.1
 """The share of lasting failures that need a run. Most have the result of a single failure."""
 
@@ -84,7 +88,9 @@ def request_cost(trial: Trial, knowledge: Knowledge, start_seconds: float) -> Co
         seconds = _SENDS_WHEN_ALONE * sum(step.seconds + _SEND_OVERHEAD_SECONDS for step in steps)
     if trial.preparation is Preparation.RESTART or trial.procedure is Procedure.CRASH:
         seconds += start_seconds
-    elif trial.stage in (Stage.HELD_CALL, Stage.SLOW):
+    elif trial.stage is Stage.HELD_CALL:
+        seconds += knowledge.settings.timeout_seconds / _HOLDS_AT_ONCE
+    elif trial.has_fault("blackhole") or trial.procedure in _WAITING_PROCEDURES:
         seconds += knowledge.settings.timeout_seconds
     elif trial.stage is Stage.LASTING_FAILURE and not knowledge.has_invariant:
         seconds *= _LASTING_FAILURES_RUN

@@ -48,6 +48,7 @@ class RepetitionTrials:
         """The calls that are optional, or after whose lost reply the request stores no more than if it was killed."""
         self._findings: set[tuple[str, Procedure]] = set()
         self._crash_seconds = 0.0
+        self.max_crash_seconds = _CRASH_BUDGET_SHARE * knowledge.settings.budget_seconds
 
     def reason_to_skip(self, trial: Trial) -> Gap | None:
         """Return why a trial is impossible or not worth its time, or None."""
@@ -65,7 +66,7 @@ class RepetitionTrials:
             return Gap.SIMILAR_FINDING
         # One crash is always tried, since only a start shows what the service does with unfinished work.
         is_represented = self._crash_seconds > 0 and _point_of(trial) in self._represented_points
-        is_time_up = self._crash_seconds > _CRASH_BUDGET_SHARE * self._knowledge.settings.budget_seconds
+        is_time_up = self._crash_seconds > self.max_crash_seconds
         return Gap.ENOUGH_CRASHES if (is_represented or is_time_up) and not self._knowledge.is_replay else None
 
     def _would_leave_lease(self, trial: Trial) -> bool:

@@ -344,6 +344,8 @@ class RequestWorkload(Workload[Check, Trial, History]):
             return Cost((trial.preparation, trial.dependency), cost.seconds, _COLD_TRIALS_SECONDS)
         if trial.procedure is Procedure.FAIL_REPEATEDLY:
             return Cost((trial.procedure, trial.dependency), cost.seconds, _REPEATED_FAILURES_SECONDS)
+        if trial.procedure is Procedure.CRASH:
+            return Cost(trial.procedure, cost.seconds, self._repetitions.max_crash_seconds)
         return cost
 
     def _shares_run(self, trial: Trial) -> bool:

@@ -5,7 +5,9 @@ from __future__ import annotations
 import pytest
 
 from raftchaos.scan.model.trials import Stage, Trial
-from raftchaos.scan.planning.pace import Cost, Pace
+from raftchaos.scan.planning import faults
+from raftchaos.scan.planning.pace import Cost, Pace, request_cost
+from tests.support.scan_traces import call, knowledge_of, profile
 
 GUESSES = {Stage.SINGLE_FAILURE: 0.1, Stage.LASTING_FAILURE: 0.1, Stage.HELD_CALL: 10.0}
 
@@ -37,3 +39,14 @@ def test_slow_trials_that_will_be_skipped_do_not_count() -> None:
     pending = trials(Stage.HELD_CALL, 10)
     assert Pace[Trial](lambda trial: Cost(None, 10.0), lambda trial: trial in pending[2:]).seconds_for(pending) == 20.0
     assert Pace[Trial](lambda trial: Cost(None, 10.0, 25.0), lambda trial: False).seconds_for(pending) == 30.0
+
+
+def test_only_a_trial_that_hangs_alone_is_expected_to_take_the_whole_timeout() -> None:
+    cart = profile("GET /cart", [call("redis", "GET")])
+    knowledge = knowledge_of(cart)
+    (overlapping,) = faults.held_calls(cart, cart.calls[0])
+    delayed = Trial(cart.name, "redis", (faults.brief_delay("redis", 1),), Stage.SLOW)
+
+    for trial, takes_timeout in ((faults.hang(cart, "redis"), True), (overlapping, False), (delayed, False)):
+        seconds = request_cost(trial, knowledge, start_seconds=0.0).seconds
+        assert (seconds > knowledge.settings.timeout_seconds) is takes_timeout
