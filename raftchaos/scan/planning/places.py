@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from raftchaos.scan.history.effects import normal_transactions
-from raftchaos.scan.history.transactions import Transaction
+from raftchaos.scan.history.transactions import Transaction, may_write
 from raftchaos.scan.model.cases import Exemption, Gap, Site
 from raftchaos.scan.model.profiles import RequestProfile, call_key
 from raftchaos.scan.model.trials import Phase, Trial
@@ -28,9 +28,13 @@ def place_of_trial(site: Site, trial: Trial, phase: Phase, profile: RequestProfi
 def place_of_exemption(site: Site, exemption: Exemption, profile: RequestProfile | None) -> Place:
     """Return the place that lacks a trial for some reason."""
     if profile is not None and profile.writes:
-        for transaction in normal_transactions(profile):
+        transactions = normal_transactions(profile)
+        for transaction in transactions:
             if (site.dependency, site.call) in map(call_key, transaction.writes):
                 return _commit_point(profile, transaction)
+        call = profile.all_calls.get((site.dependency, site.call))
+        if exemption is Gap.UNATTRIBUTED_CALL and not transactions and call is not None and may_write(call.example):
+            return Place(PlaceKind.COMMIT_POINT, site)  # Background work hides all that the request stores.
     if exemption in (Gap.UNREADABLE_PROTOCOL, Gap.ENCRYPTED):
         return Place(PlaceKind.DEPENDENCY, Site(dependency=site.dependency))
     return Place(PlaceKind.CALL, site)

@@ -1,0 +1,30 @@
+"""The places for which the reasons without a trial count."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from raftchaos.scan.model.cases import Gap, Site
+from raftchaos.scan.model.profiles import DistinctCall, Occurrence
+from raftchaos.scan.planning.places import place_of_exemption
+from raftchaos.scan.results.places import PlaceKind
+from tests.support.scan_traces import call, profile
+
+
+@pytest.mark.parametrize(
+    ("own_call", "unattributed_call", "kind"),
+    [
+        ("SELECT orders", "UPDATE jobs", PlaceKind.COMMIT_POINT),
+        ("SELECT orders", "SELECT jobs", PlaceKind.CALL),
+        ("INSERT orders", "UPDATE jobs", PlaceKind.CALL),
+    ],
+)
+def test_a_write_that_may_be_background_work_is_a_commit_point_if_the_request_has_no_other(
+    own_call: str, unattributed_call: str, kind: PlaceKind
+) -> None:
+    other = DistinctCall(call("postgresql", unattributed_call), occurrence=Occurrence.UNCERTAIN)
+    order = replace(profile("POST /order", [call("postgresql", own_call)]), other_calls=(other,))
+
+    assert place_of_exemption(Site(order.name, *other.key), Gap.UNATTRIBUTED_CALL, order).kind is kind
