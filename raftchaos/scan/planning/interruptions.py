@@ -93,7 +93,14 @@ def conditional_trials(profile: RequestProfile, key: CallKey, knowledge: Knowled
     readers = readers_of(statements[0].proxy, knowledge)
     failures = faults.lasting_failures(profile, profile.all_calls[key])
     resets = [item for item in faults.resets(profile, profile.all_calls[key]) if isinstance(item, Trial)]
-    return [late_reply(profile, statements[0]), *resets, *(read_back(failure, readers) for failure in failures)]
+    # A fix may put a write into a transaction, where its lost reply is no longer planned.
+    lost_reply = faults.single_failure(profile, profile.all_calls[key], "lose_reply", {})
+    return [
+        late_reply(profile, statements[0]),
+        lost_reply,
+        *resets,
+        *(read_back(failure, readers) for failure in failures),
+    ]
 
 
 def relay_outages(knowledge: Knowledge) -> Iterator[Trial]:
