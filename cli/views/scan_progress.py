@@ -255,7 +255,7 @@ def _describe_phase(phase: Phase | None) -> str:
 def _describe_estimate(event: progress.TrialStarted) -> str:
     text = f"about {_rounded_duration(event.needed_seconds)} left"
     if event.needed_seconds > event.available_seconds:
-        text += f", but --max-duration ends in {_rounded_duration(event.available_seconds)}"
+        text += f", but --max-duration ends in {format_duration(max(1, round(event.available_seconds)))}"
     return text
 
 

@@ -89,11 +89,10 @@ class Repeatable(Protocol):
         """
 
 
-@dataclass
+@dataclass(eq=False)
 class FlowRun:
     """One run of a flow, from its first request to its last."""
 
-    number: int = 0
     has_trial_data: bool = False
     """Whether a trial has stored more or less than a clean run, so that later steps may meet other data."""
 

@@ -58,9 +58,9 @@ _PLACE_NOUNS: Final = {
 _LIMITS: Final[dict[str, str]] = {
     Gap.COLD_CALL: "calls that only some sends make",
     Gap.NOT_CONCURRENT: "many requests at once",
-    Gap.TOO_MANY_CALLS: "every call of a long series",
-    Gap.ENOUGH_LOAD: "repeated failures of every call",
-    Gap.ENOUGH_CRASHES: "a crash at every commit point",
+    Gap.TOO_MANY_CALLS: "further calls of a long series",
+    Gap.ENOUGH_LOAD: "repeated failures of further calls",
+    Gap.ENOUGH_CRASHES: "crashes at further commit points",
     Gap.CANNOT_KILL: "crashes",
     Gap.LONG_LEASE: "crashes that leave a lock",
 }
@@ -216,7 +216,7 @@ def describe_gaps(result: ScanResult, *, is_brief: bool = False) -> tuple[str, .
         untested.items(), key=lambda item: (list(PlaceKind).index(item[1][0].kind), -len(item[1]))
     ):
         counts = _join_with_and(list(map(_count_of_places, count_places(places).values())))
-        sentences.append(f"{counts}, at {_describe_sites(places, is_brief=is_brief)}: {explanation}.")
+        sentences.append(f"{counts}, namely {_describe_sites(places, is_brief=is_brief)}: {explanation}.")
     notes: defaultdict[str, list[Case]] = defaultdict(list)
     # A note on a write is the most likely to be damage.
     writing = {request.name for request in result.requests if request.writes}

@@ -18,7 +18,7 @@ from raftchaos.scan.engine.loop import Engine
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.inputs.declared_requests import DeclaredRequest
 from raftchaos.scan.model.settings import ScanSettings
-from raftchaos.scan.procedures.request import ScanRequest
+from raftchaos.scan.procedures.request import FlowRun, ScanRequest
 from raftchaos.scan.procedures.verify import Verifier
 from raftchaos.scan.proxies.rate_limit import RateLimit
 from raftchaos.scan.recording.entries import Occasion
@@ -70,17 +70,17 @@ class SimulatedShop:
         *,
         replay: Finding | None = None,
         verifies: bool = False,
-        on_trial: Callable[[History, int], bool | None] = lambda history, run_number: None,
+        on_trial: Callable[[History, FlowRun], bool | None] = lambda history, run: None,
         budget_seconds: float = _SETTINGS.budget_seconds,
     ) -> ScanResult:
         """Scan a flow with some checks, or replay a finding. If it `verifies`, `damaged_names` serves as `--verify`.
 
         Args:
-            on_trial: Receives the history of each trial, and the number of its run. True cancels the scan.
+            on_trial: Receives the history of each trial, and the run in which it has ended. True cancels the scan.
         """
 
         def note_history(history: AnyHistory, occasion: Occasion) -> None:
-            if occasion is Occasion.TRIAL and isinstance(history, History) and on_trial(history, runner.run.number):
+            if occasion is Occasion.TRIAL and isinstance(history, History) and on_trial(history, runner.run):
                 engine.cancel()
 
         async def verify(request: web.BaseRequest) -> web.Response:

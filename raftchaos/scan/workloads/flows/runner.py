@@ -208,7 +208,7 @@ class FlowRunner:
         self._was_cut_off = has_waited and flow.failure is not None and flow.has_given_up
         self._learn_pause_limit(flow)
         self._flow = None
-        self.run = FlowRun(self.run.number + 1)
+        self.run = FlowRun()
 
     def _learn_pause_limit(self, flow: Flow) -> None:
         """Learn from a run how long its flow can be kept waiting. One that gives up may skip its clean-up."""

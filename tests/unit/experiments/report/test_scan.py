@@ -295,6 +295,6 @@ def test_commit_points_lead_the_gaps_and_the_limits_share_the_last_line() -> Non
     )
     limits = [untested(reason, "leak", TIMEOUT.site) for reason in (Gap.NOT_CONCURRENT, Gap.COLD_CALL)]
     *gaps, last = build_scan_report(replace(result, cases=(*limits, *result.cases))).not_tested
-    assert [gap.partition(", at")[0] for gap in gaps] == ["1 commit point", "1\xa0000 calls", "2 calls"]
+    assert [gap.partition(", namely")[0] for gap in gaps] == ["1 commit point", "1\xa0000 calls", "2 calls"]
     assert last.startswith("Limits")
     assert last.count(";") == 1

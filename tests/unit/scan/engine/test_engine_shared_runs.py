@@ -7,18 +7,19 @@ import pytest
 from raftchaos.experiments.results.scan_report import CaseStatus
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.trials import Procedure, Trial
+from raftchaos.scan.procedures.request import FlowRun
 from tests.support.scanned_services import fingerprints
 from tests.support.simulated_shop.scans import SimulatedShop
 
 
 class TrialLog:
-    """The trials of a scan, by the number of the run in which they ended."""
+    """The trials of a scan, by the run in which they ended."""
 
     def __init__(self) -> None:
-        self.runs: dict[int, list[Trial]] = {}
+        self.runs: dict[FlowRun, list[Trial]] = {}
 
-    def __call__(self, history: History, run_number: int) -> None:
-        self.runs.setdefault(run_number, []).append(history.trial)
+    def __call__(self, history: History, run: FlowRun) -> None:
+        self.runs.setdefault(run, []).append(history.trial)
 
 
 async def test_the_first_run_with_faults_has_a_race_in_each_writing_step(shop: SimulatedShop) -> None:
@@ -27,7 +28,7 @@ async def test_the_first_run_with_faults_has_a_race_in_each_writing_step(shop: S
 
     await shop.scan("open_order deposit join", ["race_condition", "unsafe_retry", "wrong_status"], on_trial=log)
 
-    first_run = log.runs[min(log.runs)]
+    first_run = next(iter(log.runs.values()))
     assert [(trial.procedure, trial.request) for trial in first_run] == [
         (Procedure.RACE, f"POST /{step}") for step in ("open_order", "deposit", "join")
     ]
@@ -81,7 +82,7 @@ async def test_a_step_that_the_data_of_earlier_trials_diverts_gets_runs_without_
 
 
 async def test_a_recovery_does_not_pass_before_the_request_has_worked_again(shop: SimulatedShop) -> None:
-    def is_past_first_reads(history: History, run_number: int) -> bool:
+    def is_past_first_reads(history: History, run: FlowRun) -> bool:
         return history.trial.call == "SELECT addresses" and history.trial.has_fault("postgresql_error")
 
     await shop.repair()
