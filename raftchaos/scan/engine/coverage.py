@@ -224,9 +224,9 @@ class Coverage:
                     results[place_of(site, trial)].append((kind, None))
                     decided_kinds.add(kind)
         places = []
-        for place, found in (slow_calls | results).items():
+        for place, judgments in (slow_calls | results).items():
             excused_kinds = decided_kinds if place.kind is PlaceKind.DEPENDENCY else ()
-            gaps = [gap for kind, gap in found if gap is not None and kind not in excused_kinds]
+            gaps = [gap for kind, gap in judgments if gap is not None and kind not in excused_kinds]
             places.append(replace(place, **_reason_fields(_main_gap(gaps, unfinished))) if gaps else place)
         return tuple(places)
 

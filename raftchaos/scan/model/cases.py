@@ -129,7 +129,7 @@ class Gap(StrEnum):
 
 
 class GapKind(StrEnum):
-    """What it means for the coverage that a case was not tested. The most important kind comes first."""
+    """The meaning of an untested case for the coverage. The most important kind comes first."""
 
     UNTESTED = "untested"
     """The place of the case does not count as tested."""

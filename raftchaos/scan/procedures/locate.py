@@ -87,15 +87,15 @@ class Locator:
         if not trials or (before := await self._inspector.stacks()) is None:
             return {}
         first: dict[bytes, Sequence[Stack]] = {}
-        found: dict[bytes, Sequence[Stack]] = {}
+        located: dict[bytes, Sequence[Stack]] = {}
         for _ in range(_MAX_SENDS):
-            wanted = trials[:1] if self.has_caused_failure else trials
-            if remaining := [trial for trial in wanted if trial.key not in found]:
+            candidates = trials[:1] if self.has_caused_failure else trials
+            if remaining := [trial for trial in candidates if trial.key not in located]:
                 for key, stacks in (await self._send(remaining, before)).items():
                     if key in first or (self._is_quiet and find_caller(stacks, self._inspector.command_words)):
-                        found[key] = common_stacks(first.get(key, stacks), stacks)
+                        located[key] = common_stacks(first.get(key, stacks), stacks)
                     first[key] = stacks
-        return found
+        return located
 
     async def _send(self, trials: Sequence[Trial], before: Sequence[Stack]) -> dict[bytes, Sequence[Stack]]:
         if not await run_earlier_steps(self._request, self._tracer):

@@ -91,7 +91,7 @@ class Repeatable(Protocol):
 
 @dataclass(eq=False)
 class FlowRun:
-    """One run of a flow, from its first request to its last."""
+    """A single run of a flow, from its first request to its last."""
 
     has_trial_data: bool = False
     """Whether a trial has stored more or less than a clean run, so that later steps may meet other data."""

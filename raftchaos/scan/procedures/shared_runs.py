@@ -1,13 +1,13 @@
 """Many trials in one run of a flow, without a health check around each.
 
 An *attempt* is one trial at the step where the flow waits. If it fails, the flow stays paused, and the same bytes are
-sent again with the next fault. If it succeeds, the flow goes on, and the next step gets its turn. A standalone request
-is treated like a step that is always at hand.
+sent again with the next fault. If it succeeds, the flow continues, and the next step gets its turn. A standalone
+request is treated like a step that is always at hand.
 
 An attempt counts only if it follows the request's path up to its fault (`planning.paths`). Damage that only the end of
 a request meets is not seen that way, so trials stay *unverified* until their request has worked again. Whatever is
-unusual makes the recent trials *suspects*, which run again alone, each on a service that is known to work. A
-reset would repair a connection that an error reply has damaged, so the request is verified between the two.
+unusual makes the recent trials *suspects*, which run again alone, each on a service that is known to work.
+A reset would repair a connection that an error reply has damaged, so the request is verified between the two.
 
 A step that keeps leaving its path, as with a token that is valid only once, gets one trial in each run. If that does
 not help either, as with a circuit breaker, all of its trials run alone.
@@ -363,7 +363,9 @@ class SharedRuns:
         """Search for the cause of lasting damage among the trials since a request last worked, the latest first."""
         self.damaged_request = name
         self._suspect_unverified()
-        self._possible_culprits = self._attempts[self._worked_after.get(name, 0) :][-_MAX_POSSIBLE_CULPRITS:]
+        # After such a finding, the scan waits only briefly, so even an open circuit breaker looks like damage.
+        if not self._health.fatal_dependencies:
+            self._possible_culprits = self._attempts[self._worked_after.get(name, 0) :][-_MAX_POSSIBLE_CULPRITS:]
 
     def note_culprit(self) -> None:
         """End that search, because a finding explains the damage."""

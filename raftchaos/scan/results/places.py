@@ -46,4 +46,4 @@ def count_places(places: Iterable[Place]) -> dict[PlaceKind, PlaceCount]:
     reasons: dict[PlaceKind, list[str | None]] = {kind: [] for kind in PlaceKind}
     for place in places:
         reasons[place.kind].append(place.reason)
-    return {kind: PlaceCount(kind, found.count(None), len(found)) for kind, found in reasons.items() if found}
+    return {kind: PlaceCount(kind, of_kind.count(None), len(of_kind)) for kind, of_kind in reasons.items() if of_kind}

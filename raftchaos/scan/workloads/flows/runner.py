@@ -13,7 +13,7 @@ a standalone request.
 
 If a step has no good response even without faults, a program gets that of an earlier run. This suits the flows that use
 fixed names, and only those are spoiled by what a run leaves behind. If a trial has kept such a flow from its clean-up,
-and an earlier step of the next run is then refused, one further run goes on to the end in spite of all failures.
+and an earlier step of the next run is then refused, one further run continues to the end in spite of all failures.
 
 A cancellation stops the caller, but not the flow's move to its next request. So a run can always be continued.
 """
