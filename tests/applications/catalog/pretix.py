@@ -101,7 +101,7 @@ REPETITIONS = dataclasses.replace(
             "an idempotency key stays locked",
             RETRY_CHECKS,
             step="POST */giftcards/",
-            source_files=("pretix/api/middleware.py",),
+            source_files=("pretix/base/models/giftcards.py",),
         ),
     ),
 )
