@@ -11,8 +11,8 @@ Both rules lose their power when a send takes about half of the time between two
 other clients also cause is then not attributed. And a poller that was seen only once while the service was idle can be
 taken for a call of the request.
 
-BEGIN, COMMIT and the other calls without data look the same whoever makes them. Within a transaction, they therefore
-belong to whoever has made its statements.
+BEGIN, COMMIT and the other calls without data look the same in a request and in a poller. Within a transaction, they
+therefore have the same origin as its statements.
 """
 
 from __future__ import annotations
@@ -517,7 +517,7 @@ def _group_by_key(calls: Iterable[Call]) -> dict[CallKey, list[Call]]:
 
 
 def _group_by_transaction(calls: Iterable[Call]) -> list[list[Call]]:
-    """Return the calls of each explicit transaction. A pool may give the next one on a connection to anybody."""
+    """Return the calls of each explicit transaction. The next one on a connection may have another origin."""
     transactions: list[list[Call]] = []
     current: dict[tuple[str, int | str], list[Call]] = {}
     for call in calls:

@@ -84,7 +84,8 @@ def request_cost(trial: Trial, knowledge: Knowledge, start_seconds: float) -> Co
     if can_share_run(trial, profile) and not knowledge.has_invariant:
         seconds = (profile.seconds + _SEND_OVERHEAD_SECONDS) * (2 if trial.is_repetition else 1)
     else:
-        steps = [profile] if profile.is_concurrent else [p for p in knowledge.working_profiles if not p.is_concurrent]
+        flow_steps = [each for each in knowledge.working_profiles if not each.is_concurrent]
+        steps = [profile] if profile.is_concurrent else flow_steps
         seconds = _SENDS_WHEN_ALONE * sum(step.seconds + _SEND_OVERHEAD_SECONDS for step in steps)
     if trial.preparation is Preparation.RESTART or trial.procedure is Procedure.CRASH:
         seconds += start_seconds
