@@ -25,6 +25,7 @@ pytest_plugins = [
     "tests.support.leaks",
     "tests.support.options",
     "tests.support.scan_recordings.plugin",
+    "tests.support.template_coverage",
 ]
 pytest.register_assert_rewrite("tests.support")
 
