@@ -53,6 +53,7 @@ def merge_results(results: Sequence[ScanResult]) -> ScanResult:
             (result.untouched_destinations for result in results), lambda each: (each.address, each.reason)
         ),
         left_out_services=_distinct((result.left_out_services for result in results), lambda service: service.name),
+        sqlite_files=tuple(sorted({name for result in results for name in result.sqlite_files})),
         has_unfinished_flow=any(result.has_unfinished_flow for result in results),
         restarts=tuple(restart for result in results for restart in result.restarts),
         trials=sum(result.trials for result in results),

@@ -321,6 +321,8 @@ class ScanResult(Record, frozen=True):
     """The dependencies in use at which no fault took effect."""
     untouched_destinations: tuple[UntouchedDestination, ...] = ()
     left_out_services: tuple[LeftOutService, ...] = ()
+    sqlite_files: Texts = ()
+    """The SQLite databases that the service has written, and that get no faults. Each has one name in every scan."""
     restarts: tuple[NeededRestart, ...] = ()
     """The restarts that the scan needed in order to go on, whether or not a finding explains them."""
     has_unfinished_flow: bool = False
