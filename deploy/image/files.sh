@@ -5,13 +5,14 @@ set -euo pipefail
 root=$(realpath -m "$1") checkout=$(realpath "$(dirname "$0")/../..")
 wheel=$(realpath "${2:-$checkout}")
 
-# Network faults need nftables and iproute2. busybox provides the shell and the tools for `kubectl exec` and `kubectl cp`.
-packages=(python3 libstdc++6 ca-certificates tzdata nftables iproute2 busybox-static)
+# Network faults need nftables and iproute2, and clock_offset needs libfaketime. busybox provides the shell and the tools for
+# `kubectl exec` and `kubectl cp`.
+packages=(python3 libstdc++6 ca-certificates tzdata nftables iproute2 libfaketime busybox-static)
 # These dependencies are needed only to install packages, so the image omits them.
 unused='^(coreutils|debconf|debianutils|dpkg|libdb5.3|openssl|perl.*|readline-common|tar)$'
 
 mkdir -p "$root"/{etc/ssl/certs,home,proc,run,sys,dev,usr/{bin,sbin,lib,lib64},var/lib/dpkg/status.d}
-mkdir -m 1777 "$root/tmp"
+mkdir -m 1777 "$root/tmp" "$root/var/tmp"
 for folder in bin sbin lib lib64; do ln -s "usr/$folder" "$root/$folder"; done
 
 work=$(mktemp -d)

@@ -3,8 +3,6 @@
 A check returns a description of what is missing, or None. A check attempts the real operation whenever it can do so
 without side effects, because an installed package proves nothing about the kernel or the permissions. Results are
 cached for the life of the process.
-
-In messages.
 """
 
 from __future__ import annotations
@@ -19,6 +17,7 @@ from typing import Final
 
 from raftchaos.common.network.kubernetes import SERVICE_ACCOUNT
 from raftchaos.common.subprocesses import spawn
+from raftchaos.faults.network import netns
 
 CHECK_TIMEOUT_SECONDS: Final = 5.0
 _CAPABILITY_BITS: Final = {"CAP_KILL": 5, "CAP_NET_ADMIN": 12, "CAP_SYS_ADMIN": 21}
@@ -107,7 +106,10 @@ def _try_in_new_netns(*command: str) -> str | None:
     """
     if not (has_capability("CAP_SYS_ADMIN") and has_capability("CAP_NET_ADMIN")):
         return _program_check(command[0])()
-    return try_command("unshare", "--net", *command)
+    try:
+        return netns.call_in_empty_namespace(lambda: try_command(*command))
+    except netns.CommandError as error:
+        return str(error)
 
 
 def _check_netem() -> str | None:
