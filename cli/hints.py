@@ -96,6 +96,8 @@ async def _corrections(client: Client, view: TaskView, initial_errors: Awaitable
     """Return what the user should correct if the task was inconclusive."""
     category = view.reason_category if view.verdict == Verdict.INCONCLUSIVE else None
     if category is ReasonCategory.NO_EVIDENCE:
+        if any(reason.code == "targetLost" for reason in view.reasons[:1]):
+            return ["a fault ends with its target: set `retarget: replacements` to move it to a new process or pod"]
         coverages = (coverage for step in view.steps for run in step.runs for coverage in run.coverage)
         if any(coverage.could_not_be_affected for coverage in coverages):
             return []  # The verdict already says what escaped the fault.

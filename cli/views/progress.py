@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Protocol
 from raftchaos.cli.views.output import can_redraw, colorize, escape, raw_stream
 from raftchaos.cli.views.task import current_activity, runs_of
 from raftchaos.common.runs import RunStatus
-from raftchaos.experiments.results.explanations import explain_run_reason, status_label
+from raftchaos.experiments.results.explanations import explain_run, status_label
 from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES
 
 if TYPE_CHECKING:
@@ -74,9 +74,12 @@ class LineDisplay:
         for step, run in runs_of(view):
             if run.status in (RunStatus.PLANNED, RunStatus.GRANTED):  # The service is not affected yet.
                 continue
-            reason = f" ({explain_run_reason(run.reason)})" if run.reason else ""
+            explanation = explain_run(run)
+            reason = f" ({explanation})" if explanation else ""
             step_label = f"step {step.index + 1}/{view.step_count} {step.name}"
-            self._print_if_changed(run.id, run.status, f"{step_label}: {run.node} {run.status}{reason}")
+            self._print_if_changed(
+                run.id, run.status + run.target_loss_cause, f"{step_label}: {run.node} {run.status}{reason}"
+            )
         if has_ended:  # The runs ended before the task, so they are printed first.
             self._print_if_changed("task", view.status, f"task {view.id}: {status_label(view)}")
 

@@ -14,7 +14,12 @@ from typing import TYPE_CHECKING
 from raftchaos.cli.views.output import colorize, escape, format_age, table
 from raftchaos.cli.views.reverts import unconfirmed_exit_code, unconfirmed_parts
 from raftchaos.common.text import format_names
-from raftchaos.experiments.results.explanations import explain_run_reason, explain_task, explain_verdict, status_label
+from raftchaos.experiments.results.explanations import (
+    explain_run,
+    explain_task,
+    explain_verdict,
+    status_label,
+)
 from raftchaos.experiments.results.unconfirmed import summarize_reverts
 from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES, InterruptReason, TaskStatus, Verdict, exit_code
 from raftchaos.proxy.results.coverage import Coverage
@@ -110,7 +115,7 @@ def task_parts(view: TaskView, report: TaskReport | None = None, *, verbose: boo
     numeric_columns = ["iteration", "attempt", "seconds", "affected", "not matched", "could not be affected"]
     has_iterations = any(run.iteration > 1 for _, run in runs_of(view))
     has_retries = any(run.attempt > 1 for _, run in runs_of(view))
-    has_reasons = any(run.reason for _, run in runs_of(view))
+    has_reasons = any(explain_run(run) for _, run in runs_of(view))
     coverages = [coverage for _, run in runs_of(view) for coverage in _coverages(run)]
     has_unmatched = any(coverage.not_matched for coverage in coverages)
     has_misses = any(coverage.could_not_be_affected for coverage in coverages)
@@ -142,7 +147,7 @@ def task_parts(view: TaskView, report: TaskReport | None = None, *, verbose: boo
             *([_format_per_fault(coverage.not_matched for coverage in _coverages(run))] if has_unmatched else []),
             *([_format_per_fault(coverage.missed_count for coverage in _coverages(run))] if has_misses else []),
             *([escape(format_counters(run))] if verbose else []),
-            *([escape(explain_run_reason(run.reason))] if has_reasons else []),
+            *([escape(explain_run(run))] if has_reasons else []),
         )
     parts: list[RenderableType] = [
         heading,
@@ -329,7 +334,7 @@ def format_active_seconds(run: RunView, planned_seconds: float) -> str:
         return "-"
     if run.has_ended_without_revert:
         return "unknown"
-    seconds = max(0, run.ended_ms - run.active_ms) / 1000
+    seconds = max(0, run.faults_ended_ms - run.active_ms) / 1000
     was_reported_late = planned_seconds > 0 and seconds - LATE_REPORT_SECONDS > planned_seconds
     is_upper_bound = run.reason == InterruptReason.RESTART or was_reported_late
     return f"{'≤ ' if is_upper_bound else ''}{seconds:.1f}"

@@ -313,9 +313,10 @@ spec:
     ),
     _Section(
         "retarget",
-        "A fault ends with its process or pod. With `retarget: replacements` it continues on the replacement for "
-        "the remaining time: a restarted process, or another pod with the same labels. Later steps also select "
-        "their pods again. One-shot faults, such as a kill, are not repeated.",
+        "A fault ends with its process, container or pod. The experiment then cannot pass, but an outage that follows "
+        "still fails it. With `retarget: replacements` the fault continues on the replacement for the time that "
+        "remained at the loss: a restarted process or container, or another pod with the same labels. Later steps "
+        "also select their pods again. One-shot faults, such as a kill, are not repeated.",
         None,
         """\
 apiVersion: raftchaos.io/v1

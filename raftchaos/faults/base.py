@@ -32,7 +32,16 @@ from raftchaos.proxy.control.interface import ProxyControl
 
 P = TypeVar("P", bound=Parameters)
 
-EndedInjections = Mapping[tuple[str, str], str]
+
+@dataclass(frozen=True, slots=True)
+class TargetGone:
+    """The reason why an injection has ended if its target no longer exists."""
+
+    cause: str
+    """What happened to the target, such as "the process 4711 has exited"."""
+
+
+EndedInjections = Mapping[tuple[str, str], str | TargetGone]
 """The reason why each injection ended without being reverted, keyed by `(key, target)`. See `Fault` for both terms."""
 
 
@@ -236,8 +245,11 @@ class Fault(Protocol):
     async def ended_early(self) -> EndedInjections:
         """Return the injections that ended before their run did, each with the reason.
 
-        This is called every half second while an injection is active, so it must be cheap. The run fails with the given
-        reason. The fault is not injected again, because an administrator may have ended it on purpose.
+        This is called every half second while an injection is active, so it must be cheap.
+
+        Every fault whose target can disappear must report that as `TargetGone`, also between the beats of a pulse. The
+        run then goes on, but the verdict counts only the time before the loss. For any other reason, the run fails. The
+        fault is not injected again, because an administrator may have ended it on purpose.
         """
         ...
 

@@ -312,9 +312,16 @@ MUTANTS = (
     ),
     Mutant(
         "a fault without effect cannot pass",
-        "experiments.evaluation.verdict:missing_evidence",
+        "experiments.evaluation.verdict:_first_weak_fault",
         "effect_count",
         "unit/cluster/state_machine",
+    ),
+    Mutant(
+        "a fault that lost its target cannot pass",
+        "experiments.evaluation.exposure:first_unreplaced_target",
+        "",
+        "verdicts/test_vanishing_targets.py",
+        "return None",
     ),
     # ---- faults
     Mutant(

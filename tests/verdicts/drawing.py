@@ -32,6 +32,7 @@ from tests.verdicts.situations import (
 
 PHASES = (BEFORE, DURING, AFTER)
 _SPECIAL_CASE_SHARE = 0.1
+_VANISHING_TARGET_SHARE = 0.08
 
 
 def generate_situation(seed: int, leader_killed: str = "") -> Situation:
@@ -86,6 +87,7 @@ def generate_situation(seed: int, leader_killed: str = "") -> Situation:
         situation = replace(situation, steps=steps)
     situation = _mix_steps(Random(f"steps of {seed}"), situation)
     situation = _draw_special_case(Random(f"variant of {seed}"), situation)
+    situation = _let_target_vanish(Random(f"target of {seed}"), situation)
     if leader_killed:
         killed = Disruption(KILLED, situation.leader, leader_killed, pick([1, 4]), pick([0, 3, 15]))
         return replace(situation, disruption=killed)
@@ -190,6 +192,22 @@ def _draw_special_case(rng: Random, situation: Situation) -> Situation:
             ),
         ]
     )
+
+
+def _let_target_vanish(rng: Random, situation: Situation) -> Situation:
+    """Occasionally let the target of a step disappear, as a pod does in a rollout. It may get a replacement."""
+    index = rng.randrange(len(situation.steps))
+    step = situation.steps[index]
+    if rng.random() >= _VANISHING_TARGET_SHARE or step.kills or step.search:
+        return situation
+    pick = rng.choice
+    may_retarget = situation.mode != "peerToPeer"
+    vanishing_step = replace(
+        step,
+        vanishes=pick([1, 2, step.seconds // 2, step.seconds - 2]),
+        replaced=pick([0, 0, 1, 4, 20]) if may_retarget else 0,
+    )
+    return replace(situation, steps=(*situation.steps[:index], vanishing_step, *situation.steps[index + 1 :]))
 
 
 def _random_probe(rng: Random) -> Probe:

@@ -23,7 +23,7 @@ class Tick(NamedTuple):
     state: str
     """The state of the service."""
     active: frozenset[StepKey]
-    """The steps whose faults were active, excluding those between two pulses."""
+    """The steps whose faults were active, excluding those between two pulses and those without a target."""
     only_other_faults: bool
     """Whether only another experiment's faults can have hurt the service."""
     other_fault_active: bool
@@ -31,7 +31,7 @@ class Tick(NamedTuple):
     sequential_node: str = ""
     """The node that has the faults in sequential mode."""
     running: frozenset[StepKey] = frozenset()
-    """The steps that had begun and not ended, including those between two pulses."""
+    """The steps that had begun and not ended, including those between two pulses and those without a target."""
     refuses_writes: bool = False
     """Whether the service refused writes."""
 
@@ -52,6 +52,8 @@ class Truth:
     """The time for which a step was active, by step and node."""
     cut: dict[StepKey, list[Tick]] = field(default_factory=dict)
     """The ticks that would have followed in each step that was ended early."""
+    target_lost_ms: dict[tuple[StepKey, str], int] = field(default_factory=dict)
+    """The time at which the target of a step disappeared, by step and node."""
     stage_values: dict[int, float] = field(default_factory=dict)
     """The strength of each stage of a bisection, by step index."""
     breaker_opened: bool = False

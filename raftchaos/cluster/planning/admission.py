@@ -42,7 +42,7 @@ _TASK_ID_PATTERN = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 
 # Upper bounds on the size of each part of a snapshot. The small numbers that are added to the lengths of names, here
 # and in the functions below, allow for the overhead of the encoding.
-_RUN_BYTES: Final = 320
+_RUN_BYTES: Final = 440
 """The size of a run, without its effects and without the names of the proxies or other resources that it affects."""
 _OVERHEAD_BYTES = 512
 """The size of the keys, numbers and statuses in the record of a task or schedule."""

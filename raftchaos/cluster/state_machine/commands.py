@@ -39,12 +39,13 @@ from raftchaos.experiments.state.probe_counts import CountsDuringFaults
 from raftchaos.experiments.state.resolved import HookAt, ResolvedOrchestration
 from raftchaos.experiments.state.runs import Survival
 from raftchaos.experiments.state.schedules import EpochMs, Freeze, Schedule
+from raftchaos.faults.results.target_loss import TargetLoss
 from raftchaos.faults.spec.resolved import Pod
 from raftchaos.probes.results.probe_failures import ProbeFailure
 from raftchaos.probes.results.response_shapes import TaskBaselines
 from raftchaos.proxy.results.scan_obstacles import ScanObstacle
 
-VERSION = 15
+VERSION = 16
 """The format version of commands; see `raftchaos.common.records.formats` for when to raise it."""
 FIRST_RELEASE = "0.1.0"
 """The first release of raftchaos. Every release supports the commands of this one."""
@@ -321,11 +322,15 @@ class StartRun(Command, frozen=True):
 
 
 class RunActive(Command, frozen=True):
-    """Report that the faults of a run are active, after its `StartRun` was granted."""
+    """Report that the faults of a run are active, after its `StartRun` was granted.
+
+    The node repeats the report whenever `target_loss` changes.
+    """
 
     run: str
     node: str
     incarnation: Count
+    target_loss: TargetLoss | None = None
 
 
 class RunFinished(Command, frozen=True):
@@ -338,6 +343,7 @@ class RunFinished(Command, frozen=True):
     reason: str = ""
     effects: list[dict[str, Integer]] = field(default_factory=list)
     """For each fault of the step, named counters that measure the fault's effect."""
+    target_loss: TargetLoss | None = None
 
 
 class DismissFault(Command, frozen=True):

@@ -34,6 +34,7 @@ from raftchaos.experiments.state.progress import Progress
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.experiments.state.runs import ANY_NODE, Effect, Run
 from raftchaos.experiments.state.statuses import CoordinationMode, TaskStatus, Verdict
+from raftchaos.faults.results.target_loss import TargetLoss
 from raftchaos.proxy.catalog import SCAN
 from raftchaos.proxy.results.effects import AFFECTED_COUNTER, AWAY_MS_COUNTER
 
@@ -101,6 +102,7 @@ class FinishedRun(Record, frozen=True, array_like=True):
     active_ms: Count
     ended_ms: Count
     effects: tuple[Effect, ...]
+    target_loss: TargetLoss | None = None
 
 
 class FinishedTask(Record, frozen=True, omit_defaults=True):
@@ -171,6 +173,7 @@ class FinishedTask(Record, frozen=True, omit_defaults=True):
             ended_ms=run.ended_ms,
             reason=run.reason,
             effects=run.effects,
+            target_loss=run.target_loss,
         )
 
 
@@ -323,6 +326,7 @@ def _summarize_run(run: Run) -> FinishedRun:
         active_ms=run.active_ms,
         ended_ms=run.ended_ms,
         effects=run.effects,
+        target_loss=run.target_loss,
     )
 
 

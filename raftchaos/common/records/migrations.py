@@ -63,13 +63,31 @@ def _recording_from_1(recording: dict[str, Any]) -> dict[str, Any]:
     return {**recording, "version": 2, "names": {**recording["names"], "proxy": []}}
 
 
+# ---- The changes of release 0.3.0, which adds reasons, and fields that have defaults
+
+
+def _command_from_15(command: list[Any]) -> list[Any]:
+    _version, *content = command
+    return [16, *content]
+
+
+def _snapshot_from_15(snapshot: list[Any]) -> list[Any]:
+    magic, _version, *content = snapshot
+    return [magic, 16, *content]
+
+
 MIGRATIONS: Final[dict[tuple[str, int], Migration]] = {
     ("backup", 14): _unchanged,
+    ("backup", 15): _unchanged,
     ("commands", 14): lambda data: _rewrite(data, _command_from_14),
+    ("commands", 15): lambda data: _rewrite(data, _command_from_15),
     ("data-directory", 13): _unchanged,
+    ("data-directory", 14): _unchanged,
     ("recording", 1): lambda data: _rewrite(data, _recording_from_1),
     ("snapshot", 14): lambda data: _rewrite(data, _snapshot_from_14),
+    ("snapshot", 15): lambda data: _rewrite(data, _snapshot_from_15),
     ("task-report", 15): lambda data: _rewrite(data, _task_report_from_15),
+    ("task-report", 16): _unchanged,
 }
 """The migrations, by the name of the format and the version that they read. The oldest are those of release 0.1.0."""
 

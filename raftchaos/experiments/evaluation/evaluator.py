@@ -35,7 +35,7 @@ from raftchaos.experiments.evaluation.causes.confounders import (
     was_active_between,
 )
 from raftchaos.experiments.evaluation.causes.overload import HostLoadHistory, explain_slowness, find_slowness
-from raftchaos.experiments.evaluation.exposure import exposures, summarize_faults
+from raftchaos.experiments.evaluation.exposure import exposures, first_unreplaced_target, summarize_faults
 from raftchaos.experiments.evaluation.probe_series import ProbeSeries
 from raftchaos.experiments.evaluation.reach import ReachAnalysis, ReachResult
 from raftchaos.experiments.evaluation.recovery import (
@@ -77,6 +77,7 @@ from raftchaos.experiments.reasons.steady_state import (
     PeriodicOutage,
     PulseWindow,
     StepNeverActive,
+    TargetLost,
 )
 from raftchaos.experiments.state.evaluation import BreachLocation, Evaluation, StoredAssertionResult, StoredProbeSummary
 from raftchaos.experiments.state.execution import ExecutionState
@@ -316,8 +317,10 @@ class SteadyStateEvaluator(Evaluator):
 
     def _inconclusive_reason(
         self, task: Task, fault_window: FaultWindow, evidence: WindowEvidence
-    ) -> DuringFaults | None:
+    ) -> DuringFaults | TargetLost | None:
         """Return why the service is not certain to have survived a window that has ended, or None if it is."""
+        if lost_target := first_unreplaced_target(task, fault_window.runs):
+            return lost_target
         if kubelet_probes_hit := find_kubelet_probes_hit(task, fault_window.runs):
             return DuringFaults(exposures(task, fault_window.runs, self._now_ms), kubelet_probes_hit)
         for observation, pulse_view in evidence.inconclusive_reasons():

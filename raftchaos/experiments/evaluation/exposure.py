@@ -27,7 +27,9 @@ from raftchaos.experiments.reasons.steady_state import (
     NotCheckedDuringFaults,
     PodFaultExposure,
     ProxyFaultExposure,
+    TargetLost,
 )
+from raftchaos.experiments.state import run_reasons
 from raftchaos.experiments.state.evaluation import StoredProbeSummary
 from raftchaos.experiments.state.runs import Run
 from raftchaos.experiments.state.tasks import Task
@@ -98,6 +100,28 @@ def summarize_faults(
     )
 
 
+def first_lost_target(task: Task, runs: Iterable[Run]) -> TargetLost | None:
+    """Return the loss of a target in the first of these runs that had one, or None."""
+    for run in runs:
+        if run.target_loss is not None:
+            step = task.orchestration.steps[run.id.step]
+            # A run that continues a step lasts only for the rest of it.
+            earlier_ms = round(1000 * (step.duration_seconds - run.duration_seconds))
+            return TargetLost(
+                step=step.name,
+                node=run.node,
+                cause=run.target_loss.cause,
+                after_ms=earlier_ms + run.target_loss.after_ms,
+                planned_ms=round(1000 * step.duration_seconds),
+            )
+    return None
+
+
+def first_unreplaced_target(task: Task, runs: Iterable[Run]) -> TargetLost | None:
+    """Return the first loss of a target after which no further run made up for the missing time, or None."""
+    return first_lost_target(task, (run for run in runs if run.reason not in run_reasons.RESUMABLE))
+
+
 def errors_outside_faults(probe_summaries: Iterable[StoredProbeSummary]) -> ErrorsOutsideFaults | None:
     """Return `counts_since_first_fault` of the probe with the most errors between and after the faults.
 
@@ -153,7 +177,7 @@ def _duration_ms(steps: Sequence[ResolvedStep], runs: Iterable[Run], now_ms: int
     if not any(step.runs_full_duration for step in steps):
         return None
     intervals = merge_intervals(
-        (run.active_ms, run.ended_ms or max(now_ms, run.active_ms)) for run in runs if run.active_ms
+        (run.active_ms, run.faults_ended_ms or max(now_ms, run.active_ms)) for run in runs if run.active_ms
     )
     # A pulse switches a fault on and off repeatedly. Only the time in which the fault is on is counted.
     pulse = common_pulse(steps[0]) if len(steps) == 1 else None

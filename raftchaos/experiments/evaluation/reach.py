@@ -153,7 +153,7 @@ def _injected_faults(task: Task, active_runs: Sequence[Run], nodes: Mapping[str,
 
 
 def _active_time(runs: Iterable[Run]) -> tuple[Interval, ...]:
-    return merge_intervals((run.active_ms, run.ended_ms) for run in runs)
+    return merge_intervals((run.active_ms, run.faults_ended_ms) for run in runs)
 
 
 def _sources_of(orchestration: ResolvedOrchestration) -> dict[int, _SourceInfo]:

@@ -25,9 +25,9 @@ def response_times(
     Args:
         requests: The start time and the latency of each request, both in milliseconds.
         runs: The runs that injected the faults. Each run's faults were
-            active from the timestamp `active_ms` until the timestamp `ended_ms`.
+            active from the timestamp `active_ms` until the timestamp `faults_ended_ms`.
     """
-    intervals = merge_intervals((run.active_ms, run.ended_ms) for run in runs if run.active_ms and run.ended_ms)
+    intervals = merge_intervals((run.active_ms, run.faults_ended_ms) for run in runs if run.active_ms and run.ended_ms)
     latencies_by_phase: tuple[list[int], ...] = [], [], []
     for at_ms, latency_ms in requests:
         phase = _phase_at(at_ms, intervals)

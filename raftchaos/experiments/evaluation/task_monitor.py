@@ -145,6 +145,8 @@ class WindowEvidence:
 
     A window with pulsing faults is also evaluated in variants called *pulse views*. If all faults pulse together, the
     only view includes the time between the pulses. Otherwise, each view covers only the pulses of one fault.
+
+    If a target was lost, the window is also evaluated with its aftermath, which can only count against the service.
     """
 
     def __init__(self, monitor: TaskMonitor, window: FaultWindow, now_ms: int) -> None:
@@ -159,6 +161,10 @@ class WindowEvidence:
             for series in self._probe_series
             for objective in series.objectives_in(view)
         }
+        self._aftermath_objectives: list[Objective] = []
+        for series in self._probe_series:
+            if with_aftermath := window.with_aftermath(int(1000 * series.probe.max_outage_seconds)):
+                self._aftermath_objectives += series.replay(with_aftermath)
         self._view_window = PulseWindow.BETWEEN_PULSES if window.pulse else PulseWindow.WITHIN_PULSES
         self._outage_continues = any(
             objective.stats.current_outage(now_ms).measurements for objective in self._objectives
@@ -178,6 +184,9 @@ class WindowEvidence:
                 breach = objective.blocked_probe_breach(window)
             if breach:
                 yield objective, breach, self._view_window if objective in self._views else None
+        for objective in self._aftermath_objectives:
+            if breach := objective.breach(self._now_ms, has_ended=window.has_ended):
+                yield objective, breach, None
 
     def inconclusive_reasons(self) -> Iterator[tuple[Observation, PulseWindow | None]]:
         """Yield each reason why the service is not certain to have survived the window. The window must have ended."""
@@ -191,14 +200,21 @@ class WindowEvidence:
                 view_ms = min(window_ms, view.active_duration_ms(window.end_ms))
                 if reason := objective.inconclusive_reason(self._now_ms, view_ms, is_one_shot=False):
                     yield reason, self._view_window
+        for objective in self._aftermath_objectives:
+            if reason := objective.possible_outage_breach(self._now_ms, is_one_shot=False):
+                yield reason, None
         if window.is_one_shot:
-            # Also evaluate, as a window of its own, the time during which the target of the one-shot fault was down.
-            for series in self._probe_series:
-                for objective in series.replay(window.until_targets_returned):
-                    if window_ms < objective.tolerated_outage_ms:
-                        continue
-                    if reason := objective.inconclusive_reason(window.end_ms, window_ms, is_one_shot=True):
-                        yield reason, None
+            yield from self._reasons_while_targets_were_down(window_ms)
+
+    def _reasons_while_targets_were_down(self, window_ms: int) -> Iterator[tuple[Observation, None]]:
+        """Evaluate, as a window of its own, the time during which the target of a one-shot fault was down."""
+        window = self._window
+        for series in self._probe_series:
+            for objective in series.replay(window.until_targets_returned):
+                if window_ms < objective.tolerated_outage_ms:
+                    continue
+                if reason := objective.inconclusive_reason(window.end_ms, window_ms, is_one_shot=True):
+                    yield reason, None
 
     def awaits_responses(self, task: Task, *, is_inconclusive: bool) -> bool:
         """Return whether responses that may change the outcome can still arrive."""

@@ -15,7 +15,12 @@ from typing import Final, NamedTuple
 from raftchaos.common.runs import RunStatus
 from raftchaos.common.schema.reason import NameSample
 from raftchaos.experiments.evaluation import bisection
-from raftchaos.experiments.evaluation.exposure import affected_pods, errors_outside_faults
+from raftchaos.experiments.evaluation.exposure import (
+    affected_pods,
+    errors_outside_faults,
+    first_lost_target,
+    first_unreplaced_target,
+)
 from raftchaos.experiments.evaluation.fault_coverage import shortfall
 from raftchaos.experiments.reasons import scan
 from raftchaos.experiments.reasons.execution import (
@@ -35,6 +40,7 @@ from raftchaos.experiments.reasons.execution import (
     TargetPartlyMissed,
 )
 from raftchaos.experiments.reasons.explanation import AnyReason, Explanation
+from raftchaos.experiments.reasons.steady_state import TargetLost
 from raftchaos.experiments.state import run_reasons
 from raftchaos.experiments.state.evaluation import Evaluation
 from raftchaos.experiments.state.progress import FAILING_STATES, Progress, SlotState, may_have_happened, slot_of
@@ -42,6 +48,7 @@ from raftchaos.experiments.state.resolved import AssertionKind
 from raftchaos.experiments.state.runs import ANY_NODE, Run
 from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus, Verdict
 from raftchaos.experiments.state.tasks import Task
+from raftchaos.faults.spec.resolved import ResolvedStep
 from raftchaos.probes.spec.resolved import ProbePhase
 from raftchaos.proxy.results.coverage import CAUSES_WITH_SOURCES
 from raftchaos.proxy.results.effects import AFFECTED_COUNTER
@@ -72,8 +79,16 @@ def conclude(progress: Progress, evaluation: Evaluation) -> Conclusion:
     """Return the conclusion of a task, once all its runs have ended and the leader has evaluated its service.
 
     The verdict is *failed* if the service broke in any fault window, *passed* if it survived all of them, and otherwise
-    *inconclusive*.
+    *inconclusive*. Whatever the verdict is, its explanation mentions if a fault has lost its target.
     """
+    conclusion = _conclude(progress, evaluation)
+    if any(isinstance(reason, TargetLost) for reason in conclusion.explanation.reasons):
+        return conclusion
+    lost_target = first_lost_target(progress.task, progress.runs)
+    return conclusion._replace(explanation=conclusion.explanation.extended(lost_target))
+
+
+def _conclude(progress: Progress, evaluation: Evaluation) -> Conclusion:
     for run in progress.runs:
         if run.status is RunStatus.REVERT_FAILED:
             return Conclusion(TaskStatus.REVERT_FAILED, Verdict.FAILED, Explanation.of(None, not_reverted(run)))
@@ -248,11 +263,11 @@ def effect_count(runs: list[Run], fault_index: int) -> int:
     return sum(run.effects[fault_index].get(AFFECTED_COUNTER, 0) for run in runs if fault_index < len(run.effects))
 
 
-def missing_evidence(progress: Progress) -> MissingEvidence | None:
+def missing_evidence(progress: Progress) -> MissingEvidence | TargetLost | None:
     """Return the first reason why the faults did not really test the service, or None if they did.
 
-    A task cannot pass if a step did not take place on some node, or if a fault had no effect, was too weak, or missed a
-    part of its target.
+    A task cannot pass if a step did not take place on some node, or if a fault had no effect, was too weak, missed a
+    part of its target, or ended early with its target.
     """
     steps = progress.task.orchestration.steps
     if progress.runs and all(run.reason == run_reasons.CONDITION_FALSE for run in progress.runs):
@@ -267,27 +282,38 @@ def missing_evidence(progress: Progress) -> MissingEvidence | None:
             last_run = next((run for run in reversed(runs) if slot_of(progress.task, run.id) == slot), None)
             if state in (SlotState.SKIPPED, SlotState.FAILED) and last_run is not None:
                 return StepIncomplete(step_name, last_run.node, state is SlotState.FAILED, last_run.reason)
+        # A service that broke in a stage of a bisection needed no more time to show it.
+        unbroken_runs = [run for run in runs if run.reason != run_reasons.STAGE_BROKE_SERVICE]
+        if lost_target := first_unreplaced_target(progress.task, unbroken_runs):
+            return lost_target
         if not steps[index].runs_full_duration and (
             cut_reason := next((run.reason for run in runs if run.reason in _CUT_SHORT_REASONS), "")
         ):
             return StepCutShort(step_name, cut_reason)
-        for fault_index, fault in enumerate(steps[index].faults):
-            for run in runs:
-                if len(run.effects) > fault_index and (deficit := shortfall(fault.type, run.effects[fault_index])):
-                    pods = affected_pods(steps[index], [run.node])
-                    return FaultFellShort(
-                        fault=fault.type,
-                        step=step_name,
-                        node=run.node,
-                        shortfall=deficit,
-                        sources=_miss_sources(run, deficit),
-                        pods=pods,
-                    )
-            if effect_count(runs, fault_index) <= 0:
-                run_reason = next((run.reason for run in runs if run.status in _SELF_ENDED_STATUSES and run.reason), "")
-                return FaultAffectedNothing(
-                    fault.type, step_name, "" if run_reason == run_reasons.STAGE_BROKE_SERVICE else run_reason
+        if weak_fault := _first_weak_fault(steps[index], runs):
+            return weak_fault
+    return None
+
+
+def _first_weak_fault(step: ResolvedStep, runs: list[Run]) -> FaultFellShort | FaultAffectedNothing | None:
+    """Return the first fault of a step that had no effect, was too weak, or missed a part of its target, or None."""
+    for fault_index, fault in enumerate(step.faults):
+        for run in runs:
+            if len(run.effects) > fault_index and (deficit := shortfall(fault.type, run.effects[fault_index])):
+                pods = affected_pods(step, [run.node])
+                return FaultFellShort(
+                    fault=fault.type,
+                    step=step.name,
+                    node=run.node,
+                    shortfall=deficit,
+                    sources=_miss_sources(run, deficit),
+                    pods=pods,
                 )
+        if effect_count(runs, fault_index) <= 0:
+            run_reason = next((run.reason for run in runs if run.status in _SELF_ENDED_STATUSES and run.reason), "")
+            return FaultAffectedNothing(
+                fault.type, step.name, "" if run_reason == run_reasons.STAGE_BROKE_SERVICE else run_reason
+            )
     return None
 
 

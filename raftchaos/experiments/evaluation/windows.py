@@ -5,6 +5,9 @@ may have several runs, and a fault may *pulse*, that is, switch on and off repea
 killing a process, is over at once, but its effects last. The window of such a fault therefore stays open until it has
 been evaluated.
 
+A fault also ends if its target, such as a pod, disappears. Later responses do not show that the service survives the
+fault. But the fault may have killed its target, so an outage in the *aftermath* of the loss still counts.
+
 All times are in milliseconds on the clock of the replicated log. `MAX_INT64`, the largest timestamp, stands for an open
 end.
 """
@@ -38,6 +41,8 @@ _REVERT_MARGIN_MS: Final = 250
 """The margin before the recorded end of a fault, within which the fault may already have been reverted."""
 _MIN_SEPARATE_PULSE_MS: Final = 2_000
 """The shortest pulse that gets its own interval. A shorter one might not contain a whole second of traffic."""
+_AFTERMATH_MS: Final = 10_000
+"""How soon after the loss of a run's last target an outage must begin in order to be attributed to the faults."""
 
 
 class StepScope(NamedTuple):
@@ -108,6 +113,29 @@ class FaultWindow(NamedTuple):
             is_one_shot=False,
             intervals=merge_intervals((run.active_ms, run.ended_ms) for run in self.runs if run.active_ms),
         )
+
+    def with_aftermath(self, tolerated_outage_ms: int) -> FaultWindow | None:
+        """Return a copy that includes the time after targets were lost, or None if none was.
+
+        After the loss of a run's last target, the copy lasts just long enough to show that an outage in the aftermath
+        exceeds `tolerated_outage_ms`.
+        """
+        aftermaths: list[Interval] = []
+        for run in self.runs:
+            if run.target_loss is None or not run.active_ms:
+                continue
+            if run.reason == early_end_reasons.TARGET_REPLACED:
+                next_starts_ms = (other.active_ms for other in self.runs if other.active_ms >= run.ended_ms)
+                until_ms = min(next_starts_ms, default=MAX_INT64)
+            else:
+                until_ms = _run_end_ms(run)
+            if run.target_loss.last_after_ms is not None:
+                last_lost_ms = run.active_ms + run.target_loss.last_after_ms
+                until_ms = min(until_ms, last_lost_ms + _AFTERMATH_MS + tolerated_outage_ms)
+            aftermaths.append((run.active_ms, until_ms))
+        if not aftermaths:
+            return None
+        return self._replace(intervals=merge_intervals([*self.intervals, *aftermaths]), pulse=None, pulses=())
 
     @property
     def pulse_views(self) -> list[FaultWindow]:
@@ -188,7 +216,7 @@ def parallel_steps_windows(task: Task, runs: Iterable[Run]) -> list[FaultWindow]
     counts_requests = any(assertion.kind is AssertionKind.MIN_SUCCESS_RATE for assertion in experiment.assertions)
     if not steps_overlap and (evaluates_steps or not counts_requests):
         return []
-    intervals = merge_intervals((run.active_ms, run.ended_ms or MAX_INT64) for run in runs if run.active_ms)
+    intervals = merge_intervals((run.active_ms, run.faults_ended_ms or MAX_INT64) for run in runs if run.active_ms)
     return [FaultWindow(TaskScope.ANY_STEP, (), has_ended=False, is_one_shot=False, intervals=intervals)]
 
 
@@ -212,9 +240,7 @@ def unevaluated_windows(progress: Progress) -> list[FaultWindow]:
         iteration_progress = progress.for_iteration(iteration)
         states = iteration_progress.states(index).values() if node is None else [iteration_progress.state(index, node)]
         is_one_shot = not step.runs_full_duration
-        intervals = merge_intervals(
-            (run.active_ms, _fault_end_ms(run, runs, is_one_shot)) for run in runs if run.active_ms
-        )
+        intervals = merge_intervals((run.active_ms, _fault_end_ms(run, is_one_shot)) for run in runs if run.active_ms)
         pulses = {pulse_timing_ms(pulse): pulse for fault in step.faults if (pulse := fault.common.pulse)}
         has_ended = UNSETTLED_STATES.isdisjoint(states)
         windows.append(
@@ -255,7 +281,7 @@ def active_intervals_of(task: Task, runs: Iterable[Run]) -> tuple[Interval, ...]
         if not run.active_ms:
             continue
         pulse = common_pulse(task.orchestration.steps[run.id.step])
-        active_until_ms = run.ended_ms or run.active_ms
+        active_until_ms = run.faults_ended_ms or run.active_ms
         delay_ms, pulse_ms, gap_ms = pulse_timing_ms(pulse) if pulse else (0, 0, 0)
         first_ms = run.active_ms + delay_ms
         if pulse_ms >= _MIN_SEPARATE_PULSE_MS and first_ms < active_until_ms:
@@ -266,13 +292,15 @@ def active_intervals_of(task: Task, runs: Iterable[Run]) -> tuple[Interval, ...]
     return merge_intervals(intervals)
 
 
-def _fault_end_ms(run: Run, runs: Iterable[Run], is_one_shot: bool) -> int:
+def _fault_end_ms(run: Run, is_one_shot: bool) -> int:
     """Return the time at which the fault of a run stops affecting the service."""
-    if run.reason == early_end_reasons.TARGET_REPLACED:
-        # The target was restarted or replaced. The fault counts as active until the next run starts on the new target.
-        return min((other.active_ms for other in runs if other.active_ms >= run.ended_ms), default=MAX_INT64)
     if is_one_shot:
         return MAX_INT64
+    return min(_run_end_ms(run), run.faults_ended_ms or MAX_INT64)
+
+
+def _run_end_ms(run: Run) -> int:
+    """Return the time at which a run's faults were reverted, or will be."""
     # The log records the end of a run slightly after the fault was reverted.
     planned_end_ms = run.active_ms + int(1000 * run.duration_seconds)
-    return min(planned_end_ms, run.ended_ms) if run.ended_ms else planned_end_ms
+    return min(planned_end_ms, run.ended_ms or MAX_INT64)

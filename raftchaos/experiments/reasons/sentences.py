@@ -198,6 +198,9 @@ def _steady_state(reason: steady_state.SteadyStateReason, plain: bool) -> str:
             return f"{faults}, {_PULSE_WINDOWS[window]}{describe(observation)}"
         case steady_state.StepNeverActive(step, run_reason):
             return f"the step {_quoted(step)} did not run: {_run_reason(run_reason, plain)}"
+        case steady_state.TargetLost(step, node, cause, after_ms, planned_ms):
+            duration = f"{_seconds(after_ms)} of {_seconds(planned_ms)}"
+            return f"the step {_quoted(step)} lost a target on {node} after {duration}: {cause}"
         case steady_state.FaultsStillActive():
             return "the task's faults are active"
         case steady_state.Confounded(finding, interference):

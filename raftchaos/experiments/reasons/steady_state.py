@@ -152,6 +152,19 @@ class StepNeverActive(BaseReason, frozen=True):
     """The reason why the step ended on its node, such as `nodeFailed`."""
 
 
+class TargetLost(BaseReason, frozen=True):
+    """A target of a step, such as a process or a pod, disappeared, and its fault ended with it."""
+
+    step: str
+    node: str
+    cause: str
+    """The node's description of the loss."""
+    after_ms: int
+    """The time for which the step had been active."""
+    planned_ms: int
+    """The duration of the step."""
+
+
 class FaultsStillActive(BaseReason, frozen=True):
     """The health of the service is not assessed while faults are active."""
 
@@ -309,6 +322,7 @@ SteadyStateReason = (
     | Confounder
     | DuringFaults
     | StepNeverActive
+    | TargetLost
     | FaultsStillActive
     | FaultSummary
     | RecoveryFinding

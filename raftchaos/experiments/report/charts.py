@@ -217,14 +217,14 @@ def _fault_lanes(report: TaskReport, axis: TimeAxis) -> Iterator[Markup]:
         runs_by_period: dict[tuple[int, int], list[RunView]] = {}
         for run in step.runs:
             if run.active_ms:
-                runs_by_period.setdefault((run.active_ms // 1000, run.ended_ms // 1000), []).append(run)
+                runs_by_period.setdefault((run.active_ms // 1000, run.faults_ended_ms // 1000), []).append(run)
         if not runs_by_period:
             continue
         fault_types = ", ".join(fault.type for fault in step.faults)
         bars = []
         for period_runs in runs_by_period.values():
             start_ms = min(run.active_ms for run in period_runs)
-            end_ms = max(run.ended_ms for run in period_runs)
+            end_ms = max(run.faults_ended_ms for run in period_runs)
             places = format_names(step.pods or [run.node for run in period_runs])
             is_end_unknown = any(run.has_ended_without_revert for run in period_runs)
             duration = UNKNOWN_TIME if is_end_unknown else format_duration((end_ms - start_ms) / 1000)
@@ -265,9 +265,9 @@ def _fault_shading(report: TaskReport, axis: TimeAxis) -> Markup:
         if periods:
             last_begin_ms, last_end_ms = periods[-1]
             if run.active_ms <= last_end_ms:  # Overlapping periods are merged.
-                periods[-1] = (last_begin_ms, max(last_end_ms, run.ended_ms))
+                periods[-1] = (last_begin_ms, max(last_end_ms, run.faults_ended_ms))
                 continue
-        periods.append((run.active_ms, run.ended_ms))
+        periods.append((run.active_ms, run.faults_ended_ms))
     return join(*(_bar(axis, begin_ms, end_ms, "shade") for begin_ms, end_ms in periods))
 
 

@@ -22,7 +22,7 @@ from raftchaos.experiments.report.html_page import (
     with_code_spans,
 )
 from raftchaos.experiments.report.markup import Markup, tag
-from raftchaos.experiments.results.explanations import explain_run_reason
+from raftchaos.experiments.results.explanations import explain_run
 from raftchaos.experiments.results.report import ProbeState, ReportedProbe, TaskReport
 from raftchaos.experiments.state.statuses import Verdict
 
@@ -223,7 +223,7 @@ def _runs_section(report: TaskReport) -> Markup:
             run.status,
             report_text.format_active_time(run),
             report_text.format_effects(run),
-            explain_run_reason(run.reason),
+            explain_run(run),
         ]
         for step, run in runs
     ]

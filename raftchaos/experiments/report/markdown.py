@@ -9,7 +9,7 @@ from typing import Final
 from raftchaos.experiments.report import tables
 from raftchaos.experiments.report import text as report_text
 from raftchaos.experiments.report.advice import advice_for
-from raftchaos.experiments.results.explanations import explain_run_reason
+from raftchaos.experiments.results.explanations import explain_run
 from raftchaos.experiments.results.report import TaskReport
 
 _SPECIAL_CHARACTERS: Final = re.compile(r"([\\`*_{}\[\]<>#|~&])")
@@ -49,7 +49,7 @@ def _lines(report: TaskReport) -> Iterator[str]:
             run.status,
             report_text.format_active_time(run),
             report_text.format_effects(run),
-            explain_run_reason(run.reason),
+            explain_run(run),
         ]
         for step, run in runs
     ]

@@ -193,7 +193,7 @@ def target_label(name: str) -> str:
 
 def active_seconds(run: RunView) -> float:
     """Return the number of seconds for which the faults of a run were active."""
-    return max(0, run.ended_ms - run.active_ms) / 1000 if run.active_ms and run.ended_ms else 0.0
+    return max(0, run.faults_ended_ms - run.active_ms) / 1000 if run.active_ms and run.ended_ms else 0.0
 
 
 def format_active_time(run: RunView) -> str:

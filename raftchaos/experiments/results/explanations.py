@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.experiments.results.tasks import TaskRow
+from raftchaos.experiments.results.tasks import RunView, TaskRow
 from raftchaos.experiments.state.statuses import (
     NODE_DRAINED,
     NODE_REMOVED,
@@ -60,6 +60,12 @@ def status_label(task: TaskRow) -> str:
 def explain_run_reason(run_reason: str) -> str:
     """Translate a run's keyword into plain words. Any other text, such as an error message, is returned as is."""
     return _RUN_REASON_TEXTS.get(run_reason, run_reason)
+
+
+def explain_run(run: RunView) -> str:
+    """Return in plain words what happened to a run's targets, and why the run waits or has ended. It may be empty."""
+    loss = f"lost a target: {run.target_loss_cause}" if run.target_loss_cause else ""
+    return "; ".join(filter(None, (loss, explain_run_reason(run.reason))))
 
 
 def explain_task(task: TaskRow) -> str:

@@ -161,9 +161,18 @@ class RunView(ApiObject, frozen=True):
     effects: tuple[Effect, ...]
     """The effect of each fault of the step. The list is empty until the run has ended."""
     message: str = ""
-    """`reason` in plain words."""
+    """`reason` and the loss of a target in plain words."""
     coverage: tuple[Coverage, ...] = ()
     """For each of `effects`, what the fault affected, what it did not match, and what it could not affect."""
+    target_lost_ms: int = 0
+    """The time at which a target, such as a pod, disappeared and its fault ended with it, or 0 if none did."""
+    target_loss_cause: str = ""
+    """What happened to that target."""
+
+    @property
+    def faults_ended_ms(self) -> int:
+        """The time from which the faults were no longer active on all targets, or 0 if they still are."""
+        return self.target_lost_ms or self.ended_ms
 
     @property
     def has_ended_without_revert(self) -> bool:

@@ -326,10 +326,10 @@ def may_have_happened(step: ResolvedStep, run: Run) -> bool:
 
 
 def seconds_left(run: Run) -> float:
-    """Return the remaining duration of an interrupted run."""
+    """Return the remaining duration of an interrupted run. The time since it lost a target also remains."""
     if not run.active_ms:
         return run.duration_seconds
-    return run.duration_seconds - max(run.ended_ms - run.active_ms, 0) / 1000
+    return run.duration_seconds - max(run.faults_ended_ms - run.active_ms, 0) / 1000
 
 
 def next_duration(attempts: Sequence[Run], full_duration: float) -> float:

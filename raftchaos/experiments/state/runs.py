@@ -11,8 +11,9 @@ from __future__ import annotations
 
 from enum import StrEnum
 
-from raftchaos.common.records.record import Count, Finite, Integer, Record
+from raftchaos.common.records.record import MAX_INT64, Count, Finite, Integer, Record
 from raftchaos.common.runs import RunId, RunStatus
+from raftchaos.faults.results.target_loss import TargetLoss
 
 ANY_NODE = "*"
 """The placeholder for the node of a run that has not been granted yet and that any eligible node may claim.
@@ -79,6 +80,16 @@ class Run(Record, frozen=True, array_like=True):
     """The counters of each of the step's faults, in order. Empty until the run has ended."""
     survival: Survival | None = None
     """Whether the service survived the step on all nodes together. None until the step has been evaluated."""
+    target_loss: TargetLoss | None = None
+    """The loss of a target, such as a pod, or None if the run has kept all its targets."""
+
+    @property
+    def faults_ended_ms(self) -> int:
+        """The time from which the faults were no longer active on all targets, or 0 if they still are."""
+        if self.target_loss is None:
+            return self.ended_ms
+        lost_ms = self.active_ms + self.target_loss.after_ms
+        return min(lost_ms, self.ended_ms or MAX_INT64)
 
     @property
     def live(self) -> bool:

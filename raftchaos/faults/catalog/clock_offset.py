@@ -22,7 +22,7 @@ class ClockOffsetParameters(FaultParameters):
     command: Annotated[
         Command,
         "File name of an executable in the peer's --plugins folder, followed by its arguments. The command runs "
-        "without a shell and is stopped when the fault ends.",
+        "without a shell and is stopped when the fault ends. If it exits earlier, the fault ends with it.",
     ]
     offset_seconds: Annotated[
         float,

@@ -30,7 +30,7 @@ from raftchaos.common.errors import InjectionFailed, NotFound, Refused
 from raftchaos.common.network.address import HTTPS_PREFIX, format_address, parse_service
 from raftchaos.common.network.redirect import PROXY_SOCKET_MARK
 from raftchaos.common.system.threads import run_blocking
-from raftchaos.faults.base import Host
+from raftchaos.faults.base import EndedInjections, Host, TargetGone
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.kubernetes import outbound_redirect
 from raftchaos.faults.kubernetes.outbound_redirect import OutboundCalls
@@ -68,8 +68,8 @@ class _RedirectRule:
 
     This is 0 until the rule is installed, and is reset to 0 when its removal begins.
     """
-    ended_early: bool = False
-    """Whether the rule disappeared while its fault was active."""
+    end_reason: str | TargetGone | None = None
+    """The reason why the rule disappeared while its fault was active, or None if it did not."""
 
 
 class PodRedirector:
@@ -337,9 +337,11 @@ class PodRedirector:
             if rule.expires_at and remaining_seconds > 0 and ruleset.needs_renewal(rule.expires_at, lease_end):
                 renewal = partial(nftables.renew, self._table, [str(rule.undo_step["name"])], remaining_seconds)
                 try:
-                    with contextlib.suppress(NamespaceGoneError):  # A pod that has exited needs no rule.
-                        expired_rules = await run_blocking(network_netns.call_in, rule.netns, renewal)
-                        rule.ended_early = bool(expired_rules) and rule.expires_at > 0
+                    expired_rules = await run_blocking(network_netns.call_in, rule.netns, renewal)
+                    if expired_rules and rule.expires_at:
+                        rule.end_reason = _RULES_LOST_REASON
+                except NamespaceGoneError as error:
+                    rule.end_reason = TargetGone(str(error))
                 except CommandError as error:
                     problem = str(error)
                     continue
@@ -348,9 +350,9 @@ class PodRedirector:
         if problem is not None:
             raise InjectionFailed(f"cannot extend the lease of the nftables rules: {problem}")
 
-    def ended_early(self) -> dict[tuple[str, str], str]:
-        """Return the injections whose rules have disappeared, each with the reason."""
-        return {injection_id: _RULES_LOST_REASON for injection_id, rule in self._rules.items() if rule.ended_early}
+    def ended_early(self) -> EndedInjections:
+        """Return the injections whose rules or pod have disappeared, each with the reason."""
+        return {injection_id: rule.end_reason for injection_id, rule in self._rules.items() if rule.end_reason}
 
     def forget(self, key: str, target: str) -> None:
         """Discard the state of an injection."""

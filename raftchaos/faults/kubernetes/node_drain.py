@@ -90,7 +90,7 @@ class NodeDrain(Cordon[NodeDrainParameters]):
         self._next_eviction_at = 0.0
 
     async def ended_early(self) -> EndedInjections:
-        """Evict the remaining pods if an attempt is due, and return no injections, since a drain never ends early.
+        """Evict the remaining pods if an attempt is due, and return the injections whose node is no longer cordoned.
 
         The evictions happen here because this method is called periodically while the fault is active.
         """

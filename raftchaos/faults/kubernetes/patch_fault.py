@@ -9,6 +9,7 @@ The counter `affected` is the number of resources that the fault changed.
 
 from __future__ import annotations
 
+import time
 from abc import abstractmethod
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -18,8 +19,8 @@ from raftchaos.common.errors import ApiServerFailed, InjectionFailed, NotFound
 from raftchaos.common.hints import InspectWith
 from raftchaos.common.network.kubernetes import HTTP_NOT_FOUND, JSON_PATCH, Json, Kubernetes, in_cluster_url
 from raftchaos.common.schema.fault_type import FaultType, Parameters
-from raftchaos.common.system.threads import run_blocking
-from raftchaos.faults.base import CatalogFault, Host, NodeContext
+from raftchaos.common.system.threads import DedicatedThread, run_blocking
+from raftchaos.faults.base import CatalogFault, EndedInjections, Host, NodeContext, TargetGone
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.kubernetes import remote_journal
 from raftchaos.faults.runtime.target_cache import TargetCache
@@ -31,6 +32,7 @@ ValuesByPointer = Mapping[str, Any]
 """The values of a resource's fields by JSON pointer. None stands for an absent field."""
 
 NOT_ON_KUBERNETES_NODE: Final = "this peer does not run on a Kubernetes node (apply deploy/kubernetes/nodes)"
+_CHECK_INTERVAL_SECONDS: Final = 1.0  # Limits the rate of requests to Kubernetes.
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,6 +68,10 @@ class PatchFault(CatalogFault[P], Generic[P]):
         super().__init__(catalog, parameters, host)
         self._resolved: TargetCache[ResourceChange] = TargetCache()
         self._injections: dict[tuple[str, str], tuple[ResourceChange, UndoStep]] = {}
+        self._applied_patches: dict[tuple[str, str], list[Json]] = {}
+        """The patch of each active injection. Each call of `inject` creates a new list."""
+        self._check_thread = DedicatedThread(f"the check of the fault {catalog.type}")
+        self._next_check_at = 0.0
 
     @abstractmethod
     def plan_changes(
@@ -116,13 +122,36 @@ class PatchFault(CatalogFault[P], Generic[P]):
             await run_blocking(Kubernetes(in_cluster_url()).request, "PATCH", change.path, patch, JSON_PATCH)
         except ApiServerFailed as error:
             raise InjectionFailed(f"{target} cannot be patched: {error}") from None
+        self._applied_patches[key, target] = patch
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
         """Execute the undo step in the same way as the reaper."""
         if (key, target) not in self._injections:
             return {"affected": 0}
+        self._applied_patches.pop((key, target), None)
         _, step = self._injections[key, target]
         return {"affected": 0, **await run_blocking(remote_journal.revert, step)}
+
+    async def ended_early(self) -> EndedInjections:
+        """Return the injections whose resource was deleted, or no longer has the patched values.
+
+        Raises:
+            ApiServerFailed: If a resource cannot be read.
+        """
+        if self._check_thread.busy or time.monotonic() < self._next_check_at:
+            return {}
+        self._next_check_at = time.monotonic() + _CHECK_INTERVAL_SECONDS
+        server = Kubernetes(in_cluster_url())
+        ended = {}
+        for (key, target), patch in list(self._applied_patches.items()):
+            if self._applied_patches.get((key, target)) is not patch:
+                continue
+            _, step = self._injections[key, target]
+            is_patched = await self._check_thread.run(remote_journal.read_remaining_patch, server, step)
+            # The fault may have been reverted during the request, and even injected again.
+            if not is_patched and self._applied_patches.get((key, target)) is patch:
+                ended[key, target] = TargetGone(f"{target} was deleted, or changed by another program")
+        return ended
 
     async def observe(self) -> list[tuple[str, str]] | None:
         """Return the injections whose resources still have the patched values."""

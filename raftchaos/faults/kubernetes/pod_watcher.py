@@ -1,5 +1,7 @@
 """Measures how long pods are not ready, and how often their containers restart, while they have faults.
 
+It also notices when one of these pods is deleted.
+
 The data comes from polling the Kubernetes API. Polling is best effort: it never delays a fault, and a failed request is
 skipped.
 """
@@ -8,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -58,6 +60,8 @@ class PodWatcher:
     """Watches the pods of all runs on this node."""
 
     clock: Clock
+    on_pod_deleted: Callable[[str, Pod], None]
+    """Called with a run's ID and one of its pods at each poll that finds the pod deleted or terminating."""
     _runs: dict[str, list[_PodHistory]] = field(default_factory=dict)
 
     def begin(self, run: str, injections: Sequence[Injection], pods: Sequence[Pod]) -> None:
@@ -84,21 +88,29 @@ class PodWatcher:
         thread = DedicatedThread("the pod status check")
         while await has_injections.wait():
             await asyncio.sleep(_POLL_SECONDS)
-            for history in [pod_history for histories in self._runs.values() for pod_history in histories]:
+            watched = [(run, history) for run, histories in self._runs.items() for history in histories]
+            for run, history in watched:
                 try:
                     health = await thread.run(fetch_pod_health, history.pod)
                 except (RaftchaosError, OSError) as error:
                     log.debug("cannot read the status of the pod %s: %s", history.pod, error)
+                    continue
+                if health is None:
+                    self.on_pod_deleted(run, history.pod)
                 else:
                     history.update(health, self.clock.boot())
 
 
-def fetch_pod_health(pod: Pod) -> PodHealth:
-    """Fetch the health of a pod. A deleted pod is not ready. Raises `ApiServerFailed`."""
+def fetch_pod_health(pod: Pod) -> PodHealth | None:
+    """Fetch the health of a pod, or return None if it is deleted or terminating. Raises `ApiServerFailed`."""
     try:
         resource = Kubernetes(in_cluster_url()).get(f"/api/v1/namespaces/{pod.namespace}/pods/{pod.name}")
     except ApiServerFailed as error:
-        if error.status != HTTP_NOT_FOUND:
-            raise
-        return False, 0
-    return is_pod_ready(resource) and resource["metadata"]["uid"] == pod.uid, count_restarts(resource)
+        # An API server that is starting up also returns 404, but without the name.
+        if error.status == HTTP_NOT_FOUND and error.resource_name == pod.name:
+            return None
+        raise
+    metadata = resource["metadata"]
+    if metadata["uid"] != pod.uid or metadata.get("deletionTimestamp"):
+        return None
+    return is_pod_ready(resource), count_restarts(resource)

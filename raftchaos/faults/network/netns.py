@@ -189,7 +189,8 @@ def open_namespace(namespace: NetNamespace) -> int:
         if os.fstat(fd).st_ino == namespace.inode:
             return fd
         os.close(fd)
-    raise NamespaceGoneError(f"the network namespace {namespace.path} is gone")
+    name = f"of the pod {namespace.pod}" if namespace.pod else namespace.path
+    raise NamespaceGoneError(f"the network namespace {name} is gone")
 
 
 def _namespace_paths() -> Iterator[str]:

@@ -14,9 +14,10 @@ packets.
 from __future__ import annotations
 
 import os
+import socket
 import time
 from abc import abstractmethod
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Generic, TypeVar
@@ -24,7 +25,7 @@ from typing import Generic, TypeVar
 from raftchaos.common.errors import InjectionFailed, NotFound, Refused, RevertFailed
 from raftchaos.common.schema.fault_type import FaultType
 from raftchaos.common.system.threads import Batcher, run_blocking
-from raftchaos.faults.base import CatalogFault, EndedInjections, Host, NodeContext, check_discovered_target
+from raftchaos.faults.base import CatalogFault, EndedInjections, Host, NodeContext, TargetGone, check_discovered_target
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.network import (
     host_resolver,
@@ -70,6 +71,8 @@ class NetworkInjection:
     """The prefix of the names of the injection's nftables objects."""
     steps: list[UndoStep]
     """The undo steps, in the order in which the injection makes its changes. They are executed in reverse."""
+    original_location: TargetLocation
+    """The location as it was resolved. Unlike `location`, it does not lead to a namespace that only this peer holds."""
     may_be_active: bool = False
     """Whether the rules may exist in the kernel."""
     is_installed: bool = False
@@ -175,7 +178,7 @@ class NftFault(CatalogFault[P], Generic[P]):
         if location is None:
             raise NotFound(f"the target {target} has not been resolved")
         injection = self._injections[key, target] = NetworkInjection(
-            location, ruleset.injection_name(self.type, key, target), []
+            location, ruleset.injection_name(self.type, key, target), [], location
         )
         injection.steps = self.build_undo_steps(injection)
         return list(injection.steps)
@@ -298,21 +301,27 @@ class NftFault(CatalogFault[P], Generic[P]):
                     injection.expires_at = lease_end
                     if name in expired_names and injection.is_installed:
                         injection.lost_reason = "its nftables rules have expired or were deleted"
-            except NamespaceGoneError as error:
-                for injection in injections.values():
-                    injection.lost_reason = str(error)
+            except NamespaceGoneError:
+                continue  # `ended_early` reports it.
             except CommandError as error:
                 error_message = str(error)
         if error_message:
             raise InjectionFailed(f"cannot extend the lease of the nftables rules: {error_message}")
 
     async def ended_early(self) -> EndedInjections:
-        """Return the reason for each injection that has ended unexpectedly, for example because its rules are gone."""
-        return {
+        """Return the injections whose namespace, interface or rules are gone."""
+        injections = dict(self._injections)
+        ended: dict[tuple[str, str], str | TargetGone] = {
             key_and_target: injection.lost_reason
-            for key_and_target, injection in self._injections.items()
+            for key_and_target, injection in injections.items()
             if injection.lost_reason
         }
+        locations = {injection.original_location for injection in injections.values()}
+        gone_by_location = await run_blocking(_find_gone_locations, locations)
+        for key_and_target, injection in injections.items():
+            if gone := gone_by_location.get(injection.original_location):
+                ended[key_and_target] = gone
+        return ended
 
     async def effects(self, key: str, target: str) -> dict[str, int]:
         """Return the current values of the injection's counters."""
@@ -360,6 +369,25 @@ class NftFault(CatalogFault[P], Generic[P]):
         if injection.host_watcher is not None:
             await injection.host_watcher.stop()
             injection.host_watcher = None
+
+
+def _find_gone_locations(locations: Iterable[TargetLocation]) -> dict[TargetLocation, TargetGone]:
+    """Return the locations whose namespace or interface no longer exists. The call blocks."""
+    gone = {}
+    for location in locations:
+        try:
+            indexes = {name: index for index, name in netns.call_in(location.namespace, socket.if_nameindex)}
+        except NamespaceGoneError as error:
+            gone[location] = TargetGone(str(error))
+            continue
+        except CommandError:  # The namespace exists, but cannot be inspected now.
+            continue
+        current_index = indexes.get(location.interface)
+        # A new interface with the same name lacks the qdisc, whereas rules match it by that name.
+        was_replaced = location.interface_index not in (0, current_index)
+        if location.interface and (current_index is None or was_replaced):
+            gone[location] = TargetGone(f"the interface {location.interface} was deleted or renamed")
+    return gone
 
 
 def _pin_namespace(injection: NetworkInjection) -> None:

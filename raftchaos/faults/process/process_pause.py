@@ -15,11 +15,11 @@ from dataclasses import dataclass
 from typing import Final
 
 from raftchaos.common.errors import InjectionFailed, Refused
-from raftchaos.faults.base import CatalogFault, EndedInjections, Host, NodeContext
+from raftchaos.faults.base import CatalogFault, EndedInjections, Host, NodeContext, TargetGone
 from raftchaos.faults.catalog.process_pause import FAULT, ProcessPauseParameters
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.process import selector, undo
-from raftchaos.faults.process.procfs import ProcessHandle, read_process
+from raftchaos.faults.process.procfs import ProcessHandle, read_process, read_running_process
 
 _STOP_TIMEOUT_SECONDS: Final = 0.5
 """How long to wait for a process to stop. Its threads must first finish any work in the kernel."""
@@ -112,18 +112,15 @@ class ProcessPause(CatalogFault[ProcessPauseParameters]):
         return {"affected": 0} if pause is None else self._current_effect(pause)
 
     async def ended_early(self) -> EndedInjections:
-        """Return the injections that ended because another program resumed the process.
-
-        An injection is not included if its process has exited.
-        """
-        return {
-            key_and_target: "the process was resumed by another program"
-            for key_and_target, pause in self._pauses.items()
-            if pause.stopped_at
-            and (proc := read_process(pause.pid)) is not None
-            and proc.start_ticks == pause.start_ticks
-            and not (proc.is_stopped or proc.has_exited)
-        }
+        """Return the injections whose process has exited, or was resumed by another program."""
+        ended: dict[tuple[str, str], str | TargetGone] = {}
+        for key_and_target, pause in self._pauses.items():
+            proc = read_running_process(pause.pid, pause.start_ticks)
+            if proc is None:
+                ended[key_and_target] = TargetGone(f"the process {pause.pid} has exited")
+            elif pause.stopped_at and not proc.is_stopped:
+                ended[key_and_target] = "the process was resumed by another program"
+        return ended
 
     async def forget(self, key: str, target: str) -> None:
         """Discard the state of an injection."""

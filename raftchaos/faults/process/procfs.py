@@ -84,11 +84,18 @@ class ProcessStatus:
 
     def is_still_running(self) -> bool:
         """Read /proc again, and return whether this same process is still running."""
-        current = read_process(self.pid)
-        return current is not None and not current.has_exited and current.start_ticks == self.start_ticks
+        return read_running_process(self.pid, self.start_ticks) is not None
 
     def __str__(self) -> str:
         return f"{self.pid} ({self.name})"
+
+
+def read_running_process(pid: int, start_ticks: int) -> ProcessStatus | None:
+    """Return the process with this PID and start time, or None if it has exited."""
+    process = read_process(pid)
+    if process is None or process.has_exited or process.start_ticks != start_ticks:
+        return None
+    return process
 
 
 def read_process(pid: int) -> ProcessStatus | None:

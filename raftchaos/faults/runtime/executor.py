@@ -29,7 +29,6 @@ from typing import Final, Protocol
 from raftchaos.common import limits
 from raftchaos.common.errors import ApiServerFailed, Conflict, InjectionFailed, NotFound, RaftchaosError, Refused
 from raftchaos.common.system.clock import Clock
-from raftchaos.common.system.threads import run_blocking
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Fault, Host
 from raftchaos.faults.journal.async_store import AsyncUndoJournal
@@ -38,6 +37,7 @@ from raftchaos.faults.kubernetes.authorization import build_authorizer
 from raftchaos.faults.kubernetes.pod_watcher import PodWatcher
 from raftchaos.faults.results import early_end_reasons
 from raftchaos.faults.results.observed_faults import ObservedFault
+from raftchaos.faults.results.target_loss import TargetLoss
 from raftchaos.faults.runtime import counters
 from raftchaos.faults.runtime.drift import take_inventory
 from raftchaos.faults.runtime.error_guard import build_supported_faults, wrap_unexpected_errors
@@ -54,7 +54,7 @@ from raftchaos.faults.runtime.injection import (
     total_effects,
 )
 from raftchaos.faults.runtime.interface import RevertResult
-from raftchaos.faults.runtime.monitor import ReplacementMonitor, find_ended_faults, track_targets, wait_for_recovery
+from raftchaos.faults.runtime.monitor import FaultMonitor, wait_for_recovery
 from raftchaos.faults.runtime.pulse import beats
 from raftchaos.faults.runtime.targets import DecodedFault, TargetResolver
 from raftchaos.faults.spec.registry import FAULTS
@@ -124,15 +124,17 @@ class FaultExecutor:
         self._injections: dict[str, tuple[Injection, ...]] = {}
         self._effects: dict[str, Effects] = {}
         self._forgotten_runs: set[str] = set()
-        self._replacements = ReplacementMonitor(self.resolve, self._report_early_end)
-        self._pod_watcher = PodWatcher(clock)
+        self._monitor = FaultMonitor(
+            clock, resolve=self.resolve, end_run=self._report_early_end, on_loss=lambda: self.on_run_state_changed()
+        )
+        self._pod_watcher = PodWatcher(clock, self._monitor.on_pod_deleted)
         self._run_tasks: dict[str, list[asyncio.Task[None]]] = {}
         self._early_ends: dict[str, str] = {}
         self._task_group: asyncio.TaskGroup | None = None
         self._lease_renewed = asyncio.Event()
         self._has_injections = asyncio.Event()  # The monitors sleep while this is clear.
         self.on_run_state_changed: Callable[[], None] = lambda: None
-        """Called when a run has ended early, or another process has written to the undo journal."""
+        """Called when a run has ended early or lost a target, or another process has written to the undo journal."""
         self._journal.on_change = lambda: self.on_run_state_changed()
 
     # ---- queries
@@ -196,6 +198,10 @@ class FaultExecutor:
         """Return the runs that ended early, each with the reason."""
         return self._early_ends
 
+    def target_losses(self) -> Mapping[str, TargetLoss]:
+        """Return the runs that have lost a target, each with the loss."""
+        return self._monitor.losses
+
     def unfinished_runs(self) -> frozenset[str]:
         """Return the runs whose undo record is open."""
         return frozenset(self._journal.contents.unfinished)
@@ -207,7 +213,7 @@ class FaultExecutor:
         async with asyncio.TaskGroup() as group:
             self._task_group = group
             group.create_task(self._watch_faults())
-            group.create_task(self._replacements.watch(self._has_injections))
+            group.create_task(self._monitor.watch_replacements(self._has_injections))
             group.create_task(self._pod_watcher.watch(self._has_injections))
             while True:
                 await self._lease_renewed.wait()
@@ -245,14 +251,12 @@ class FaultExecutor:
                 log.warning("could not renew the fault %s: %s", fault.type, str(error) or "it took too long")
 
     async def _watch_faults(self) -> None:
-        """Report faults that ended before their run did, so that the agent ends the run."""
+        """Report faults that ended before their run did, so that the agent ends the run or reports its loss."""
         while await self._has_injections.wait():
             await asyncio.sleep(limits.FAULT_MONITOR_INTERVAL)
             if not self._injections:
                 self._has_injections.clear()
-            for run, problem in (await find_ended_faults(self._injections)).items():
-                if not await self._replacements.awaits_replacement_pod(run):
-                    self._report_early_end(run, problem)
+            await self._monitor.check(self._injections)
 
     def _report_early_end(self, run: str, problem: str) -> None:
         if run not in self._early_ends:
@@ -275,12 +279,6 @@ class FaultExecutor:
         """Write the undo record of a run and inject its faults. See `RunExecutor.start`."""
         epoch = self._journal.epoch
         injections = await self._plan_injections(run, step, targets, seed)
-        # With `step.retarget`, the run moves on to the replacement when a targeted process or pod exits.
-        tracked_targets = (
-            await run_blocking(track_targets, run, step, injections, step.pods_on(self._node))
-            if step.retarget
-            else None
-        )
         try:
             async with self._journal.locked():
                 self._check_may_inject(epoch)
@@ -303,8 +301,7 @@ class FaultExecutor:
         if problem:
             await self.revert(run)
             raise InjectionFailed(problem)
-        if tracked_targets is not None:
-            self._replacements.runs[run] = tracked_targets
+        self._monitor.begin(run, step, injections, step.pods_on(self._node))
         self._pod_watcher.begin(run, injections, step.pods_on(self._node))
         self._start_run_tasks(run, injections, permit)
 
@@ -419,6 +416,8 @@ class FaultExecutor:
 
         Returns a description of the failure, or None.
         """
+        if injection.has_lost_target:
+            return None
         try:
             if injection.permission_check is not None:
                 await injection.permission_check(injection.target, injection.parameters)
@@ -454,7 +453,7 @@ class FaultExecutor:
         injections = self._injections.get(run)
         if injections is None:
             return self._revert_result_from_journal(run)
-        self._replacements.runs.pop(run, None)
+        self._monitor.end(run)
         await self._cancel_run_tasks(run)
         problem = await revert_all(injections)
         for fault_type in {injection.fault.type for injection in injections if injection.maybe_active}:
@@ -483,6 +482,7 @@ class FaultExecutor:
         """Discard the state of a run. This is called after the cluster has recorded that the run has ended."""
         self._effects.pop(run, None)
         self._early_ends.pop(run, None)
+        self._monitor.losses.pop(run, None)
         for injection in self._injections.pop(run, ()):
             # This fails if the child process that held the fault's state has exited, but then nothing is left to
             # discard.

@@ -57,6 +57,8 @@ class Injection:
     """Whether the fault may be active. For a one-shot fault, this is true until `revert` collects its counters."""
     confirmed_active: bool = False
     """Whether the injection has succeeded and no revert has begun."""
+    has_lost_target: bool = False
+    """Whether the target has disappeared."""
     past_effect: dict[str, int] = field(default_factory=lambda: {"affected": 0})
     """The effect counters up to the most recent revert."""
     permission_check: PermissionCheck | None = None

@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
+from raftchaos.faults.results.target_loss import TargetLoss
 from raftchaos.faults.spec.resolved import ResolvedStep
 
 
@@ -99,6 +100,10 @@ class RunExecutor(Protocol):
         not failures. With `early_end_reasons.TARGET_REPLACED`, the run continues on a new target. With
         `early_end_reasons.TARGET_RECOVERED`, the run is complete.
         """
+        ...
+
+    def target_losses(self) -> Mapping[str, TargetLoss]:
+        """Return the runs that have lost a target, each with the loss. A run stays listed until it is forgotten."""
         ...
 
     def one_shot_outcomes(self) -> dict[str, bool]:

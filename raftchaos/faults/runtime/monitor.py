@@ -1,32 +1,36 @@
-"""Monitors active runs for events that end a run early.
+"""Monitors active runs for events that end a fault early.
 
 A *one-shot* fault, such as killing a process, happens once and cannot be reverted.
 
 There are three such events:
 
 - A fault ends without being reverted, for example because its load-generating process is killed or its firewall rules
-  are deleted. The run then fails (`find_ended_faults`).
-- A target exits and is replaced. The run ends, and is started again on the new target (`ReplacementMonitor`).
+  are deleted. The run then fails.
+- A target, such as a process or a pod, disappears. The run records the loss and goes on, since the fault may have
+  killed the target, and what happens next is a result of the experiment. With `retarget`, the run ends once there is a
+  replacement, and is started again on that.
 - The targets that a one-shot fault terminated are serving again, which completes the run (`wait_for_recovery`).
+
+`FaultMonitor` detects the first two.
 """
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import Final, NamedTuple
+from dataclasses import dataclass, field
+from typing import Final
 
 from raftchaos.common import limits
-from raftchaos.common.errors import NotFound, RaftchaosError, Refused
+from raftchaos.common.errors import RaftchaosError, Refused
 from raftchaos.common.runs import RunId
 from raftchaos.common.system.clock import Clock
 from raftchaos.common.system.threads import run_blocking
-from raftchaos.faults.base import EndedInjections, Fault
+from raftchaos.faults.base import EndedInjections, Fault, TargetGone
 from raftchaos.faults.process import pods
-from raftchaos.faults.process.procfs import ProcessStatus, oldest_pid, read_process
 from raftchaos.faults.results import early_end_reasons
+from raftchaos.faults.results.target_loss import TargetLoss
 from raftchaos.faults.runtime.error_guard import wrap_unexpected_errors
 from raftchaos.faults.runtime.injection import Injection
 from raftchaos.faults.spec.resolved import Pod, ResolvedStep
@@ -34,7 +38,6 @@ from raftchaos.proxy.results.effects import AWAY_MS_COUNTER
 
 log = logging.getLogger(__name__)
 
-_PROCESS_TARGET_PREFIX: Final = "process:"
 _SURVIVAL_SECONDS: Final = 3.0
 """How long a target must keep serving to count as having survived. Until then, it may still be shutting down."""
 _MIN_POLL_SECONDS = 0.1
@@ -43,29 +46,141 @@ _POLL_FRACTION = 0.1
 """The poll interval is this fraction of the elapsed time, within the two bounds above."""
 
 
-async def find_ended_faults(injections_by_run: Mapping[str, Sequence[Injection]]) -> dict[str, str]:
-    """Return the runs in which a fault ended by itself, each with the reason.
+@dataclass(slots=True)
+class _MonitoredRun:
+    """An active run, with the targets that it has lost."""
 
-    A fault is skipped if querying its state fails or times out.
-    """
-    active = [
-        (run, injection)
-        for run, injections in injections_by_run.items()
-        for injection in injections
-        if injection.confirmed_active
-    ]
-    reason_by_run: dict[str, str] = {}
+    step: ResolvedStep
+    injections: Sequence[Injection]
+    pods: Sequence[Pod]
+    """The targeted pods on this node."""
+    started_at: float
+    may_retarget: bool
+    deleted_pods: set[Pod] = field(default_factory=set)
 
-    async def check_fault(fault: Fault) -> None:
+    @property
+    def has_lost_all_targets(self) -> bool:
+        """Whether no fault of the run is active any more."""
+        has_lost_all_pods = bool(self.pods) and self.deleted_pods.issuperset(self.pods)
+        return has_lost_all_pods or all(injection.has_lost_target for injection in self.injections)
+
+    def has_lost_pod(self) -> bool:
+        """Return whether a pod was deleted or has left this node. The call blocks."""
+        return bool(self.deleted_pods) or not all(map(pods.runs_on_this_node, self.pods))
+
+
+class FaultMonitor:
+    """Detects that the faults of active runs have ended by themselves, or together with their targets."""
+
+    def __init__(
+        self,
+        clock: Clock,
+        *,
+        resolve: Callable[[ResolvedStep], Awaitable[tuple[str, ...]]],
+        end_run: Callable[[str, str], None],
+        on_loss: Callable[[], None],
+    ) -> None:
+        """Create a monitor.
+
+        Args:
+            resolve: Returns the current targets of a step.
+            end_run: Called with a run's ID and a reason when the run must end on this node.
+            on_loss: Called when `losses` has changed.
+        """
+        self._clock = clock
+        self._resolve = resolve
+        self._end_run = end_run
+        self._on_loss = on_loss
+        self._runs: dict[str, _MonitoredRun] = {}
+        self.losses: dict[str, TargetLoss] = {}
+        """The runs that have lost a target. An entry outlasts `end`, so that it can be reported."""
+
+    def begin(self, run: str, step: ResolvedStep, injections: Sequence[Injection], target_pods: Sequence[Pod]) -> None:
+        """Start watching the targets of a run whose faults have just been injected."""
+        may_retarget = (
+            step.retarget
+            and not any(fault.one_shot for fault in step.faults)
+            and not any(injection.fault.ends_targets for injection in injections)
+            and RunId.parse(run).attempt <= limits.MAX_RETARGETS
+        )
+        self._runs[run] = _MonitoredRun(step, injections, target_pods, self._clock.boot(), may_retarget)
+
+    def end(self, run: str) -> None:
+        """Stop watching the targets of a run."""
+        self._runs.pop(run, None)
+
+    def on_pod_deleted(self, run: str, pod: Pod) -> None:
+        """Record that Kubernetes has given up a pod. Its processes may run on for a while, but get no new clients."""
+        if monitored := self._runs.get(run):
+            monitored.deleted_pods.add(pod)
+            self._record_loss(run, f"the pod {pod} was deleted")
+
+    async def check(self, injections_by_run: Mapping[str, Sequence[Injection]]) -> None:
+        """Ask the faults which injections have ended, and record the losses or end the runs.
+
+        A fault is skipped if querying its state fails or times out.
+        """
+        candidates = [
+            (run, injection)
+            for run, injections in injections_by_run.items()
+            for injection in injections
+            if injection.confirmed_active or run in self._runs
+        ]
+        faults_by_type = {injection.fault.type: injection.fault for _, injection in candidates}
+        await asyncio.gather(*(self._check_fault(fault, candidates) for fault in faults_by_type.values()))
+
+    async def _check_fault(self, fault: Fault, candidates: Sequence[tuple[str, Injection]]) -> None:
+        own_candidates = [(run, injection) for run, injection in candidates if injection.fault is fault]
+        changes_before = [injection.changes_ended for _, injection in own_candidates]
         ended = await _query_ended_injections(fault)
-        for run, injection in active:
-            reason = ended.get((injection.key, injection.target)) if injection.fault is fault else None
-            if reason and injection.confirmed_active:  # A revert may have begun during the query.
-                reason_by_run[run] = f"{fault.type} ended by itself during its run: {reason} ({injection.target})"
+        for (run, injection), change_count in zip(own_candidates, changes_before, strict=True):
+            reason = ended.get((injection.key, injection.target))
+            # If the fault was injected or reverted during the query, then it may only have been dormant.
+            was_active = injection.confirmed_active and injection.changes_begun == change_count
+            if isinstance(reason, TargetGone):
+                injection.has_lost_target = True
+                self._record_loss(run, reason.cause)
+            elif reason and was_active and not self._is_explained_by_loss(run, injection):
+                self._end_run(run, f"{fault.type} ended by itself during its run: {reason} ({injection.target})")
 
-    faults_by_type = {injection.fault.type: injection.fault for _, injection in active}
-    await asyncio.gather(*map(check_fault, faults_by_type.values()))
-    return reason_by_run
+    def _is_explained_by_loss(self, run: str, injection: Injection) -> bool:
+        """Return whether an injection may have ended only because its target is gone."""
+        monitored = self._runs.get(run)
+        return injection.has_lost_target or (monitored is not None and bool(monitored.deleted_pods))
+
+    def _record_loss(self, run: str, cause: str) -> None:
+        monitored = self._runs.get(run)
+        if monitored is None:  # The revert has begun.
+            return
+        elapsed_ms = int(1000 * (self._clock.boot() - monitored.started_at))
+        loss = self.losses.get(run) or TargetLoss(cause, elapsed_ms)
+        if loss.last_after_ms is None and monitored.has_lost_all_targets:
+            loss = TargetLoss(loss.cause, loss.after_ms, elapsed_ms)
+        if loss != self.losses.get(run):
+            log.info("lost a target of run=%s: %s", run, cause)
+            self.losses[run] = loss
+            self._on_loss()
+
+    async def watch_replacements(self, has_injections: asyncio.Event) -> None:
+        """Look for replacements of lost targets while `has_injections` is set, until cancelled. A poll may be slow."""
+        while await has_injections.wait():
+            await asyncio.sleep(limits.FAULT_MONITOR_INTERVAL)
+            for run, monitored in list(self._runs.items()):
+                awaits_replacement = monitored.may_retarget and run in self.losses
+                # Test `self._runs` again, because the run may have been reverted during the `await`.
+                if awaits_replacement and await self._has_replacement(monitored) and run in self._runs:
+                    self._end_run(run, early_end_reasons.TARGET_REPLACED)
+
+    async def _has_replacement(self, monitored: _MonitoredRun) -> bool:
+        """Return whether a run that has lost a target can continue on another one."""
+        if await run_blocking(monitored.has_lost_pod):
+            return True  # The cluster's leader chooses the next pod.
+        try:
+            current_targets = await self._resolve(monitored.step)
+        except RaftchaosError:  # There is no replacement yet.
+            return False
+        remaining_targets = {injection.target for injection in monitored.injections if not injection.has_lost_target}
+        return not remaining_targets.issuperset(current_targets)
 
 
 async def _query_ended_injections(fault: Fault) -> EndedInjections:
@@ -78,96 +193,6 @@ async def _query_ended_injections(fault: Fault) -> EndedInjections:
             "could not check whether the fault %s is still active: %s", fault.type, str(error) or "it took too long"
         )
         return {}
-
-
-class TrackedTargets(NamedTuple):
-    """The targets of a run that are watched, so that the run can move to their replacements when they exit."""
-
-    step: ResolvedStep
-    targets: frozenset[str]
-    pods: Sequence[Pod]
-    """The targeted pods."""
-    processes: Sequence[ProcessStatus | None]
-    """The processes whose exit means that a target has ended. An entry is None if its process had already exited."""
-
-    def any_exited(self) -> bool:
-        """Return whether any target has exited."""
-        return any(tracked is None or not tracked.is_still_running() for tracked in self.processes)
-
-    def any_pod_left_node(self) -> bool:
-        """Return whether a pod has left this node. If so, the cluster's leader chooses a replacement pod."""
-        return any(not pods.runs_on_this_node(pod) for pod in self.pods)
-
-
-def track_targets(
-    run: str, step: ResolvedStep, injections: Sequence[Injection], target_pods: Sequence[Pod]
-) -> TrackedTargets | None:
-    """Return the targets to track during a run, or None if the run must not move to replacement targets.
-
-    A run moves only if `step.retarget` is set, none of its faults terminates targets on purpose, and it has not yet
-    reached the limit on the number of moves.
-    """
-    if (
-        not step.retarget
-        or any(fault.one_shot for fault in step.faults)
-        or any(injection.fault.ends_targets for injection in injections)
-    ):
-        return None
-    if RunId.parse(run).attempt > limits.MAX_RETARGETS:
-        return None
-    targets = frozenset(injection.target for injection in injections)
-    pids = [
-        int(target.removeprefix(_PROCESS_TARGET_PREFIX))
-        for target in targets
-        if target.startswith(_PROCESS_TARGET_PREFIX)
-    ]
-    for pod in target_pods:
-        with contextlib.suppress(NotFound):
-            pids.append(oldest_pid(pods.pod_pids(pod)))
-    return TrackedTargets(step, targets, target_pods, [read_process(pid) for pid in pids])
-
-
-class ReplacementMonitor:
-    """Detects that the targets of active runs have been replaced."""
-
-    def __init__(
-        self, resolve: Callable[[ResolvedStep], Awaitable[tuple[str, ...]]], end_run: Callable[[str, str], None]
-    ) -> None:
-        """Create a monitor.
-
-        Args:
-            resolve: Returns the current targets of a step.
-            end_run: Called with a run's ID and a reason when the run must end on this node.
-        """
-        self._resolve = resolve
-        self._end_run = end_run
-        self.runs: dict[str, TrackedTargets] = {}
-
-    async def watch(self, has_injections: asyncio.Event) -> None:
-        """Poll for replaced targets while `has_injections` is set, until cancelled. A poll may be slow."""
-        while await has_injections.wait():
-            await asyncio.sleep(limits.FAULT_MONITOR_INTERVAL)
-            for run, tracked in list(self.runs.items()):
-                # Test `self.runs` again, because the run may have been reverted during the `await`.
-                if await self._was_replaced(tracked) and run in self.runs:
-                    self._end_run(run, early_end_reasons.TARGET_REPLACED)
-
-    async def awaits_replacement_pod(self, run: str) -> bool:
-        """Return whether a run's pod has exited, in which case the run moves to its replacement instead of failing."""
-        tracked = self.runs.get(run)
-        return tracked is not None and bool(tracked.pods) and await run_blocking(tracked.any_exited)
-
-    async def _was_replaced(self, tracked: TrackedTargets) -> bool:
-        """Return whether a target has exited and the run should move to its replacement."""
-        if not await run_blocking(tracked.any_exited):
-            return False
-        if await run_blocking(tracked.any_pod_left_node):
-            return True
-        try:
-            current_targets = await self._resolve(tracked.step)
-        except RaftchaosError:  # There is no replacement yet.
-            return False
-        return bool(tracked.pods) or not tracked.targets.issuperset(current_targets)
 
 
 async def wait_for_recovery(injections: Sequence[Injection], clock: Clock) -> None:

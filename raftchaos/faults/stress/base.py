@@ -27,7 +27,7 @@ from raftchaos.common.errors import InjectionFailed, NotFound, Refused
 from raftchaos.common.schema.fault_type import FaultType, Parameters
 from raftchaos.common.subprocesses import spawn
 from raftchaos.common.system.threads import run_blocking
-from raftchaos.faults.base import CatalogFault, EndedInjections, Host, NodeContext
+from raftchaos.faults.base import CatalogFault, EndedInjections, Host, NodeContext, TargetGone
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.process import pods, selector
 from raftchaos.faults.process.procfs import ProcessStatus, oldest_pid, read_process
@@ -216,20 +216,16 @@ class StressorFault(CatalogFault[P], Generic[P]):
                 _send_line(injection.process, repr(lease_end))
 
     async def ended_early(self) -> EndedInjections:
-        """Return the injections whose worker has exited or was killed, each with the reason.
-
-        An injection is omitted if the container in which its worker ran has also ended.
-        """
-        reasons = {}
-        for key_and_target, injection in self._injections.items():
-            if injection.effect is not None or injection.process is None:
-                continue
-            exit_code = injection.process.poll()
-            if exit_code is None:
-                continue
-            if injection.container_process is None or injection.container_process.is_still_running():
+        """Return the injections whose container has ended, or whose worker has exited or was killed."""
+        reasons: dict[tuple[str, str], str | TargetGone] = {}
+        for (key, target), injection in self._injections.items():
+            # Look at the worker first, because it exits after its container.
+            exit_code = None if injection.process is None else injection.process.poll()
+            if injection.container_process is not None and not injection.container_process.is_still_running():
+                reasons[key, target] = TargetGone(f"the container has exited ({target})")
+            elif exit_code is not None and injection.effect is None:
                 error = progress_file.read_progress(injection.folder).error
-                reasons[key_and_target] = error or f"the stressor process ended with exit code {exit_code}"
+                reasons[key, target] = error or f"the stressor process ended with exit code {exit_code}"
         return reasons
 
     async def effects(self, key: str, target: str) -> dict[str, int]:

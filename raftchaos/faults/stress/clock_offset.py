@@ -10,10 +10,12 @@ import os
 from typing import Any
 
 from raftchaos.common.subprocesses.plugin_files import plugin_executable
-from raftchaos.faults.base import Host, NodeContext
+from raftchaos.common.system.threads import run_blocking
+from raftchaos.faults.base import EndedInjections, Host, NodeContext, TargetGone
 from raftchaos.faults.catalog.clock_offset import FAULT, ClockOffsetParameters
 from raftchaos.faults.process.selector import make_target_name
 from raftchaos.faults.runtime import capabilities
+from raftchaos.faults.stress import process_tree, progress_file
 from raftchaos.faults.stress.base import StressorFault
 
 
@@ -47,6 +49,22 @@ class ClockOffset(StressorFault[ClockOffsetParameters]):
             "offsetSeconds": parameters.offset_seconds,
             "library": capabilities.faketime_library(),
         }
+
+    async def ended_early(self) -> EndedInjections:
+        """Return the injections whose worker has ended, or whose command has exited and left no process behind."""
+        running = [
+            (key_and_target, injection.step["token"], injection.process)
+            for key_and_target, injection in self._injections.items()
+            if injection.process is not None and progress_file.read_progress(injection.folder).is_running
+        ]
+        pids_by_token = await run_blocking(process_tree.scan_stressors)
+        ended = dict(await super().ended_early())
+        for (key, target), token, worker in running:
+            # A revert closes the worker's input before it stops the command.
+            is_reverting = worker.stdin is None or worker.stdin.closed
+            if pids_by_token.get(token) == [worker.pid] and not is_reverting:
+                ended[key, target] = TargetGone(f"the command {target.partition(':')[2]} has exited")
+        return ended
 
 
 def make(host: Host) -> ClockOffset:

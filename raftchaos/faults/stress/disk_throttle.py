@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from raftchaos.common.errors import InjectionFailed, NotFound, Refused
-from raftchaos.faults.base import CatalogFault, EndedInjections, Host, NodeContext
+from raftchaos.faults.base import CatalogFault, EndedInjections, Host, NodeContext, TargetGone
 from raftchaos.faults.catalog.disk_throttle import FAULT, DiskThrottleParameters
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.process import selector
@@ -44,6 +44,8 @@ class _Throttle:
     """The I/O counters at the time when the limits were last set."""
     latest_counters: dict[str, int]
     """The I/O counters at the latest poll."""
+    cgroup_inode: int
+    """The inode of the cgroup. A restarted unit gets a new cgroup with the same path, but without the limits."""
     limits: dict[str, int] = field(default_factory=dict)
     """The `io.max` limits that the fault has set."""
     throttled_operations: int = 0
@@ -58,6 +60,15 @@ class _Throttle:
         if cgroups.may_have_throttled(self.limits, delta):
             self.throttled_operations += delta["rios"] + delta["wios"]
         self.latest_counters = current
+
+    def has_processes(self) -> bool:
+        """Return whether the cgroup still exists, and has a process."""
+        cgroup = self.cgroup_disk.cgroup
+        try:
+            is_populated = "populated 1" in (cgroup / "cgroup.events").read_text().splitlines()
+            return is_populated and cgroup.stat().st_ino == self.cgroup_inode
+        except OSError:
+            return False
 
 
 class DiskThrottle(CatalogFault[DiskThrottleParameters]):
@@ -96,9 +107,10 @@ class DiskThrottle(CatalogFault[DiskThrottleParameters]):
                 "before": cgroups.read_io_limits(cgroup_disk.cgroup, cgroup_disk.device),
                 "passed": cgroups.read_io_stat(cgroup_disk.cgroup, cgroup_disk.device),
             }
+            inode = cgroup_disk.cgroup.stat().st_ino
         except OSError as error:
             raise NotFound(f"the limits of {cgroup_disk.cgroup} cannot be read: {error}") from None
-        self._throttles[key, target] = _Throttle(cgroup_disk, step, step["passed"], step["passed"])
+        self._throttles[key, target] = _Throttle(cgroup_disk, step, step["passed"], step["passed"], inode)
         return [step]
 
     async def inject(
@@ -147,16 +159,20 @@ class DiskThrottle(CatalogFault[DiskThrottleParameters]):
         return {**transferred, "affected": throttle.throttled_operations}
 
     async def ended_early(self) -> EndedInjections:
-        """Poll the I/O counters, and return an empty dictionary: this fault never reports that it ended early.
+        """Poll the I/O counters, and return the injections whose cgroup was removed or has no process left.
 
         The polling is done here because this method is called periodically. Throttling can be detected only from the
         amount of I/O in short intervals.
         """
-        for throttle in self._throttles.values():
-            if throttle.effect is None:
+        ended = {}
+        for key_and_target, throttle in self._throttles.items():
+            if not throttle.has_processes():
+                name = throttle.cgroup_disk.cgroup.name
+                ended[key_and_target] = TargetGone(f"the processes of the control group {name} have exited")
+            elif throttle.effect is None:
                 with contextlib.suppress(OSError):
                     throttle.poll()
-        return {}
+        return ended
 
     async def forget(self, key: str, target: str) -> None:
         """Discard the state of an injection."""

@@ -12,16 +12,17 @@ from __future__ import annotations
 import contextlib
 import os
 import resource
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
 from raftchaos.common.errors import InjectionFailed, Refused
 from raftchaos.common.system.threads import run_blocking
-from raftchaos.faults.base import EndedInjections, Host, NodeContext
+from raftchaos.faults.base import EndedInjections, Host, NodeContext, TargetGone
 from raftchaos.faults.catalog.file_descriptors import FAULT, FileDescriptorsParameters
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.process import selector
-from raftchaos.faults.process.procfs import ProcessHandle, ProcessStatus, read_process
+from raftchaos.faults.process.procfs import ProcessHandle, ProcessStatus, read_process, read_running_process
 from raftchaos.faults.stress import headroom, process_tree, undo
 from raftchaos.faults.stress.base import StressorFault
 
@@ -33,6 +34,8 @@ class _LimitInjection:
     """The state of one injection that lowers a process's limit."""
 
     step: UndoStep
+    parent_pid: int | None
+    """The parent of the process, or None if the process had already exited."""
     lowered_limit: int | None = None
     """The soft limit that was set, or None if the limit was not lowered."""
     was_exhausted: bool = False
@@ -109,7 +112,7 @@ class FileDescriptors(StressorFault[FileDescriptorsParameters]):
         else:
             soft_limit, _ = _read_file_limits(proc)
             step |= {"start": proc.start_ticks, "session": proc.session, "soft": soft_limit}
-        self._limit_injections[key, target] = _LimitInjection(step)
+        self._limit_injections[key, target] = _LimitInjection(step, None if proc is None else proc.parent)
         return [step]
 
     async def inject(
@@ -157,15 +160,13 @@ class FileDescriptors(StressorFault[FileDescriptorsParameters]):
         return await super().effects(key, target) if injection is None else self._effect(injection)
 
     async def ended_early(self) -> EndedInjections:
-        """Return the injections whose stressor has ended prematurely.
+        """Return the injections whose stressor has ended prematurely, or whose process has exited.
 
         This method is called periodically, so it also polls the processes whose limit was lowered. They may be out of
         descriptors only briefly.
         """
-        await run_blocking(
-            lambda injections: [injection.poll() for injection in injections], list(self._limit_injections.values())
-        )
-        return await super().ended_early()
+        exited = await run_blocking(_poll_processes, dict(self._limit_injections))
+        return {**await super().ended_early(), **exited}
 
     async def forget(self, key: str, target: str) -> None:
         """Discard the state of an injection."""
@@ -189,6 +190,31 @@ class FileDescriptors(StressorFault[FileDescriptorsParameters]):
         `limited` is 1 if the limit was lowered, and `affected` is 1 if the process ran out of descriptors.
         """
         return {"limited": int(limit.lowered_limit is not None), "affected": int(limit.was_exhausted)}
+
+
+def _poll_processes(injections: Mapping[tuple[str, str], _LimitInjection]) -> dict[tuple[str, str], TargetGone]:
+    """Poll the processes whose limit was lowered, and return the injections that have ended with their process."""
+    exited = {}
+    for (key, target), injection in injections.items():
+        injection.poll()
+        if not _is_limit_in_use(injections, key, injection):
+            exited[key, target] = TargetGone(f"the process {injection.step['pid']} has exited")
+    return exited
+
+
+def _is_limit_in_use(
+    injections: Mapping[tuple[str, str], _LimitInjection], key: str, injection: _LimitInjection
+) -> bool:
+    """Return whether a process is running, or else an ancestor that has the same fault.
+
+    The workers of a server come and go. If their parent is limited too, the new ones inherit its limit.
+    """
+    current: _LimitInjection | None = injection
+    while current is not None:
+        if read_running_process(current.step["pid"], current.step["start"]) is not None:
+            return True
+        current = injections.get((key, f"process:{current.parent_pid}"))
+    return False
 
 
 def open_descriptors(pid: int) -> frozenset[int]:

@@ -237,6 +237,7 @@ class Agent:
             reverted_runs=self._executor.reverted_runs(),
             one_shot_injected=self._executor.one_shot_outcomes(),
             early_end_reasons=self._executor.early_end_reasons(),
+            target_losses=self._executor.target_losses(),
             unfinished_runs=self._executor.unfinished_runs(),
             grant_epochs=self._grant_epochs,
             offered_at=self._offered_at,
@@ -280,7 +281,8 @@ class Agent:
                 self._spawn(run, self._request_run(run))
             case reconcile.ReportActive(run) if self._reporter.is_due(run, RunActive):
                 self._reporter.begin(run, RunActive)
-                command = RunActive(str(run), self._peer.name, self._peer.incarnation)
+                target_loss = self._executor.target_losses().get(str(run))
+                command = RunActive(str(run), self._peer.name, self._peer.incarnation, target_loss)
                 self._spawn(run, self._report(run, command))
             case reconcile.ReportFinished() if self._reporter.is_due(action.run, RunFinished):
                 self._reporter.begin(action.run, RunFinished)
@@ -491,6 +493,7 @@ class Agent:
             status=str(action.status),
             reason=(action.reason or "")[: limits.MAX_REASON_LENGTH],
             effects=[dict(effect) for effect in action.effects],
+            target_loss=self._executor.target_losses().get(str(action.run)),
         )
         was_answered = await self._report(action.run, command)
         local = self._runs.get(action.run)

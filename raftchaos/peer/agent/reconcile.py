@@ -32,6 +32,7 @@ from raftchaos.experiments.state.nodes import Node
 from raftchaos.experiments.state.runs import ANY_NODE, Effect, Run
 from raftchaos.experiments.state.statuses import InterruptReason, TaskStatus
 from raftchaos.faults.results import early_end_reasons
+from raftchaos.faults.results.target_loss import TargetLoss
 from raftchaos.peer.agent.run_status import EXPIRED_EPOCH, LocalRun, LocalRunPhase
 
 MAX_OFFER_JITTER: Final = 0.5
@@ -56,7 +57,7 @@ class Start:
 
 @dataclass(frozen=True, slots=True)
 class ReportActive:
-    """Report that a run's faults are active."""
+    """Report that a run's faults are active, and whether they have lost a target."""
 
     run: RunId
 
@@ -123,6 +124,8 @@ class View:
     """The runs whose faults act only once. The value is True if they were injected, and False if that is unknown."""
     early_end_reasons: Mapping[str, str] = field(default_factory=dict)
     """The runs whose faults ended prematurely, with the reason, which is usually a failure."""
+    target_losses: Mapping[str, TargetLoss] = field(default_factory=dict)
+    """The runs that have lost a target, each with the loss."""
     unfinished_runs: frozenset[str] = frozenset()
     """The runs that the undo journal lists but has not marked as reverted."""
     grant_epochs: Mapping[RunId, int] = field(default_factory=dict)
@@ -233,8 +236,16 @@ def _reconcile_active(view: View, local: LocalRun, desired: Run | None) -> Itera
         )
     elif view.now - local.started_at >= local.duration_seconds:
         yield Revert(local.id, RunStatus.SUCCEEDED)
-    elif desired.status is RunStatus.GRANTED:
+    elif desired.status is RunStatus.GRANTED or _is_loss_unreported(view, desired):
         yield ReportActive(local.id)
+
+
+def _is_loss_unreported(view: View, desired: Run) -> bool:
+    """Return whether a run has lost its first or its last target, and the cluster does not know that yet."""
+    loss = view.target_losses.get(str(desired.id))
+    if loss is None:
+        return False
+    return desired.target_loss is None or desired.target_loss.last_after_ms != loss.last_after_ms
 
 
 def _reconcile_irreversible(view: View, local: LocalRun, desired: Run | None) -> Iterator[Action]:

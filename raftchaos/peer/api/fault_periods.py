@@ -27,7 +27,7 @@ def fault_period(task: TaskView, now_ms: int) -> tuple[float, float]:
     if not runs:
         raise Refused(f"no fault of {task.id} was active, so it had no impact", hint="try again once it is running")
     start_ms = min(run.active_ms or run.granted_ms for run in runs)
-    return start_ms / 1000, max(run.ended_ms or now_ms for run in runs) / 1000
+    return start_ms / 1000, max(run.faults_ended_ms or now_ms for run in runs) / 1000
 
 
 def other_fault_periods(state: ClusterState, task: str, since: float, now_ms: int) -> list[tuple[float, float]]:

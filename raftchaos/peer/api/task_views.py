@@ -30,7 +30,7 @@ from raftchaos.common.schema.errors import closest_match
 from raftchaos.experiments.evaluation.verdict import Conclusion
 from raftchaos.experiments.reasons.explanation import AnyReason
 from raftchaos.experiments.reasons.sentences import describe, describe_explanation
-from raftchaos.experiments.results.explanations import explain_run_reason
+from raftchaos.experiments.results.explanations import explain_run
 from raftchaos.experiments.results.redaction import fault_view
 from raftchaos.experiments.results.request_names import first_url
 from raftchaos.experiments.results.tasks import (
@@ -339,7 +339,7 @@ def _unfinished_row(task: Task, runs: Sequence[Run], now_ms: int) -> TaskRow:
 
 def _run_view(run: Run) -> RunView:
     """Return the view of a run."""
-    return RunView(
+    view = RunView(
         id=str(run.id),
         iteration=run.id.iteration,
         node=run.node,
@@ -353,6 +353,8 @@ def _run_view(run: Run) -> RunView:
         duration_seconds=run.duration_seconds,
         reason=run.reason,
         effects=run.effects,
-        message=explain_run_reason(run.reason),
         coverage=tuple(map(Coverage.from_effect, run.effects)),
+        target_lost_ms=run.faults_ended_ms if run.target_loss else 0,
+        target_loss_cause=run.target_loss.cause if run.target_loss else "",
     )
+    return replace(view, message=explain_run(view))

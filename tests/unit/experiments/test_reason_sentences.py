@@ -144,6 +144,10 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         ),
         "under pod_kill on the pods shop/a, shop/b and 1 more, no probe ran",
     ),
+    (
+        steady_state.TargetLost("slow", "n1", "the pod shop/web was deleted", 2500, 30_000),
+        "the step 'slow' lost a target on n1 after 2.5 s of 30 s: the pod shop/web was deleted",
+    ),
     (steady_state.StepNeverActive("one", ""), "the step 'one' did not run: unknown reason"),
     (steady_state.FaultsStillActive(), "the task's faults are active"),
     (

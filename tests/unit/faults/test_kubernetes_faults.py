@@ -14,11 +14,10 @@ import pytest
 from raftchaos.common.errors import ApiServerFailed, RevertFailed
 from raftchaos.common.network.kubernetes import Json, Kubernetes, error_from_response
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.faults.base import Host, NodeContext
+from raftchaos.faults.base import Host, NodeContext, TargetGone
 from raftchaos.faults.journal.plan import UndoPass
 from raftchaos.faults.journal.records import UndoRecord
-from raftchaos.faults.kubernetes import node_cordon, node_drain, pod_failure, pod_kill, remote_journal
-from raftchaos.faults.kubernetes.pod_watcher import fetch_pod_health
+from raftchaos.faults.kubernetes import node_cordon, node_drain, patch_fault, pod_failure, pod_kill, remote_journal
 from raftchaos.faults.spec.resolved import Pod
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.proxy.results.coverage import Coverage, Miss, MissCause
@@ -130,13 +129,19 @@ async def test_a_drain_spares_a_late_pod_whose_namespace_opts_out_or_is_protecte
     assert server.requests["POST eviction"] == len(PODS)
 
 
-def test_the_watcher_sees_a_pod_that_is_being_deleted_as_not_ready(server: FakeApiServer) -> None:
-    pod = Pod("shop", "web-0", "uid-0", "app", "node-1")
-    status = {"conditions": [{"type": "Ready", "status": "True"}]}
-    server.responses["GET web-0"] = {"metadata": {"uid": "uid-0"}, "status": status}
-    assert fetch_pod_health(pod) == (True, 0)
-    server.responses["GET web-0"]["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z"
-    assert fetch_pod_health(pod) == (False, 0)
+async def test_a_change_that_another_program_undoes_has_ended(
+    server: FakeApiServer, host: Host, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(patch_fault, "_CHECK_INTERVAL_SECONDS", 0.0)
+    fault = node_cordon.make(host)
+    (target,) = fault.resolve(fault.decode({}), NodeContext("node-1", ()))
+    fault.undo_steps("run#0", target)
+    await fault.inject("run#0", target, fault.decode({}), 1, 0.0)
+    server.responses["GET worker"] = {**NODE, "spec": {"unschedulable": True}}
+    assert await fault.ended_early() == {}
+    server.responses["GET worker"] = NODE
+    gone = TargetGone("node:worker was deleted, or changed by another program")
+    assert await fault.ended_early() == {("run#0", target): gone}
 
 
 def test_the_remote_undo_record_is_kept_until_the_change_is_reverted(server: FakeApiServer, host: Host) -> None:

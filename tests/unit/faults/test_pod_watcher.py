@@ -23,21 +23,22 @@ from tests.support.waiting import until
 WEB = Pod("shop", "web", "uid", "web", "a")
 
 
-def pod_json(*, ready: bool = True, restarts: int = 0, uid: str = "uid") -> Json:
+def pod_json(*, ready: bool = True, restarts: int = 0, uid: str = "uid", **metadata: str) -> Json:
     status = {
         "conditions": [{"type": "Ready", "status": str(ready)}],
         "containerStatuses": [{"restartCount": restarts}, {"restartCount": 0}],
     }
-    return {"metadata": {"uid": uid}, "status": status}
+    return {"metadata": {"uid": uid, **metadata}, "status": status}
 
 
-def test_a_pod_is_ready_only_if_its_uid_is_unchanged(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_pod_that_is_terminating_replaced_or_deleted_has_no_health(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "10.0.0.1")
     for response, expected in (
         (pod_json(restarts=2), (True, 2)),
         (pod_json(ready=False), (False, 0)),
-        (pod_json(uid="another"), (False, 0)),
-        (ApiServerFailed("gone", HTTP_NOT_FOUND), (False, 0)),
+        (pod_json(uid="another"), None),
+        (pod_json(deletionTimestamp="2027-01-01T00:00:00Z"), None),
+        (ApiServerFailed("gone", HTTP_NOT_FOUND, resource_name="web"), None),
     ):
 
         def request(_: object, *arguments: object, response: Json | ApiServerFailed = response) -> Json:
@@ -61,7 +62,8 @@ async def test_unready_time_and_restarts_are_counted(monkeypatch: pytest.MonkeyP
 
     monkeypatch.setattr(pod_watcher, "_POLL_SECONDS", 0.0)
     monkeypatch.setattr(pod_watcher, "fetch_pod_health", fetch_health)
-    watcher = PodWatcher(clock)
+    deleted: list[tuple[str, Pod]] = []
+    watcher = PodWatcher(clock, lambda run, pod: deleted.append((run, pod)))
     watcher.begin("run", (), [WEB])
     in_use = asyncio.Event()
     in_use.set()
@@ -70,11 +72,12 @@ async def test_unready_time_and_restarts_are_counted(monkeypatch: pytest.MonkeyP
     watching.cancel()
     assert watcher.end("run") == {"not_ready_ms": 6000, "restarts": 1}
     assert watcher.end("run") == {}
+    assert deleted == [], "a request that fails does not show that the pod is gone"
 
 
 async def test_pods_that_the_fault_kills_are_not_watched(tmp_path: Path) -> None:
     clock = FakeClock()
     fault = pod_kill(Host(proxy=FakeDataPlane(clock), data_dir=tmp_path))
-    watcher = PodWatcher(clock)
+    watcher = PodWatcher(clock, lambda run, pod: None)
     watcher.begin("run", [Injection(0, fault, "pod:shop/web", Parameters(), "key", 1)], [WEB])
     assert not watcher._runs

@@ -48,6 +48,7 @@ def test_io_limits_are_read_and_written(tmp_path: Path) -> None:
 async def test_a_throttle_above_the_traffic_touches_nothing(limit: int, affected: int, tmp_path: Path) -> None:
     throttle = DiskThrottle(Host(proxy=FakeDataPlane(SystemClock()), data_dir=tmp_path))
     throttle._resolved["io:/a 8:0"] = _CgroupDisk(fake_cgroup(tmp_path, "", ""), "8:0")
+    (tmp_path / "cgroup.events").write_text("populated 1\nfrozen 0\n")
     throttle.undo_steps("run", "io:/a 8:0")
     parameters = throttle.decode({"name": "x", "path": "/", "writeBytesPerSecond": limit})
     await throttle.inject("run", "io:/a 8:0", parameters, 0, 0)

@@ -34,6 +34,7 @@ from raftchaos.experiments.state.progress import ASSIGNED_MODES, Progress, slot_
 from raftchaos.experiments.state.runs import ANY_NODE, Effect, Run
 from raftchaos.experiments.state.statuses import CoordinationMode, TaskStatus
 from raftchaos.experiments.state.tasks import Task
+from raftchaos.faults.results.target_loss import TargetLoss
 from raftchaos.proxy.results.coverage import MissCause, miss_cause
 from raftchaos.proxy.results.effects import AFFECTED_COUNTER, PROXY_TARGET_PREFIX
 
@@ -154,17 +155,22 @@ def _affected_services(task: Task, command: commands.StartRun) -> tuple[str, ...
 
 
 def run_active(transaction: Transaction, command: commands.RunActive) -> CommandResult:
-    """Record that the faults of a granted run are active."""
+    """Record that the faults of a granted run are active, or that an active run has lost a target."""
     run = _find_run(transaction, command.run)
     if run is None:
         return _run_not_found(command.run)
     if (run.node, run.incarnation) != (command.node, command.incarnation):
         return results.refuse(results.REFUSED, f"the run was not granted to this incarnation of {command.node}")
+    target_loss = _bounded_loss(run, command.target_loss)
     if run.status is RunStatus.ACTIVE:
-        return results.ok(existing=True)
+        if target_loss == run.target_loss:
+            return results.ok(existing=True)
+        transaction.runs.put(run.id, replace(run, target_loss=target_loss))
+        return results.ok()
     if run.status is not RunStatus.GRANTED:
         return results.refuse(results.REFUSED, f"the run is {run.status}")
-    transaction.transition_run(run, command.kind, RunStatus.ACTIVE, active_ms=transaction.context.wall_ms)
+    now_ms = transaction.context.wall_ms
+    transaction.transition_run(run, command.kind, RunStatus.ACTIVE, active_ms=now_ms, target_loss=target_loss)
     return results.ok()
 
 
@@ -201,7 +207,10 @@ def run_finished(transaction: Transaction, command: commands.RunFinished) -> Com
             reason = run.reason
         if status is RunStatus.INTERRUPTED and reason == run_reasons.SCAN_FINISHED and run.active_ms:
             status = RunStatus.SUCCEEDED
-        ended_run = transaction.transition_run(run, command.kind, status, reason=reason, effects=effects)
+        target_loss = _bounded_loss(run, command.target_loss)
+        ended_run = transaction.transition_run(
+            run, command.kind, status, reason=reason, effects=effects, target_loss=target_loss
+        )
         if status is RunStatus.REVERT_FAILED:
             reverts.record_failed_revert(transaction, ended_run)
         return results.ok()
@@ -277,6 +286,13 @@ def _planning_problem(progress: Progress, run: RunId, seconds: float) -> str | N
         return f"the previous attempt {attempts[-1].id} has not ended"
     expected, _ = progress.next_run(run.step, slot, run.node)
     return None if run == expected else f"the next attempt must have the number {expected.attempt}"
+
+
+def _bounded_loss(run: Run, reported: TargetLoss | None) -> TargetLoss | None:
+    """Return the loss to store. A report without one, which may be late or from a restarted peer, erases nothing."""
+    if reported is None:
+        return run.target_loss
+    return replace(reported, cause=clip(reported.cause, limits.MAX_RUN_REASON_BYTES))
 
 
 def _bounded_effects(transaction: Transaction, run: Run, command: commands.RunFinished) -> tuple[Effect, ...]:

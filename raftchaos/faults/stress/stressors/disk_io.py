@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from raftchaos.common import limits
 from raftchaos.faults.stress import process_tree
+from raftchaos.faults.stress.stressors import StressorError
 from raftchaos.faults.stress.stressors.workers import SubprocessStressor
 
 _BLOCK_BYTES: Final = 1024 * 1024
@@ -40,6 +41,15 @@ class DiskIoStressor(SubprocessStressor):
             ["--temp-path", self._folder, "--hdd", str(self._workers), "--hdd-bytes", size, "--hdd-opts", "fsync"],
             [functools.partial(self._write_and_read_forever, worker_index) for worker_index in range(self._workers)],
         )
+
+    def work(self) -> float:
+        """Check the subprocesses and the directory, and return the seconds until the next call.
+
+        Raises `StressorError` if one of them is gone. The processes would go on writing to a disk that was unmounted.
+        """
+        if not os.path.isdir(self._folder):
+            raise StressorError("its folder was deleted, or its file system was unmounted")
+        return super().work()
 
     def effect(self) -> dict[str, int]:
         """Return the bytes that the processes have read from and written to the disk. `affected` is their sum."""

@@ -14,6 +14,7 @@ from raftchaos.experiments.reasons.execution import BreakingPoint, StepFailed
 from raftchaos.experiments.state import run_reasons
 from raftchaos.experiments.state.resolved import SafetyLimits
 from raftchaos.faults.results import early_end_reasons
+from raftchaos.faults.results.target_loss import TargetLoss
 from raftchaos.faults.spec.resolved import StepStage
 from tests.support.core.assertions import assert_refused
 from tests.support.core.state_machine_driver import (
@@ -31,9 +32,10 @@ from tests.support.reasons import assert_reason
 def end_targets(driver: StateMachineDriver) -> None:
     """Make every active run report that its target was replaced."""
     for run in [run for run in driver.state.runs.values() if run.status is RunStatus.ACTIVE]:
-        driver.must(
-            RunFinished(str(run.id), run.node, 1, "interrupted", early_end_reasons.TARGET_REPLACED, [{"affected": 1}])
-        )
+        active_ms = driver.now_ms - run.active_ms
+        loss = TargetLoss("the process 7 has exited", active_ms, active_ms)
+        reason = early_end_reasons.TARGET_REPLACED
+        driver.must(RunFinished(str(run.id), run.node, 1, "interrupted", reason, [{"affected": 1}], loss))
 
 
 @pytest.mark.parametrize("mode", ["parallel", "sequential", "leaderAssigned"])

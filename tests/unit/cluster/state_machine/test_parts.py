@@ -42,6 +42,7 @@ from raftchaos.experiments.state.resolved import SafetyLimits
 from raftchaos.experiments.state.runs import LIVE_RUN_STATUSES, Run
 from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES, ReasonCategory, TaskStatus, Verdict
 from raftchaos.experiments.state.tasks import Task
+from raftchaos.faults.results.target_loss import TargetLoss
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.faults.spec.resolved import ResolvedFault
 from raftchaos.peer.api.task_views import find_task
@@ -144,6 +145,7 @@ def _largest_run(key: RunId, node: str) -> Run:
         1.5,
         "r" * limits.MAX_RUN_REASON_BYTES,
         (counts,),
+        target_loss=TargetLoss("c" * limits.MAX_RUN_REASON_BYTES, big, big),
     )
 
 
