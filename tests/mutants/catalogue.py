@@ -368,6 +368,13 @@ MUTANTS = (
     ),
     Mutant("the peer's own disk is not filled", "faults.stress.disk_fill:DiskFill._check_target", "SELF_HARM", BOUNDS),
     Mutant(
+        "the peer's own disk is never filled completely",
+        "faults.stress.disk_fill:DiskFill._takes_last_block",
+        "_critical_contents",
+        BOUNDS,
+        "return parameters.full",
+    ),
+    Mutant(
         "a stressor leaves processes for the peer",
         "faults.stress.headroom:check_process_headroom",
         "RESERVED_PROCESSES",

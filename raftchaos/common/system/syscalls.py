@@ -2,7 +2,8 @@
 
 Python has a function only if the C headers with which it was compiled have the call. Portable builds, such as those of
 conda-forge, are compiled with old headers, although the kernel on which they run has the calls. These functions go
-through the C library at run time instead, and behave like the functions of the same name in the standard library.
+through the C library at run time instead, and behave like the functions of the same name in the standard library or,
+if no build of Python has them, in the C library.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ _SYS_PIDFD_SEND_SIGNAL: Final = 424
 _SYS_PIDFD_OPEN: Final = 434
 _SYS_PIDFD_GETFD: Final = 438
 _MFD_CLOEXEC: Final = 1
+_AT_FDCWD: Final = -100
 FALLOC_FL_KEEP_SIZE: Final = 1
 _MAX_C_INT: Final = 2**31 - 1
 
@@ -56,6 +58,16 @@ def fallocate(fd: int, mode: int, offset: int, size_bytes: int) -> None:
     # With musl, offsets always have 64 bits, and there is no separate function for them.
     name = "fallocate64" if hasattr(_LIBC, "fallocate64") else "fallocate"
     _call(name, fd, mode, ctypes.c_int64(offset), ctypes.c_int64(size_bytes))
+
+
+def fanotify_init(flags: int, event_flags: int) -> int:
+    """Return the descriptor of a new notification group, as in fanotify_init(2). Raises OSError."""
+    return _call("fanotify_init", flags, event_flags)
+
+
+def fanotify_mark(fd: int, flags: int, mask: int, path: str) -> None:
+    """Change which events at an absolute path a notification group gets, as in fanotify_mark(2). Raises OSError."""
+    _call("fanotify_mark", fd, flags, ctypes.c_int64(mask), _AT_FDCWD, os.fsencode(path))
 
 
 def _call(function_name: str, *arguments: int | ctypes.c_int64 | bytes | None) -> int:

@@ -1,4 +1,6 @@
 # The disk with the data of a service is full. Logs, uploads and databases fail in ways of their own.
+# This can stop a database: `--dry-run` names the programs that write to the disk. The folder must be on a volume of its own,
+# because the root file system and the peer's are never filled completely. Give a URL whose requests write there.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata: {name: disk-full}
@@ -14,4 +16,4 @@ spec:
     - name: the disk is full
       scenario: disk_fill
       durationSeconds: 120
-      parameters: {path: "{{ folder }}", percent: 99}
+      parameters: {path: "{{ folder }}", full: true}

@@ -14,5 +14,6 @@ changes a limit instead, and `file_descriptors` can do either. All of these faul
 - `progress_file` carries a worker's counters to the process that reverts the fault.
 - `process_tree` finds, measures and kills a stressor's processes.
 - `headroom`, `cgroups` and `filesystems` measure the available resources and their limits.
+- `disk_writers` finds the programs that a full disk would hit.
 - `undo` reverts the faults, and `sizes` formats byte counts.
 """

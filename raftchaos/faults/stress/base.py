@@ -91,6 +91,10 @@ class StressorFault(CatalogFault[P], Generic[P]):
     def stressor_parameters(self, parameters: P, target: str, files: list[str]) -> dict[str, Any]:
         """Return the parameters for the stressor. `files` is the result of `created_paths`."""
 
+    def stressor_name(self, parameters: P, target: str) -> str:
+        """Return the stressor's key in `stressors.STRESSORS`, which by default is the fault's type."""
+        return self.type
+
     def resolve_targets(self, node: NodeContext, check_target: Callable[[Pod | None], str]) -> tuple[str, ...]:
         """Return one target per selected pod, or a single target for the node if no pods are selected.
 
@@ -156,7 +160,7 @@ class StressorFault(CatalogFault[P], Generic[P]):
             undo.append_private(injection.folder / _IDENTITY_FILE, json.dumps(identity))
             cgroups.create_cgroup(injection.step["cgroup"])
             config = {
-                "stressor": self.type,
+                "stressor": self.stressor_name(parameters, target),
                 "parameters": stressor_parameters,
                 "deadline": lease_end,
                 "container_cgroups": container_cgroups,

@@ -12,11 +12,13 @@ from typing import Any, Final
 
 from raftchaos.common import limits
 from raftchaos.common.errors import Refused
+from raftchaos.common.text import join_names
 from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.catalog.disk_fill import FAULT, DiskFillParameters
 from raftchaos.faults.spec.safeguards import DISABLE_SAFEGUARD_HINT, SELF_HARM
 from raftchaos.faults.stress import filesystems
 from raftchaos.faults.stress.base import StressorFault
+from raftchaos.faults.stress.disk_writers import DiskWriterFinder, DiskWriters
 from raftchaos.faults.stress.sizes import format_bytes
 
 _DEFAULT_FILL_BYTES: Final = 1024 * 1024 * 1024
@@ -29,6 +31,10 @@ _CRITICAL_PATHS: Final = {"/": "/", "/run": "/run", "/var/log": "/var/log", "/pr
 
 class DiskFill(StressorFault[DiskFillParameters]):
     """A fault that takes up disk space. Its targets are `path:<directory>`."""
+
+    def __init__(self, host: Host) -> None:
+        super().__init__(FAULT, DiskFillParameters, host)
+        self._writer_finder = DiskWriterFinder()
 
     def resolve(self, parameters: DiskFillParameters, node: NodeContext) -> tuple[str, ...]:
         """Return the directory as the target, with symbolic links resolved.
@@ -66,12 +72,42 @@ class DiskFill(StressorFault[DiskFillParameters]):
         return filesystems.directory_target(path)
 
     def dry_run(self, parameters: DiskFillParameters, target: str) -> str:
-        """Describe how much of which file system the fault would fill."""
+        """Describe how much of which file system the fault would fill, and whom a full disk would hit."""
         path = filesystems.directory_of_target(target)
         with self.limits_of(target):
             fill_size = format_bytes(self._fillable_bytes(parameters, path))
             free = format_bytes(filesystems.free_bytes(path))
-        return f"takes {fill_size} of {filesystems.filesystem_of(path)}, where {free} are free"
+            obstacle = self._obstacle_to_full_disk(parameters, path) if parameters.asks_for_full_disk else None
+        description = f"takes {fill_size} of {filesystems.filesystem_of(path)}, where {free} are free"
+        if obstacle:
+            description += f"; the experiment cannot pass, because the disk will not be full: {obstacle}"
+        elif parameters.full:
+            description += ", so that all writes there fail"
+        if self._takes_last_block(parameters, path):
+            description += f"; {_describe_writers(self._writer_finder.find(path))}"
+        return description
+
+    def _obstacle_to_full_disk(self, parameters: DiskFillParameters, path: str) -> str | None:
+        """Describe what would leave room for writes, or return None if nothing is known to."""
+        floor = format_bytes(self._floor_bytes(parameters, path))
+        if critical_contents := list(self._critical_contents(path)):
+            return f"{floor} always stay free for {', '.join(critical_contents)} (give the service a volume of its own)"
+        if not parameters.full:
+            return f"{floor} stay free (set `full: true` in place of percent)"
+        if reserve_bytes := filesystems.inaccessible_reserve_bytes(path):
+            return f"{format_bytes(reserve_bytes)} are reserved for root (start the peer as root)"
+        backing_bytes = filesystems.backing_headroom(path)
+        if backing_bytes is not None and backing_bytes <= filesystems.free_bytes(path):
+            return "the memory or disk that stores it would run out first (use a smaller file system)"
+        return None
+
+    def _takes_last_block(self, parameters: DiskFillParameters, path: str) -> bool:
+        """Return whether the fault leaves nothing free. It never does that to the machine's or the peer's own disk."""
+        return parameters.full and not any(self._critical_contents(path))
+
+    def stressor_name(self, parameters: DiskFillParameters, target: str) -> str:
+        """Return the stressor that leaves nothing free if that is wanted and safe, and otherwise the usual one."""
+        return "full_disk" if self._takes_last_block(parameters, filesystems.directory_of_target(target)) else self.type
 
     def created_paths(self, target: str, token: str) -> list[str]:
         """Return the path of the file that takes up the space. `token` is the stressor's unique ID."""
@@ -90,6 +126,8 @@ class DiskFill(StressorFault[DiskFillParameters]):
             "bytes": self._requested_bytes(parameters, path),
             "floor": self._floor_bytes(parameters, path),
             "maintains_floor": maintains_floor,
+            "is_upper_limit": parameters.percent is None,
+            "asks_for_full_disk": parameters.asks_for_full_disk,
         }
 
     def _critical_contents(self, path: str) -> Iterator[str]:
@@ -101,9 +139,9 @@ class DiskFill(StressorFault[DiskFillParameters]):
 
     def _floor_bytes(self, parameters: DiskFillParameters, path: str) -> int:
         """Return the bytes to leave free. A minimum applies if the file system holds a critical path."""
-        return max(
-            parameters.leave_free_bytes, 2 * limits.MIN_FREE_DISK_BYTES if any(self._critical_contents(path)) else 0
-        )
+        if any(self._critical_contents(path)):
+            return max(parameters.leave_free_bytes, 2 * limits.MIN_FREE_DISK_BYTES)
+        return 0 if parameters.full else parameters.leave_free_bytes
 
     def _fillable_bytes(self, parameters: DiskFillParameters, path: str) -> int:
         """Return the bytes that the fault would fill now."""
@@ -113,12 +151,29 @@ class DiskFill(StressorFault[DiskFillParameters]):
 
     def _requested_bytes(self, parameters: DiskFillParameters, path: str) -> int:
         """Return the bytes that the parameters ask to fill. A percentage is the total disk usage to reach."""
+        if parameters.full:
+            return filesystems.usable_bytes(path)
         if parameters.percent is not None:
             capacity = filesystems.usable_bytes(path)
             return int(capacity * parameters.percent / 100) - (capacity - filesystems.free_bytes(path))
         return parameters.bytes or _DEFAULT_FILL_BYTES
 
 
+def _describe_writers(writers: DiskWriters) -> str:
+    """Name each program once, with its PID or the number of its processes."""
+    pids_by_name: dict[str, list[int]] = {}
+    for process in writers.processes:
+        pids_by_name.setdefault(process.name, []).append(process.pid)
+    programs = []
+    for name, pids in pids_by_name.items():
+        programs.append(f"{name} (PID {pids[0]})" if len(pids) == 1 else f"{name} ({len(pids)} processes)")
+    if programs:
+        description = f"programs that write there now: {join_names(programs)}"
+    else:
+        description = "no program was seen writing there just now"
+    return description if writers.has_checked_all else f"{description} (not all processes could be checked)"
+
+
 def make(host: Host) -> DiskFill:
     """Create the fault."""
-    return DiskFill(FAULT, DiskFillParameters, host)
+    return DiskFill(host)

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -44,6 +44,8 @@ class FileSystem:
     mount_point: str
     in_memory: bool
     """Whether files occupy memory, which is charged to the machine and to the writer's cgroup."""
+    device: str = ""
+    """`MAJOR:MINOR` of the file system, which is the same for all of its mounts."""
 
     def __str__(self) -> str:
         return f"{self.source} ({self.kind}, mounted on {self.mount_point})"
@@ -61,27 +63,65 @@ def filesystem_of(path: str) -> FileSystem:
         if line.partition(" ")[0] == mount_id:
             mount_fields, _, filesystem_fields = line.partition(" - ")
             kind, source, options = filesystem_fields.split(" ")[:3]
-            upper_dirs = [option.partition("=")[2] for option in options.split(",") if option.startswith("upperdir=")]
-            in_memory = kind in _IN_MEMORY_TYPES or any(
-                os.path.exists(upper_dir) and filesystem_of(upper_dir).in_memory for upper_dir in upper_dirs
-            )
-            _, _, _, _, mount_point, *_ = mount_fields.split(" ")
-            return FileSystem(kind, source, _unescape_mount_path(mount_point), in_memory)
+            upper_layer = _upper_layer(options)
+            in_memory = kind in _IN_MEMORY_TYPES or (upper_layer is not None and upper_layer.in_memory)
+            _, _, device, _, mount_point, *_ = mount_fields.split(" ")
+            return FileSystem(kind, source, _unescape_mount_path(mount_point), in_memory, device)
     return FileSystem("", "an unknown file system", path, False)
+
+
+def _upper_layer(mount_options: str) -> FileSystem | None:
+    """Return the file system that stores the writes to an overlay, or None if there is none or it is not visible."""
+    for option in mount_options.split(","):
+        name, _, path = option.partition("=")
+        if name == "upperdir" and os.path.exists(path):
+            return filesystem_of(path)
+    return None
+
+
+def devices_of_mounts(pid: int, mount_ids: Container[str]) -> set[str]:
+    """Return the `FileSystem.device` of each file system that receives writes to these mounts of a process.
+
+    Raises:
+        OSError: The process has exited.
+    """
+    devices = set()
+    for line in Path(f"/proc/{pid}/mountinfo").read_text(errors="replace").splitlines():
+        mount_id, _, device, *_, options = line.split(" ")
+        if mount_id in mount_ids:
+            devices.add(device)
+            if upper_layer := _upper_layer(options):
+                devices.add(upper_layer.device)
+    return devices
 
 
 def free_bytes(path: str) -> int:
     """Return the bytes that a non-root user can still write. Raises `OSError`.
 
-    For an in-memory file system, the result is capped by the memory that can safely be taken. For a file system in a
-    sparse image file, the result is capped by the space that the underlying disk can spare.
+    The result is capped by `backing_headroom`.
     """
     status = os.statvfs(path)
     available = status.f_bavail * status.f_frsize
+    backing_bytes = backing_headroom(path)
+    return available if backing_bytes is None else min(available, max(backing_bytes, 0))
+
+
+def backing_headroom(path: str) -> int | None:
+    """Return the bytes that a file system may safely take from the storage behind it. Raises `OSError`.
+
+    That storage is the memory for an in-memory file system, and another disk for one in a sparse image file. The result
+    is negative if too little is left there, and None if the file system has a device to itself.
+    """
     if filesystem_of(path).in_memory:
-        return min(available, max(headroom.memory_headroom(), 0))
+        return headroom.memory_headroom()
     image = _sparse_backing_file(path)
-    return min(available, max(free_bytes(image) - 2 * limits.MIN_FREE_DISK_BYTES, 0)) if image else available
+    return free_bytes(image) - 2 * limits.MIN_FREE_DISK_BYTES if image else None
+
+
+def inaccessible_reserve_bytes(path: str) -> int:
+    """Return the free bytes that only root may use, or 0 if this process is root. Raises `OSError`."""
+    status = os.statvfs(path)
+    return 0 if os.geteuid() == 0 else (status.f_bfree - status.f_bavail) * status.f_frsize
 
 
 def _sparse_backing_file(path: str) -> str | None:
@@ -209,8 +249,14 @@ def check_writable(path: str) -> str:
         size = usable_bytes(real_path)
     except OSError as error:
         raise Refused(f"{path} cannot be inspected: {error.strerror}") from None
-    if flags & os.ST_RDONLY or size == 0:
+    if size == 0:
         raise Refused(f"the file system of {path} does not support creating files", hint="choose a folder on a disk")
+    if flags & os.ST_RDONLY:
+        raise Refused(
+            f"{path} is mounted read-only for this peer",
+            hint="choose a writable folder; if the peer's systemd unit sets ProtectSystem= or ProtectHome=, replace it "
+            "with deploy/systemd/raftchaos.service of this release",
+        )
     if not os.access(real_path, os.W_OK | os.X_OK):
         raise Refused(
             f"cannot write to {path}: this peer has neither write permission nor the capability CAP_DAC_OVERRIDE",

@@ -20,7 +20,7 @@ from enum import StrEnum
 from typing import Final, Self
 
 from raftchaos.common.records.record import Integer, Record
-from raftchaos.proxy.results.effects import AFFECTED_COUNTER, RESTARTS_COUNTER
+from raftchaos.proxy.results.effects import AFFECTED_COUNTER, RESTARTS_COUNTER, ROOM_LEFT_COUNTER
 
 
 class MissCause(StrEnum):
@@ -51,6 +51,7 @@ class MissCause(StrEnum):
     OUTBOUND_NOT_REDIRECTED = "not_redirected"
     PROXY_BYPASSED = "bypassed"
     SIGNAL_IGNORED = "signal_ignored"
+    ROOM_LEFT = ROOM_LEFT_COUNTER
     DISRUPTION_BUDGET = "budget_blocked"
     EVICTION_FAILED = "not_evicted"
     OTHER = "missed"

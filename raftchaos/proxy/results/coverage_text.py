@@ -56,6 +56,11 @@ _WORDING_BY_CAUSE: Final = {
     MissCause.OUTBOUND_NOT_REDIRECTED: _Wording("connection", "that the pod had opened before the fault began"),
     MissCause.PROXY_BYPASSED: _Wording("connection", "that bypassed the proxy"),
     MissCause.SIGNAL_IGNORED: _Wording("process", "that ignored the signal", plural_ending="es"),
+    MissCause.ROOM_LEFT: _Wording(
+        "disk",
+        "enough to keep writes failing (a full disk needs `full: true` and time to fill, and `--dry-run` shows what "
+        "stays free)",
+    ),
     MissCause.DISRUPTION_BUDGET: _Wording("pod", "that a disruption budget kept in place"),
     MissCause.EVICTION_FAILED: _Wording("pod", "whose eviction failed"),
     MissCause.OTHER: _Wording("part", "of its target (`--verbose` shows the fault's counters)"),

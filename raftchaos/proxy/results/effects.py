@@ -14,5 +14,8 @@ AWAY_MS_COUNTER: Final = "away_ms"
 """The time for which a one-shot fault made its target unavailable, or the longest such time among several targets."""
 NOT_READY_MS_COUNTER: Final = "not_ready_ms"
 """The total time for which a run's pods were not ready. It is stored in the `Effect` of the run's first fault."""
+ROOM_LEFT_COUNTER: Final = "room_left"
+"""The number of disks that should have been full, but had room for writes for more than a moment."""
+
 RESTARTS_COUNTER: Final = "restarts"
 """The number of container restarts in a run's pods. It is stored in the `Effect` of the run's first fault."""

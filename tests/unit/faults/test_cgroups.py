@@ -109,6 +109,15 @@ def test_the_peers_own_disk_is_not_filled_unless_self_harm_is_disabled(tmp_path:
     )
 
 
+def test_the_peers_own_disk_keeps_its_reserve_even_if_a_full_disk_is_requested(tmp_path: Path) -> None:
+    fault = disk_fill.make(Host(FakeDataPlane(SystemClock()), tmp_path))
+    parameters = fault.decode({"path": str(tmp_path), "full": True})
+    (target,) = fault.resolve(parameters, NodeContext("here", (), (SELF_HARM,)))
+    assert fault.stressor_name(parameters, target) == "disk_fill"
+    stressor_parameters = fault.stressor_parameters(parameters, target, ["filler"])
+    assert (stressor_parameters["floor"], stressor_parameters["maintains_floor"]) == (128 * MEBI, True)
+
+
 def test_a_path_that_cannot_be_inspected_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Python propagates the error of an unreadable link, such as those in /proc for other users' processes."""
 

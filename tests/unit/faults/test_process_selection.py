@@ -275,6 +275,7 @@ def test_invalid_parameters_are_explained() -> None:
     assert "at least 1048576" in validation_problems("disk_fill", path="/x", bytes=512)
     assert "at least 1048576" in validation_problems("memory_pressure", bytes=512)
     assert "at least 16777216" in validation_problems("disk_fill", path="/x", leaveFreeBytes=0)
+    assert "full without" in validation_problems("disk_fill", path="/x", full=True, percent=99)
     assert "at least one of readBytesPerSecond" in validation_problems("disk_throttle", name="x", path="/x")
     assert "either count or a process selector" in validation_problems("file_descriptors")
     assert "either count or a process selector" in validation_problems("file_descriptors", count=1, name="x")

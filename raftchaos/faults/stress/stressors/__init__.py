@@ -4,6 +4,7 @@ The worker calls `start` once, `work` repeatedly, and finally `stop`. Parameters
 
 - `cpu` and `disk_io` keep CPUs and disks busy, using subprocesses that the `workers` module manages.
 - `memory`, `disk_space` and `descriptors` acquire a resource step by step, and always leave a reserve.
+- `full_disk` leaves none, for experiments that ask for that.
 - `faketime` runs a command with a shifted clock.
 """
 
@@ -18,6 +19,7 @@ STRESSORS: Final = {
     "cpu_load": "raftchaos.faults.stress.stressors.cpu:CpuStressor",
     "memory_pressure": "raftchaos.faults.stress.stressors.memory:MemoryStressor",
     "disk_fill": "raftchaos.faults.stress.stressors.disk_space:DiskSpaceStressor",
+    "full_disk": "raftchaos.faults.stress.stressors.full_disk:FullDiskStressor",
     "disk_io_load": "raftchaos.faults.stress.stressors.disk_io:DiskIoStressor",
     "file_descriptors": "raftchaos.faults.stress.stressors.descriptors:DescriptorStressor",
 }
@@ -48,7 +50,7 @@ class Stressor(Protocol):
 
 
 def make_stressor(name: str, parameters: Mapping[str, Any]) -> Stressor:
-    """Import and create the stressor for a fault type."""
+    """Import and create a stressor. Most are named after their fault type."""
     module, _, class_name = STRESSORS[name].partition(":")
     stressor: Stressor = getattr(importlib.import_module(module), class_name)(parameters)
     return stressor

@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from raftchaos.faults.stress import filesystems
 from raftchaos.faults.stress.stressors import StressorError
+from raftchaos.proxy.results.effects import ROOM_LEFT_COUNTER
 
 _MAX_CHUNK_BYTES: Final = 64 * 1024 * 1024
 _MIN_CHUNK_BYTES: Final = 64 * 1024
@@ -24,6 +25,9 @@ class DiskSpaceStressor:
 
     The file stops growing when only `floor` bytes remain free. If `maintains_floor` is true, the file also shrinks when
     other processes write, so that `floor` bytes stay free.
+
+    The other parameters only change what is reported. `is_upper_limit` says that less than `bytes` is enough if no more
+    can be filled. `asks_for_full_disk` says that the experiment wanted what this stressor never does.
     """
 
     def __init__(self, parameters: Mapping[str, Any]) -> None:
@@ -31,10 +35,12 @@ class DiskSpaceStressor:
         self._target_bytes = int(parameters["bytes"])
         self._floor_bytes = int(parameters["floor"])
         self._maintains_floor = bool(parameters["maintains_floor"])
+        self._is_upper_limit = bool(parameters["is_upper_limit"])
+        self._asks_for_full_disk = bool(parameters["asks_for_full_disk"])
+        self._goal_bytes = self._target_bytes
         self._chunk_bytes = _MAX_CHUNK_BYTES
         self._fd = -1
         self._held_bytes = 0
-        self._achievable_bytes = 0
         self._peak_bytes = 0
         self._failure_reason = f"{self._floor_bytes} bytes must stay free"
 
@@ -44,9 +50,9 @@ class DiskSpaceStressor:
         An existing file belongs to someone else, so it is never reused and `FileExistsError` is raised.
         """
         self._fd = os.open(self._file, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
-        self._achievable_bytes = min(
-            self._target_bytes, filesystems.free_bytes(os.path.dirname(self._file)) - self._floor_bytes
-        )
+        if self._is_upper_limit:
+            fillable_bytes = filesystems.free_bytes(os.path.dirname(self._file)) - self._floor_bytes
+            self._goal_bytes = min(self._target_bytes, fillable_bytes)
         while not self._held_bytes and self.work() == 0:
             pass  # Retry with smaller chunks, because a quota may allow less than a full one.
         if not self._held_bytes:
@@ -90,10 +96,13 @@ class DiskSpaceStressor:
     def effect(self) -> dict[str, int]:
         """Return the stressor's counters, in bytes.
 
-        `requested` is the target size, capped at the space that could be filled at the start. `reached` and `affected`
-        both hold the most space that the file has occupied.
+        `requested` is the target size. If that is an upper limit, it is capped at the space that could be filled at the
+        start. `reached` and `affected` both hold the most space that the file has occupied.
         """
-        return {"requested": self._achievable_bytes, "reached": self._peak_bytes, "affected": self._peak_bytes}
+        effect = {"requested": self._goal_bytes, "reached": self._peak_bytes, "affected": self._peak_bytes}
+        if self._asks_for_full_disk:
+            effect[ROOM_LEFT_COUNTER] = 1
+        return effect
 
     def _shrink(self, size: int) -> None:
         os.ftruncate(self._fd, size)
