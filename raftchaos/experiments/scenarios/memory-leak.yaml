@@ -1,11 +1,12 @@
-# Memory use grows from step to step, until the kernel kills a process.
+# Another program takes more memory from step to step. That evicts the page cache, causes swapping, and trips limits on free
+# memory. A reserve always stays free, so this does not test a kill by the kernel: use the fault process_kill for that.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata: {name: memory-leak}
 spec:
   variables:                        # --set NAME=VALUE
     url: "http://shop.example/"           # your service
-  description: Does the service survive a neighbour that leaks memory?
+  description: Does the service survive a neighbor that leaks memory?
   targetNodes: {count: 1}
   steadyState:
     - {name: the service answers, type: http, parameters: {url: "{{ url }}"}, timeoutSeconds: baseline}

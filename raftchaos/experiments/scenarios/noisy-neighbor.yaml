@@ -5,6 +5,7 @@ metadata: {name: noisy-neighbor}
 spec:
   variables:                        # --set NAME=VALUE
     url: "http://shop.example/"           # your service
+    folder: /var/tmp                      # on the disk that your service uses
   description: Is the service fast enough beside a noisy neighbor?
   targetNodes: {count: 1}
   steadyState:
@@ -17,4 +18,4 @@ spec:
       durationSeconds: 120
       faults:
         - {type: cpu_load, parameters: {percent: 70}}
-        - {type: disk_io_load, parameters: {path: /var/tmp, workers: 2}}
+        - {type: disk_io_load, parameters: {path: "{{ folder }}", workers: 2}}

@@ -32,6 +32,10 @@ CHECKS: Final = (
     f"{FAULTS}/test_kernel_cleanup.py::test_faults_outlive_the_proxy_and_the_reaper_and_end_with_their_steps",
     f"{FAULTS}/test_systemd_unit.py::test_the_unit_starts_and_reverts_what_a_killed_peer_leaves",
     f"{FAULTS}/test_systemd_unit.py::test_traffic_survives_a_reload_and_a_crash_and_ends_with_a_stop",
+    *(
+        f"tests/system/systemd/test_host_faults.py::test_a_fault_works_under_the_unit[{fault}]"
+        for fault in ("disk_throttle", "network_delay")
+    ),
 )
 _PYTEST_ARGUMENTS: Final = (
     # Importing the other installed plug-ins would be slow in the guest.

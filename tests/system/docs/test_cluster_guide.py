@@ -1,7 +1,7 @@
 """A test that follows the guide "Set up a monitored cluster" as written, on hosts that are made of namespaces.
 
-Prometheus is real, and runs as its own user. systemd cannot run here, so a script runs the commands of the units;
-`test_systemd_unit.py` covers the unit itself. Of Grafana, only the files are checked.
+Prometheus is real, and runs as its own user. A script runs the commands of the units, and `test_systemd_unit.py`
+and `tests/system/systemd` cover the unit itself. Of Grafana, only the files are checked.
 """
 
 from __future__ import annotations

@@ -1,0 +1,140 @@
+"""Tests that each template with host faults fails a weak service and passes a sound one, under the shipped unit.
+
+The templates run as `raftchaos template` prints them, except that their steps are shorter.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+import pytest
+
+from tests.support.host.systemd_host import NODE, PLUGINS, REMOTE_ADDRESS, SystemdHost, systemd_host
+
+pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.timeout(600)]
+
+URL: Final = "http://127.0.0.1:8000/"
+STEP_SECONDS: Final = 15
+LOW_PRIORITY: Final = "Nice=19\nCPUWeight=1"
+SIGNING_CLIENT: Final = """#!/bin/sh
+while :; do
+  curl --silent --max-time 1 "http://127.0.0.1:18000/$(date +%s)"
+  sleep 0.1
+done
+"""
+
+
+@pytest.fixture
+def host(tmp_path: Path) -> Iterator[SystemdHost]:
+    """A new host with a peer."""
+    with systemd_host(tmp_path) as new_host:
+        yield new_host
+
+
+def check_verdict(host: SystemdHost, template: str, version: str, evidence: str, **variables: str) -> None:
+    """Run a template. A weak service must fail with an explanation that matches `evidence`, and a sound one pass."""
+    document = host.run(f"raftchaos template {template}")
+    host.write("experiment.yaml", re.sub(r"durationSeconds: \d+", f"durationSeconds: {STEP_SECONDS}", document))
+    settings = " ".join(f"--set {name}={value}" for name, value in variables.items())
+    exit_code, output = host.attempt(f"raftchaos run experiment.yaml {settings} --wait")
+    (task,) = json.loads(host.run("raftchaos task list -o json"))["tasks"]
+    if version == "weak":
+        assert (task["verdict"], exit_code) == ("failed", 1), output
+        assert re.search(evidence, " ".join(output.split())), output
+    else:
+        assert (task["verdict"], exit_code) == ("passed", 0), output
+
+
+@pytest.mark.parametrize(
+    "version",
+    [
+        pytest.param("weak", marks=pytest.mark.template("disk-full", "failed")),
+        pytest.param("sound", marks=pytest.mark.template("disk-full", "passed")),
+    ],
+)
+def test_disk_full(host: SystemdHost, version: str) -> None:
+    host.start_service("shop", "AccessLog", version)
+    check_verdict(host, "disk-full", version, "500", url=URL, folder="/srv")
+    host.run(f"curl --fail {URL}")
+
+
+@pytest.mark.parametrize(
+    "version",
+    [
+        pytest.param("weak", marks=pytest.mark.template("cpu-saturation", "failed")),
+        pytest.param("sound", marks=pytest.mark.template("cpu-saturation", "passed")),
+    ],
+)
+def test_cpu_saturation(host: SystemdHost, version: str) -> None:
+    host.start_service("shop", "BatchJobs", version, settings=LOW_PRIORITY if version == "weak" else "")
+    check_verdict(host, "cpu-saturation", version, "within", url=URL)
+
+
+@pytest.mark.parametrize(
+    "version",
+    [
+        pytest.param("weak", marks=pytest.mark.template("noisy-neighbor", "failed")),
+        pytest.param("sound", marks=pytest.mark.template("noisy-neighbor", "passed")),
+    ],
+)
+def test_noisy_neighbor(host: SystemdHost, version: str) -> None:
+    host.start_service("shop", "BatchJobs", version, settings=LOW_PRIORITY if version == "weak" else "")
+    check_verdict(host, "noisy-neighbor", version, "within", url=URL, folder="/srv")
+
+
+@pytest.mark.parametrize(
+    "version",
+    [
+        pytest.param("weak", marks=pytest.mark.template("memory-leak", "failed")),
+        pytest.param("sound", marks=pytest.mark.template("memory-leak", "passed")),
+    ],
+)
+def test_memory_leak(host: SystemdHost, version: str) -> None:
+    host.start_service("shop", "Reports", version)
+    check_verdict(host, "memory-leak", version, "503", url=URL)
+
+
+@pytest.mark.parametrize(
+    "version",
+    [
+        pytest.param("weak", marks=pytest.mark.template("dns-failure", "failed")),
+        pytest.param("sound", marks=pytest.mark.template("dns-failure", "passed")),
+    ],
+)
+def test_dns_failure(host: SystemdHost, version: str) -> None:
+    host.start_remote_service("provider", "NameServer", "sound", REMOTE_ADDRESS)
+    host.start_service("shop", "Payments", version, "provider.test")
+    check_verdict(host, "dns-failure", version, "500", url=URL)
+
+
+@pytest.mark.parametrize(
+    "version",
+    [
+        pytest.param("weak", marks=pytest.mark.template("clock-skew", "failed")),
+        pytest.param("sound", marks=pytest.mark.template("clock-skew", "passed")),
+    ],
+)
+def test_clock_skew(host: SystemdHost, version: str) -> None:
+    host.start_service("shop", "SignedRequests", version)
+    host.write(f"{PLUGINS}/use-the-service", SIGNING_CLIENT, 0o755)
+    host.run("raftchaos proxy add service 127.0.0.1:18000 127.0.0.1:8000")
+    check_verdict(host, "clock-skew", version, "the program's requests", url="http://127.0.0.1:18000/")
+
+
+@pytest.mark.parametrize(
+    "version",
+    [
+        pytest.param("weak", marks=pytest.mark.template("split-brain", "failed")),
+        pytest.param("sound", marks=pytest.mark.template("split-brain", "passed")),
+    ],
+)
+def test_split_brain(host: SystemdHost, version: str) -> None:
+    host.start_remote_service("others", "Majority")
+    host.start_service("member", "Member", version, REMOTE_ADDRESS)
+    check_verdict(
+        host, "split-brain", version, r"\d+ lost", node=NODE, others=REMOTE_ADDRESS, writeUrl=URL, readUrl=URL
+    )
