@@ -172,6 +172,7 @@ def _run(scan: Scan, peers: str, display: ScanDisplay) -> ScanResult | None:
 
 def _describe_notice(notice: ScanNotice) -> str:
     from raftchaos.scan.inputs import plan
+    from raftchaos.scan.wording.left_behind import describe_left_behind
     from raftchaos.scan.wording.sentences import describe_failure_without_faults, request_label
 
     match notice:
@@ -188,6 +189,9 @@ def _describe_notice(notice: ScanNotice) -> str:
             return f"note: {request_label(request)} is left out: {problem}. To scan it, raise --timeout."
         case plan.OperationsTried():
             return _describe_operations(notice)
+        case plan.DataLeftBehind(changed_records, left_records):
+            lines = describe_left_behind(changed_records, left_records)
+            return "\n  ".join(["Left behind:", *lines])
         case plan.FlowNotRun(flow):
             return f"note: a dry run does not run the flow `{flow}`, because it would write."
         case plan.ApplicationIgnored(file):

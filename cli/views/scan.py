@@ -61,6 +61,7 @@ def scan_parts(report: ScanReport, findings: FindingsView | None = None) -> list
     lines += _list_lines("Not tested", report.not_tested) if verbose else _brief_gap_lines(report)
     untouched = report.untouched_destinations
     lines += _list_lines("Called without faults", untouched if verbose else first_destinations(untouched))
+    lines += _list_lines("Left behind", report.left_behind)
     verdict_label = f"Scan {report.verdict}: "
     first_line, *other_lines = wrap(report.summary, verdict_label, "")
     lines += ["", f"Scan {colorize(report.verdict)}: {escape(first_line.removeprefix(verdict_label))}"]

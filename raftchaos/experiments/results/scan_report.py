@@ -154,6 +154,8 @@ class ScanReport(ApiObject, frozen=True, kw_only=True):
     """Sentences about what was not tested, from the most important to the limits. Code is enclosed in backticks."""
     untouched_destinations: tuple[str, ...]
     """The destinations that got no faults, each with the reason. Code is enclosed in backticks."""
+    left_behind: tuple[str, ...] = ()
+    """The records that requests from an OpenAPI document have changed, or have created and not deleted."""
     absent_findings: tuple[AcceptedFinding, ...]
     """The accepted findings that did not occur, although this scan has run their trials."""
     untested_findings: tuple[AcceptedFinding, ...] = ()

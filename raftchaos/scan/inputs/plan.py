@@ -20,6 +20,7 @@ from raftchaos.scan.inputs.openapi.security import Credentials
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.settings import MIN_COVERAGE_PERCENT, ScanSettings, WorkerSettings
 from raftchaos.scan.planning.shards import Shard
+from raftchaos.scan.results.left_behind import ChangedRecord, LeftRecords
 from raftchaos.scan.results.scan_result import ScannedRequest, SkippedRequest
 
 START_TIMEOUT_SECONDS: Final = 60.0
@@ -207,6 +208,14 @@ class OperationsTried:
 
 
 @dataclass(frozen=True)
+class DataLeftBehind:
+    """A scan has ended without a result, after the requests from its OpenAPI document had written."""
+
+    changed_records: Sequence[ChangedRecord]
+    left_records: Sequence[LeftRecords]
+
+
+@dataclass(frozen=True)
 class FlowNotRun:
     """A dry run leaves a flow out, because it would write."""
 
@@ -227,6 +236,7 @@ ScanNotice = (
     | RequestLeftOut
     | SlowStepLeftOut
     | OperationsTried
+    | DataLeftBehind
     | FlowNotRun
     | ApplicationIgnored
     | ComposeStep

@@ -13,6 +13,7 @@ from raftchaos.common.errors import UsageError
 from raftchaos.experiments.results.scan_report import CaseStatus
 from raftchaos.scan.model.cases import Case, Gap
 from raftchaos.scan.model.roles import NO_OVERRIDES
+from raftchaos.scan.results.left_behind import add_up
 from raftchaos.scan.results.same_cause import join_same_cause, with_joined_fingerprints
 from raftchaos.scan.results.scan_result import Finding, ScannedShard, ScanResult, main_ending, severity_rank
 
@@ -55,6 +56,8 @@ def merge_results(results: Sequence[ScanResult]) -> ScanResult:
         left_out_services=_distinct((result.left_out_services for result in results), lambda service: service.name),
         sqlite_files=tuple(sorted({name for result in results for name in result.sqlite_files})),
         has_unfinished_flow=any(result.has_unfinished_flow for result in results),
+        changed_records=_distinct((result.changed_records for result in results), lambda change: change.operation),
+        left_records=add_up(entry for result in results for entry in result.left_records),
         restarts=tuple(restart for result in results for restart in result.restarts),
         trials=sum(result.trials for result in results),
         duration_seconds=max(result.duration_seconds for result in results),

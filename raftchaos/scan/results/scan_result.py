@@ -15,6 +15,7 @@ from raftchaos.scan.model.cases import Case, Gap, Site
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.model.untouched import CAPTURE_FAILURES, UntouchedDestination
+from raftchaos.scan.results.left_behind import ChangedRecord, LeftRecords
 from raftchaos.scan.results.places import REQUIRED_KINDS, Place, PlaceCount, PlaceKind, count_places
 
 
@@ -327,6 +328,9 @@ class ScanResult(Record, frozen=True):
     """The restarts that the scan needed in order to go on, whether or not a finding explains them."""
     has_unfinished_flow: bool = False
     """Whether the last run of a flow could not finish its clean-up."""
+    changed_records: tuple[ChangedRecord, ...] = ()
+    left_records: tuple[LeftRecords, ...] = ()
+    """What the requests from an OpenAPI document are known to have changed, and to have created and not deleted."""
     trials: Count = 0
     duration_seconds: Finite = 0.0
     missing_seconds: Finite = 0.0

@@ -67,6 +67,7 @@ _GAPS_OF_OPERATIONS: Final = frozenset(
     [
         *(Gap.WRITES_NOT_ALLOWED, Gap.CANNOT_BUILD, Gap.NOT_REPEATABLE, Gap.OPERATION_FAILS, Gap.FAILS_WHEN_REPEATED),
         *(Gap.NEEDS_LOGIN, Gap.FORBIDDEN, Gap.NO_RECORD, Gap.NOT_OWN_RECORD, Gap.OWN_ACCOUNT),
+        *(Gap.NO_UNIQUE_VALUE, Gap.MAY_CASCADE, Gap.CHANGED_EXISTING_RECORD),
     ]
 )
 """The reasons why an operation of an OpenAPI document is left out. Each such operation gets a line of its own."""
@@ -125,6 +126,9 @@ _GAPS: Final = {
     Gap.FORBIDDEN: "it gets 401 or 403 in spite of the login, which lacks a role, a scope or access to the record",
     Gap.NO_RECORD: "the scan can neither create nor find a record for its path",
     Gap.NOT_OWN_RECORD: "it might change data that the scan has not created",
+    Gap.NO_UNIQUE_VALUE: "one of its fields may identify an existing record, and the scan has no new value for it",
+    Gap.MAY_CASCADE: "the record was given an existing one, which its deletion might remove too",
+    Gap.CHANGED_EXISTING_RECORD: "a request that should create a record wrote to an existing one",
     Gap.OWN_ACCOUNT: "it might change the account or the login that the scan uses",
     Gap.NO_LATER_WRITE: "the scan saw no work after the response that a restart could interrupt. If a worker does "
     "it, scan that with `--enqueue`",

@@ -39,6 +39,7 @@ from raftchaos.scan.wording.coverage import (
     describe_places,
     explain_gap,
 )
+from raftchaos.scan.wording.left_behind import describe_left_behind, summarize_changes
 from raftchaos.scan.wording.sentences import UNFINISHED_FLOW, describe_damage, format_times, paragraph, request_label
 from raftchaos.scan.wording.workers import trial_table
 
@@ -85,6 +86,7 @@ def build_scan_report(
         _describe_restarts(result.restarts),
         shortfall if counts.is_complete and not counts.new_findings else "",
         _UNCONFIRMED.format(format_names(unconfirmed)) if unconfirmed and not counts.new_findings else "",
+        summarize_changes(result.changed_records),
         UNFINISHED_FLOW if result.has_unfinished_flow else "",
         f"Findings below the severity {fail_on} do not fail this scan." if tolerated else "",
     )
@@ -101,6 +103,7 @@ def build_scan_report(
         trials=trial_table(result),
         not_tested=(*describe_gaps(result), *describe_limits(result)),
         untouched_destinations=describe_destinations(result.untouched_destinations),
+        left_behind=describe_left_behind(result.changed_records, result.left_records),
         absent_findings=tuple(absent),
         untested_findings=tuple(entry for entry in unseen if entry not in absent),
         counts=counts,

@@ -43,6 +43,7 @@ from raftchaos.scan.inputs.declared_requests import (
 )
 from raftchaos.scan.inputs.plan import (
     ApplicationIgnored,
+    DataLeftBehind,
     FlowNotRun,
     OperationsTried,
     RequestLeftOut,
@@ -69,6 +70,7 @@ from raftchaos.scan.model.untouched import (
 from raftchaos.scan.planning.shards import WHOLE_SCAN
 from raftchaos.scan.procedures.learn import WarmUp
 from raftchaos.scan.procedures.verify import Verifier
+from raftchaos.scan.proxies.session import ScanSession as TraceSession
 from raftchaos.scan.proxies.tracer import now
 from raftchaos.scan.recording.entries import Occasion, ScanOptions
 from raftchaos.scan.results.progress import ScanEvent
@@ -250,10 +252,7 @@ class Scan:
             plan = self._plan
             configured = [proxy for proxy in proxies if not proxy.temporary or proxy in selected]
             self._proxies = DependencyProxies(configured, selected, command)
-            self._flows = ServiceFlows(
-                command, self._origins, lambda: self.addresses().values(), plan.settings, on_event, self._guard
-            )
-            await self._flows.open(plan.flows, stack)
+            await self._open_flows(command, on_event, stack)
             if plan.is_dry_run:
                 await self._prepare(command)
                 self.unallowed_traffic = await self._guard.named_unallowed()
@@ -267,12 +266,13 @@ class Scan:
             await stack.enter_async_context(session)
             self.task_id = session.task_id
             if plan.worker is None:
+                named_session = self._named_session(session)
                 service = self._select_requests(await self._prepare(command))
                 settings = dataclasses.replace(plan.settings, startup_seconds=plan.start_timeout)
                 shard = self._shard or WHOLE_SCAN
                 self._start_recording(settings, stack)
                 self._requests = RequestWorkload(
-                    self._trial_session(session), service, settings, on_event, shard, self._record
+                    self._trial_session(named_session), service, settings, on_event, shard, self._record
                 )
                 result = await self._run_engine(session, self._create_engine(self._requests, on_event), service.target)
                 keeps_log = service.target is not None and bool(result.findings)
@@ -280,7 +280,7 @@ class Scan:
                 assert command is not None, "a worker has a command"
                 local_command = command if isinstance(command, ScannedCommand) else None
                 jobs = await stack.enter_async_context(create_job_tracker(plan.worker, local_command))
-                workload = JobWorkload(self._trial_session(session), command, jobs, plan, on_event)
+                workload = JobWorkload(self._trial_session(self._named_session(session)), command, jobs, plan, on_event)
                 await workload.prepare(self._guard)
                 await self._guard.check(awaits_later_work=False)
                 if not workload.has_seen_calls:
@@ -318,9 +318,29 @@ class Scan:
         if self._recorder is not None:
             self._recorder.add(value, occasion)
 
-    def _trial_session(self, session: ScanSession) -> MaskingSession | RelayedSession:
+    async def _open_flows(
+        self, command: ScannedProgram | None, on_event: Callable[[ScanEvent], None], stack: contextlib.AsyncExitStack
+    ) -> None:
+        self._flows = ServiceFlows(
+            command, self._origins, lambda: self.addresses().values(), self._plan.settings, on_event, self._guard
+        )
+        stack.push_async_callback(self._announce_data_left_behind)  # It runs after the clean-up of the flows.
+        await self._flows.open(self._plan.flows, stack)
+
+    def _named_session(self, session: ScanSession) -> TraceSession:
+        named_session = NamedSession(session, self._proxies, self._created_at)
+        return named_session if self._api is None else self._api.watch(named_session)
+
+    async def _announce_data_left_behind(self) -> None:
+        """Say what the requests from an OpenAPI document have left behind, if no report is going to."""
+        if self._api is not None and self.result is None:
+            left_records = await self._api.left_records()
+            if left_records or self._api.changed_records:
+                self._on_notice(DataLeftBehind(self._api.changed_records, left_records))
+
+    def _trial_session(self, session: TraceSession) -> MaskingSession | RelayedSession:
         """Return the session as trials use it. The secrets of flows are known only once those have run."""
-        masking_session = MaskingSession(NamedSession(session, self._proxies, self._created_at), self._secrets())
+        masking_session = MaskingSession(session, self._secrets())
         return masking_session if self._compose is None else RelayedSession(masking_session, self._compose)
 
     async def _open_program(self, client: Client, stack: contextlib.AsyncExitStack) -> ScannedProgram | None:
@@ -406,6 +426,8 @@ class Scan:
         trials = asyncio.create_task(engine.run())
         self._guard.on_blocked = engine.cancel
         self._guard.enforce()
+        if self._api is not None:  # The flows that lack that creation would look like damage.
+            self._api.on_late_change(engine.cancel)
         if self._compose is not None:
             self._compose.capture.supervision.failure.add_done_callback(lambda _: engine.cancel())
         try:
@@ -446,6 +468,11 @@ class Scan:
     async def _finish(self, session: ScanSession, result: ScanResult) -> ScanResult:
         for dependency in result.dependencies:
             self._record(dependency)
+        if self._api is not None:
+            left_records = await self._api.left_records()
+            result = replace(result, left_records=left_records, changed_records=self._api.changed_records)
+            if self._api.has_late_change:
+                result = replace(result, stopped_by=Gap.CHANGED_EXISTING_RECORD)
         if (blocking_error := await self._guard.blocking_error()) is not None:
             self.workload_error = blocking_error
             result = replace(result, stopped_by=Gap.TRAFFIC_NOT_ALLOWED)

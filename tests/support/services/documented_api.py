@@ -39,6 +39,7 @@ class Call(NamedTuple):
     request: web.BaseRequest
     variables: list[str]
     body: Any
+    response_headers: dict[str, str]
 
 
 Handler = Callable[[Call], tuple[int, Any]]
@@ -71,6 +72,7 @@ class Generation(NamedTuple):
     left_out: dict[str, Gap]
     sentences: list[str]
     login_advice: str | None
+    service: DocumentedService
 
     @property
     def flows(self) -> list[list[str]]:
@@ -108,7 +110,7 @@ class DocumentedApi:
         table = Table()
         for name in ("first", "second"):
             table.add({"name": name})
-        self._foreign_rows.append((table, copy.deepcopy(table.rows)))
+        self.protect(table)
         item_path = f"{path}/{{{path.rpartition('/')[2].removesuffix('s')}_id}}"
 
         def create(call: Call) -> tuple[int, Any]:
@@ -123,6 +125,11 @@ class DocumentedApi:
         self.add(f"GET {item_path}", on_row(lambda row, _: row))
         self.add(f"PATCH {item_path}", on_row(lambda row, call: row.update(call.body)), **body_of({}, {"note": TEXT}))
         self.add(f"DELETE {item_path}", on_row(lambda row, _: table.rows.pop(str(row["id"]))))
+        return table
+
+    def protect(self, table: Table) -> Table:
+        """Let `generate` check that the records which a table has now stay as they are."""
+        self._foreign_rows.append((table, copy.deepcopy(table.rows)))
         return table
 
     def remove(self, name: str) -> None:
@@ -145,9 +152,9 @@ class DocumentedApi:
         for (method, path), handler in sorted(self._handlers.items(), key=lambda entry: entry[0][1].count("{")):
             match = re.fullmatch(re.sub(r"\{\w+}", "([^/]+)", path), request.rel_url.raw_path)
             if match and method == request.method:
-                call = Call(request, list(match.groups()), body)
+                call = Call(request, list(match.groups()), body, {})
                 status, content = (refusal, {}) if (refusal := self.authorize(call)) else handler(call)
-                return web.json_response(content, status=status)
+                return web.json_response(content, status=status, headers=call.response_headers)
         return web.json_response({}, status=404)
 
     async def generate(self, *urls: str, then: Callable[[Generation], Any] | None = None, **plan: Any) -> Generation:
@@ -176,6 +183,7 @@ class DocumentedApi:
                 {entry.request: entry.reason for entry in service.skipped_requests},
                 describe_skipped(service.skipped_requests, service.failing_requests),
                 service.login_advice,
+                service,
             )
             if then is not None:
                 await then(generation)

@@ -19,7 +19,7 @@ from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.scan.inputs.openapi.security import PASSWORD_VARIABLE
 from tests.support.live_scans import live_scan
 from tests.support.processes.cluster_driver import wait_until
-from tests.support.services import club_service
+from tests.support.services import archive_service, club_service
 from tests.support.services.real_servers import postgres
 from tests.support.terminal import UserTerminal, accepts_connections
 
@@ -68,6 +68,7 @@ def database_port() -> Iterator[int]:
     with postgres() as port:
         with psycopg.connect(host="127.0.0.1", port=port, user="shop", dbname="postgres") as database:
             database.execute(club_service.SCHEMA)
+            database.execute(archive_service.SCHEMA)
         yield port
 
 
@@ -103,6 +104,39 @@ def test_a_race_is_found_replayed_accepted_and_repaired(project: Project) -> Non
     assert "did not occur" not in project.scan(f"--accepted chaos/accepted.yaml {weak}", code=0)
 
     project.scan(f"{weak} repaired", code=0)
+
+
+def test_the_trace_decides_in_each_run_what_is_deleted_and_the_reports_list_the_rest(
+    project: Project, database_port: int
+) -> None:
+    shutil.copy(archive_service.__file__, project.folder)
+    service = project.service.replace("club_service", "archive_service")
+    options = f"{project.openapi} --allow-writes --check swallowed_error --check race_condition --no-locations"
+    reports = " ".join(f"--report {name}" for name in REPORTS)
+    output = project.scan(f"{options} {reports} -- {service}", code=1)
+
+    with psycopg.connect(host="127.0.0.1", port=database_port, user="shop", dbname="postgres") as database:
+        boxes, desks, notes, addresses = (
+            {str(key) for (key,) in database.execute(f"SELECT id FROM {table}")}
+            for table in ("boxes", "desks", "notes", "addresses")
+        )
+    existing = {"1001", "1002", "1003"}
+    assert existing <= boxes, "a run whose INSERT had failed has deleted the box that it got"
+    assert desks == existing
+    assert len(addresses) == 2, "the creation was sent again after it had changed the default"
+
+    result = json.loads(project.read("scan.json"))["result"]
+    assert "DELETE /boxes/{id}" in {request["name"] for request in result["requests"] if request["calls"]}
+    assert any(finding["fingerprint"].startswith("swallowed_error") for finding in result["findings"])
+    changed = {change["operation"]: change["table"] for change in result["changedRecords"]}
+    assert changed == {"POST /rates": "rates", "POST /addresses": "addresses"}
+    left = {entry["operation"]: entry for entry in result["leftRecords"]}
+    for operation, rows in (("POST /notes", notes), ("POST /boxes", boxes - existing)):
+        assert set(left[operation]["identifiers"]) <= rows
+        assert 0 < left[operation]["count"] <= len(rows) <= left[operation]["count"] + left[operation]["possibleCount"]
+    for text in (output, *map(project.read, REPORTS)):
+        assert "POST /addresses wrote to a row of the table addresses" in text
+        assert f"POST /notes: {left['POST /notes']['count']} records" in text
 
 
 def test_a_document_with_only_a_public_server_gets_the_port_of_the_command(project: Project) -> None:

@@ -22,6 +22,7 @@ from raftchaos.experiments.results.scan_report import AcceptedFinding, Severity
 from raftchaos.scan.model.cases import Gap, Site
 from raftchaos.scan.model.trials import Phase
 from raftchaos.scan.results import progress
+from raftchaos.scan.results.left_behind import ChangedRecord, LeftRecords
 from raftchaos.scan.results.scan_result import ScanResult
 from raftchaos.scan.wording.summary import build_scan_report, with_result
 from tests.support.report.scan_results import DUPLICATE_WRITE, RESULT, TIMEOUT, untested
@@ -221,6 +222,18 @@ def test_the_first_wait_for_a_rate_limit_gets_a_line(capsys: Capture) -> None:
 def test_the_report_says_that_a_flow_has_not_cleaned_up() -> None:
     assert "left data behind" not in build_scan_report(RESULT).summary
     assert "left data behind" in build_scan_report(replace(RESULT, has_unfinished_flow=True)).summary
+
+
+@pytest.mark.parametrize("report_format", ["json", "markdown", "html", "junit", "sarif"])
+def test_every_report_lists_what_was_left_behind(report_format: str) -> None:
+    orders = LeftRecords(operation="POST /orders", count=4, possible_count=2, identifiers=("7", "8", "9", "10"))
+    change = ChangedRecord(operation="POST /rates", table="rates")
+    report = build_scan_report(replace(RESULT, left_records=(orders,), changed_records=(change,)))
+    assert "POST /rates wrote to existing records" in report.summary
+    text = render_reports(report, form=report_format)
+    assert "POST /rates wrote to a row of the table rates" in text
+    assert "POST /orders: 4 records (IDs 7, 8, 9, " in text
+    assert "and possibly 2 more" in text
 
 
 def test_a_log_gets_the_status_after_a_silence_without_any_event(capsys: Capture) -> None:

@@ -40,6 +40,7 @@ def render(report: ScanReport) -> str:
         _list_section("Accepted findings", ([note] for note in acceptance_notes(report))),
         _list_section("Not tested", map(with_code_spans, report.not_tested)),
         _list_section("Called without faults", map(with_code_spans, report.untouched_destinations)),
+        _list_section("Left behind", ([line] for line in report.left_behind)),
         section("Calls without faults", calls) if report.calls else None,
         section("About this scan", definition_list(facts)),
     ]

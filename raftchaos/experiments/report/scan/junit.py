@@ -40,6 +40,7 @@ def render(report: ScanReport) -> str:
     # A test case shows only one finding, so this list may have further ones.
     finding_lines = [*map(headline, report.findings), *report.former_findings]
     output = [report.summary, *finding_lines, *matrix_lines, *matrix.notes, *untouched_lines]
+    output += [f"Left behind: {line}" for line in report.left_behind]
     return render_suites([build_suite("scan", cases, output)])
 
 

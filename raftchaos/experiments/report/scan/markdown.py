@@ -49,6 +49,7 @@ def _lines(report: ScanReport) -> Iterator[str]:
     yield from _list_lines("Accepted findings", map(escape, acceptance_notes(report)))
     yield from _list_lines("Not tested", map(escape_outside_code, report.not_tested))
     yield from _list_lines("Called without faults", map(escape_outside_code, report.untouched_destinations))
+    yield from _list_lines("Left behind", map(escape, report.left_behind))
     if report.task_id:
         yield from ("", f"Task `{report.task_id}`.")
 

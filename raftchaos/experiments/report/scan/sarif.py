@@ -22,6 +22,7 @@ def render(report: ScanReport) -> str:
     checks = dict.fromkeys(finding.check for finding in report.findings)
     rules = [{"id": check, "shortDescription": {"text": check_label(check).capitalize()}} for check in checks]
     notes = [report.summary, *report.former_findings, *(f"Not tested: {gap}" for gap in report.not_tested)]
+    notes += [f"Left behind: {line}" for line in report.left_behind]
     invocation = {
         "executionSuccessful": report.counts.is_complete,
         "toolExecutionNotifications": [{"level": "note", "message": _message(note)} for note in notes],

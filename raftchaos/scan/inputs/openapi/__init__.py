@@ -5,7 +5,7 @@
 - `values` lists plausible values for a schema, and `drafts` builds the request for an operation from them.
 - `refusals` reads what the service has to say about a request that it does not accept.
 - `records` finds the identifiers of *records*, such as an order, in responses.
-- `intents` tells from its names what an operation does, and thereby whether the scan may send it.
+- `intents` guesses from its names what an operation does, and `key_fields` which fields may identify a record.
 - `catalog` looks up the operations that create, list and delete each kind of record.
 - `security` lists the ways to log in.
 

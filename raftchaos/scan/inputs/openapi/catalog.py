@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import itertools
 from collections.abc import Iterable, Sequence
 from typing import Final
@@ -15,7 +16,7 @@ from raftchaos.scan.inputs.openapi.document import (
     UnusableDefinitionError,
 )
 from raftchaos.scan.inputs.openapi.drafts import stated_values
-from raftchaos.scan.inputs.openapi.nouns import Words, shared_ending, stem, words_of
+from raftchaos.scan.inputs.openapi.nouns import Words, is_plural, shared_ending, stem, words_of
 from raftchaos.scan.inputs.openapi.values import described_values
 
 _MAX_MATCHES: Final = 4
@@ -35,6 +36,11 @@ def _segments_of(route: str) -> list[Words]:
 def noun_of(route: str) -> Words:
     """Return the kind of record that the end of a route names. It is empty if that is a variable."""
     return next((words for words in _segments_of(route)[-1:] if words != ("{}",)), ())
+
+
+def record_noun(operation: Operation) -> Words:
+    """Return the kind of record that an operation creates, lists or reads."""
+    return noun_of(intents.collection_of(operation)) or words_of(operation.route)[-1:]
 
 
 def is_same_collection(first: str, second: str) -> bool:
@@ -73,17 +79,36 @@ class Catalog:
         is_linked = operation.method == "POST" and any(link.producer is operation for link in self.links)
         if is_linked and not operation.variables and not intents.is_destructive(operation):
             return True
-        return intents.appears_to_create(operation, has_item_path=self.has_item_path(operation))
+        has_list = any(each.method == "GET" and each.route == operation.route for each in self._document.operations)
+        return intents.appears_to_create(operation, has_item_path=self.has_item_path(operation), has_list=has_list)
 
     def has_item_path(self, creator: Operation) -> bool:
         """Return whether any path names a single record of the collection to which an operation would add."""
         collection = intents.collection_of(creator)
         return any(is_same_collection(collection, each.collection) for each, _ in self._variables.values())
 
-    def has_deleter(self, creator: Operation) -> bool:
-        """Return whether an operation appears to delete the records that another one creates."""
-        deleters = (each for each in self.operations if each.variables and intents.deletes_record(each))
-        return any(is_same_collection(each.variables[-1].collection, creator.route) for each in deleters)
+    def has_collection(self, noun: Words) -> bool:
+        """Return whether a name ends with a kind of record that the document has, even in an excluded operation."""
+        return any(shared_ending(noun, collection) for collection in self._collection_nouns)
+
+    @functools.cached_property
+    def _collection_nouns(self) -> set[Words]:
+        nouns = {noun_of(variable.collection) for variable, _ in self._variables.values()}
+        for operation in self._document.operations:
+            noun = noun_of(intents.collection_of(operation))
+            if operation in self.creators or (noun and is_plural(noun[-1])):
+                nouns.add(noun)
+        return nouns - {()}
+
+    def is_key_of(self, operation: Operation, field_name: str) -> bool:
+        """Return whether a path names the records of an operation's collection by a field, as `/rates/{currency}`."""
+        collection = intents.collection_of(operation)
+        for variable, _ in self._variables.values():
+            if is_same_collection(collection, variable.collection):
+                names = (words_of(variable.name), records.split_attribute(variable.name)[0])
+                if words_of(field_name) in names:
+                    return True
+        return False
 
     def creators_of(self, collection: str) -> list[Operation]:
         """Return the operations that add to the collection with some route."""

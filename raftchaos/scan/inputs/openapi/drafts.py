@@ -3,9 +3,11 @@
 Each *field* of a request, whether a parameter or a part of its body, has a list of *alternatives*: the values that it
 may have, and its absence. A *draft* chooses one alternative for each field. If the service names some fields in its
 refusal, the next draft has the values that it suggests for them, or else their next alternatives. If it names none, the
-next draft adds the optional fields.
+next draft has the document's examples, and the one after that adds the optional fields.
 
-A draft does not know any record. It has a `Reference` wherever it may need one, which the caller fills in.
+A draft does not know any record. It has a `Reference` wherever it may need one, which the caller fills in. Any text
+or number may identify a record, so one that is unique to the run comes first in a request that writes. The draft lists
+its other values as `FixedField`s, and the caller decides whether they may be sent.
 """
 
 from __future__ import annotations
@@ -19,6 +21,7 @@ from enum import Enum, auto
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote
 
+from raftchaos.probes.spec.destructive_requests import appears_destructive
 from raftchaos.probes.spec.http_requests import PLACEHOLDER, SECRET_KEY, SequenceRequest
 from raftchaos.scan.inputs.declared_requests import FORM_MEDIA_TYPE
 from raftchaos.scan.inputs.openapi import refusals, values
@@ -88,7 +91,15 @@ class Reference:
     rank: int = 0
     """The index among the values of that record that might be meant, such as its ID and its name."""
     is_current_value: bool = False
-    """Whether the same field is meant: of the record that the request changes, or of one like that which it creates."""
+    """Whether the same field of the record that the request changes is meant."""
+
+
+class FixedField(NamedTuple):
+    """A text or a number that is not unique to the run, so that an existing record may have it too."""
+
+    name: str
+    schema: Json
+    value: str | int | float | Generated
 
 
 @dataclass(frozen=True)
@@ -98,7 +109,9 @@ class Choices:
     indexes: Mapping[Pointer, int] = field(default_factory=dict)
     """The index of each field's alternative, unless that is 0."""
     has_optional_fields: bool = False
-    has_unique_values: bool = False
+    has_examples: bool = False
+    """Whether ordinary texts come before unique ones, since the service has not said which field is wrong."""
+    has_varying_values: bool = False
     """Whether all texts, numbers and dates are new in each run, since a second request was refused."""
     has_empty_body: bool = False
     """Whether a request without a body has an empty object, since the service demands JSON in any case."""
@@ -108,6 +121,10 @@ class Choices:
     """The fields that the service demands, although the document does not have them."""
     removed: frozenset[Pointer] = frozenset()
     """The fields that the service forbids."""
+    lookups: frozenset[Pointer] = frozenset()
+    """The fields by whose values the service may have looked for a record, since it has found none."""
+    limited: frozenset[Pointer] = frozenset()
+    """The numbers for which the service has stated an upper limit."""
 
 
 class Draft(NamedTuple):
@@ -120,6 +137,7 @@ class Draft(NamedTuple):
     alternative_counts: Mapping[Pointer, int]
     open_object: Pointer
     """The object to which an undocumented field belongs: one without any documented field, or else the body."""
+    fixed_fields: Mapping[Pointer, FixedField]
 
     def leaves(self) -> list[Any]:
         """Return the values that are neither objects nor arrays."""
@@ -133,8 +151,12 @@ class Draft(NamedTuple):
         possible = {pointer: index for pointer, index in indexes.items() if index < self.alternative_counts[pointer]}
         return replace(self.choices, indexes={**self.choices.indexes, **possible}) if possible else None
 
-    def revise(self, refusal: str) -> Choices | None:
-        """Return the choices for the next draft, given the body of a refusal. Return None if there are no more."""
+    def revise(self, refusal: str, *, is_not_found: bool = False) -> Choices | None:
+        """Return the choices for the next draft, given the body of a refusal. Return None if there are no more.
+
+        Args:
+            is_not_found: Whether the status of the refusal says that a record is missing.
+        """
         text = refusals.refusal_text(refusal)
         choices = self.choices
         known_names = {pointer[-1] for pointer in self.alternative_counts if len(pointer) > 1}
@@ -154,10 +176,19 @@ class Draft(NamedTuple):
             elif pointer not in choices.complaints and values.suggested_values(pointer[-1], complaint, ""):
                 choices = replace(choices, complaints={**choices.complaints, pointer: complaint})
                 choices = replace(choices, indexes={**choices.indexes, pointer: 0})
-        if choices != self.choices:
+        is_revised = choices != self.choices
+        lookups = {each for each in innermost if refusals.reports_missing_record(complaints[each[-1]])}
+        if is_not_found or (not lookups and refusals.reports_missing_record(text)):
+            lookups = set(innermost or self.alternative_counts).difference(self.fixed_fields)
+        limited = {each for each in innermost if refusals.states_limit(complaints[each[-1]])}
+        choices = replace(choices, lookups=choices.lookups | lookups, limited=choices.limited | limited)
+        if is_revised:
             return choices
-        if advanced := self.advance(innermost) or self.advance(named):
+        draft = self._replace(choices=choices)
+        if advanced := draft.advance(innermost) or draft.advance(named):
             return advanced
+        if not choices.has_examples:
+            return replace(choices, indexes={}, has_examples=True)
         return None if choices.has_optional_fields else replace(choices, indexes={}, has_optional_fields=True)
 
 
@@ -233,6 +264,7 @@ class _DraftBuilder:
         self._suffix = suffix
         self._choices = choices
         self._counts: dict[Pointer, int] = {}
+        self._fixed_fields: dict[Pointer, FixedField] = {}
         self._remaining_values = _MAX_VALUES
         self._open_object: Pointer = ()
         self._record_pointers: set[Pointer] = {("body",)}
@@ -264,7 +296,7 @@ class _DraftBuilder:
             schema = description.get("schema", {})
             body = self._field(("body",), schema, stated_values(self._document, description), _Presence.REQUIRED)
             fields["body"] = {"": {} if body is _ABSENT else body}
-        return Draft(fields, media_type, self._choices, self._counts, self._open_object)
+        return Draft(fields, media_type, self._choices, self._counts, self._open_object, self._fixed_fields)
 
     def _field(self, pointer: Pointer, node: object, examples: list[Any], presence: _Presence, name: str = "") -> Any:
         """Return the chosen alternative of a field. The last is its absence or, if it is required, an empty array."""
@@ -290,14 +322,24 @@ class _DraftBuilder:
             return [] if is_required and type_of(schema) == "array" else _ABSENT
         if alternatives is not None:
             # A field without a type may be an object, whose members only the service knows.
-            return self._object(pointer, schema, {}) if alternatives[index] == {} else alternatives[index]
+            if alternatives[index] == {}:
+                return self._object(pointer, schema, {})
+            return self._chosen(pointer, name or pointer[-1], schema, alternatives[index])
         schema = self._schema_of(node, examples, branch=index)
         examples = [*examples, *stated_values(self._document, schema)]
         if type_of(schema) == "array":
             return self._array(pointer, name or pointer[-1], schema, examples)
         if type_of(schema) == "object":
             return self._object(pointer, schema, next(filter(None, map(as_mapping, examples)), {}))
-        return self._scalars(pointer, name or pointer[-1], schema, examples, presence)[-1]
+        alternatives = self._scalars(pointer, name or pointer[-1], schema, examples, presence)
+        plain_values = [value for value in alternatives if value is not _ABSENT and not isinstance(value, Reference)]
+        return self._chosen(pointer, name or pointer[-1], schema, plain_values[0])
+
+    def _chosen(self, pointer: Pointer, name: str, schema: Json, value: Any) -> Any:
+        """Return the chosen value of a scalar, and note it if it is fixed."""
+        if type(value) in (str, int, float, Generated) and not values.is_unique(value):
+            self._fixed_fields[pointer] = FixedField(name, schema, value)
+        return value
 
     def _schema_of(self, node: object, examples: list[Any], branch: int = 0) -> Json:
         """Return a flattened schema. If it has no type, that of an example counts."""
@@ -372,15 +414,16 @@ class _DraftBuilder:
         return is_whole_record and (is_name or has_example)
 
     def _field_to_change(self, schemas: Mapping[str, Json]) -> str | None:
-        """Return the property that a change sets: some prose, or else a name, a number or a flag."""
+        """Return the property that a change sets: some prose, or else a name, an amount, a text or a flag."""
 
         def rank(name: str) -> tuple[bool, ...]:
             is_text = values.is_free_text(name, schemas[name])
             return (
                 is_text and values.is_prose(name),
                 is_text and values.names_record(name),
-                type_of(schemas[name]) in ("integer", "number"),
+                type_of(schemas[name]) in ("integer", "number") and values.is_measure(name, schemas[name]),
                 is_text,
+                type_of(schemas[name]) not in ("integer", "number"),
             )
 
         scalars = (name for name, each in schemas.items() if type_of(each) not in ("object", "array", None))
@@ -395,41 +438,52 @@ class _DraftBuilder:
         stated = [self._copy(value) for value in (*examples, *stated_values(self._document, schema))]
         stated = [value for value in stated if value is not _ABSENT]
         is_changed = bool(schema.get("x-changed"))
-        own_values = values.scalar_values(
-            name, schema, [] if is_changed else stated, self._suffix, is_change=is_changed
-        )
-        if self._choices.has_unique_values:
-            own_values = [*values.unique_values(name, schema, self._suffix), *own_values]
+        own_values = self._own_values(name, schema, [] if is_changed else stated)
         absence = [_ABSENT] if presence is _Presence.INCLUDED else []
-        is_of_record = pointer[:-1] in self._record_pointers
-        same_field = [Reference(pointer, name, schema, is_current_value=True)] if is_of_record else []
-        current = same_field if self._purpose is Purpose.CHANGE else []
-        copied = same_field if self._purpose is Purpose.CREATE else []
+        has_current_value = pointer[:-1] in self._record_pointers and self._purpose is Purpose.CHANGE
+        current = [Reference(pointer, name, schema, is_current_value=True)] if has_current_value else []
         references = [Reference(pointer, name, schema, rank) for rank in range(_MAX_REFERENCE_RANKS)]
         if type_of(schema) == "boolean" or "enum" in schema or "const" in schema or isinstance(own_values[0], File):
-            alternatives = [*own_values[:1], *absence, *copied, *own_values[1:], *current]
+            alternatives = [*own_values[:1], *absence, *own_values[1:], *current]
         elif names_identifier(name):
-            # An example may be the identifier of a record that the scan must not change.
-            is_lookup = self._purpose in (Purpose.READ, Purpose.CREATE) and len(words_of(name)) > 1
-            alternatives = [
-                *current,
-                *references,
-                *absence,
-                *((*copied, *stated) if is_lookup else ()),
-                values.unused_identifier(schema),
-            ]
+            is_lookup = self._purpose is Purpose.READ and len(words_of(name)) > 1
+            alternatives = [*current, *references, *absence, *(stated if is_lookup else ())]
+            alternatives.append(values.unused_identifier(schema))
         elif is_changed:
-            alternatives = [*own_values, *stated, *current]
+            is_plain = type_of(schema) == "string" or values.is_measure(name, schema)
+            alternatives = [*([] if is_plain else references[:1]), *own_values, *stated, *current]
         elif values.names_record(name) or _names_version(name):
             alternatives = [*current, *references[:1], *own_values[:1], *absence, *own_values[1:]]
+        elif type_of(schema) in ("integer", "number") and values.is_unique(own_values[0]):
+            # Such a number is large, which does not suit an amount. So it is left out if it may be.
+            alternatives = [*current, *references[:1], *absence, *own_values[:1], *references[1:], *own_values[1:]]
         else:
-            alternatives = [*references[:1], *own_values[:1], *absence, *current, *copied, *references[1:]]
-            alternatives += own_values[1:]
+            alternatives = [*references[:1], *own_values[:1], *absence, *current, *references[1:], *own_values[1:]]
         if pointer in self._choices.complaints:
             suggested = values.suggested_values(name, self._choices.complaints[pointer], self._suffix)
             # The identifier of a record has the right form anyway, and a made-up one names none.
             alternatives = [*alternatives, *suggested] if names_identifier(name) else [*suggested, *alternatives]
         return [value for index, value in enumerate(alternatives) if value not in alternatives[:index]]
+
+    def _own_values(self, name: str, schema: Json, stated: list[Any]) -> list[Any]:
+        """Return the values of a field that come from no record."""
+        own_values = values.scalar_values(name, schema, stated, self._suffix, is_change=bool(schema.get("x-changed")))
+        if self._choices.has_varying_values:
+            own_values = [*values.varying_values(name, schema, self._suffix), *own_values]
+        else:
+            # With a new short text in each run, an upsert would overwrite one existing record after the other.
+            own_values = list(map(_without_chance, own_values))
+        has_listed_values = type_of(schema) == "boolean" or "enum" in schema or "const" in schema
+        is_harmless = has_listed_values or isinstance(own_values[0], File) or values.is_measure(name, schema)
+        if self._purpose is Purpose.READ or is_harmless or values.is_unique(own_values[0]):
+            return own_values
+        unique = values.unique_to_run(name, schema, self._suffix)
+        is_text = type_of(schema) not in ("integer", "number")
+        # An example such as `"action": "destroy"` stays first, so that the caller withholds the request.
+        is_warning = own_values[0] in stated and appears_destructive("POST", "", {}, _as_json({name: own_values[0]}))
+        if own_values[0] == schema.get("default") or is_warning or (is_text and self._choices.has_examples):
+            return [*own_values[:1], *unique, *own_values[1:]]
+        return [*unique, *own_values]
 
     def _copy(self, value: Any) -> Any:
         """Return a stated scalar as JSON data. One that could refer to a secret or a captured value is absent."""
@@ -444,6 +498,11 @@ class _DraftBuilder:
         self._remaining_values -= 1
         if self._remaining_values < 0:
             raise UnusableDefinitionError
+
+
+def _without_chance(value: Any) -> Any:
+    """Return one sample in the place of a generated value that is not unique."""
+    return value.generate() if isinstance(value, Generated) and not value.is_unique else value
 
 
 def to_request(

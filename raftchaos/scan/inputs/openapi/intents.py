@@ -1,8 +1,9 @@
-"""Tells from the names in a document what an operation does, and so whether the scan may send it.
+"""Guesses from the names in a document what an operation does.
 
-The scan changes and deletes only its *own* records: those that it has itself created. An operation on such a record may
-do anything. Any other one that writes is sent only if it appears to create a record or to compute something. The
-words are English, and a doubtful operation is left out: the user can still name it, but cannot undo it.
+A guess can keep a request from being sent, but never lets one reach an existing record: only evidence shows which
+records are a run's *own* (`raftchaos.scan.workloads.openapi.ownership`). A write that names no such record is sent only
+if it appears to create one. The words are English, and a doubtful operation is left out: the user can still name it,
+but cannot undo it.
 """
 
 from __future__ import annotations
@@ -18,9 +19,6 @@ from raftchaos.scan.inputs.openapi.nouns import Words, is_plural, words_of
 _SIGN_UP: Final = re.compile(r"\b(sign ?up|register|registration)\b")
 _CREATING_VERBS: Final = frozenset(["create", "creates", "add", "adds", "new", "signup", "register", "upload"])
 _SUBMITTING_VERBS: Final = frozenset(["place", "submit", "book", "reserve"])
-_COMPUTING_VERBS: Final = frozenset(
-    ["search", "query", "filter", "find", "list", "count", "validate", "check", "preview", "parse", "calculate", "test"]
-)
 _CHANGING_VERBS: Final = frozenset(
     ["update", "updates", "set", "sets", "change", "changes", "edit", "modify", "mark", "marks", "replace", "import"]
 )
@@ -81,11 +79,12 @@ def signs_up(operation: Operation) -> bool:
     return operation.method == "POST" and _SIGN_UP.search(" ".join(_last_segment(operation))) is not None
 
 
-def appears_to_create(operation: Operation, *, has_item_path: bool) -> bool:
+def appears_to_create(operation: Operation, *, has_item_path: bool, has_list: bool) -> bool:
     """Return whether an operation appears to add a record to a collection.
 
     Args:
         has_item_path: Whether the document has a path for a single record of that collection.
+        has_list: Whether it has a GET for the same path.
     """
     words = _last_segment(operation)
     if not words or is_destructive(operation):
@@ -98,7 +97,7 @@ def appears_to_create(operation: Operation, *, has_item_path: bool) -> bool:
     is_noun = has_item_path and len(words) > 1 and (is_plural(words[-1]) or words[-1] == "list")
     if is_noun and operation.method == "POST":
         return True
-    if not _COMPUTING_VERBS.isdisjoint(words) or words[0] in _CHANGING_VERBS | _OPERATING_VERBS:
+    if words[0] in _CHANGING_VERBS | _OPERATING_VERBS:
         return False
     verbs = _leading_verbs(operation) | set(words)
     # An ID such as `ItemsController_create` ends with its verb. But Django REST framework ends each POST's with that
@@ -112,7 +111,9 @@ def appears_to_create(operation: Operation, *, has_item_path: bool) -> bool:
         return says_so and has_item_path and not appears_to_change(operation)
     if operation.method != "POST":
         return False
-    if has_item_path or is_plural(words[-1]) or collection_of(operation) != operation.route:
+    # Several words, as in `/validate-drafts`, may begin with any verb.
+    is_collection = is_plural(words[-1]) and (len(words) == 1 or says_so or has_list)
+    if has_item_path or is_collection or collection_of(operation) != operation.route:
         return True
     is_action = bool(operation.variables) or words[-1] in _ACCOUNT_WORDS
     return not is_action and (says_so or not _SUBMITTING_VERBS.isdisjoint(verbs))
@@ -139,12 +140,6 @@ def deletes_record(operation: Operation) -> bool:
 def follows_deletion(operation: Operation) -> bool:
     """Return whether an operation appears to concern a record that is deleted already, but not for good."""
     return not _VERBS_AFTER_DELETION.isdisjoint(_last_segment(operation))
-
-
-def appears_to_compute(operation: Operation) -> bool:
-    """Return whether a POST appears only to read or to compute, as a search does."""
-    words = _last_segment(operation)
-    return operation.method == "POST" and not _COMPUTING_VERBS.isdisjoint((*words[:1], *words[-1:]))
 
 
 def is_destructive(operation: Operation, request: SequenceRequest | None = None) -> bool:

@@ -18,6 +18,7 @@ from raftchaos.scan.inputs.openapi.document import (
     Operation,
     PathVariable,
     UnusableDefinitionError,
+    as_list,
     as_mapping,
     pointer_tokens,
 )
@@ -31,6 +32,7 @@ _ENVELOPES: Final = ("data", "items", "results", "result", "content", "records",
 _MAX_ENVELOPE_DEPTH: Final = 3
 _PATH_SEGMENT: Final = re.compile(r"\w[\w.@:~ +=-]{0,199}")
 """A value that cannot lead to another path, as `..` or a slash could."""
+_JSON_PATH_KEY: Final = re.compile(r'\[("(?:[^"\\]|\\.)*"|[0-9]+)]')
 _UUID: Final = re.compile(r"[0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12}", re.IGNORECASE)
 _RANDOM_TEXT: Final = re.compile(r"(?=.*[a-z])(?=.*[0-9])[\w-]{12,}|[0-9]{16,}", re.IGNORECASE)
 
@@ -64,10 +66,7 @@ def fields_of(body: str, noun: Words, *, must_be_named: bool = False) -> list[Re
         noun: The kind of record. A part of the body with such a name comes first, as `items` does in a whole cart.
         must_be_named: Whether only such a part counts.
     """
-    try:
-        content = json.loads(body)
-    except (ValueError, RecursionError):
-        return []
+    content = parse_json(body)
     if type(content) in (str, int):
         return [] if must_be_named else [RecordField("$", ("id",), content)]
     records = sorted(_records(content, "$", noun, depth=0, is_named=False), key=lambda record: not record[0])
@@ -88,20 +87,80 @@ def _records(content: Any, path: str, noun: Words, *, depth: int, is_named: bool
     if not isinstance(content, dict) or depth > _MAX_ENVELOPE_DEPTH:
         return
     yield is_named, path, content
-    is_envelope = not any(names_identifier(key) and len(words_of(key)) == 1 for key in content)
+    lacks_identifier = not any(names_identifier(key) and len(words_of(key)) == 1 for key in content)
     for key, member in content.items():
-        has_noun = shared_ending(words_of(key), noun) > 0 and (is_envelope or isinstance(member, list))
-        if has_noun or key == "attributes" or (is_envelope and (key in _ENVELOPES or len(content) <= 2)):
+        has_noun = shared_ending(words_of(key), noun) > 0 and (lacks_identifier or isinstance(member, list))
+        if has_noun or key == "attributes" or (lacks_identifier and (key in _ENVELOPES or len(content) <= 2)):
             member_path = f"{path}[{json.dumps(key)}]"
             yield from _records(member, member_path, noun, depth=depth + 1, is_named=is_named or has_noun)
 
 
+def parse_json(body: str) -> Any:
+    """Return the content of a JSON body, or None if it is something else."""
+    try:
+        return json.loads(body)
+    except (ValueError, RecursionError):
+        return None
+
+
+def record_in(body: str, noun: Words) -> Json:
+    """Return the members of the record in a JSON body: the first object of `fields_of` with an ID, or else all."""
+    candidates = sorted(_records(parse_json(body), "$", noun, depth=0, is_named=False), key=lambda each: not each[0])
+    members: dict[str, Any] = {}
+    for _, _, candidate in candidates:
+        if identifier_of(candidate, noun) is not None:
+            return _with_attributes(candidate)
+        members = {**candidate, **members}
+    return members
+
+
+def listed_records(body: str) -> list[Json]:
+    """Return the records in the body of a list, which may have envelopes."""
+    level = [parse_json(body)]
+    for _ in range(_MAX_ENVELOPE_DEPTH):
+        for content in level:
+            if items := [_with_attributes(item) for item in as_list(content) if isinstance(item, dict)]:
+                return items
+        level = [member for content in level for member in as_mapping(content).values()]
+    return []
+
+
+def identifier_of(record: Json, noun: Words) -> str | None:
+    """Return the ID of a record of some kind, or None if it shows none."""
+    for name, value in record.items():
+        owner, attribute = split_attribute(name)
+        if attribute in ID_WORDS and (not owner or shared_ending(owner, noun)) and type(value) in (str, int) and value:
+            return str(value)
+    return None
+
+
+def is_envelope(key: str) -> bool:
+    """Return whether a key, such as `data`, says nothing about the kind of record in it."""
+    return key in _ENVELOPES
+
+
+def keys_of(json_path: str) -> list[str | int]:
+    """Return the keys and the indexes in a JSONPath that this module has made."""
+    return [json.loads(key) for key in _JSON_PATH_KEY.findall(json_path)]
+
+
+def object_around(body: str, json_path: str) -> Json:
+    """Return the members of the object that has the value at a JSONPath from this module."""
+    content = parse_json(body)
+    for key in keys_of(json_path)[:-1]:
+        members = dict(enumerate(content)) if isinstance(content, list) else as_mapping(content)
+        content = members.get(key)  # type: ignore[arg-type]
+    return _with_attributes(as_mapping(content))
+
+
+def _with_attributes(record: Json) -> Json:
+    """Return a record together with the fields that JSON:API has in a member of their own."""
+    return {**as_mapping(record.get("attributes")), **record}
+
+
 def paths_of_identifiers(body: str) -> list[str]:
     """Return the JSONPaths of all values near the top of a body that are named like an identifier, or `data`."""
-    try:
-        level: list[tuple[str, Any]] = [("$", json.loads(body))]
-    except (ValueError, RecursionError):
-        return []
+    level: list[tuple[str, Any]] = [("$", parse_json(body))]
     paths = []
     for _ in range(_MAX_ENVELOPE_DEPTH):
         members = [

@@ -32,6 +32,8 @@ _MISSING: Final = re.compile(
     r"|should not be empty|must not be (?:null|blank|empty))",
     re.IGNORECASE,
 )
+_NO_SUCH_RECORD: Final = re.compile(r"not found|not exist|n't exist|must exist|no such|foreign key", re.IGNORECASE)
+_TOO_LARGE: Final = re.compile(r"less than|at most|between|exceed|maximum|too (large|big|high)|<=|range", re.IGNORECASE)
 _NOT_FIELD_NAMES: Final = frozenset(["field", "body", "value", "it", "query", "parameter", "this"])
 _CHOICES: Final = re.compile(
     r"""\b(?:one of|(?:allowed|valid|possible) (?:values|options|choices))[^:\['"]{0,25}[:\['"]\W*([\w.-]+)"""
@@ -94,6 +96,16 @@ def complaints_by_field(text: str, names: Collection[str]) -> dict[str, str]:
 def is_unwanted(complaint: str) -> bool:
     """Return whether a service says that a field must be left out, although its document may require it."""
     return _UNWANTED.search(complaint) is not None
+
+
+def reports_missing_record(complaint: str) -> bool:
+    """Return whether a service says that it has looked for a record with some value, and has found none."""
+    return _NO_SUCH_RECORD.search(complaint) is not None
+
+
+def states_limit(complaint: str) -> bool:
+    """Return whether a service says that a number is too large, which it would not say of an identifier."""
+    return _TOO_LARGE.search(complaint) is not None and not reports_missing_record(complaint)
 
 
 def missing_fields(text: str) -> list[str]:

@@ -36,7 +36,12 @@ _PATTERN_REPETITIONS: Final = 10
 """The longest repetition for `*` and `+` in a pattern."""
 _UNUSED_NUMBERS: Final = (1_000_000_000, 2_000_000_000)
 """A range of identifiers that hardly any record has, and that a 32-bit column can hold."""
+_UNIQUE_NUMBERS: Final = (1_000_000, 9_999_999)
+"""The range for a number that may be an identifier or an amount. A 32-bit column can hold the sum of 200 of them."""
 _MAX_UNIQUE_NUMBER: Final = 1_000_000
+_MIN_RANDOM_CHARACTERS: Final = 6
+"""The number of random characters that make a text unique to its run. Even digits then give a million texts."""
+_RANDOMNESS_SAMPLES: Final = 20
 _UNIQUE_DAYS: Final = 9_000
 _NAMING_WORDS: Final = frozenset(
     [
@@ -57,6 +62,15 @@ _NAMING_WORDS: Final = frozenset(
 )
 """The last words of the fields that name a record, and may have to be unique."""
 _PROSE_WORDS: Final = frozenset(["description", "notes", "note", "comment", "content", "text", "body", "summary"])
+_QUANTITY_WORDS: Final = frozenset(
+    [
+        *("amount", "price", "cost", "total", "fee", "balance", "cents", "quantity", "qty", "count", "stock", "points"),
+        *("size", "length", "width", "height", "weight", "limit", "max", "min", "capacity", "rate", "percent"),
+        *("rating", "score", "priority", "position", "age", "year", "duration", "timeout", "interval", "latitude"),
+        *("longitude", "days", "hours", "minutes", "seconds", "pages", "copies", "seats", "guests", "retries"),
+    ]
+)
+"""The words of the numbers that may be small. Any other number may be the ID of a record, whatever its name."""
 _WORDS_OF_TRUE_FLAGS: Final = frozenset(
     ["active", "enabled", "accept", "agree", "consent", "terms", "confirm", "visible", "published", "available"]
 )
@@ -108,6 +122,8 @@ _TEXTS_BY_FORMAT: Final = {
     "locale": ["en-US", "en"],
     "cron": ["0 0 1 1 *"],
 }
+_MEASURE_FORMATS: Final = ("date", "date-time", "time", "duration", "decimal", "byte", "color", "cron")
+"""The formats of the texts that describe a record, and name none."""
 _FORMAT_ALIASES: Final = {"url": "uri", "iri": "uri", "idn-email": "email", "datetime": "date-time", "uuid4": "uuid"}
 _QUOTED_WORD: Final = re.compile(r"""[`'"]([a-zA-Z][\w-]{0,39})[`'"]""")
 _DESCRIBES_EMAIL: Final = re.compile(r"(\S+ ){0,2}e-?mail address", re.IGNORECASE)
@@ -128,6 +144,8 @@ class Generated:
     """A value that is new in each run, and that neither `${unique}` nor `${uuid}` can stand for."""
 
     generate: Callable[[], str | int]
+    is_unique: bool = True
+    """Whether it has so many possible values that no existing record has the same."""
 
 
 @dataclass(frozen=True)
@@ -173,6 +191,32 @@ def is_free_text(name: str, schema: Json) -> bool:
     return type_of(schema) == "string" and not is_constrained
 
 
+def is_unique(value: object) -> bool:
+    """Return whether a value from this module is unique to its run."""
+    if isinstance(value, Generated):
+        return value.is_unique
+    return isinstance(value, str) and (UNIQUE in value or f"${{{UUID_NAME}}}" in value)
+
+
+def is_measure(name: str, schema: Json) -> bool:
+    """Return whether a field holds an amount, a time or the like, whose values identify no record."""
+    if type_of(schema) not in ("integer", "number"):
+        return _format_of(name, schema) in _MEASURE_FORMATS
+    is_fraction = schema.get("format") in ("float", "double", "decimal")
+    has_small_range = _number_near(schema, _UNIQUE_NUMBERS[1]) < _UNIQUE_NUMBERS[1]
+    words = words_of(name)
+    outer_words = (*words[:1], *words[-1:])
+    is_quantity = any(word in _QUANTITY_WORDS or word.removesuffix("s") in _QUANTITY_WORDS for word in outer_words)
+    return is_fraction or has_small_range or is_quantity
+
+
+def unique_to_run(name: str, schema: Json, suffix: str) -> list[Any]:
+    """Return a value that no existing record has in a field, or nothing if the schema allows none."""
+    if type_of(schema) in ("integer", "number"):
+        return [Generated(partial(random.randint, *_UNIQUE_NUMBERS))]
+    return list(filter(is_unique, _texts(name, schema, UNIQUE + suffix)))[:1]
+
+
 def unused_identifier(schema: Json) -> object:
     """Return a value that no existing record has as its identifier."""
     if type_of(schema) in ("integer", "number"):
@@ -206,10 +250,10 @@ def scalar_values(name: str, schema: Json, stated: list[Any], suffix: str, *, is
         return list(_FILES)
     texts = list(_texts(name, schema, UNIQUE + suffix))
     stated = [value for value in stated if value not in ("", "string")]
-    is_unique = names_record(name) or is_prose(name) or _format_of(name, schema) in ("uuid", "email", "password")
+    prefers_own_text = names_record(name) or is_prose(name) or _format_of(name, schema) in ("uuid", "email", "password")
     # A schema without a type may also mean an object or a number.
     others = described_values(schema) if type_of(schema) == "string" else [{}, 1]
-    return [*texts[:1], *stated, *texts[1:], *others] if is_unique else [*stated, *texts, *others]
+    return [*texts[:1], *stated, *texts[1:], *others] if prefers_own_text else [*stated, *texts, *others]
 
 
 def suggested_values(name: str, complaint: str, suffix: str) -> list[Any]:
@@ -230,17 +274,20 @@ def described_values(schema: Json) -> list[str]:
     return _QUOTED_WORD.findall(str(schema.get("description")))[:_MAX_ENUM_VALUES]
 
 
-def unique_values(name: str, schema: Json, suffix: str) -> list[Any]:
+def varying_values(name: str, schema: Json, suffix: str) -> list[Any]:
     """Return a value that is new in each run, if the field is a free text, an integer or a date."""
-    text_format = _format_of(name, schema)
-    if type_of(schema) == "integer" and "enum" not in schema:
+    if "enum" in schema:
+        return []
+    if type_of(schema) == "integer":
         lowest, highest = (math.ceil(_number_near(schema, preferred)) for preferred in (1, _MAX_UNIQUE_NUMBER))
-        return [Generated(partial(random.randint, lowest, max(lowest, highest)))]
-    if text_format == "date":
-        return [Generated(lambda: str(datetime.date(2000, 1, 1) + datetime.timedelta(random.randrange(_UNIQUE_DAYS))))]
-    return (
-        list(_texts(name, schema, UNIQUE + suffix))[:1] if type_of(schema) == "string" and "enum" not in schema else []
-    )
+        return [Generated(partial(random.randint, lowest, max(lowest, highest)), is_unique=False)]
+    if _format_of(name, schema) == "date":
+        return [Generated(_random_date, is_unique=False)]
+    return list(_texts(name, schema, UNIQUE + suffix))[:1] if type_of(schema) == "string" else []
+
+
+def _random_date() -> str:
+    return str(datetime.date(2000, 1, 1) + datetime.timedelta(random.randrange(_UNIQUE_DAYS)))
 
 
 def _format_of(name: str, schema: Json) -> str | None:
@@ -276,14 +323,24 @@ def _texts(name: str, schema: Json, unique: str) -> Iterator[str | Generated]:
         candidates.append(_NEW_PASSWORD if "new" in words_of(name) else _PASSWORD)
     candidates.append(unique + "a" * (min_length - len(_sample_of(unique))))
     if max_length < len(_sample_of(unique)):
-        candidates.append(Generated(partial(_random_letters, max_length)))
+        candidates.append(_random_text(partial(_random_letters, max_length)))
     pattern = schema.get("pattern")
     fitting = [each for each in candidates if _fits(_sample_of(each), pattern, min_length, max_length)]
     yield from fitting
-    if not fitting and isinstance(pattern, str) and _matching_text(pattern, min_length, max_length):
-        yield Generated(partial(_matching_text, pattern, min_length, max_length))
-    elif not fitting:
-        yield from candidates[:1]
+    if fitting:
+        return
+    for length in (max(min_length, _PATTERN_REPETITIONS), min_length):  # Only a long text is unique.
+        if isinstance(pattern, str) and _matching_text(pattern, length, max_length):
+            yield _random_text(partial(_matching_text, pattern, length, max_length))
+            return
+    yield from candidates[:1]
+
+
+def _random_text(generate: Callable[[], str]) -> Generated:
+    """Return a generated text, which is unique if enough of its characters vary."""
+    samples = [generate() for _ in range(_RANDOMNESS_SAMPLES)]
+    varying_count = sum(len(set(characters)) > 1 for characters in zip(*samples, strict=False))
+    return Generated(generate, is_unique=varying_count >= _MIN_RANDOM_CHARACTERS)
 
 
 def _times(name: str, *, is_date_first: bool) -> list[str]:

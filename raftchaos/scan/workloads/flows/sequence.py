@@ -41,8 +41,9 @@ class SequenceFlow:
                 writes=request.writes,
                 is_webhook=request.is_webhook,
                 has_delivery_id=has_delivery_id(request.steps[0]),
-                # Nothing cleans up after the last step in any case, and its copies get new unique values.
-                may_be_copied=not request.writes or position == len(declared.steps) - 1,
+                # Nothing cleans up after the last step in any case, and its copies get new unique values. But a flow
+                # from an OpenAPI document must not change the records of an earlier run.
+                may_be_copied=not request.writes or (position == len(declared.steps) - 1 and not declared.roles),
                 first_send=sequence.first_sends.get(position),
                 needed_positions=role.needed_positions,
                 is_scanned=role.is_scanned,
@@ -78,7 +79,7 @@ class SequenceFlow:
         elif latest is not None and not (latest.outcome.is_good or latest.is_failure_hidden):
             self.failure = Outcome(OutcomeKind.NOT_REACHED, latest.outcome.status, detail=latest.outcome.detail)
             return None
-        position = 0 if latest is None else latest.position + 1
+        position = await self._sequence.next_position(self._iteration, 0 if latest is None else latest.position + 1)
         if position == len(self.steps):
             return None
         for name, origin in _origins(self._sequence.declared.steps, position).items():

@@ -183,7 +183,7 @@ class HttpScanRequest:
 
     async def send_step(self, iteration: Iteration, position: int, timeout: float) -> Outcome:
         """Send one request of a pass. The first good response to the last one completes the baseline."""
-        outcome = await self._exchange(iteration, position, timeout)
+        outcome = await self.exchange(iteration, position, timeout)
         if position == len(self.declared.steps) - 1:
             self._complete_baseline(outcome)
         return outcome
@@ -199,13 +199,18 @@ class HttpScanRequest:
         """
         iteration = self.begin()
         for position in range(len(self.declared.steps)):
-            outcome = await self._exchange(iteration, position, timeout)
+            outcome = await self.exchange(iteration, position, timeout)
             if not outcome.is_good:
                 step_names = [role.name for role in self.declared.roles[position : position + 1]]
                 return replace(outcome, detail=": ".join([*step_names, outcome.detail]))
         return outcome
 
-    async def _exchange(self, iteration: Iteration, position: int, timeout: float) -> Outcome:
+    async def next_position(self, iteration: Iteration, position: int) -> int:
+        """Return the position of the first request from `position` on that a pass sends, or else the number of all."""
+        return position
+
+    async def exchange(self, iteration: Iteration, position: int, timeout: float) -> Outcome:
+        """Send one request of a pass. Every other method sends through this one."""
         if self.session.failure is not None:
             self.is_misconfigured = _is_permanent(self.session.failure)
             return failure_outcome(self.session.failure, status=None)

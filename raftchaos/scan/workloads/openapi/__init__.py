@@ -12,4 +12,11 @@ deletes it. Operations that need no record of the scan are single requests.
 - `accounts` adds a flow in which a new account tries the operations that would change the user's own.
 - `senders` sends the requests to the service or, in a dry run, makes up the responses to those that write.
 - `service` combines these for a scan.
+
+Each run, also in a trial, may change only the records that it has itself created:
+
+- `ledger` sees each request, and withholds it unless `ownership` finds the evidence for that.
+- `shared_trace` gives it the calls of the service, which `row_changes` sums up for one request.
+- `overwrites` notices a creation that has changed an existing record all the same.
+- `leftovers` lists the records that a run has not deleted.
 """

@@ -16,6 +16,7 @@ from raftchaos.scan.inputs.openapi.drafts import Purpose
 from raftchaos.scan.inputs.openapi.nouns import words_of
 from raftchaos.scan.inputs.openapi.security import TokenRequest
 from raftchaos.scan.workloads.http.login import TokenLogin
+from raftchaos.scan.workloads.openapi import identifiers
 from raftchaos.scan.workloads.openapi.attempts import Goal
 from raftchaos.scan.workloads.openapi.flows import MAX_CONTENTS
 from raftchaos.scan.workloads.openapi.resources import Resources
@@ -36,7 +37,7 @@ class NewAccount(NamedTuple):
         for operation in operations:
             # One that needs no login cannot be about its caller.
             is_doubtful = intents.is_destructive(operation) and not security.is_protected(document, operation)
-            path_values = {each.name: value for each in operation.variables if (value := self.sign_up.sent(each.name))}
+            path_values = {each.name: value for each in operation.variables if (value := self._own_value(each.name))}
             if (
                 operation is not self.login.operation
                 and len(path_values) == len(operation.variables)
@@ -46,6 +47,10 @@ class NewAccount(NamedTuple):
                 path_values |= {name: Value(each, each) for name, each in operation.constants.items()}
                 goals.append(Goal(operation, purpose, path_values, self.name, self.headers))
         return goals
+
+    def _own_value(self, name: str) -> Value | None:
+        value = self.sign_up.sent(name)
+        return value if value is not None and value.is_own else None
 
     async def create_possessions(self, resources: Resources) -> list[Step]:
         """Return steps that give this account some records, so that its deletion has something to remove."""
@@ -78,13 +83,13 @@ async def create_account(
     is_email = "@" in source.fields[source.user_fields[0]]
     name = next(filter(None, map(inputs.get, ("email",) if is_email else ("username", "login", "name"))), None)
     password = inputs.get("password") or inputs.get("password1")
-    if operation is None or name is None or password is None or login.placement.location != "header":
+    if operation is None or name is None or not name.is_own or password is None or login.placement.location != "header":
         return None
     step = Step(operation, source.as_step(str(name.template), str(password.template)), needs=(sign_up,))
     runs = resources.runs
     issued = None if await runs.send(step) else security.find_token(step.samples[0].response.text)
     token = None if issued is None else step.captured(Capture(json_path=issued.json_path))
-    if token is None or not token.is_own:
+    if token is None or not identifiers.varies(token):
         return None
     headers = {login.placement.name: token._replace(template=f"{login.placement.prefix}{token.template}")}
     read = await resources.find_step(Goal(reader.operation, Purpose.READ, headers=headers))

@@ -13,11 +13,13 @@ import msgspec
 
 from raftchaos.probes.spec.http_requests import SequenceRequest
 from raftchaos.scan.inputs.declared_requests import with_default_headers
-from raftchaos.scan.inputs.openapi import intents
+from raftchaos.scan.inputs.openapi import intents, key_fields
+from raftchaos.scan.inputs.openapi.catalog import Catalog, noun_of
 from raftchaos.scan.inputs.openapi.document import Document, Operation, UnusableDefinitionError
 from raftchaos.scan.inputs.openapi.drafts import (
     Choices,
     Draft,
+    Pointer,
     Purpose,
     Reference,
     build_draft,
@@ -25,10 +27,11 @@ from raftchaos.scan.inputs.openapi.drafts import (
     record_fields,
     to_request,
 )
-from raftchaos.scan.inputs.openapi.nouns import shared_ending, words_of
+from raftchaos.scan.inputs.openapi.nouns import Words, shared_ending, words_of
 from raftchaos.scan.inputs.openapi.records import split_attribute
 from raftchaos.scan.inputs.openapi.values import Generated
 from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.model.outcomes import OutcomeKind
 from raftchaos.scan.workloads.http.login import REFUSALS
 from raftchaos.scan.workloads.openapi.steps import Refusal, Reply, RunPair, Step, Value, new_placeholder_name
 
@@ -105,6 +108,7 @@ class Attempts:
     def __init__(
         self,
         document: Document,
+        catalog: Catalog,
         headers: Mapping[str, str],
         given_requests: Mapping[str, SequenceRequest],
         *,
@@ -112,6 +116,7 @@ class Attempts:
         is_out_of_time: Callable[[], bool],
     ) -> None:
         self._document = document
+        self._catalog = catalog
         self._headers = headers
         self._given_requests = given_requests
         self.allow_writes = allow_writes
@@ -125,7 +130,8 @@ class Attempts:
         if self._is_out_of_time() and not intents.deletes_record(goal.operation):
             return Failure(Gap.OUT_OF_TIME)
         if (request := self._given_requests.get(goal.operation.name)) is not None:
-            step = Step(goal.operation, request)
+            has_existing = key_fields.names_existing_record(self._catalog, request)
+            step = Step(goal.operation, request, purpose=goal.purpose, is_given=True, has_existing_record=has_existing)
             refusal = await runs.send(step)
             return step if refusal is None else _failure_of(goal, refusal)
         return await self._revise_until_accepted(goal, runs, resolve)
@@ -135,6 +141,7 @@ class Attempts:
         suffix = next(self._suffixes)
         choices: Choices | None = Choices()
         sent_fields: list[object] = []
+        gap_without_request = Gap.CANNOT_BUILD
         for _ in range(_MAX_DRAFTS):
             if choices is None or len(sent_fields) == _MAX_REQUESTS:
                 break
@@ -153,6 +160,10 @@ class Attempts:
             step = self._step_for(goal, draft, values)
             if (gap := _reason_to_withhold(goal, step, values)) is not None:
                 return failure or Failure(gap)
+            if unsafe := self._unsafe_fields(goal, draft):
+                gap_without_request = Gap.NO_UNIQUE_VALUE
+                choices = _without(draft, unsafe, refusal)
+                continue
             sent_fields.append(draft.fields)
             if (refusal := await runs.send(step)) is None:
                 return step
@@ -160,7 +171,13 @@ class Attempts:
             choices = _revise(draft, refusal) if refusal.step is step else None
             if failure is None or not draft.choices.has_optional_fields:
                 failure = _failure_of(goal, refusal)
-        return failure or Failure(Gap.CANNOT_BUILD)
+        return failure or Failure(gap_without_request)
+
+    def _unsafe_fields(self, goal: Goal, draft: Draft) -> list[Pointer]:
+        if not goal.operation.writes:
+            return []
+        has_own_path = goal.has_own_subject or any(value.is_own for value in goal.path_values.values())
+        return key_fields.unsafe_fields(self._catalog, goal.operation, draft, has_own_path=has_own_path)
 
     def _step_for(self, goal: Goal, draft: Draft, values: Mapping[Reference, Value]) -> Step:
         names: dict[Generated, str] = {}
@@ -175,20 +192,50 @@ class Attempts:
         request = to_request(self._document, goal.operation, path, filled)
         own_headers = {**self._headers, **{name: str(value.template) for name, value in goal.headers.items()}}
         used_values = [*goal.path_values.values(), *goal.headers.values(), *values.values()]
+        own_records = _own_records(goal, values)
+        needs = [value.step for value in used_values]
+        if goal.operation.writes:
+            claims = (value.claim for _, value in own_records if value.claim is not None)
+            needs += [claim.step.readers.get(claim.name) for claim in claims]
         return Step(
             operation=goal.operation,
             request=with_default_headers(
                 msgspec.structs.replace(request, headers=dict(own_headers)), request.headers or {}
             ),
-            needs=tuple(dict.fromkeys(value.step for value in used_values if value.step is not None)),
+            needs=tuple(dict.fromkeys(filter(None, needs))),
+            purpose=goal.purpose,
+            subject=None if goal.subject is None else goal.subject.step,
+            own_records=tuple(own_records),
             generators={name: generated for generated, name in names.items()},
             inputs={**filled.fields["query"], **record_fields(filled.fields["body"].get(""))},
         )
 
 
+def _own_records(goal: Goal, values: Mapping[Reference, Value]) -> list[tuple[Words, Value]]:
+    """Return the run's records that a request names, each with the noun of its variable or its field."""
+    named = []
+    for variable in goal.operation.variables:
+        noun = split_attribute(variable.name)[0] or noun_of(variable.collection)
+        named.append((noun, goal.path_values[variable.name]))
+    for reference, value in values.items():
+        if not reference.is_current_value:
+            named.append((split_attribute(reference.name)[0], value))
+    return [(noun, value) for noun, value in named if value.is_own]
+
+
+def _without(draft: Draft, unsafe: list[Pointer], refusal: Refusal | None) -> Choices | None:
+    """Return the choices with other values for some fields or, if they have none left, those after the last refusal."""
+    choices = draft.advance(unsafe)
+    if choices is None and refusal is not None and not draft.choices.has_optional_fields:
+        return replace(draft.choices, indexes={}, has_examples=True, has_optional_fields=True)
+    return choices
+
+
 def _failure_of(goal: Goal, refusal: Refusal) -> Failure:
     if refusal.reply is None or refusal.step.operation is not goal.operation:
         return Failure(Gap.NO_RECORD)
+    if refusal.reply.outcome.kind is OutcomeKind.NOT_REACHED:
+        return Failure(Gap.NOT_OWN_RECORD)
     if refusal.is_repetition:
         return Failure(Gap.FAILS_WHEN_REPEATED, refusal.reply)
     return Failure(Gap.NO_RECORD if GUESS in goal.path_values.values() else Gap.OPERATION_FAILS, refusal.reply)
@@ -201,29 +248,30 @@ def _revise(draft: Draft, refusal: Refusal) -> Choices | None:
     choices = draft.choices
     if response.status == HTTPStatus.UNSUPPORTED_MEDIA_TYPE:
         return replace(choices, has_empty_body=True) if draft.media_type is None else None
-    if (refusal.is_repetition or response.status == HTTPStatus.CONFLICT) and not choices.has_unique_values:
-        return replace(choices, has_unique_values=True)
+    if (refusal.is_repetition or response.status == HTTPStatus.CONFLICT) and not choices.has_varying_values:
+        return replace(choices, has_varying_values=True)
     if refusal.is_repetition:  # Each attempt leaves another record behind, so only one more follows.
         return None if choices.has_optional_fields else replace(choices, has_optional_fields=True)
-    return draft.revise(response.text)
+    return draft.revise(response.text, is_not_found=response.status == HTTPStatus.NOT_FOUND)
 
 
 def _reason_to_withhold(goal: Goal, step: Step, values: Mapping[Reference, Value]) -> Gap | None:
     """Return why a request must not be sent. One that writes may concern only own records, or must add one."""
     operation = goal.operation
     is_destructive = intents.is_destructive(operation, step.request)
-    has_only_own_references = all(value.is_own or each.is_current_value for each, value in values.items())
     if not operation.writes:
         return Gap.NOT_REPEATABLE if is_destructive else None
+    if is_destructive and any(each.has_existing_record for each in step.with_needs()):
+        return Gap.MAY_CASCADE
     if goal.has_own_subject:
-        return None if has_only_own_references or not is_destructive else Gap.NOT_OWN_RECORD
+        return None
     if intents.concerns_credentials(operation):
         return Gap.OWN_ACCOUNT
-    if not is_destructive and (goal.purpose is Purpose.CREATE or intents.appears_to_compute(operation)):
+    if goal.purpose is Purpose.CREATE and not is_destructive:
         return None
     if intents.concerns_account(operation):
         return Gap.OWN_ACCOUNT
-    if goal.subject is not None or not has_only_own_references or intents.concerns_all_records(operation):
+    if goal.subject is not None or intents.concerns_all_records(operation):
         return Gap.NOT_OWN_RECORD
     if any(_selects_record(operation, reference, step) for reference in values):
         return None

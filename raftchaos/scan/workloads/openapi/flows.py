@@ -8,8 +8,8 @@ a flow of its own. The steps that only provide a parent or remove it get no faul
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
-from typing import Final
+from collections.abc import Collection, Sequence
+from typing import Final, NamedTuple
 
 from raftchaos.scan.inputs.declared_requests import DeclaredRequest
 from raftchaos.scan.inputs.openapi import intents
@@ -26,6 +26,14 @@ _MAX_READS_PER_FLOW: Final = 5
 """Each trial of a write costs a run of its whole flow, so further reads get another one."""
 
 
+class Flow(NamedTuple):
+    """A flow, or a single request."""
+
+    declared: DeclaredRequest
+    steps: Sequence[Step]
+    scanned: Sequence[Step]
+
+
 class FlowGenerator:
     """Makes the flows for the selected operations."""
 
@@ -34,7 +42,7 @@ class FlowGenerator:
         self._operations = operations
         self._resources = resources
         self._sender = sender
-        self.requests: list[DeclaredRequest] = []
+        self.flows: list[Flow] = []
         """The flows and the single requests so far."""
         self._unscanned = set(operations)
         self._failures: dict[Operation, Failure] = {}
@@ -67,6 +75,15 @@ class FlowGenerator:
             await self.add_flows(record, by_record[record])
         for goal in others:
             await self._add_flow([], [goal])
+
+    def drop_flows_with(self, operation_names: Collection[str]) -> None:
+        """Remove the flows that send any of some operations, and leave out the operations that they have scanned."""
+        for flow in list(self.flows):
+            if any(step.operation.name in operation_names for step in flow.steps):
+                self.flows.remove(flow)
+                for step in flow.scanned:
+                    self._unscanned.add(step.operation)
+                    self._failures.pop(step.operation, None)
 
     def left_out(self) -> dict[Operation, Failure]:
         """Return the reason for each operation that is in no flow so far."""
@@ -173,7 +190,7 @@ class FlowGenerator:
         scanned = [step for step in candidates if step in steps and step.operation in self._unscanned]
         if scanned:
             self._unscanned.difference_update(step.operation for step in scanned)
-            self.requests.append(declare(self._origin, steps, scanned))
+            self.flows.append(Flow(declare(self._origin, steps, scanned), steps, scanned))
 
 
 def _rank(goal: Goal) -> tuple[bool, bool, bool, bool]:

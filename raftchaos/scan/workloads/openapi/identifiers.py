@@ -6,15 +6,16 @@ may have the ID of a job or of the parent in the place of the new record's. So t
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from http import HTTPStatus
 from typing import Final
 
+from raftchaos.probes.http.captures import capture_value
+from raftchaos.probes.http.cookies import CookieStore
 from raftchaos.probes.spec.http_requests import Capture
-from raftchaos.scan.inputs.openapi import intents, records
-from raftchaos.scan.inputs.openapi.catalog import noun_of
+from raftchaos.scan.inputs.openapi import records
+from raftchaos.scan.inputs.openapi.catalog import record_noun
 from raftchaos.scan.inputs.openapi.document import Json
 from raftchaos.scan.inputs.openapi.nouns import Words, names_identifier, words_of
 from raftchaos.scan.inputs.openapi.values import UNIQUE
@@ -23,12 +24,8 @@ from raftchaos.scan.workloads.openapi.steps import Step, Value
 _UNIQUE_TEXT: Final = re.compile(re.escape(UNIQUE) + "[a-z]*")
 
 
-def _noun_of(step: Step) -> Words:
-    return noun_of(intents.collection_of(step.operation)) or words_of(step.operation.route)[-1:]
-
-
 def _fields_of(step: Step) -> list[records.RecordField]:
-    return records.fields_of(step.samples[0].response.text, _noun_of(step))
+    return records.fields_of(step.samples[0].response.text, record_noun(step.operation))
 
 
 def values_in(step: Step, name: str, noun: Words, schema: Json, *, must_be_named: bool = False) -> Iterator[Value]:
@@ -42,7 +39,7 @@ def values_in(step: Step, name: str, noun: Words, schema: Json, *, must_be_named
 def identifiers_of(steps: Sequence[Step], name: str, schema: Json) -> list[Value]:
     """Return the values by which a record may be named. The first step creates or lists it, and others read it."""
     source = steps[0]
-    noun = _noun_of(source)
+    noun = record_noun(source.operation)
     values = [value for step in steps for value in values_in(step, name, noun, schema)]
     if source.operation.writes:
         sent_fields = [records.RecordField(key, words_of(key), "sent") for key in source.inputs]
@@ -64,13 +61,24 @@ def same_field(step: Step, name: str) -> Value | None:
     return None if match is None else step.captured(Capture(json_path=match.json_path))
 
 
-def shared_field(listing: Step, name: str) -> Value | None:
-    """Return a field of the first record in a list, if another one has the same value. It is then no record's key."""
-    value = same_field(listing, name)
-    if value is None:
-        return None
-    member = rf"{re.escape(json.dumps(name))}\s*:\s*{re.escape(json.dumps(value.example))}\s*[,}}]"
-    return value if len(re.findall(member, listing.samples[0].response.text)) > 1 else None
+def varies(value: Value) -> bool:
+    """Return whether a captured value differs between the two samples."""
+    if value.claim is None:
+        return False
+    step, name = value.claim
+    return len({capture_value(step.captures[name], sample.response, CookieStore()) for sample in step.samples}) > 1
+
+
+def proved_by_read(key: Value, read: Step) -> Value | None:
+    """Return a key as an own one if reading its record back shows that. Each run then has to do so before it writes."""
+    assert key.claim is not None, "the key is captured"
+    step, name = key.claim
+    step.readers[name] = read
+    proved_key = step.captured(step.captures[name])
+    if proved_key is not None and proved_key.is_own:
+        return proved_key
+    del step.readers[name]
+    return None
 
 
 def distinct(values: Iterable[Value]) -> list[Value]:
@@ -91,11 +99,6 @@ def has_unique_field(creation: Step, read: Step) -> bool:
     """Return whether the record in a response has a text that only its creation has sent, in a field of its own."""
     texts = unique_texts(creation)
     return any(text in str(each.value).lower() for each in _fields_of(read) for text in texts)
-
-
-def mentions_run(creation: Step, read: Step) -> bool:
-    """Return whether a response has any text of the run in which a record was created, such as its parent's name."""
-    return str(creation.samples[0].render(UNIQUE)) in read.samples[0].response.text.lower()
 
 
 def agrees_with(creation: Step, read: Step) -> bool:

@@ -1,7 +1,9 @@
 """Knows how a run gets a record for each variable in a path, and for each field that refers to one.
 
-The sources are, in this order: a link in the document, an operation that creates such a record, the record's parent,
-a list, the account, and an example. Each operation is tried when it is first needed, so parents precede their children.
+The sources are, in this order: a link in the document, an operation that creates such a record, and its parent.
+Only a read may also get an existing record: from a list, the account, or an example.
+
+Each operation is tried when it is first needed, so parents precede their children.
 """
 
 from __future__ import annotations
@@ -37,6 +39,11 @@ _Roles = dict[Step, Words]
 
 def _may_mean_user(noun: Words) -> bool:
     return any(stem(word) in _USER_NOUNS for word in noun[-1:])
+
+
+def _is_numbered_within_parent(key: Value) -> bool:
+    """Return whether both runs have created a record with the same identifier."""
+    return key.claim is not None and not identifiers.varies(key)
 
 
 class Resources:
@@ -80,20 +87,17 @@ class Resources:
         for variable in operation.variables:
             given = None if variable == changed else self._options.value_of(variable)
             value = await self._key(variable) if given is None else Value(given, given)
-            if value is None and operation.writes:
-                return Failure(Gap.OWN_ACCOUNT if intents.concerns_account(operation) else Gap.NO_RECORD)
+            if operation.writes and given is None and (value is None or not value.is_own):
+                if intents.concerns_account(operation):
+                    return Failure(Gap.OWN_ACCOUNT)
+                return Failure(Gap.NO_RECORD if value is None else Gap.NOT_OWN_RECORD)
             values[variable.name] = value or GUESS
         if last is None or (last != changed and self._options.value_of(last)):
             is_part_of_account = intents.concerns_account(operation) and not self.catalog.has_item_path(operation)
             if purpose is Purpose.CREATE and is_part_of_account and not intents.signs_up(operation):
                 return Failure(Gap.OWN_ACCOUNT)
             return Goal(operation, purpose, values)
-        subject = values[last.name]
-        if not operation.route.endswith("{}") and await self._is_part_of_own_record(last, subject):
-            subject = subject._replace(is_own=True)
-        if purpose is Purpose.CREATE and not subject.is_own and not self._may_add_to(last, operation):
-            return Failure(Gap.NOT_OWN_RECORD)
-        return Goal(operation, purpose, values, subject)
+        return Goal(operation, purpose, values, values[last.name])
 
     def _purpose_of(self, operation: Operation) -> Purpose:
         if not operation.writes:
@@ -103,21 +107,6 @@ class Resources:
         is_change = operation.method in ("PUT", "PATCH") or intents.updates_record(operation)
         return Purpose.CHANGE if is_change else Purpose.ACT
 
-    async def _is_part_of_own_record(self, variable: PathVariable, key: Value) -> bool:
-        """Return whether an own record lists a key itself, as a new flag lists the environments in which it is off."""
-        is_user = any(map(_may_mean_user, (noun_of(variable.collection), records.split_attribute(variable.name)[0])))
-        return not (key.is_own or is_user) and key.step in await self._parent_steps(variable)
-
-    def _may_add_to(self, parent: PathVariable, creator: Operation) -> bool:
-        """Return whether a record may be created in one that is not own, such as the workspace of the account.
-
-        The scan must be unable to create such a parent, and able to delete the new record. A payment, for example,
-        would change an invoice for good.
-        """
-        results = (self.results.get(each) for each in self.catalog.creators_of(parent.collection))
-        has_no_creator = all(isinstance(each, Failure) and each.is_forbidden for each in results)
-        return has_no_creator and self.catalog.has_deleter(creator)
-
     async def result_of(self, operation: Operation) -> Step | Failure | None:
         """Return the step of an operation that creates or lists records. It is None for one that needs itself."""
         if operation in self.results:
@@ -126,6 +115,8 @@ class Resources:
             self._awaited.add(operation)
             return None
         with self._working_out(operation):
+            if operation.writes and self._attempts.allow_writes and not operation.variables:
+                await self._working(self.catalog.readers.get(operation.route))  # It shows which records exist already.
             result = await self.find_step(await self.goal_for(operation))
         if isinstance(result, Step) or result.reply is not None or not self._awaited:
             self.results[operation] = result
@@ -183,8 +174,10 @@ class Resources:
             is_source = link.variable.route == variable.route and link.producer in catalog.creators
             if is_source and (step := await self._working(link.producer)) is not None:
                 key = step.captured(Capture(json_path=link.json_path))
-                is_likely = not creators or link.producer in creators
-                yield key if key and await self._names_new_record(step, variable, key, is_likely=is_likely) else None
+                # A field such as `courier` refers to a record, which the response need not have created.
+                is_reference = is_same_noun(words_of("".join(link.keys[-1:])), noun_of(variable.collection))
+                is_likely = link.producer in creators or not (creators or is_reference)
+                yield None if key is None else await self._confirm(step, variable, key, is_likely=is_likely)
         own_noun = records.split_attribute(variable.name)[0]
         noun = noun_of(variable.collection) or own_noun
         others = catalog.creators_named(own_noun, variable.route)
@@ -246,35 +239,38 @@ class Resources:
         # before and was only attached, but a request with a new text cannot mean that.
         is_in_collection = is_same_collection(intents.collection_of(step.operation), variable.collection)
         if is_in_collection and identifiers.unique_texts(step) and await self._parent_key(variable):
-            values = [each._replace(is_own=True) for each in values]
-        likely = next((each for each in values if each.is_own), None)
-        is_only_source = self.catalog.is_only_source(step.operation, variable)
+            values = [each._replace(is_own=True) if _is_numbered_within_parent(each) else each for each in values]
         candidates = identifiers.distinct([*values, *identifiers.unlikely_identifiers(step)])
-        for key in [each for each in candidates if each.is_own][:_MAX_CANDIDATES]:
-            is_likely = key == likely and (is_only_source or records.is_unguessable(key.example))
-            if await self._names_new_record(step, variable, key, is_likely=is_likely):
+        candidates = [each for each in candidates if each.is_own or identifiers.varies(each)]
+        likely = next((each for each in values if each in candidates), None)
+        is_only_source = self.catalog.is_only_source(step.operation, variable)
+        for candidate in candidates[:_MAX_CANDIDATES]:
+            is_likely = candidate == likely and (is_only_source or records.is_unguessable(candidate.example))
+            if (key := await self._confirm(step, variable, candidate, is_likely=is_likely)) is not None:
                 return key
         return None
 
-    async def _names_new_record(self, step: Step, variable: PathVariable, key: Value, *, is_likely: bool) -> bool:
-        """Return whether a key names the record that a step has created.
+    async def _confirm(self, step: Step, variable: PathVariable, key: Value, *, is_likely: bool) -> Value | None:
+        """Return a key as an own one if it names the record that a step has created, or else None.
 
         Args:
             is_likely: Whether the names in the document say so. Otherwise only a unique text in the record proves it.
         """
-        if not (key.is_own and records.is_path_segment(key.example)):
-            return False
+        if not ((key.is_own or identifiers.varies(key)) and records.is_path_segment(key.example)):
+            return None
         is_doubtful = identifiers.may_name_something_else(step, key, await self._parent_key(variable))
         read = await self._read_record(variable, key)
         if not isinstance(read, Step):
-            return is_likely and not is_doubtful and (read is None or read.status not in _WRONG_KEY_STATUSES)
-        has_evidence = identifiers.mentions_run(step, read) or identifiers.agrees_with(step, read)
-        is_plausible = has_evidence or records.is_unguessable(key.example)
+            is_accepted = read is None or read.status not in _WRONG_KEY_STATUSES
+            return key if key.is_own and is_likely and is_accepted and not is_doubtful else None
+        is_plausible = identifiers.agrees_with(step, read) or records.is_unguessable(key.example)
         has_nothing_to_compare = not (identifiers.unique_texts(step) or is_doubtful)
-        if identifiers.has_unique_field(step, read) or (is_likely and (is_plausible or has_nothing_to_compare)):
+        if not (identifiers.has_unique_field(step, read) or (is_likely and (is_plausible or has_nothing_to_compare))):
+            return None
+        own_key = key if key.is_own else identifiers.proved_by_read(key, read)
+        if own_key is not None:
             self._record_reads.setdefault(step, read)
-            return True
-        return False
+        return own_key
 
     async def _with_key(self, operation: Operation, variable: PathVariable, key: Value) -> Goal | Failure:
         """Return the goal of an operation if a variable had a certain value."""
@@ -335,7 +331,7 @@ class Resources:
         if in_path := [value for key, value in goal.path_values.items() if noun and words_of(key) == words_of(name)]:
             return in_path
         if reference.is_current_value:
-            return await self._current_values(goal, name)
+            return self._current_values(goal, name)
         if not noun:
             return await self._own_identifiers(goal, reference) if names_identifier(name) else []
         is_new_key = any(is_same_noun(noun, words_of(segment)) for segment in operation.route.split("/")[-2:])
@@ -343,16 +339,19 @@ class Resources:
             return []  # With the name of an existing record, `POST /variables` might overwrite that.
         if goal.subject is not None and goal.subject.step is not None and noun[-1] in _DIRECTIONS:
             roles.setdefault(goal.subject.step, ())  # The field is the other end of a relation.
-        account = await self.account() if self._means_user(noun) else None
-        users = [] if account is None else list(values_in(account, name, ("user",), reference.schema))[:1]
-        record_values = await self._records_for(reference, operation.route, roles)
-        # An action such as `move` may change each record that it names.
-        may_change_them = goal.purpose is Purpose.ACT and not intents.appears_to_compute(operation)
-        return identifiers.distinct([*users, *(each for each in record_values if each.is_own or not may_change_them)])
+        record_values = await self._records_for(reference, operation, roles)
+        if operation.writes:
+            return identifiers.distinct(record_values)
+        account = await self.account() if self._means_user(noun) or names_identifier(name) else None
+        if account is None:
+            return identifiers.distinct(record_values)
+        users = list(values_in(account, name, ("user",), reference.schema))[:1] if self._means_user(noun) else []
+        return identifiers.distinct([*users, *(record_values or filter(None, [same_field(account, name)]))])
 
-    async def _records_for(self, reference: Reference, near: str, roles: _Roles) -> list[Value]:
-        """Return the values of one record that a field such as `team_id` may mean."""
+    async def _records_for(self, reference: Reference, referrer: Operation, roles: _Roles) -> list[Value]:
+        """Return the values of one record that a field such as `team_id` may mean. A write gets only own ones."""
         name = reference.name
+        near = referrer.route
         role = records.split_attribute(name)[0]
         noun = ("user",) if self._means_user(role) else tuple(word for word in role if word not in _DIRECTIONS)
         creators = self.catalog.creators_named(noun, near)
@@ -360,7 +359,8 @@ class Resources:
         key = None if variable is None else await self._key(variable)
         if key is not None:  # The path has settled which kind of record it is, and whether the scan can create one.
             creators = [key.step.operation] if key.is_own and key.step is not None else []
-        for operation in (*creators, *self.catalog.lists_named(noun, near)):
+        lists = [] if referrer.writes else self.catalog.lists_named(noun, near)
+        for operation in (*creators, *lists):
             step = await self._working(operation)
             if step is not None and operation.writes and roles.setdefault(step, role) != role:
                 step = await self._second_creation(operation)
@@ -370,8 +370,7 @@ class Resources:
                 # A text names a record by its name or its URL, and not by its number.
                 is_text = type_of(reference.schema) == "string"
                 return sorted(values, key=lambda value: is_text and not isinstance(value.example, str))
-        account = await self.account() if names_identifier(name) else None
-        return [value for value in (None if account is None else same_field(account, name),) if value is not None]
+        return []
 
     async def _own_identifiers(self, goal: Goal, reference: Reference) -> list[Value]:
         """Return the values for a field that is only called `id`, which never names an existing record.
@@ -393,16 +392,12 @@ class Resources:
         )
         return [value for value in values if value.is_own and not is_doubtful]
 
-    async def _current_values(self, goal: Goal, name: str) -> list[Value]:
-        """Return a field of the record that an operation changes, or of those in the list to which it adds."""
+    def _current_values(self, goal: Goal, name: str) -> list[Value]:
+        """Return a field of the record that an operation changes."""
         subject = None if goal.subject is None else goal.subject.step
-        if goal.purpose is Purpose.CREATE:
-            listing = await self._working(self.catalog.readers.get(intents.collection_of(goal.operation)))
-            values = [] if listing is None else [identifiers.shared_field(listing, name)]
-        elif subject is not None:
-            values = [*(same_field(each, name) for each in self._steps_of_record(subject)), subject.sent(name)]
-        else:
-            values = []
+        if subject is None:
+            return []
+        values = [*(same_field(each, name) for each in self._steps_of_record(subject)), subject.sent(name)]
         return [value for value in values if value is not None]
 
     async def _creator_before(self, operation: Operation) -> Step | None:

@@ -15,9 +15,9 @@ from multidict import CIMultiDict
 
 from raftchaos.probes.http.captures import CapturedValue
 from raftchaos.probes.http.response import HttpResponse
-from raftchaos.probes.spec.http_requests import PLACEHOLDER, SequenceRequest
+from raftchaos.probes.spec.http_requests import PLACEHOLDER
 from raftchaos.scan.inputs.declared_requests import DeclaredRequest
-from raftchaos.scan.inputs.openapi.document import Document, Operation
+from raftchaos.scan.inputs.openapi.document import Document
 from raftchaos.scan.inputs.openapi.records import links_of
 from raftchaos.scan.inputs.openapi.refusals import refusal_text
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
@@ -25,8 +25,9 @@ from raftchaos.scan.procedures.learn import Period
 from raftchaos.scan.proxies.rate_limit import RateLimit
 from raftchaos.scan.secrets.redaction import Redactor
 from raftchaos.scan.workloads.http.readiness import GATEWAY_STATUSES
-from raftchaos.scan.workloads.http.requests import HttpScanRequest, OriginSession
-from raftchaos.scan.workloads.openapi.steps import Reply
+from raftchaos.scan.workloads.http.requests import OriginSession
+from raftchaos.scan.workloads.openapi.ledger import WITHHELD, GeneratedRequest, Ledger
+from raftchaos.scan.workloads.openapi.steps import Claim, Reply, Step
 
 _MAX_DETAIL_LENGTH: Final = 140
 _START_POLL_SECONDS: Final = 0.2
@@ -51,7 +52,9 @@ class LiveSender:
         rate_limit: RateLimit,
         secrets: Callable[[], Sequence[str]],
         before_send: Callable[[], Awaitable[None]],
+        ledger: Ledger,
     ) -> None:
+        self._ledger = ledger
         self._session = session
         self._timeout = timeout
         self._start_deadline = time.monotonic() + start_seconds
@@ -61,17 +64,17 @@ class LiveSender:
         self.first_sends: dict[str, Period] = {}
         """The time of each operation's first good request, when the caches of the service were still cold."""
 
-    async def send(self, operation: Operation, request: SequenceRequest, values: Mapping[str, CapturedValue]) -> Reply:
+    async def send(self, step: Step, values: Mapping[str, CapturedValue]) -> Reply:
         await self._before_send()
         await self._session.renew_token()
-        reply = await self._send_once(operation, request, values)
+        reply = await self._send_once(step, values)
         if reply.outcome.blames_client and await self._session.renew_token():
-            reply = await self._send_once(operation, request, values)
-        while await self._rate_limit.wait(operation.name, reply.outcome):
-            reply = await self._send_once(operation, request, values)
+            reply = await self._send_once(step, values)
+        while await self._rate_limit.wait(step.operation.name, reply.outcome):
+            reply = await self._send_once(step, values)
         while reply.outcome.status in GATEWAY_STATUSES and time.monotonic() < self._start_deadline:
             await asyncio.sleep(_START_POLL_SECONDS)
-            reply = await self._send_once(operation, request, values)
+            reply = await self._send_once(step, values)
         if reply.response is None or reply.outcome.kind is not OutcomeKind.BAD_STATUS:
             return reply
         # The body of a server error may be a traceback with settings.
@@ -80,18 +83,22 @@ class LiveSender:
         detail = text if len(text) <= _MAX_DETAIL_LENGTH else text[:_MAX_DETAIL_LENGTH] + "…"
         return reply._replace(outcome=replace(reply.outcome, detail=detail))
 
-    async def _send_once(
-        self, operation: Operation, step: SequenceRequest, values: Mapping[str, CapturedValue]
-    ) -> Reply:
-        request = HttpScanRequest(
-            DeclaredRequest(operation.name, self._session.http.plan.origin, (step,)), self._session
-        )
+    async def _send_once(self, step: Step, values: Mapping[str, CapturedValue]) -> Reply:
+        name = step.operation.name
+        declared = DeclaredRequest(name, self._session.http.plan.origin, (step.request,))
+        request = GeneratedRequest(declared, self._session, [step], self._ledger)
         iteration = request.begin()
         iteration.sequence.generated_values.update(values)
         outcome = await request.send_step(iteration, 0, self._timeout)
+        await self._ledger.catch_up()
+        if name in self._ledger.changed_records:
+            return Reply(WITHHELD, None)
         if request.first_sends:
-            self.first_sends.setdefault(operation.name, request.first_sends[0])
+            self.first_sends.setdefault(name, request.first_sends[0])
         return Reply(outcome, iteration.sequence.response)
+
+    def has_created(self, claim: Claim, value: CapturedValue, values: Mapping[str, CapturedValue]) -> bool:
+        return self._ledger.has_created(claim, value, values)
 
 
 class DryRunSender:
@@ -102,9 +109,10 @@ class DryRunSender:
         self._links = list(links_of(document))
         self._identifiers = itertools.count(_FIRST_MADE_UP_ID)
 
-    async def send(self, operation: Operation, request: SequenceRequest, values: Mapping[str, CapturedValue]) -> Reply:
-        if not (operation.writes or any(map(PLACEHOLDER.search, request.templates()))):
-            return await self._live_sender.send(operation, request, values)
+    async def send(self, step: Step, values: Mapping[str, CapturedValue]) -> Reply:
+        operation = step.operation
+        if not (operation.writes or any(map(PLACEHOLDER.search, step.request.templates()))):
+            return await self._live_sender.send(step, values)
         body: dict[str, Any] = {}
         if operation.writes:
             identifier = str(next(self._identifiers))
@@ -116,3 +124,6 @@ class DryRunSender:
                 body[link.keys[0]] = value
         response = HttpResponse(HTTPStatus.OK, CIMultiDict(), json.dumps(body), is_complete=True)
         return Reply(Outcome(OutcomeKind.GOOD, response.status), response)
+
+    def has_created(self, claim: Claim, value: CapturedValue, values: Mapping[str, CapturedValue]) -> bool:
+        return claim.step.operation.writes

@@ -19,6 +19,8 @@ from raftchaos.scan.inputs.plan import ScanPlan
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.procedures.learn import Period
 from raftchaos.scan.proxies.rate_limit import RateLimit
+from raftchaos.scan.proxies.session import ScanSession
+from raftchaos.scan.results.left_behind import ChangedRecord, LeftRecords
 from raftchaos.scan.results.scan_result import ScannedRequest, SkippedRequest
 from raftchaos.scan.targets.traffic_guard import TrafficGuard
 from raftchaos.scan.workloads.http import readiness
@@ -26,9 +28,12 @@ from raftchaos.scan.workloads.http.requests import HttpScanRequest, OriginSessio
 from raftchaos.scan.workloads.openapi.accounts import create_account
 from raftchaos.scan.workloads.openapi.attempts import Attempts, Failure
 from raftchaos.scan.workloads.openapi.flows import FlowGenerator
+from raftchaos.scan.workloads.openapi.ledger import GeneratedRequest, Ledger
 from raftchaos.scan.workloads.openapi.login import LoginSearch, advise_on_login
+from raftchaos.scan.workloads.openapi.overwrites import OverwriteDetector
 from raftchaos.scan.workloads.openapi.resources import Resources
 from raftchaos.scan.workloads.openapi.senders import DryRunSender, LiveSender
+from raftchaos.scan.workloads.openapi.shared_trace import SharedTrace
 
 _BUDGET_SHARE: Final = 0.5
 """The share of a scan's time limit after which no further operation is tried. The trials get their own time."""
@@ -46,6 +51,11 @@ class DocumentedService:
         self._document = _read_file(plan.openapi) if isinstance(plan.openapi, Path) else None
         self._session: OriginSession | None = None
         self._credentials = plan.credentials
+        self._trace: SharedTrace | None = None
+        self._ledger: Ledger | None = None
+        self.has_late_change = False
+        """Whether a creation has changed an existing record only after the flows were made. The scan must then end."""
+        self._on_late_change: Callable[[], None] = lambda: None
         self.skipped_requests: list[SkippedRequest] = []
         """The selected operations that are in no request."""
         self.failing_requests: list[ScannedRequest] = []
@@ -58,6 +68,33 @@ class DocumentedService:
         """The document, once it has been loaded."""
         assert self._document is not None, "the document has been loaded"
         return self._document
+
+    def watch(self, session: ScanSession) -> ScanSession:
+        """Return the session that the scan must use from now on, so that its trace shows what each request inserts."""
+        self._trace = SharedTrace(session)
+        return self._trace
+
+    @property
+    def changed_records(self) -> tuple[ChangedRecord, ...]:
+        """The creations that have turned out to change an existing record."""
+        return () if self._ledger is None else tuple(self._ledger.changed_records.values())
+
+    async def left_records(self) -> tuple[LeftRecords, ...]:
+        """Return the records that the requests so far have created and not deleted. It may add `changed_records`."""
+        if self._ledger is None:
+            return ()
+        await self._ledger.catch_up()
+        return self._ledger.leftovers()
+
+    def on_late_change(self, callback: Callable[[], None]) -> None:
+        """Call a function as soon as `has_late_change` holds."""
+        self._on_late_change = callback
+        if self.has_late_change:
+            callback()
+
+    def _note_late_change(self) -> None:
+        self.has_late_change = True
+        self._on_late_change()
 
     def stated_origins(self) -> list[str]:
         """Return the origin of the service, if the document's URL or its list of servers tells it."""
@@ -151,6 +188,9 @@ class DocumentedService:
         session = self._session
         assert session is not None, "the scan has logged in"
         await session.prepare()
+        catalog = Catalog(self.document, self._permitted_operations())
+        ledger = Ledger(OverwriteDetector(catalog, plan.settings.tables), self._trace)
+        self._ledger = ledger
         live_sender = LiveSender(
             session,
             plan.settings.timeout_seconds,
@@ -158,17 +198,19 @@ class DocumentedService:
             rate_limit,
             secrets,
             lambda: guard.check(awaits_later_work=False),
+            ledger,
         )
         sender = DryRunSender(self.document, live_sender) if plan.is_dry_run else live_sender
         deadline = guard.clock() + max(_BUDGET_SHARE * plan.settings.budget_seconds, _MIN_SECONDS)
         attempts = Attempts(
             self.document,
+            catalog,
             plan.openapi_headers,
             {request.name: request.steps[0] for request in given if len(request.steps) == 1},
             allow_writes=plan.allow_writes,
             is_out_of_time=lambda: guard.clock() > deadline,
         )
-        resources = Resources(Catalog(self.document, self._permitted_operations()), plan.operations, attempts, sender)
+        resources = Resources(catalog, plan.operations, attempts, sender)
         taken_names = {request.name for request in given}
         selected = [each for each in self.document.select(plan.operations) if each.name not in taken_names]
         generator = FlowGenerator(session.http.plan.origin, selected, resources, sender)
@@ -183,10 +225,13 @@ class DocumentedService:
                 possessions = await account.create_possessions(resources) if is_deleted else []
                 await generator.add_flows(account.login, goals, possessions)
         await resources.clean_up()
+        generator.drop_flows_with(ledger.changed_records)
+        ledger.on_change = self._note_late_change
         for operation, failure in generator.left_out().items():
-            self._leave_out(operation, failure)
+            has_changed_record = operation.name in ledger.changed_records
+            self._leave_out(operation, Failure(Gap.CHANGED_EXISTING_RECORD) if has_changed_record else failure)
         self.first_sends = live_sender.first_sends
-        return [HttpScanRequest(declared, session) for declared in generator.requests]
+        return [GeneratedRequest(flow.declared, session, flow.steps, ledger) for flow in generator.flows]
 
     def _leave_out(self, operation: Operation, failure: Failure) -> None:
         gap = failure.gap

@@ -1,8 +1,7 @@
 """The requests that have worked, and the two runs in which each of them is tried.
 
-Every request is sent in two runs, each with its own unique values and records. That shows that it can be repeated. It
-also shows which values of a response belong to a run: an identifier that is the same in both may be that of a record
-which existed before, such as the user's cart, and is never taken for one that the scan has created.
+Every request is sent in two runs, each with its own unique values and records. That shows that it can be repeated, and
+which values of its response differ from run to run.
 """
 
 from __future__ import annotations
@@ -22,7 +21,9 @@ from raftchaos.probes.spec.http_requests import PLACEHOLDER, Capture, ResponseEx
 from raftchaos.scan.inputs.declared_requests import DeclaredRequest, StepRole
 from raftchaos.scan.inputs.openapi import intents
 from raftchaos.scan.inputs.openapi.document import Operation
-from raftchaos.scan.inputs.openapi.values import Generated
+from raftchaos.scan.inputs.openapi.drafts import Purpose
+from raftchaos.scan.inputs.openapi.nouns import Words
+from raftchaos.scan.inputs.openapi.values import Generated, is_unique
 from raftchaos.scan.model.outcomes import Outcome
 
 _ANY_ANSWER: Final = ResponseExpected(status=["2xx", "4xx"])
@@ -35,6 +36,21 @@ def new_placeholder_name() -> str:
     return f"value{next(_placeholder_numbers)}"
 
 
+def render(template: CapturedValue, values: Mapping[str, CapturedValue]) -> CapturedValue:
+    """Return a template with the values of its placeholders."""
+    if not isinstance(template, str):
+        return template
+    return PLACEHOLDER.sub(lambda match: str(values.get(match[1], match[0])), template)
+
+
+class Claim(NamedTuple):
+    """The assumption that a captured value names a record which its run has created. Each run must prove it anew."""
+
+    step: Step
+    name: str
+    """The placeholder of the value."""
+
+
 class Reply(NamedTuple):
     """The result of one request."""
 
@@ -45,8 +61,11 @@ class Reply(NamedTuple):
 class Sender(Protocol):
     """The way to the service."""
 
-    async def send(self, operation: Operation, request: SequenceRequest, values: Mapping[str, CapturedValue]) -> Reply:
-        """Send a request with these values for its placeholders."""
+    async def send(self, step: Step, values: Mapping[str, CapturedValue]) -> Reply:
+        """Send a step with these values for its placeholders."""
+
+    def has_created(self, claim: Claim, value: CapturedValue, values: Mapping[str, CapturedValue]) -> bool:
+        """Return whether the run with these `values` has created the record that its `value` for a claim names."""
 
 
 @dataclass(eq=False, repr=False)
@@ -57,12 +76,23 @@ class Step:
     request: SequenceRequest
     needs: tuple[Step, ...] = ()
     """The steps that must precede it in its run."""
+    purpose: Purpose = Purpose.ACT
+    subject: Step | None = None
+    """The step that provides the record which it concerns, or within which it creates one."""
+    own_records: tuple[tuple[Words, Value], ...] = ()
+    """The records of its run that it names, each with the noun of its variable or its field."""
+    is_given: bool = False
+    """Whether the user has written its request."""
+    has_existing_record: bool = False
+    """Whether the record that it creates was given an existing one, to which a deletion might cascade."""
     generators: Mapping[str, Generated] = field(default_factory=dict)
     """The generated values by the names of their placeholders."""
     inputs: Mapping[str, Any] = field(default_factory=dict)
     """The templates of its query and of the fields of the record in its body, by name."""
     captures: dict[str, Capture] = field(default_factory=dict)
     """The values that later steps may take from its response, by the names of their placeholders."""
+    readers: dict[str, Step] = field(default_factory=dict)
+    """For each of those that identifies a record, the step that reads it back, if only that shows whose it is."""
     samples: list[Sample] = field(default_factory=list)
     """Its first good exchange in each of the two runs."""
     possible_needs: tuple[Step, ...] = ()
@@ -72,6 +102,16 @@ class Step:
     def is_static(self) -> bool:
         """Whether it is a read that needs no other step."""
         return not (self.operation.writes or self.needs)
+
+    @property
+    def claims(self) -> list[Claim]:
+        """What a run must have proved before it may write with this step."""
+        return [value.claim for _, value in self.own_records if value.claim is not None]
+
+    @property
+    def has_unique_value(self) -> bool:
+        """Whether its request has a value that is unique to the run."""
+        return any(map(is_unique, [*self.request.templates(), *self.generators.values()]))
 
     def with_needs(self) -> list[Step]:
         """Return all steps that it needs, directly or not, followed by itself."""
@@ -91,19 +131,32 @@ class Step:
         first, second = (capture_value(capture, sample.response, CookieStore()) for sample in self.samples)
         if first is None or second is None:
             return None
-        if first == second and not PLACEHOLDER.search(str(first)):
-            return Value(first, first, None if self.is_static else self)
         name = next((name for name, each in self.captures.items() if each == capture), None) or new_placeholder_name()
         self.captures[name] = capture
-        return Value(f"${{{name}}}", first, self, is_own=first != second)
+        claim = Claim(self, name)
+        is_created = not self.is_static and all(
+            sample.sender.has_created(claim, value, sample.values)
+            for sample, value in zip(self.samples, (first, second), strict=True)
+        )
+        if first != second:
+            return Value(f"${{{name}}}", first, self, is_own=is_created, claim=claim)
+        if is_created:  # The records may be numbered within their parents, which only the caller can tell.
+            return Value(f"${{{name}}}", first, self, claim=claim)
+        if PLACEHOLDER.search(str(first)):
+            return Value(f"${{{name}}}", first, self)
+        return Value(first, first, None if self.is_static else self)
 
     def sent(self, name: str) -> Value | None:
         """Return the value of one of its `inputs`."""
         template = self.inputs.get(name)
         if not isinstance(template, str | int | float):
             return None
-        first, second = (sample.render(template) for sample in self.samples)
-        return Value(template, first, self, is_own=first != second)
+        for _, value in self.own_records:
+            if value.template == template:
+                return value._replace(example=self.samples[0].render(template), step=self)
+        generators = [self.generators.get(each) for each in PLACEHOLDER.findall(str(template))]
+        is_own = any(map(is_unique, [template, *generators]))
+        return Value(template, self.samples[0].render(template), self, is_own=is_own)
 
 
 class Sample(NamedTuple):
@@ -111,12 +164,11 @@ class Sample(NamedTuple):
 
     values: Mapping[str, CapturedValue]
     response: HttpResponse
+    sender: Sender
 
     def render(self, template: CapturedValue) -> CapturedValue:
         """Return what the request had in the place of a template."""
-        if not isinstance(template, str):
-            return template
-        return PLACEHOLDER.sub(lambda match: str(self.values.get(match[1], match[0])), template)
+        return render(template, self.values)
 
 
 class Value(NamedTuple):
@@ -129,7 +181,9 @@ class Value(NamedTuple):
     step: Step | None = None
     """The step that a request with this value needs."""
     is_own: bool = False
-    """Whether it belongs to a record that the run has created."""
+    """Whether it was unique to both samples, or named a record that their runs had created."""
+    claim: Claim | None = None
+    """What each later run must prove about it. A value that is unique to the run needs no proof."""
 
 
 class Refusal(NamedTuple):
@@ -191,12 +245,12 @@ class RunPair:
             if step.is_static and samples:
                 reply = samples[0].response
             else:
-                result = await self._sender.send(step.operation, step.request, values)
+                result = await self._sender.send(step, values)
                 if not result.outcome.is_good or result.response is None:
                     return Refusal(step, result, is_repetition=bool(samples))
                 reply = result.response
             run.responses[step] = reply
-            samples.append(Sample(values, reply))
+            samples.append(Sample(values, reply, self._sender))
         if not step.samples:
             step.samples = samples
             step.possible_needs = self._additions_before(step)

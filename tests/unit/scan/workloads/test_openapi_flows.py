@@ -119,7 +119,11 @@ async def test_a_link_in_the_document_says_where_an_identifier_is(api: Documente
     table = Table()
     link = {"operationId": "collect", "parameters": {"ticket": "$response.body#/receipt/stub"}}
     responses = {"200": {"links": {"collect": link}}}
-    api.add("POST /cloakroom", lambda _: (200, {"receipt": {"stub": table.add({})["id"]}}), responses=responses)
+
+    def hand_in(call: Call) -> tuple[int, Any]:
+        return 200, {"receipt": {**call.body, "stub": table.add({})["id"]}}
+
+    api.add("POST /cloakroom", hand_in, responses=responses, **body_of({"name": TEXT}))
     api.add("DELETE /coats/{ticket}", lambda call: (200, table.rows.pop(call.variables[0])), operationId="collect")
     assert (await api.generate()).flows == [["POST /cloakroom", "DELETE /coats/{ticket}"]]
 
@@ -163,13 +167,6 @@ async def test_a_record_is_restored_after_its_deletion(api: DocumentedApi) -> No
     api.add("POST /pages/{page_id}/restore", lambda call: (409 if call.variables[0] in pages.rows else 200, {}))
     flows = (await api.generate()).flows
     assert flows[-1] == ["(POST /pages)", "(DELETE /pages/{page_id})", "POST /pages/{page_id}/restore"]
-
-
-async def test_a_new_record_is_changed_in_a_place_that_it_lists(api: DocumentedApi) -> None:
-    api.add_collection("/flags", check=lambda flag: flag.update(environments=[{"name": "staging"}]))
-    api.add("POST /flags/{flag_id}/environments/{environment}/on")
-    api.add("PUT /flags/{flag_id}/environments/{environment}")  # That might change the environment itself.
-    assert list((await api.generate()).left_out) == ["PUT /flags/{flag_id}/environments/{environment}"]
 
 
 @pytest.mark.parametrize(
@@ -235,6 +232,14 @@ async def test_a_record_that_cannot_be_created_is_only_read(api: DocumentedApi) 
     assert generation.scanned == {"GET /orders", "GET /orders/{order_id}"}
     assert generation.sentences[0] == "POST /orders: it got 422 (The shop is closed)."
     assert list(generation.left_out.values())[1:] == [Gap.NOT_OWN_RECORD] * 3
+
+
+async def test_a_record_that_a_new_one_only_lists_is_not_written_to(api: DocumentedApi) -> None:
+    api.add_collection("/flags", check=lambda flag: flag.update(environments=[{"name": "staging"}]))
+    names = ["POST /flags/{flag_id}/environments/{environment}/on", "PUT /flags/{flag_id}/environments/{environment}"]
+    for name in names:
+        api.add(name)
+    assert (await api.generate()).left_out == dict.fromkeys(names, Gap.NOT_OWN_RECORD)
 
 
 async def test_a_post_that_returns_an_existing_record_makes_it_no_own_one(api: DocumentedApi) -> None:
@@ -307,7 +312,7 @@ async def test_a_collection_is_not_replaced_by_a_list_of_own_records(api: Docume
 
 
 async def test_a_flow_does_not_delete_a_record_whose_creation_was_refused(api: DocumentedApi) -> None:
-    api.add("POST /countries", lambda _: (201, {}), **body_of({"code": {"type": "string", "maxLength": 2}}))
+    api.add("POST /countries", lambda _: (201, {}), **body_of({"code": TEXT}))
     api.add("DELETE /countries/{code}")
 
     async def refuse_creation(generation: Generation) -> None:
@@ -445,15 +450,6 @@ async def test_a_field_that_only_the_refusal_names_is_added(api: DocumentedApi) 
         return None if "@" in body["options"].get("email", "") else {"email": ["This field is required."]}
 
     api.add_collection("/channels", check=check, options={"type": "object"})
-    assert not (await api.generate()).left_out
-
-
-async def test_a_value_is_copied_from_an_existing_record(api: DocumentedApi) -> None:
-    api.add("GET /jobs", lambda _: (200, [{"id": 1, "queue": "nightly"}, {"id": 2, "queue": "nightly"}]))
-    refusal = (400, {"queue": "does not exist"})
-    api.add(
-        "POST /jobs", lambda call: (201, {}) if call.body["queue"] == "nightly" else refusal, **body_of({"queue": TEXT})
-    )
     assert not (await api.generate()).left_out
 
 

@@ -1,0 +1,83 @@
+"""Decides which fields of a request that writes may identify a record.
+
+Such a field gets only a value that is unique to the run, or the ID of one of the run's records. With any other value,
+the request might overwrite an existing record, or attach it to a new one whose deletion then takes it along. The name
+of a foreign key need not show what it is, so a number counts as one unless something says otherwise.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from urllib.parse import parse_qsl
+
+from raftchaos.probes.spec.http_requests import PLACEHOLDER, SequenceRequest
+from raftchaos.scan.inputs.declared_requests import body_fields
+from raftchaos.scan.inputs.openapi import values
+from raftchaos.scan.inputs.openapi.catalog import Catalog
+from raftchaos.scan.inputs.openapi.document import Operation
+from raftchaos.scan.inputs.openapi.drafts import Draft, FixedField, Pointer, Reference
+from raftchaos.scan.inputs.openapi.nouns import names_identifier
+from raftchaos.scan.inputs.openapi.records import is_unguessable, split_attribute
+
+
+def unsafe_fields(catalog: Catalog, operation: Operation, draft: Draft, *, has_own_path: bool) -> list[Pointer]:
+    """Return the fields of a draft whose values may identify an existing record.
+
+    Args:
+        has_own_path: Whether the path of the request names one of the run's records.
+    """
+    is_tied_to_run = has_own_path or any(
+        isinstance(leaf, Reference) or values.is_unique(leaf) for leaf in draft.leaves()
+    )
+    unsafe = []
+    for pointer, field in draft.fixed_fields.items():
+        # If nothing ties a request to its run, any of its texts may be the key of the record that it writes.
+        may_be_key = pointer[0] == "body" and not is_tied_to_run
+        may_identify = (may_be_key or _may_identify(catalog, draft, pointer)) and not _is_harmless(catalog, field)
+        if may_identify or catalog.is_key_of(operation, field.name):
+            unsafe.append(pointer)
+    return unsafe
+
+
+def _is_harmless(catalog: Catalog, field: FixedField) -> bool:
+    """Return whether a value selects from a fixed list, is the default, is zero, or is an amount or a time."""
+    if "enum" in field.schema or "const" in field.schema or field.value in (field.schema.get("default"), 0):
+        return True
+    # A `priority` is an ID if the document has priorities.
+    is_foreign_key = values.type_of(field.schema) == "integer" and _names_other_record(catalog, field.name)
+    return values.is_measure(field.name, field.schema) and not (is_foreign_key or names_identifier(field.name))
+
+
+def _may_identify(catalog: Catalog, draft: Draft, pointer: Pointer) -> bool:
+    field = draft.fixed_fields[pointer]
+    if pointer in draft.choices.lookups or _names_other_record(catalog, field.name):
+        return True
+    if values.type_of(field.schema) in ("integer", "number") or isinstance(field.value, int | float):
+        return pointer not in draft.choices.limited
+    noun, attribute = split_attribute(field.name)
+    return (attribute is not None and not noun) or is_unguessable(field.value)
+
+
+def _names_other_record(catalog: Catalog, field_name: str) -> bool:
+    """Return whether a field is named like an identifier, or after a kind of record, as `invoice` or `tag_slug`."""
+    return names_identifier(field_name) or catalog.has_collection(split_attribute(field_name)[0])
+
+
+def names_existing_record(catalog: Catalog, request: SequenceRequest) -> bool:
+    """Return whether a request of the user has a fixed value in a field that refers to a record."""
+    query = dict(parse_qsl(request.path.partition("?")[2]))
+    for name, value in _named_scalars([query, body_fields(request)]):
+        if value and not PLACEHOLDER.search(str(value)) and _names_other_record(catalog, name):
+            return True
+    return False
+
+
+def _named_scalars(data: object, name: str = "") -> Iterator[tuple[str, object]]:
+    if isinstance(data, dict):
+        for key, member in data.items():
+            yield from _named_scalars(member, str(key))
+    elif isinstance(data, list):
+        for element in data:
+            yield from _named_scalars(element, name)
+    elif not isinstance(data, bool):
+        yield name, data

@@ -1,0 +1,211 @@
+"""The ledger, which sees every request that was made from an OpenAPI document, and withholds those that are not safe.
+
+The same rules apply while the flows are made, in trials, in races and retries, and in the clean-up, because all of
+these send a `GeneratedRequest`. The ledger pairs each write with the calls that the proxies saw during it. It asks for
+the trace only before a step that needs it, so it does not delay a response that a trial measures.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Final
+
+from raftchaos.probes.http.captures import CapturedValue
+from raftchaos.probes.http.session import Iteration
+from raftchaos.probes.spec.http_requests import UNIQUE_NAME
+from raftchaos.proxy.results.calls import Call
+from raftchaos.proxy.spec.trials import Trace
+from raftchaos.scan.inputs.declared_requests import DeclaredRequest
+from raftchaos.scan.inputs.openapi import intents
+from raftchaos.scan.inputs.openapi.drafts import Purpose
+from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.model.protocols import traits_of
+from raftchaos.scan.proxies.tracer import now
+from raftchaos.scan.results.left_behind import ChangedRecord, LeftRecords, add_up
+from raftchaos.scan.workloads.http.requests import HttpScanRequest, OriginSession
+from raftchaos.scan.workloads.openapi.leftovers import leftovers_of
+from raftchaos.scan.workloads.openapi.overwrites import OverwriteDetector
+from raftchaos.scan.workloads.openapi.ownership import Exchange, Run
+from raftchaos.scan.workloads.openapi.row_changes import RowChanges
+from raftchaos.scan.workloads.openapi.shared_trace import SharedTrace
+from raftchaos.scan.workloads.openapi.steps import Claim, Step
+
+WITHHELD: Final = Outcome(OutcomeKind.NOT_REACHED, detail="it might change a record that this run has not created")
+_MAX_RUNS: Final = 2_000
+"""The number of runs whose exchanges are kept. The one that was used longest ago is then counted as finished."""
+
+
+class Ledger:
+    """The exchanges of all runs. Without a trace, only the responses give evidence."""
+
+    def __init__(self, detector: OverwriteDetector, trace: SharedTrace | None) -> None:
+        self._detector = detector
+        self._trace = trace
+        if trace is not None:
+            trace.on_trace = self._note_trace
+        self.changed_records: dict[str, ChangedRecord] = {}
+        """The creations that have changed an existing record and are sent no more, by the names of their operations."""
+        self.on_change: Callable[[], None] = lambda: None
+        """Is called when one is added."""
+        self._runs: dict[str, Run] = {}
+        self._finished_leftovers: tuple[LeftRecords, ...] = ()
+        self._unjudged: list[Exchange] = []
+        """The writes whose calls may not all have arrived."""
+        self._recent_writes: list[Exchange] = []
+        """Those, and the writes that overlap with them."""
+        self._calls: dict[int, Call] = {}
+        """The calls to databases since the first of those was sent."""
+        self._latest_creations: dict[Step, Exchange] = {}
+        """The latest good send of each step, until its run begins to delete."""
+
+    def leftovers(self) -> tuple[LeftRecords, ...]:
+        """Return the records that the runs so far have created and not deleted, by operation."""
+        self._judge_until(now())
+        current = [entry for run in self._runs.values() for entry in leftovers_of(run)]
+        return add_up([*self._finished_leftovers, *current])
+
+    def run_of(self, values: Mapping[str, CapturedValue]) -> Run:
+        """Return the run that has these values for its placeholders."""
+        name = str(values[UNIQUE_NAME])
+        run = self._runs.pop(name, None) or Run()
+        self._runs[name] = run
+        if len(self._runs) > _MAX_RUNS:
+            oldest = self._runs.pop(next(iter(self._runs)))
+            self._finished_leftovers = add_up([*self._finished_leftovers, *leftovers_of(oldest)])
+        return run
+
+    def has_created(self, claim: Claim, value: CapturedValue | None, values: Mapping[str, CapturedValue]) -> bool:
+        """Return whether a run has created the record that a value names. Call `catch_up` first."""
+        return self.run_of(values).has_created(claim, value)
+
+    async def may_send(self, step: Step, values: Mapping[str, CapturedValue]) -> bool:
+        """Return whether a run may send a step with these values."""
+        if not step.operation.writes:
+            return True
+        earlier_writes = [need for need in step.with_needs()[:-1] if need.operation.writes]
+        if any(exchange.step in earlier_writes and exchange.ended_at is not None for exchange in self._unjudged):
+            await self.catch_up()
+        # The deletion of a new record might cascade to the one that its creation has changed.
+        if any(each.operation.name in self.changed_records for each in step.with_needs()):
+            return False
+        if any(each.has_existing_record for each in earlier_writes) and intents.is_destructive(step.operation):
+            return False
+        return all(self.has_created(claim, values.get(claim.name), values) for claim in step.claims)
+
+    async def catch_up(self) -> None:
+        """Judge the writes that have ended."""
+        started_at = now()
+        if self._trace is not None and self._unjudged:
+            await self._trace.refresh()
+        self._judge_until(started_at)
+
+    def begin(self, step: Step, values: Mapping[str, CapturedValue]) -> Exchange:
+        """Note that a step is sent now. The caller must fill in the response, and then call `end`."""
+        exchange = Exchange(step=step, values=values, sent_at=now())
+        self.run_of(values).exchanges.append(exchange)
+        if step.operation.writes:
+            self._unjudged.append(exchange)
+            self._recent_writes.append(exchange)
+        if intents.is_destructive(step.operation):  # The service may then give the same IDs to new records.
+            for creation in list(self._latest_creations.values()):
+                if creation.run_name == exchange.run_name:
+                    del self._latest_creations[creation.step]
+        return exchange
+
+    def end(self, exchange: Exchange) -> None:
+        """Note that the scan has stopped waiting for a response."""
+        exchange.ended_at = now()
+        if not exchange.step.operation.writes and exchange.is_accepted:
+            self._detector.note_read(exchange)
+
+    def _note_trace(self, trace: Trace, complete_until: float) -> None:
+        calls = [call for call in trace.calls if traits_of(call.protocol).is_database]
+        self._detector.note_calls(calls, has_missed_calls=bool(trace.dropped_calls))
+        for call in calls:
+            if any(_is_during(exchange, call.started_at) for exchange in self._recent_writes):
+                self._calls[call.id] = call
+            else:
+                self._detector.note_background_call(call)
+        self._judge_until(complete_until, has_all_calls=not trace.dropped_calls)
+
+    def _judge_until(self, time: float, *, has_all_calls: bool = False) -> None:
+        ended = [exchange for exchange in self._unjudged if exchange.ended_at is not None and exchange.ended_at <= time]
+        for exchange in ended:
+            self._unjudged.remove(exchange)
+            if has_all_calls:
+                exchange.rows = self._row_changes(exchange)
+            if exchange.step.purpose is Purpose.CREATE:
+                self._inspect(exchange)
+        horizon = min((exchange.sent_at for exchange in self._unjudged), default=time)
+        self._recent_writes = [each for each in self._recent_writes if (each.ended_at or horizon) >= horizon]
+        self._calls = {call.id: call for call in self._calls.values() if call.started_at >= horizon}
+
+    def _row_changes(self, exchange: Exchange) -> RowChanges:
+        calls = [call for call in self._calls.values() if _is_during(exchange, call.started_at)]
+        other_runs = set()
+        for other in self._recent_writes:
+            if _is_during(other, exchange.sent_at) or _is_during(exchange, other.sent_at):
+                other_runs.add(other.run_name)
+        other_runs.discard(exchange.run_name)
+        return RowChanges.of(sorted(calls, key=lambda call: call.id), other_runs=len(other_runs))
+
+    def _inspect(self, creation: Exchange) -> None:
+        step = creation.step
+        earlier = self._latest_creations.get(step)
+        if earlier is not None and (earlier.run_name == creation.run_name or _is_during(earlier, creation.sent_at)):
+            earlier = None
+        change = self._detector.inspect(creation, earlier)
+        if creation.is_accepted:
+            self._latest_creations[step] = creation
+        if change is None:
+            return
+        if step.is_given:  # The user has asked for this very request.
+            step.has_existing_record = True
+        elif change.operation not in self.changed_records:
+            self.changed_records[change.operation] = change
+            self.on_change()
+
+
+def _is_during(exchange: Exchange, time: float) -> bool:
+    return exchange.sent_at <= time and (exchange.ended_at is None or time <= exchange.ended_at)
+
+
+class GeneratedRequest(HttpScanRequest):
+    """A request or a sequence that consists of some steps, each of which is sent only if the ledger allows it."""
+
+    def __init__(self, declared: DeclaredRequest, session: OriginSession, steps: Sequence[Step], ledger: Ledger):
+        super().__init__(declared, session)
+        self._steps = steps
+        self._ledger = ledger
+
+    async def next_position(self, iteration: Iteration, position: int) -> int:
+        """Skip a step that is withheld. The run is then unlike a normal one, so it only deletes its own records."""
+        values = _values_of(iteration)
+        for candidate, step in enumerate(self._steps[position:], start=position):
+            run = self._ledger.run_of(values)
+            is_wanted = not run.has_skipped_step or intents.deletes_record(step.operation)
+            if is_wanted and await self._ledger.may_send(step, values):
+                return candidate
+            run.has_skipped_step = True
+        return len(self._steps)
+
+    async def exchange(self, iteration: Iteration, position: int, timeout: float) -> Outcome:
+        step = self._steps[position]
+        values = _values_of(iteration)
+        if not await self._ledger.may_send(step, values):
+            return WITHHELD
+        if self.session.failure is not None:  # Nothing is sent then.
+            return await super().exchange(iteration, position, timeout)
+        exchange = self._ledger.begin(step, values)
+        try:
+            return await super().exchange(iteration, position, timeout)
+        finally:
+            exchange.response = iteration.sequence.response
+            exchange.captured_values = {
+                name: value for name, value in iteration.sequence.state.values.items() if name in step.captures
+            }
+            self._ledger.end(exchange)
+
+
+def _values_of(iteration: Iteration) -> dict[str, CapturedValue]:
+    return iteration.sequence.generated_values | iteration.sequence.state.values

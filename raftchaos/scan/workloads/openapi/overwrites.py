@@ -1,0 +1,136 @@
+"""Notices that a creation has changed a record which existed before. No rule for requests can exclude that.
+
+Each of these is evidence:
+
+- The request has updated or deleted more rows of a table than the service has inserted since the scan began.
+- Two runs have updated the same row, so it is not the own record of both.
+- The request has updated a row of its record's table in the place of an INSERT.
+- Its response has the ID of an existing record, but with new values.
+
+Only the tables count that are named like a kind of record in the document. A counter of invoice numbers does not. Nor
+do columns such as `last_seen`, and the writes that the service also makes during reads or by itself.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+from http import HTTPStatus
+
+from raftchaos.proxy.results.calls import Call, Change, WriteOperation
+from raftchaos.scan.history.classifier import Classifier
+from raftchaos.scan.inputs.openapi import records
+from raftchaos.scan.inputs.openapi.catalog import Catalog, record_noun
+from raftchaos.scan.inputs.openapi.document import Json
+from raftchaos.scan.inputs.openapi.nouns import words_of
+from raftchaos.scan.model.roles import TableOverrides
+from raftchaos.scan.results.left_behind import ChangedRecord
+from raftchaos.scan.workloads.openapi.ownership import Exchange
+from raftchaos.scan.workloads.openapi.row_changes import RowChange, changes_of
+from raftchaos.scan.workloads.openapi.steps import render
+
+
+class OverwriteDetector:
+    """The knowledge of a scan about the records that are not its own. It performs no I/O."""
+
+    def __init__(self, catalog: Catalog, overrides: TableOverrides) -> None:
+        self._catalog = catalog
+        self._overrides = overrides
+        self._classifier = Classifier(overrides)
+        self._inserted_rows: Counter[str] = Counter()
+        self._uncounted_tables: set[str] = set()
+        """The tables that may have got any number of new rows."""
+        self._has_missed_calls = False
+        self._background_writes: set[tuple[str, frozenset[str]]] = set()
+        """The table and the columns of each write that was made while no request of the scan was writing."""
+        self._existing_records: dict[str, dict[str | None, Json]] = {}
+        """The records that each path has listed before the first creation there, by their IDs."""
+
+    def note_calls(self, calls: Iterable[Call], *, has_missed_calls: bool) -> None:
+        """Count the rows that some calls have inserted."""
+        self._has_missed_calls |= has_missed_calls
+        for call in calls:
+            if not call.changes:
+                self._uncounted_tables.update(call.tables_written)
+            for change, row_count in changes_of(call):
+                if change.operation is WriteOperation.INSERT and row_count is not None:
+                    self._inserted_rows[change.table] += row_count
+                elif change.operation in (WriteOperation.INSERT, WriteOperation.UPSERT):
+                    self._uncounted_tables.add(change.table)
+
+    def note_background_call(self, call: Call) -> None:
+        """Learn from a call that no writing request has made."""
+        self._background_writes.update((change.table, change.updated_columns) for change in call.changes)
+
+    def note_read(self, read: Exchange) -> None:
+        """Remember the records of a list that needs none of the scan's."""
+        path = _path_of(read)
+        if read.step.is_static and read.response is not None and path not in self._existing_records:
+            noun = record_noun(read.step.operation)
+            listed = records.listed_records(read.response.text)
+            self._existing_records[path] = {records.identifier_of(record, noun): record for record in listed}
+
+    def inspect(self, creation: Exchange, earlier: Exchange | None) -> ChangedRecord | None:
+        """Return the change that a creation has made to an existing record, if any, and note whether it returns one.
+
+        Args:
+            earlier: The same step in another run, whose record has not been deleted.
+        """
+        name = creation.step.operation.name
+        has_overwritten_record = self._inspect_response(creation, earlier)
+        for overwrite in creation.rows.overwrites:
+            if self._changes_record(overwrite.change) and self._meets_existing_row(overwrite, creation, earlier):
+                return ChangedRecord(operation=name, table=overwrite.change.table)
+        if has_overwritten_record:
+            is_printable = records.is_path_segment(creation.identifier)
+            return ChangedRecord(operation=name, identifier=creation.identifier if is_printable else None)
+        return None
+
+    def _inspect_response(self, creation: Exchange, earlier: Exchange | None) -> bool:
+        """Return whether a response shows an existing record with new values."""
+        path = _path_of(creation)
+        existing_records = self._existing_records.setdefault(path, {})
+        identifier = creation.identifier
+        # The ID in a response with status 202 may be that of a job.
+        if identifier is None or creation.has_inserted or creation.status == HTTPStatus.ACCEPTED:
+            return False
+        before = existing_records.get(identifier)
+        if before is None and earlier is not None and (_path_of(earlier), earlier.identifier) == (path, identifier):
+            before = earlier.record
+            earlier.returns_existing_record = not earlier.has_inserted
+        if before is None:
+            return False
+        creation.returns_existing_record = True
+        after = creation.record
+        sent_names = creation.step.inputs.keys() & before.keys() & after.keys()
+        return creation.holds_unique_value(after) or any(before[name] != after[name] for name in sent_names)
+
+    def _changes_record(self, change: Change) -> bool:
+        """Return whether a write changes the content of a record of the API."""
+        is_log = (role := self._overrides.role_of(change.table)) is not None and role.is_incidental
+        if is_log or (change.table, change.updated_columns) in self._background_writes:
+            return False
+        roles = [self._classifier.classify_column(change.table, column).role for column in change.updated_columns]
+        if roles and all(role.is_incidental for role in roles):
+            return False
+        return self._catalog.has_collection(words_of(change.table))
+
+    def _meets_existing_row(self, overwrite: RowChange, creation: Exchange, earlier: Exchange | None) -> bool:
+        change, row_count = overwrite
+        is_counted = not self._has_missed_calls and change.table not in self._uncounted_tables
+        if is_counted and row_count is not None and row_count > self._inserted_rows[change.table]:
+            return True
+        earlier_rows = {each.change.row_digest for each in earlier.rows.overwrites} if earlier else set()
+        if change.row_digest and change.row_digest in earlier_rows:
+            return True
+        step = creation.step
+        is_own_table = change.table in creation.rows.tables_of(record_noun(step.operation))
+        if not (is_own_table and creation.is_accepted) or step.own_records:
+            return False
+        if change.operation is WriteOperation.UPSERT:
+            return earlier is not None and not step.has_unique_value  # Both runs have sent the same key.
+        return creation.has_inserted is False
+
+
+def _path_of(exchange: Exchange) -> str:
+    return str(render(exchange.step.request.path, exchange.values)).partition("?")[0].rstrip("/")
