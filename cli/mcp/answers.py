@@ -15,7 +15,7 @@ from raftchaos.cluster.messages.faults import FaultTypeView
 from raftchaos.cluster.messages.reverts import RevertConfirmation
 from raftchaos.cluster.reverts.wording import advise, describe_unconfirmed
 from raftchaos.experiments.results.explanations import explain_task, explain_verdict
-from raftchaos.experiments.results.tasks import PlannedStep, PreviewResponse, TaskRow, TaskView
+from raftchaos.experiments.results.tasks import PlannedMetricProbe, PlannedStep, PreviewResponse, TaskRow, TaskView
 from raftchaos.experiments.results.unconfirmed import describe_faults, left_behind, node_names
 from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES
 
@@ -166,6 +166,8 @@ class Preview:
     steps: list[Step]
     load: list[str]
     """The requests that the experiment would send."""
+    warnings: list[str]
+    """How late the `prometheus` probes can abort the experiment, and why they may keep it from passing."""
 
     @classmethod
     def from_view(cls, preview: PreviewResponse) -> Preview:
@@ -178,7 +180,19 @@ class Preview:
             ends_within_seconds=preview.deadline_seconds,
             steps=[Step.from_view(step) for step in preview.steps],
             load=[f"{load.target}: {load.requests_per_second:g} requests per second" for load in preview.load],
+            warnings=[warning for probe in preview.metric_probes for warning in _metric_warnings(probe)],
         )
+
+
+def _metric_warnings(probe: PlannedMetricProbe) -> list[str]:
+    warnings = []
+    if probe.failure:
+        warnings.append(f"{probe.name}: {probe.failure}")
+    if probe.max_abort_delay_seconds is not None:
+        warnings.append(f"{probe.name}: an abort can come up to {probe.max_abort_delay_seconds:.0f} s late")
+    if probe.too_coarse:
+        warnings.append(f"inconclusive at best: {probe.too_coarse}")
+    return warnings
 
 
 @dataclass(frozen=True)

@@ -11,7 +11,7 @@ from raftchaos.experiments.report.text import format_fault
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-    from raftchaos.experiments.results.tasks import PreviewResponse
+    from raftchaos.experiments.results.tasks import PlannedMetricProbe, PreviewResponse
 
 ANY_NODE = "*"
 """The placeholder node of a run that is assigned to whichever node claims it first."""
@@ -48,6 +48,8 @@ def preview_parts(preview: PreviewResponse) -> list[RenderableType]:
     for load in preview.load:
         rate_and_target = f"{load.requests_per_second:g} requests per second, {load.target}"
         parts.append(escape(f"load {load.name}, from {', '.join(load.nodes) or 'no node'}: {rate_and_target}"))
+    for probe in preview.metric_probes:
+        parts += _metric_probe_parts(probe, max(step.duration_seconds for step in preview.steps))
     for refusal in preview.refusals:
         hint = f" ({escape(refusal.hint)})" if refusal.hint else ""
         parts.append(f"[red]would be refused:[/] {escape(refusal.error)}{hint}")
@@ -55,6 +57,29 @@ def preview_parts(preview: PreviewResponse) -> list[RenderableType]:
         nodes_were_checked = preview.checked_by_nodes
         caveat = "" if nodes_were_checked else " if the nodes can run it, which only an operator can check"
         parts.append(f"[green]would be accepted[/]{caveat}")
+    return parts
+
+
+def _metric_probe_parts(probe: PlannedMetricProbe, longest_step_seconds: float) -> list[RenderableType]:
+    """Describe how the results of a `prometheus` probe lag, and what that means for the verdict and for an abort."""
+    subject = escape(f"probe {probe.name}")
+    if probe.interval_seconds is None:
+        detail = escape(f"asked from {probe.asked_from}: {probe.failure}")
+        return [f"[yellow]{subject}: its lag is unknown;[/] {detail}"]
+    window = f", each over a window of {probe.window_seconds:g} s" if probe.window_seconds else ""
+    age = f"the latest is {probe.age_seconds:.0f} s old"
+    parts: list[RenderableType] = [f"{subject}: a new sample every {probe.interval_seconds:g} s{window}; {age}"]
+    if probe.window_seconds:
+        parts.append(
+            f"{subject}: the verdict waits for a scrape after each step, and a recovery takes a window to show"
+        )
+    if (delay_seconds := probe.max_abort_delay_seconds) is not None:
+        too_late = ", so the step may be over by then" if delay_seconds >= longest_step_seconds else ""
+        parts.append(f"{subject}: an abort can come up to {delay_seconds:.0f} s after the limit is broken{too_late}")
+    if probe.failure:
+        parts.append(f"[yellow]{subject} is out of range now:[/] {escape(probe.failure)}")
+    if probe.too_coarse:
+        parts.append(f"[yellow]inconclusive at best, because the metrics are too coarse:[/] {escape(probe.too_coarse)}")
     return parts
 
 

@@ -207,6 +207,7 @@ class Peer:
             lease=self.lease_renewer.lease,
             drift_checker=self.drift_checker,
             records=monitoring.report_store,
+            probes=monitoring.probe_multiplexer,
             scans=self.scan_relay,
             reloader=reloader,
         )

@@ -86,6 +86,7 @@ def generate_situation(seed: int, leader_killed: str = "") -> Situation:
         steps = situation.steps[:1] + tuple(replace(step, delay=pause) for step in situation.steps[1:])
         situation = replace(situation, steps=steps)
     situation = _mix_steps(Random(f"steps of {seed}"), situation)
+    situation = _draw_metrics(Random(f"metrics of {seed}"), situation)
     situation = _draw_special_case(Random(f"variant of {seed}"), situation)
     situation = _let_target_vanish(Random(f"target of {seed}"), situation)
     if leader_killed:
@@ -147,6 +148,18 @@ def _mix_steps(rng: Random, situation: Situation) -> Situation:
     return replace(
         situation, service=replace(situation.service, limit_nodes=1), steps=steps[: pick([1, 2, 2])], **structure
     )
+
+
+def _draw_metrics(rng: Random, situation: Situation) -> Situation:
+    """Give each Prometheus probe a scrape interval, and most of them a window with at least two samples."""
+    probes = []
+    for probe in situation.probes:
+        scrape = rng.choice([1, 5, 15, 15, 60])
+        window = rng.choice([window for window in (0, 30, 60, 60, 120, 300) if not 0 < window < 2 * scrape])
+        interval = rng.choice([1, 1, probe.interval])
+        is_metric = probe.source == MONITORING
+        probes.append(replace(probe, scrape=scrape, window=window, interval=interval) if is_metric else probe)
+    return replace(situation, probes=tuple(probes))
 
 
 def _draw_special_case(rng: Random, situation: Situation) -> Situation:

@@ -14,7 +14,7 @@ from raftchaos.common.counters.histogram import LogHistogram
 from raftchaos.experiments.evaluation.samples import HostLoad, SampleAck, SampleBatch
 from raftchaos.peer.agent.proxy_manager import ProxyUsageTracker
 from raftchaos.peer.agent.sample_reporter import SampleReporter
-from raftchaos.probes.results.probe_failures import ProbeFailure, ResponseTimeout, SlowResponse
+from raftchaos.probes.results.probe_failures import MetricOutOfRange, ProbeFailure, ResponseTimeout, SlowResponse
 from raftchaos.probes.results.write_audit import WriteAuditFindings, WriteAuditRequest, WriteAuditStatus, WriteSummary
 from raftchaos.probes.spec.check_schedule import MAX_JITTER_SHARE, CheckSchedule
 from raftchaos.probes.spec.load_schedule import request_due_seconds
@@ -23,7 +23,7 @@ from raftchaos.probes.traffic.call_log import RequestPeriod, merge_periods
 from raftchaos.probes.traffic.traffic_bucket import LOAD as OF_LOAD
 from raftchaos.probes.traffic.traffic_bucket import PendingRequests, RequestTotals, TrafficBucket, endpoint_of_load
 from tests.support.probe_results import RESOLVER_DOWN, STATUS_503
-from tests.verdicts.services import HEALTHY, Caller, RequestStream, Response, Service, ServiceState
+from tests.verdicts.services import Caller, RequestStream, Response, Service, ServiceState
 from tests.verdicts.situations import LOAD, WRITES
 
 if TYPE_CHECKING:
@@ -106,12 +106,15 @@ class Peer:
         schedule = CheckSchedule(probe, 0)
 
         def on_response(response: Response) -> int:
-            failure = self._probe_failure(probe, response)
+            failure = _probe_failure(probe, response)
             started_at = (response.begin - first_check_ms) / 1000
             jitter_share = self._cluster.jitter_rng.uniform(0, MAX_JITTER_SHARE) if self._cluster.has_jitter else 0
             schedule.have_faults_begun = not self.state.tasks[key.rpartition("/")[0]].collects_baselines
             is_extra = schedule.on_check(started_at, (response.end - first_check_ms) / 1000, failure, jitter_share)
-            self._report_check(key, response, failure, is_extra=is_extra)
+            if probe.type == "http":
+                self._report_check(key, response, failure, is_extra=is_extra)
+            else:
+                self._report_query(key, response)
             return first_check_ms + round(1000 * schedule.next_check_at)
 
         caller = Caller(int(1000 * probe.timeout_seconds), waits=True, schedule=on_response)
@@ -122,12 +125,33 @@ class Peer:
     def _report_check(self, key: str, response: Response, failure: ProbeFailure | None, *, is_extra: bool) -> None:
         truth = self._cluster.truth
         self._now = response.end
-        if failure != RESOLVER_DOWN:
-            responses = truth.extra_responses if is_extra else truth.responses
-            status = 200 if failure is None else 0
-            responses[int(key.rpartition("/")[2])].append(response._replace(status=status, by=self.name))
+        responses = truth.extra_responses if is_extra else truth.responses
+        status = 200 if failure is None else 0
+        responses[int(key.rpartition("/")[2])].append(response._replace(status=status, by=self.name))
         self._reporter.on_probe_result(key, failure, response.end - response.begin, is_extra=is_extra)
         self._reporter.on_probe_request(key, _period_of(response))
+
+    def _report_query(self, key: str, response: Response) -> None:
+        """Report the result of a Prometheus probe. `response` is that of the server, which is always fast."""
+        cluster = self._cluster
+        self._now = response.end
+        took_ms = response.end - response.begin
+        if cluster.is_monitoring_down(response.begin):
+            self._reporter.on_probe_result(key, RESOLVER_DOWN, took_ms)
+            return
+        index = int(key.rpartition("/")[2])
+        probe = cluster.situation.probes[index]
+        result = cluster.prometheus.query(probe, response.begin)
+        results = cluster.truth.query_results[index]
+        if not results or results[-1].last_sample_ms != result.last_sample_ms:
+            status = 200 if result.is_in_range else 0
+            cluster.truth.responses[index].append(
+                Response(result.last_sample_ms, result.last_sample_ms, status, self.name)
+            )
+        if not results or results[-1][:-1] != result[:-1]:
+            results.append(result)
+        failure = None if result.is_in_range else MetricOutOfRange(result.value, "below", probe.errors)
+        self._reporter.on_probe_result(key, failure, took_ms, result.value, metric_reading=result.reading)
 
     def _set_loads(self, loads: Mapping[str, ResolvedLoad]) -> None:
         self._loads = {
@@ -169,17 +193,6 @@ class Peer:
             source = WRITES if name == WRITES else LOAD
             responses[source] += [load_response._replace(by=self.name) for load_response in new]
 
-    def _probe_failure(self, probe: ResolvedProbe, response: Response) -> ProbeFailure | None:
-        if probe.type != "http":
-            if self._cluster.is_monitoring_down(response.begin):
-                return RESOLVER_DOWN
-            return None if self._cluster.service_state.state == HEALTHY else STATUS_503
-        duration_ms = response.end - response.begin
-        if response.status != 200:
-            return ResponseTimeout(probe.timeout_seconds) if duration_ms >= 1000 * probe.timeout_seconds else STATUS_503
-        limit_ms = probe.expect.get("maxLatencyMs")
-        return SlowResponse(duration_ms, limit_ms) if limit_ms and duration_ms >= limit_ms else None
-
     def on_bucket(self, bucket: TrafficBucket) -> None:
         """Report one second of traffic of the peer's proxies and loads."""
         self._reporter.on_bucket(bucket.encode())
@@ -199,6 +212,14 @@ class Peer:
             )
             load_bucket.request_periods = periods
             self._reporter.on_load_bucket(key, load_bucket.encode())
+
+
+def _probe_failure(probe: ResolvedProbe, response: Response) -> ProbeFailure | None:
+    duration_ms = response.end - response.begin
+    if response.status != 200:
+        return ResponseTimeout(probe.timeout_seconds) if duration_ms >= 1000 * probe.timeout_seconds else STATUS_503
+    limit_ms = probe.expect.get("maxLatencyMs")
+    return SlowResponse(duration_ms, limit_ms) if limit_ms and duration_ms >= limit_ms else None
 
 
 def _period_of(response: Response) -> RequestPeriod:

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.sentences import describe_explanation
+from tests.verdicts.metrics import QueryResult
 from tests.verdicts.services import Response
 from tests.verdicts.situations import LOAD, PROXY, WRITES, Situation
 
@@ -46,6 +47,8 @@ class Truth:
     """The responses to the clients (PROXY), to the loads (LOAD, WRITES), and to each polling probe (by index)."""
     extra_responses: dict[int, list[Response]] = field(default_factory=lambda: defaultdict(list))
     """The responses to the checks that a polling probe made between its regular ones."""
+    query_results: dict[int, list[QueryResult]] = field(default_factory=lambda: defaultdict(list))
+    """The distinct results that each Prometheus probe has received. `responses` has them at the time of the scrape."""
     affected_calls: dict[tuple[StepKey, str], int] = field(default_factory=lambda: defaultdict(int))
     """The number of the service's calls that a step's faults affected, by step and node."""
     active_seconds: dict[tuple[StepKey, str], float] = field(default_factory=lambda: defaultdict(float))

@@ -98,10 +98,13 @@ class ClientBase:
         )
         return response
 
-    async def _post_document(self, path: str, response_type: type[A], body: ApiRequestBody) -> A:
+    async def _post_document(
+        self, path: str, response_type: type[A], body: ApiRequestBody, attempt_timeout: float = ATTEMPT_TIMEOUT_SECONDS
+    ) -> A:
         """Send a POST request with a document, and keep retrying for as long as the peer may need to validate it."""
         request = ApiRequest("POST", PREFIX + path, body=_encode_body(body), response_type=response_type)
-        response: A = await self._transport.call(request, timeout=self._transport.timeout + self._validation_timeout)
+        timeout = self._transport.timeout + self._validation_timeout
+        response: A = await self._transport.call(request, timeout=timeout, attempt_timeout=attempt_timeout)
         return response
 
     async def _delete(

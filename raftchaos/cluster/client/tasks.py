@@ -105,7 +105,10 @@ class TaskCalls(ClientBase):
         """Return what the experiment would do now and whether it would be accepted, without running it."""
         from raftchaos.experiments.results.tasks import PreviewBody, PreviewResponse
 
-        return await self._post_document("/tasks/preview", PreviewResponse, PreviewBody(document, list(scenarios)))
+        body = PreviewBody(document, list(scenarios))
+        # The peer may have to start its probe process, and to query a monitoring server.
+        attempt_timeout = ATTEMPT_TIMEOUT_SECONDS + limits.PROBES_SILENCE_TIMEOUT
+        return await self._post_document("/tasks/preview", PreviewResponse, body, attempt_timeout)
 
     async def tasks(self, *, limit: int = limits.DEFAULT_PAGE_SIZE, after: str = "") -> Tasks:
         """Return a page of tasks. Unfinished tasks come first, followed by the others from newest to oldest.

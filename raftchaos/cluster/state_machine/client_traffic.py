@@ -38,7 +38,7 @@ from raftchaos.experiments.results.report import (
 from raftchaos.experiments.results.request_names import http_target
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.experiments.state.runs import Run
-from raftchaos.probes.catalog import traffic
+from raftchaos.probes.catalog import prometheus, traffic
 from raftchaos.probes.results.probe_failure_text import describe_failure
 from raftchaos.probes.spec.resolved import ResolvedLoad, ResolvedProbe
 from raftchaos.probes.traffic.failure_counts import FailureCounts, merge_failure_counts
@@ -257,6 +257,10 @@ def record_clients(
         elif selector := observed_selector(client):
             totals = _total_observed(samples[client.name], seconds.get(selector, ()), faults)
             via_proxy = selector.proxy
+        elif client.type == prometheus.PROBE.type:
+            # Its requests go to the monitoring server, and their results belong to an earlier period.
+            totals = {}
+            via_proxy = None
         else:
             totals = _total_checks(samples[client.name], faults)
             via_proxy = _proxy_in_front(client, listen_addresses)

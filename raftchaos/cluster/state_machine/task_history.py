@@ -53,7 +53,7 @@ from raftchaos.experiments.results.report import (
 from raftchaos.experiments.results.scan_report import ScanReport
 from raftchaos.experiments.state.runs import Run
 from raftchaos.experiments.state.tasks import Task
-from raftchaos.probes.catalog import traffic
+from raftchaos.probes.catalog import prometheus, traffic
 from raftchaos.probes.results.probe_failure_text import describe_failure
 from raftchaos.probes.results.probe_failures import ProbeFailure
 from raftchaos.probes.spec.resolved import ResolvedProbe
@@ -492,14 +492,17 @@ def merge_probes(
     spans: SpanGrid, task_with_runs: TaskWithRuns, records: Sequence[TaskRecord]
 ) -> tuple[ReportedProbe, ...]:
     """Merge the results that all nodes recorded for each probe."""
-    return tuple(
-        _merge_probe(
-            spans,
-            probe,
-            {node_record.node: node_record.probes[index] for node_record in records if index < len(node_record.probes)},
-        )
-        for index, probe in enumerate(task_with_runs.task.orchestration.steady_state)
-    )
+    task = task_with_runs.task
+    summaries = {summary.name: summary for summary in task.evaluation.probes}
+    reported_probes = []
+    for index, probe in enumerate(task.orchestration.steady_state):
+        by_node = {record.node: record.probes[index] for record in records if index < len(record.probes)}
+        reported = _merge_probe(spans, probe, by_node)
+        if probe.type == prometheus.PROBE.type and (summary := summaries.get(probe.name)):
+            # The nodes record every check, but most of them repeat a sample. The leader has counted each sample once.
+            reported = replace(reported, total=summary.total, failed=summary.failed)
+        reported_probes.append(reported)
+    return tuple(reported_probes)
 
 
 def _merge_probe(spans: SpanGrid, probe: ResolvedProbe, by_node: dict[str, RecordedProbe]) -> ReportedProbe:

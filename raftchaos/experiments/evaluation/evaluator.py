@@ -29,6 +29,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from raftchaos.common.records.record import MAX_INT64
+from raftchaos.experiments.evaluation.active_intervals import merge_intervals
 from raftchaos.experiments.evaluation.causes.confounders import (
     find_confounder,
     find_kubelet_probes_hit,
@@ -60,12 +61,14 @@ from raftchaos.experiments.evaluation.traffic import ClientTraffic, summarize_cl
 from raftchaos.experiments.evaluation.window_stats import STABLE_STREAK_MS
 from raftchaos.experiments.evaluation.windows import (
     FaultWindow,
+    TaskScope,
     active_intervals_of,
     parallel_steps_windows,
     unevaluated_windows,
     window_since,
     window_since_one_shot,
 )
+from raftchaos.experiments.reasons.assertions import SuccessRateUnknown
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.observations import Observation
 from raftchaos.experiments.reasons.steady_state import (
@@ -409,8 +412,10 @@ class SteadyStateEvaluator(Evaluator):
         results = self._monitor_for(task).assertions.evaluate(period, self._live_nodes(), summaries, recovery_statuses)
         attributed_results = []
         for assertion, result in zip(task.orchestration.assertions, results, strict=True):
-            cause = None
-            if result.passed is False and assertion.kind is AssertionKind.MIN_SUCCESS_RATE:
+            cause: Confounder | SuccessRateUnknown | None = None
+            if result.passed and assertion.kind is AssertionKind.MIN_SUCCESS_RATE:
+                cause = self._find_blind_spot(task, assertion.subject)
+            elif result.passed is False and assertion.kind is AssertionKind.MIN_SUCCESS_RATE:
                 cause = self._find_independent_cause(task, [assertion.subject], period.start_ms, period.end_ms)
             elif result.passed is False and assertion.kind is AssertionKind.MAX_RECOVERY_SECONDS:
                 deadline_ms = period.end_ms + int(1000 * assertion.threshold)
@@ -418,15 +423,27 @@ class SteadyStateEvaluator(Evaluator):
             attributed_results.append(replace(result, reason=cause, passed=None) if cause else result)
         return tuple(attributed_results)
 
+    def _find_blind_spot(self, task: Task, probe_name: str) -> SuccessRateUnknown | None:
+        """Return why a probe's share of good results may not be that of the service, or None."""
+        runs = tuple(run for run in self._state.runs_of(task.id) if run.active_ms)
+        intervals = merge_intervals((run.active_ms, run.ended_ms or self._now_ms) for run in runs)
+        window = FaultWindow(TaskScope.ANY_STEP, runs, has_ended=True, is_one_shot=False, intervals=intervals)
+        for series in self._monitor_for(task).probe_series:
+            if series.probe.name == probe_name and (blind_spot := series.blind_spot(window)):
+                return SuccessRateUnknown(probe_name, blind_spot)
+        return None
+
     def _summarize_probes(self, task: Task, runs: Sequence[Run]) -> tuple[StoredProbeSummary, ...]:
         """Return the current summary of each probe of a task."""
         monitor = self._monitor_for(task)
         since_first_fault = window_since(monitor.first_fault_ms)
         summaries = []
         for series in monitor.probe_series:
-            summary = _summarize_probe(
-                series, task.evaluation.probes, runs, counts_in_window(series, since_first_fault, self._now_ms)
-            )
+            overall_counts = counts_in_window(series, since_first_fault, self._now_ms)
+            summary = _summarize_probe(series, task.evaluation.probes, runs, overall_counts)
+            if series.has_window:
+                # Its bad results after the faults are no sign of further errors.
+                summary = replace(summary, counts_since_first_fault=summary.counts_during_faults)
             if not task.recovering_since_ms:
                 # Adding up the counts of overlapping steps would count a request more than once, so use the counts of
                 # the window that covers all those steps.

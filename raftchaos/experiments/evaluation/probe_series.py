@@ -27,7 +27,7 @@ from raftchaos.common.records.record import MAX_INT64
 from raftchaos.experiments.evaluation.baseline.statuses import StatusBaseline
 from raftchaos.experiments.evaluation.causes.periodicity import Periodicity, detect_periodicity
 from raftchaos.experiments.evaluation.samples import ProbeSample
-from raftchaos.experiments.evaluation.slo import Objective, SloStatus
+from raftchaos.experiments.evaluation.slo import Objective, SloStatus, worst_status
 from raftchaos.experiments.evaluation.traffic import StragglerTracker
 from raftchaos.experiments.evaluation.window_stats import Measurement
 from raftchaos.experiments.evaluation.windows import FaultWindow, WindowKey
@@ -42,7 +42,6 @@ from raftchaos.experiments.reasons.observations import (
     RequestsHanging,
 )
 from raftchaos.experiments.reasons.steady_state import FailingBeforeFaults
-from raftchaos.probes.catalog import traffic
 from raftchaos.probes.results.probe_failures import ProbeFailure, is_rate_limited_login
 from raftchaos.probes.spec.check_schedule import is_rate_limited
 from raftchaos.probes.spec.resolved import ProbePhase, ResolvedProbe, SourcePolicy
@@ -63,8 +62,8 @@ _STRAGGLER_TIMEOUT_MS: Final = 35_000
 """
 _NO_TRAFFIC_SECONDS: Final = 60.0
 """The time without any request after which the service counts as unobservable."""
-_RATE_LIMITED_LOGIN_SECONDS: Final = 70.0
-"""How long the first fault waits for a probe's rate-limited login. Many limits apply to one minute."""
+_FIRST_FAULT_DELAY_SECONDS: Final = 70.0
+"""How long the first fault waits for a rate-limited login, or for a target's second scrape. Both may take a minute."""
 _BASELINE_MEASUREMENTS: Final = 100
 """The number of measurements before the first fault that form the baseline."""
 _RATE_LIMIT_PERIOD_MS: Final = 60_000
@@ -79,8 +78,8 @@ _NO_REQUEST: Final = Measurement(0, 0, total=0)
 
 ObjectiveFactory = Callable[[], list[Objective]]
 """Creates the objectives of a probe for a new window."""
-_Vantage = str | None
-_ObjectivesByWindow = dict[tuple[WindowKey, _Vantage], list[Objective]]
+Vantage = str | None
+ObjectivesByWindow = dict[tuple[WindowKey, Vantage], list[Objective]]
 """The objectives of a probe for each combination of window and vantage point."""
 
 
@@ -90,12 +89,12 @@ class ProbeSeries(ABC):
     def __init__(self, probe: ResolvedProbe, new_objectives: ObjectiveFactory) -> None:
         self.probe = probe
         self._new_objectives = new_objectives
-        self._by_window: _ObjectivesByWindow = {}
-        self._health: dict[_Vantage, list[Objective]] = {}
-        self._baseline: dict[_Vantage, deque[tuple[Measurement, ...]]] = {}
+        self._by_window: ObjectivesByWindow = {}
+        self._health: dict[Vantage, list[Objective]] = {}
+        self._baseline: dict[Vantage, deque[tuple[Measurement, ...]]] = {}
         self._first_fault_ms = 0
         self._phase_start_ms = 0
-        self._recent: deque[tuple[_Vantage, tuple[Measurement, ...]]] = deque()
+        self._recent: deque[tuple[Vantage, tuple[Measurement, ...]]] = deque()
         self.total = 0
         self.bad = 0
         self.not_run = 0
@@ -125,6 +124,15 @@ class ProbeSeries(ABC):
             and now_ms - window.end_ms < 1000 * self.probe.timeout_seconds + _AGGREGATION_DELAY_MS
         )
 
+    @property
+    def has_window(self) -> bool:
+        """Whether a result summarizes a long period, so that bad results continue after the service has recovered."""
+        return False
+
+    def blind_spot(self, window: FaultWindow) -> Observation | None:
+        """Return why the probe may have missed a breach in a window that has ended, if its objectives cannot tell."""
+        return None
+
     def replace_probe(self, probe: ResolvedProbe, new_objectives: ObjectiveFactory) -> None:
         """Continue with a changed version of the probe. Objectives that exist already are not affected."""
         self.probe = probe
@@ -144,14 +152,7 @@ class ProbeSeries(ABC):
         statuses = [objective.status(now_ms) for objective in self.health_objectives]
         if not statuses:
             return SloStatus(None, NotProbedYet(self.probe.name))
-        unmet = [status for status in statuses if not status.holds]
-        if unmet:
-            return next((status for status in unmet if status.holds is False), unmet[0])
-        return SloStatus(
-            True,
-            healthy_since_ms=max(status.healthy_since_ms for status in statuses),
-            last_unhealthy_ms=max(status.last_unhealthy_ms for status in statuses),
-        )
+        return worst_status(statuses)
 
     @property
     def health_objectives(self) -> list[Objective]:
@@ -210,7 +211,7 @@ class ProbeSeries(ABC):
 
     def replay(self, window: FaultWindow) -> list[Objective]:
         """Evaluate the recent measurements in a window that was not passed to `update`, and return its objectives."""
-        by_window: _ObjectivesByWindow = {}
+        by_window: ObjectivesByWindow = {}
         for vantage, measurements in self._recent:
             self._assign_to_window(by_window, window, vantage, measurements)
         return [objective for objectives in by_window.values() for objective in objectives] or self._new_objectives()
@@ -222,7 +223,7 @@ class ProbeSeries(ABC):
             (key, vantage): objectives for (key, vantage), objectives in self._by_window.items() if key in keys
         }
 
-    def _record(self, vantage: _Vantage, measurements: tuple[Measurement, ...], windows: Iterable[FaultWindow]) -> None:
+    def _record(self, vantage: Vantage, measurements: tuple[Measurement, ...], windows: Iterable[FaultWindow]) -> None:
         """Record the measurements of one sample. There is one measurement for each objective."""
         begin_ms = measurements[0].begin_ms
         self._recent.append((vantage, measurements))
@@ -240,9 +241,9 @@ class ProbeSeries(ABC):
 
     def _assign_to_window(
         self,
-        by_window: _ObjectivesByWindow,
+        by_window: ObjectivesByWindow,
         window: FaultWindow,
-        vantage: _Vantage,
+        vantage: Vantage,
         measurements: tuple[Measurement, ...],
     ) -> None:
         """Pass each measurement to the window's corresponding objective, if the measurement belongs to the window."""
@@ -264,19 +265,19 @@ class ProbeSeries(ABC):
                     self._get_or_create_objectives(by_window, window, vantage)[index].observe_partial(prorated)
 
     def _get_or_create_objectives(
-        self, by_window: _ObjectivesByWindow, window: FaultWindow, vantage: _Vantage
+        self, by_window: ObjectivesByWindow, window: FaultWindow, vantage: Vantage
     ) -> list[Objective]:
         key = (window.key, vantage)
         return by_window.get(key) or by_window.setdefault(key, self._objectives_with_baseline(vantage))
 
-    def _update_health(self, vantage: _Vantage, measurements: tuple[Measurement, ...]) -> None:
+    def _update_health(self, vantage: Vantage, measurements: tuple[Measurement, ...]) -> None:
         if measurements[0].begin_ms >= self._phase_start_ms:
             if vantage not in self._health:
                 self._health[vantage] = self._objectives_with_baseline(vantage)
             for objective, measurement in zip(self._health[vantage], measurements, strict=True):
                 objective.observe(measurement)
 
-    def _objectives_with_baseline(self, vantage: _Vantage) -> list[Objective]:
+    def _objectives_with_baseline(self, vantage: Vantage) -> list[Objective]:
         """Return new objectives, initialized with the baseline measurements if the first fault has begun."""
         objectives = self._new_objectives()
         if self._first_fault_ms < MAX_INT64:
@@ -292,7 +293,7 @@ class PolledSeries(ProbeSeries):
 
     def __init__(self, probe: ResolvedProbe, new_objectives: ObjectiveFactory) -> None:
         super().__init__(probe, new_objectives)
-        self._buffered: list[tuple[_Vantage, Measurement, bool]] = []
+        self._buffered: list[tuple[Vantage, Measurement, bool]] = []
         """The vantage point and measurement of each unprocessed check, and whether it is an extra check."""
         self._last_extra_check_ms = -_RATE_LIMIT_PERIOD_MS
         self._last_value_ms = 0
@@ -315,8 +316,6 @@ class PolledSeries(ProbeSeries):
             # The probe's own extra checks may have used up the quota, so this response says nothing about the faults.
             total = 0
             bad = 0
-        self.total += total
-        self.bad += bad
         if total:
             self._not_run_streaks[node] = (0, None)
         else:
@@ -335,7 +334,16 @@ class PolledSeries(ProbeSeries):
         measurement = Measurement(
             begin_ms=sample.at_ms, end_ms=sample.at_ms + sample.duration_ms, total=total, bad=bad, failure=failure
         )
-        self._buffered.append((vantage, measurement, sample.is_extra))
+        self._add_check(vantage, measurement, sample)
+
+    def _add_check(self, vantage: Vantage, check: Measurement, sample: ProbeSample) -> None:
+        self.total += int(check.total)
+        self.bad += int(check.bad)
+        self._buffered.append((vantage, check, sample.is_extra))
+
+    def _delays_first_fault(self, failure: ProbeFailure | None) -> bool:
+        """Return whether the first fault should wait for this cause of an unknown result to pass."""
+        return is_rate_limited_login(failure)
 
     def update(self, now_ms: int, windows: Sequence[FaultWindow], until_ms: int) -> None:
         buffered = self._buffered
@@ -360,8 +368,8 @@ class PolledSeries(ProbeSeries):
         self._last_report_ms = {node: self._last_report_ms.get(node, now_ms) for node in nodes}
         for node in nodes:
             streak, failure = self._not_run_streaks.get(node, (0, None))
-            may_wait = now_ms < self._first_fault_ms and streak * probe.interval_seconds < _RATE_LIMITED_LOGIN_SECONDS
-            if streak >= probe.failure_threshold and not (may_wait and is_rate_limited_login(failure)):
+            may_wait = now_ms < self._first_fault_ms and streak * probe.interval_seconds < _FIRST_FAULT_DELAY_SECONDS
+            if streak >= probe.failure_threshold and not (may_wait and self._delays_first_fault(failure)):
                 return ProbeCouldNotRun(probe.name, node, streak, failure)
             silent_seconds = (now_ms - max(self._last_report_ms[node], self._phase_start_ms)) / 1000
             if silent_seconds > timeout_seconds:
@@ -569,10 +577,3 @@ def _with_failures(sample: ProbeSample, count: int) -> ProbeSample:
     """Return a sample in which `count` more of the requests have failed."""
     counts = tuple((total, min(total, bad + count)) for total, bad in sample.counts)
     return replace(sample, counts=counts, failed=sample.failed + count)
-
-
-def series_for(probe: ResolvedProbe, new_objectives: ObjectiveFactory) -> ProbeSeries:
-    """Return an empty series of the kind that the probe needs."""
-    if probe.type == traffic.PROBE.type:
-        return TrafficSeries(probe, new_objectives)
-    return PolledSeries(probe, new_objectives)

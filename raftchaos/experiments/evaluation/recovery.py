@@ -9,7 +9,7 @@ again, or until the run times out.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from raftchaos.experiments.evaluation.probe_series import ProbeSeries
@@ -169,11 +169,12 @@ def evaluate_one_shot_recovery(
     return None
 
 
-def decision_timeout_seconds(task: Task, statuses: Iterable[SloStatus]) -> float:
+def decision_timeout_seconds(task: Task, statuses: Sequence[SloStatus]) -> float:
     """Return how long to wait for undecided statuses before the result counts as inconclusive."""
-    return (
-        _MAX_SAMPLING_SECONDS if any(status.needs_more_samples for status in statuses) else slowest_probe_seconds(task)
-    )
+    lag_seconds = max((status.lag_ms for status in statuses), default=0) / 1000
+    if any(status.needs_more_samples for status in statuses):
+        return _MAX_SAMPLING_SECONDS + lag_seconds
+    return slowest_probe_seconds(task) + lag_seconds
 
 
 def slowest_probe_seconds(task: Task) -> float:

@@ -13,6 +13,7 @@ from typing import Self
 import msgspec
 
 from raftchaos.common.records.record import Count, Finite, PeerMessage, Record, unpack
+from raftchaos.probes.results.metric_timing import MetricReading
 from raftchaos.probes.results.probe_failures import ProbeFailure
 from raftchaos.probes.results.response_shapes import ResponseBaseline
 from raftchaos.probes.results.write_audit import WriteAuditStatus
@@ -120,6 +121,8 @@ class ProbeSample(Record, frozen=True, array_like=True, gc=False):
     """For all traffic through a node's proxies, the number of client connections at the end of the second."""
     unexplained_anomalies: Count = 0
     """For an assertion about anomalies, their number since the first fault."""
+    metric_reading: MetricReading | None = None
+    """For a query of metrics, the times that its value describes, if they are known."""
 
     @property
     def is_stalled(self) -> bool:

@@ -128,6 +128,21 @@ class SloStatus(NamedTuple):
     """If the objective is not met, the start and end of the period on which that conclusion rests."""
     needs_more_samples: bool = False
     """Whether further samples may still change the result."""
+    lag_ms: int = 0
+    """How long the probe may take to show a change of the service. Only a query of metrics has a lag."""
+
+
+def worst_status(statuses: Sequence[SloStatus]) -> SloStatus:
+    """Combine at least one status: breached if any is, met if all are, and otherwise undecided."""
+    unmet = [status for status in statuses if not status.holds]
+    if unmet:
+        return next((status for status in unmet if status.holds is False), unmet[0])
+    return SloStatus(
+        True,
+        healthy_since_ms=max(status.healthy_since_ms for status in statuses),
+        last_unhealthy_ms=max(status.last_unhealthy_ms for status in statuses),
+        lag_ms=max(status.lag_ms for status in statuses),
+    )
 
 
 class Objective:
@@ -203,6 +218,11 @@ class Objective:
     def reported_stats(self) -> WindowStats:
         """The statistics that are shown to the user."""
         return self.stats
+
+    def reported_outage_ms(self, until_ms: int) -> int:
+        """Return the length of the longest outage that is shown to the user, or 0 if there was none."""
+        outage = self.reported_stats.longest_outage(until_ms)
+        return outage.estimated_ms if outage.measurements else 0
 
     # ---- Breaches
 

@@ -13,7 +13,8 @@ from typing import Final, NamedTuple
 from raftchaos.common.records.record import MAX_INT64
 from raftchaos.experiments.evaluation.assertions.evaluator import AssertionEvaluator
 from raftchaos.experiments.evaluation.baseline.responses import BaselineCollector
-from raftchaos.experiments.evaluation.probe_series import ObjectiveFactory, ProbeSeries, series_for
+from raftchaos.experiments.evaluation.metric_series import MetricSeries
+from raftchaos.experiments.evaluation.probe_series import ObjectiveFactory, PolledSeries, ProbeSeries, TrafficSeries
 from raftchaos.experiments.evaluation.reach import ReachAnalysis, ReachEvaluator
 from raftchaos.experiments.evaluation.recovery import CONFIRMATION_SECONDS, slowest_probe_seconds
 from raftchaos.experiments.evaluation.samples import ProbeSource, TaskSample
@@ -27,6 +28,7 @@ from raftchaos.experiments.state.probe_counts import CountsDuringFaults
 from raftchaos.experiments.state.resolved import AssertionKind
 from raftchaos.experiments.state.runs import Run, Survival
 from raftchaos.experiments.state.tasks import Task
+from raftchaos.probes.catalog import prometheus, traffic
 from raftchaos.probes.spec.resolved import ProbePhase, ResolvedProbe
 
 _MIN_ONE_SHOT_MEASUREMENTS: Final = 5
@@ -84,7 +86,7 @@ class TaskMonitor:
         # The traffic probes divide the significance level among them (Bonferroni correction).
         self._alpha = ALPHA / max(1, sum(probe.type == "traffic" for probe in orchestration.steady_state))
         self.probe_series: list[ProbeSeries] = [
-            series_for(probe, self._objective_factory(probe)) for probe in task.probes
+            _series_for(probe, self._objective_factory(probe)) for probe in task.probes
         ]
         self.assertions = AssertionEvaluator(orchestration, task.approved_ms or task.submitted_ms)
         self.baselines = BaselineCollector(orchestration)
@@ -191,6 +193,7 @@ class WindowEvidence:
     def inconclusive_reasons(self) -> Iterator[tuple[Observation, PulseWindow | None]]:
         """Yield each reason why the service is not certain to have survived the window. The window must have ended."""
         window = self._window
+        yield from self._blind_spots()
         window_ms = window.active_duration_ms(window.end_ms)
         for objective in self._objectives:
             if reason := objective.inconclusive_reason(self._now_ms, window_ms, is_one_shot=window.is_one_shot):
@@ -215,6 +218,11 @@ class WindowEvidence:
                     continue
                 if reason := objective.inconclusive_reason(window.end_ms, window_ms, is_one_shot=True):
                     yield reason, None
+
+    def _blind_spots(self) -> Iterator[tuple[Observation, None]]:
+        for series in self._probe_series:
+            if blind_spot := series.blind_spot(self._window):
+                yield blind_spot, None
 
     def awaits_responses(self, task: Task, *, is_inconclusive: bool) -> bool:
         """Return whether responses that may change the outcome can still arrive."""
@@ -253,7 +261,16 @@ class WindowEvidence:
 
 def counts_in_window(series: ProbeSeries, window: FaultWindow, now_ms: int) -> CountsDuringFaults:
     """Return the counts of a probe in a window, taken from the objective and probing node with the most errors."""
-    all_stats = (objective.reported_stats for objective in series.objectives_in(window))
-    worst = max(all_stats, key=lambda stats: (stats.bad, stats.total))
-    outage = worst.longest_outage(now_ms)
-    return CountsDuringFaults(int(worst.total), int(worst.bad), outage.estimated_ms if outage.measurements else 0)
+    objectives = series.objectives_in(window)
+    worst = max(objectives, key=lambda objective: (objective.reported_stats.bad, objective.reported_stats.total))
+    stats = worst.reported_stats
+    return CountsDuringFaults(int(stats.total), int(stats.bad), worst.reported_outage_ms(now_ms))
+
+
+def _series_for(probe: ResolvedProbe, new_objectives: ObjectiveFactory) -> ProbeSeries:
+    """Return an empty series of the kind that the probe needs."""
+    if probe.type == traffic.PROBE.type:
+        return TrafficSeries(probe, new_objectives)
+    if probe.type == prometheus.PROBE.type:
+        return MetricSeries(probe, new_objectives)
+    return PolledSeries(probe, new_objectives)

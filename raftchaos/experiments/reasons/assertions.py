@@ -11,7 +11,7 @@ node records its writes in a *write log*, and later compares that log with the s
 from __future__ import annotations
 
 from raftchaos.common.schema.reason import BaseReason
-from raftchaos.experiments.reasons.observations import TooFewBaselineRequests
+from raftchaos.experiments.reasons.observations import Observation, TooFewBaselineRequests
 from raftchaos.probes.results.probe_failures import ProbeFailure
 
 # ---- minSuccessRate
@@ -30,6 +30,13 @@ class NoResultsDuringFaults(BaseReason, frozen=True):
     """The probe had no answers while faults were active."""
 
     probe: str
+
+
+class SuccessRateUnknown(BaseReason, frozen=True):
+    """Enough of the probe's answers were good, but the probe may have missed failures."""
+
+    probe: str
+    cause: Observation
 
 
 # ---- maxRecoverySeconds
@@ -103,6 +110,7 @@ class FaultsTooShortToDetect(BaseReason, frozen=True):
 ProbeAssertionReason = (
     SuccessRate
     | NoResultsDuringFaults
+    | SuccessRateUnknown
     | ProbeRecovered
     | ProbeHealthyAtOnce
     | ProbeStillFailing

@@ -7,6 +7,8 @@ clients instead of sending its own.
 
 from __future__ import annotations
 
+from typing import Literal
+
 from raftchaos.common.schema.reason import BaseReason
 from raftchaos.probes.results.probe_failures import ProbeFailure
 
@@ -150,6 +152,69 @@ class LatestRequestsFailed(BaseReason, frozen=True):
     probe: str
 
 
+# ---- Metrics, which describe the past. A *window* is the period that one value of a query summarizes.
+
+
+class WindowOutOfRange(BaseReason, frozen=True):
+    """A query with a window was out of range. That does not show for how long the service was failing."""
+
+    errors: FailedChecks
+    window_ms: int
+
+
+class OutOfRangeNearFault(BaseReason, frozen=True):
+    """A query was out of range, but the cause may lie in the part of its window before or after the faults."""
+
+    probe: str
+    failure: ProbeFailure | None
+    began_earlier: bool
+    """Whether the cause may lie before the faults. Otherwise, it may lie after them."""
+    interval_ms: int
+
+
+class MetricsTooSparse(BaseReason, frozen=True):
+    """A query shows nothing of the time between two of its samples, which is longer than the tolerated outage."""
+
+    probe: str
+    interval_ms: int
+    unobserved_ms: int
+    tolerated_outage_seconds: float
+
+
+class WindowTooLong(BaseReason, frozen=True):
+    """The faults are such a small part of a query's window that even a total outage might not show."""
+
+    probe: str
+    window_ms: int
+    faults_ms: int
+    min_faults_ms: int
+
+
+class MetricsIncomplete(BaseReason, frozen=True):
+    """Something happened to the series of a query that may have kept it from showing failures."""
+
+    probe: str
+    cause: Literal["targetLost", "counterReset", "newCounter"]
+
+
+class MetricsBehind(BaseReason, frozen=True):
+    """The latest value of a query does not yet describe the period that is to be evaluated."""
+
+    probe: str
+    interval_ms: int
+    window_ms: int
+    failure: ProbeFailure | None = None
+    """How that value is out of range, if it is."""
+
+
+class MetricsNotUpdated(BaseReason, frozen=True):
+    """A series of a query has had no new sample for several of its intervals."""
+
+    probe: str
+    seconds: float
+    interval_ms: int
+
+
 # ---- The service cannot be observed
 
 
@@ -215,6 +280,17 @@ class NoResponseBaseline(BaseReason, frozen=True):
     last_failure: ProbeFailure | None = None
 
 
+MetricObservation = (
+    WindowOutOfRange
+    | OutOfRangeNearFault
+    | MetricsTooSparse
+    | WindowTooLong
+    | MetricsIncomplete
+    | MetricsBehind
+    | MetricsNotUpdated
+)
+"""Any observation that is particular to a query of metrics."""
+
 Observation = (
     TooManyErrors
     | OutageTooLong
@@ -228,6 +304,7 @@ Observation = (
     | NotProbedYet
     | RequestsHanging
     | LatestRequestsFailed
+    | MetricObservation
     | NoNodeCanProbe
     | ProbeCouldNotRun
     | ProbeNotReported

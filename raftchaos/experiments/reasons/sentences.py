@@ -9,6 +9,7 @@ types allow. Wherever a function has the parameter `plain`, it means the same as
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Iterable
 from typing import Final, assert_never
@@ -46,6 +47,11 @@ _PULSE_WINDOWS: Final = {
     None: "",
     steady_state.PulseWindow.BETWEEN_PULSES: "and between the pulses, ",
     steady_state.PulseWindow.WITHIN_PULSES: "during the pulses of one of these faults, ",
+}
+_INCOMPLETE_METRICS: Final = {
+    "targetLost": "a target could not be scraped; query the metrics of its clients or its load balancer",
+    "counterReset": "a target restarted; query the metrics of its clients or its load balancer",
+    "newCounter": "a counter appeared, and a rate omits its first value; run the experiment again",
 }
 _STEP_OUTCOMES: Final = {"failed": "failed", "lost": "was lost", "notRun": "not run"}
 _RESOURCES: Final = {
@@ -95,6 +101,8 @@ def _clauses(reasons: Iterable[AnyReason], plain: bool) -> str:
 
 
 def _observation(reason: observations.Observation) -> str:  # noqa: C901 - one flat case for each reason
+    if isinstance(reason, observations.MetricObservation):
+        return _metric_observation(reason)
     match reason:
         case observations.TooManyErrors(observations.LowThroughput() as errors):
             return f"{_errors(errors)}, expected more than {_number(errors.promised_per_second)}"
@@ -152,6 +160,46 @@ def _observation(reason: observations.Observation) -> str:  # noqa: C901 - one f
             example = f" ({describe_failure(last_failure)})" if last_failure else ""
             amount = f"only {good} of its requests" if good else "none of its requests"
             return f"the load {_quoted(load)} has no baseline, because {amount} succeeded{example}"
+        case _:
+            assert_never(reason)
+
+
+def _metric_observation(reason: observations.MetricObservation) -> str:
+    match reason:
+        case observations.WindowOutOfRange(errors, window_ms):
+            detail = f" ({describe_failure(errors.last_failure)})" if errors.last_failure else ""
+            return f"{_quoted(errors.probe)} was out of range over its window of {window_ms / 1000:g} s{detail}"
+        case observations.OutOfRangeNearFault(probe, failure, began_earlier, interval_ms):
+            detail = f" ({describe_failure(failure)})" if failure else ""
+            if began_earlier:
+                return f"{_quoted(probe)} was out of range{detail}, but the cause may lie before the faults"
+            return (
+                f"{_quoted(probe)} was out of range in the first sample after the faults{detail}, which also covers "
+                f"later requests; make the step at least {interval_ms / 1000:g} s longer"
+            )
+        case observations.MetricsTooSparse(probe, interval_ms, unobserved_ms, tolerated_outage_seconds):
+            return (
+                f"{_quoted(probe)} has a sample only every {interval_ms / 1000:g} s, and can miss an outage of "
+                f"{unobserved_ms / 1000:g} s, the limit is {tolerated_outage_seconds:g} s; query the rate of a counter "
+                f"over several samples, or set maxOutageSeconds to {math.ceil(unobserved_ms / 1000)}"
+            )
+        case observations.WindowTooLong(probe, window_ms, faults_ms, min_faults_ms):
+            return (
+                f"{_quoted(probe)} has a window of {window_ms / 1000:g} s, in which even an outage of "
+                f"{faults_ms / 1000:.0f} s may not show; use a shorter range in the query, or faults that last at "
+                f"least {min_faults_ms / 1000:g} s"
+            )
+        case observations.MetricsIncomplete(probe, cause):
+            return f"{_quoted(probe)} may have missed failures, because {_INCOMPLETE_METRICS[cause]}"
+        case observations.MetricsBehind(probe, interval_ms, window_ms, failure):
+            window = f", and a window of {window_ms / 1000:g} s" if window_ms else ""
+            state = f"is out of range ({describe_failure(failure)}) and " if failure else ""
+            return f"{_quoted(probe)} {state}needs newer samples: it has one every {interval_ms / 1000:g} s{window}"
+        case observations.MetricsNotUpdated(probe, seconds, interval_ms):
+            return (
+                f"a series of {_quoted(probe)} has had no new sample for {seconds:.0f} s, expected one every "
+                f"{interval_ms / 1000:g} s"
+            )
         case _:
             assert_never(reason)
 
@@ -377,7 +425,7 @@ def _assertion(reason: assertions.AssertionReason) -> str:
             assert_never(reason)
 
 
-def _probe_assertion(reason: assertions.ProbeAssertionReason) -> str:
+def _probe_assertion(reason: assertions.ProbeAssertionReason) -> str:  # noqa: C901 - one flat case for each reason
     probe = _quoted(reason.probe)
     match reason:
         case assertions.SuccessRate(_, total, share, required_share):
@@ -391,6 +439,8 @@ def _probe_assertion(reason: assertions.ProbeAssertionReason) -> str:
             return f"{probe} was healthy at its first check after the last fault, {_within(limit_seconds)}"
         case assertions.ProbeStillFailing(_, limit_seconds):
             return f"{probe} has not recovered since the last fault, {_within(limit_seconds)}"
+        case assertions.SuccessRateUnknown(_, cause):
+            return f"the success rate is unknown: {_observation(cause)}"
         case assertions.RecoveryTimeUnknown():
             return f"it is unknown when {probe} recovered after the last fault"
         case assertions.FaultDetected(_, after_seconds, limit_seconds):

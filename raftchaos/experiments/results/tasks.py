@@ -467,6 +467,29 @@ class PlannedLoad(ApiObject, frozen=True):
     """The nodes that would currently send the load."""
 
 
+class PlannedMetricProbe(ApiObject, frozen=True):
+    """A `prometheus` probe in a preview. The times are null if its query has no usable result now."""
+
+    name: str
+    asked_from: str
+    """The node that has run the query for this preview. The experiment may run it on another node."""
+    failure: str | None = None
+    """Why the query has no usable result or is out of range now, or null if it is within range."""
+    interval_seconds: float | None = None
+    """The time between two new values."""
+    window_seconds: float | None = None
+    """The length of the period that one value summarizes, or 0 for a single moment."""
+    age_seconds: float | None = None
+    """The age of the oldest of the latest samples."""
+    max_abort_delay_seconds: float | None = None
+    """The longest time from a breach of the query's limit until the faults are reverted.
+
+    It is also null if the probe does not apply during the faults.
+    """
+    too_coarse: str | None = None
+    """Why the experiment cannot pass with these metrics, and what to change. Null if it can."""
+
+
 class RefusalView(ApiObject, frozen=True, omit_defaults=True):
     """A reason why a request would be refused."""
 
@@ -510,3 +533,5 @@ class PreviewResponse(ApiResponse, frozen=True):
 
     They are asked only in a dry run by a caller with the operator role.
     """
+    metric_probes: tuple[PlannedMetricProbe, ...] = ()
+    """The lag of each `prometheus` probe. Only a dry run by a caller with the operator role runs their queries."""

@@ -48,6 +48,7 @@ from raftchaos.peer.agent.call_timing import CallTimingSampler
 from raftchaos.peer.agent.context import PeerContext
 from raftchaos.peer.agent.wakeups import wait_for_event
 from raftchaos.probes.catalog import health, traffic
+from raftchaos.probes.results.metric_timing import MetricReading
 from raftchaos.probes.results.probe_failures import (
     HealthScoreTooLow,
     HealthScoreUnavailable,
@@ -288,6 +289,7 @@ class SampleReporter:
         response_shapes: ResponseBaseline | None = None,
         *,
         is_extra: bool = False,
+        metric_reading: MetricReading | None = None,
     ) -> None:
         """Record the result of a probe.
 
@@ -295,6 +297,7 @@ class SampleReporter:
             value: The number that the probe measured, if it measures one.
             response_shapes: The shapes of the good responses, if the probe is collecting its baseline.
             is_extra: Whether this was an extra check between the regular ones.
+            metric_reading: The times that the result describes, if the probe queries metrics.
         """
         if key in self._probe_sources:
             started_ms = self._now_ms() - int(took_ms)
@@ -308,6 +311,7 @@ class SampleReporter:
                     duration_ms=int(took_ms),
                     response_shapes=response_shapes,
                     is_extra=is_extra,
+                    metric_reading=metric_reading,
                 ),
             )
 

@@ -29,6 +29,7 @@ from raftchaos.cluster.state_machine.state import ClusterState, HaltRecord
 from raftchaos.common import limits
 from raftchaos.common.errors import NotFound, Refused
 from raftchaos.common.http_server.fair_queue import SingleFlight
+from raftchaos.experiments.results.tasks import PlannedMetricProbe
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.faults.runtime.interface import DryRunDetails
@@ -45,6 +46,7 @@ from raftchaos.peer.agent.scans import ScanRelay
 from raftchaos.peer.api.events import EventFeed
 from raftchaos.peer.api.fanout import PeerFanout
 from raftchaos.peer.api.interface import ProxyRecord, raise_for_result
+from raftchaos.peer.api.metric_preview import preview_metric_probes
 from raftchaos.peer.health.drift_check import DriftChecker
 from raftchaos.peer.health.processes import PeerProcesses
 from raftchaos.peer.health.readiness import ReadinessMonitor
@@ -52,6 +54,7 @@ from raftchaos.peer.health.score import NodeHealth
 from raftchaos.peer.kubernetes.pod_lookup import resolve_pods
 from raftchaos.peer.lifecycle.reload import Reloader
 from raftchaos.peer.observation.analytics_feed import AnalyticsFeed
+from raftchaos.peer.observation.probe_manager import ProbeMultiplexer
 from raftchaos.peer.observation.report_store import ReportStore
 from raftchaos.peer.security.access import AccessManager
 from raftchaos.peer.security.identity import PeerIdentity
@@ -91,6 +94,7 @@ class PeerBackend:
     drift_checker: DriftChecker
     records: ReportStore
     """The stored data from which reports are built."""
+    probes: ProbeMultiplexer
     scans: ScanRelay
     reloader: Reloader
 
@@ -232,6 +236,13 @@ class PeerBackend:
             if not self._is_accepted(task):
                 raise
             return ()
+
+    async def preview_metrics(self, orchestration: ResolvedOrchestration) -> tuple[PlannedMetricProbe, ...]:
+        """Run the `prometheus` probes of an experiment once, unless this node is reserved for another environment."""
+        node = self.state.nodes.get(self.name)
+        if node is None or node.environment not in ("", orchestration.environment):
+            return ()
+        return await preview_metric_probes(orchestration, self.name, self.probes.check_once)
 
     async def _wait_until_proxies_are_registered(self) -> None:
         """Wait briefly until the node registry lists this node's proxies, so that a task can name a new one at once."""

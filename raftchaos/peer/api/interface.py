@@ -33,6 +33,7 @@ from raftchaos.common.errors import UsageError, error_from_code
 from raftchaos.common.events import Event
 from raftchaos.common.hints import HINT_KEYS, decode_hint
 from raftchaos.common.network.address import HTTPS_PREFIX
+from raftchaos.experiments.results.tasks import PlannedMetricProbe
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.faults.results.observed_faults import ObservedFault
 from raftchaos.faults.runtime.interface import DryRunDetails
@@ -486,6 +487,10 @@ class PeerServices(Protocol):
         Raises:
             Refused: If a target cannot run its steps, or is active but does not answer.
         """
+        ...
+
+    async def preview_metrics(self, orchestration: ResolvedOrchestration) -> tuple[PlannedMetricProbe, ...]:
+        """Run each `prometheus` probe of an experiment once on this peer, and return how its results lag."""
         ...
 
     async def submit(self, task: str, orchestration: ResolvedOrchestration) -> ProposalResult:

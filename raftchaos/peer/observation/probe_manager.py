@@ -60,7 +60,7 @@ class ProbeMultiplexer:
         """
         self._set_all_probes = set_all_probes
         self._probes_by_owner: dict[str, Mapping[str, ResolvedProbe]] = {}
-        self._pending_results: dict[str, asyncio.Future[ProbeFailure | None]] = {}
+        self._pending_results: dict[str, asyncio.Future[ProbeResult]] = {}
         self._one_off_count = 0
 
     def set_probes(self, owner: str, probes: Mapping[str, ResolvedProbe]) -> None:
@@ -74,24 +74,28 @@ class ProbeMultiplexer:
 
     async def run_once(self, probe: ResolvedProbe) -> ProbeFailure | None:
         """Run a probe once and return its failure, or None if it passed."""
+        return (await self.check_once(probe)).failure
+
+    async def check_once(self, probe: ResolvedProbe) -> ProbeResult:
+        """Run a probe once and return its whole result."""
         self._one_off_count += 1
         key = f"once/{self._one_off_count}"
-        pending_result: asyncio.Future[ProbeFailure | None] = asyncio.get_running_loop().create_future()
+        pending_result: asyncio.Future[ProbeResult] = asyncio.get_running_loop().create_future()
         self._pending_results[key] = pending_result
         self.set_probes(key, {key: replace(probe, interval_seconds=_NO_REPEAT_INTERVAL_SECONDS)})
         try:
             async with asyncio.timeout(probe.timeout_seconds + limits.PROBES_SILENCE_TIMEOUT):
                 return await pending_result
         except TimeoutError:
-            return ProbeProcessUnresponsive()
+            return ProbeResult(key=key, failure=ProbeProcessUnresponsive(), took_ms=0)
         finally:
             del self._pending_results[key]
             self.set_probes(key, {})
 
     def on_result(self, result: ProbeResult) -> None:
-        """Deliver the result of a `run_once` probe, and ignore all others."""
+        """Deliver the result of a `check_once` probe, and ignore all others."""
         if result.key in self._pending_results and not self._pending_results[result.key].done():
-            self._pending_results[result.key].set_result(result.failure)
+            self._pending_results[result.key].set_result(result)
 
 
 class Monitoring:
@@ -172,6 +176,7 @@ class Monitoring:
             result.measured_value,
             result.response_shapes,
             is_extra=result.is_extra,
+            metric_reading=result.metric_reading,
         )
         if result.period is not None:
             self._sample_reporter.on_probe_request(result.key, result.period)

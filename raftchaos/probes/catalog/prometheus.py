@@ -18,7 +18,8 @@ class PrometheusParameters(MonitoringServerParameters):
     query: Annotated[
         Text,
         "An instant query in PromQL. If it returns no series or NaN, the probe's result is unknown. Add `or "
-        "vector(0)` to treat an empty result as zero.",
+        "vector(0)` to treat an empty result as zero. The verdict allows for the scrape interval and the query's "
+        "window, which `--dry-run` shows.",
     ]
 
 

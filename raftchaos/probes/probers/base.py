@@ -17,6 +17,7 @@ from typing import Any, Final, NamedTuple, Protocol, TypeVar
 from raftchaos.common.schema.safe_regex import TextTooLongError, search
 from raftchaos.common.system.threads import DedicatedThread
 from raftchaos.probes.catalog.base import TextExpected
+from raftchaos.probes.results.metric_timing import MetricReading
 from raftchaos.probes.results.probe_failures import (
     EvaluationTimeout,
     PatternNotMatched,
@@ -92,6 +93,8 @@ class Prober(ABC):
     """The timeout of the current check."""
     measured_value: float | None = None
     """The number that the last check measured, if the probe type measures one."""
+    metric_reading: MetricReading | None = None
+    """The times that the last check describes, if the probe type reads metrics, which describe the past."""
 
     async def prepare(self, timeout_seconds: float) -> None:  # noqa: B027 - Most probers need no preparation.
         """Do the work before a check that does not count toward its latency. Raises ProbeUnavailableError.

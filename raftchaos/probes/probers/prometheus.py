@@ -8,13 +8,16 @@ If the monitoring server fails or has no data, nothing is known about the servic
 
 from __future__ import annotations
 
+import asyncio
 import json
 import math
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime
 from typing import Any, Final, Literal
 from urllib.parse import quote, urlencode
+
+from msgspec.structs import replace
 
 from raftchaos.common import limits
 from raftchaos.probes.catalog.alert import AlertExpected, AlertParameters
@@ -22,6 +25,7 @@ from raftchaos.probes.catalog.base import WebParameters
 from raftchaos.probes.catalog.prometheus import PrometheusExpected, PrometheusParameters
 from raftchaos.probes.http.response import HttpResponse
 from raftchaos.probes.http.service_client import ServiceClient, ServiceUnreachableError
+from raftchaos.probes.metrics.inspector import Inspection, QueryInspector, RecordingRule
 from raftchaos.probes.probers.base import ProbeAccess, Prober, ProbeUnavailableError, call_with_cpu_limit
 from raftchaos.probes.results.probe_failures import (
     AlertExpired,
@@ -31,6 +35,7 @@ from raftchaos.probes.results.probe_failures import (
     AlertRuleMissing,
     EmptyQueryResult,
     InvalidMonitoringResponse,
+    MeasurementTimeout,
     MetricOutOfRange,
     MonitoringResponseTooLarge,
     MonitoringUnreachable,
@@ -38,6 +43,8 @@ from raftchaos.probes.results.probe_failures import (
     PendingOperation,
     ProbeFailure,
     QueryRejected,
+    RangeTooShort,
+    ScrapeIntervalUnknown,
     UnsupportedResultType,
     excerpt,
 )
@@ -46,6 +53,7 @@ Labels = Mapping[str, str]
 
 _FLAPPING_THRESHOLD: Final = 3  # An alert that becomes pending this many times is reported as flapping.
 _MAX_TRACKED_ALERTS: Final = 1000  # This bounds the memory that the detection of flapping uses.
+_EMPTY_CAUSES: Final = (RangeTooShort, ScrapeIntervalUnknown)  # These explain an empty result.
 
 
 class _MonitoringProber(Prober):
@@ -74,18 +82,77 @@ class _MonitoringProber(Prober):
 
 
 class PrometheusProber(_MonitoringProber):
-    """The prober for `prometheus` probes, which run an instant query."""
+    """The prober for `prometheus` probes, which run an instant query and report which times its value describes."""
 
     def __init__(self, parameters: PrometheusParameters, expect: PrometheusExpected, access: ProbeAccess) -> None:
         super().__init__(parameters, access)
         self._query = parameters.query
         self._expect = expect
+        self._inspector = QueryInspector(parameters.query, self)
+        self._timeout_seconds = 0.0
+        self._inspection: Inspection | None = None
+        self._inspection_failure: ProbeFailure | None = None
+        self._inspected_at = 0.0
+
+    async def prepare(self, timeout_seconds: float) -> None:
+        """Ask the server for its time, and for the age of the query's samples. The timeout applies to each request.
+
+        A failure is kept for `check`, because a value that is out of range counts even if its age is unknown.
+        """
+        self._timeout_seconds = timeout_seconds
+        self._inspection = None
+        self._inspection_failure = None
+        self._inspected_at = time.monotonic()
+        try:
+            response = await self._fetch_in_time("api/v1/query", [("query", "time()")])
+            ((_, server_seconds),) = call_with_cpu_limit(parse_query_values, response)
+            self._inspection = await self._inspector.inspect(round(1000 * server_seconds))
+            self._inspection_failure = self._inspection.problem
+        except ProbeUnavailableError as error:
+            self._inspection_failure = error.failure
 
     async def check(self) -> ProbeFailure | None:
         """Run the query and check its values."""
-        values = call_with_cpu_limit(parse_query_values, await self._fetch("api/v1/query", [("query", self._query)]))
+        arguments = [("query", self._query)]
+        if self._inspection is not None:
+            reading = self._inspection.reading
+            arguments.append(_time_argument(reading.now_ms))
+            elapsed_ms = round(1000 * (time.monotonic() - self._inspected_at))
+            self.metric_reading = replace(reading, now_ms=reading.now_ms + elapsed_ms)
+        try:
+            values = call_with_cpu_limit(parse_query_values, await self._fetch("api/v1/query", arguments))
+        except ProbeUnavailableError as error:
+            if isinstance(error.failure, EmptyQueryResult) and isinstance(self._inspection_failure, _EMPTY_CAUSES):
+                raise ProbeUnavailableError(self._inspection_failure) from None
+            raise
         _labels, self.measured_value = values[0]
-        return check_values(self._expect, values)
+        failure = check_values(self._expect, values)
+        if failure is None and self._inspection_failure is not None:
+            raise ProbeUnavailableError(self._inspection_failure)
+        return failure
+
+    async def values(self, query: str, at_ms: int) -> Mapping[str, float]:
+        """Evaluate a query of the inspector (see `MetricsServer`)."""
+        response = await self._fetch_in_time("api/v1/query", [("query", query), _time_argument(at_ms)])
+        return call_with_cpu_limit(_parse_facts, response)
+
+    async def recording_rules(self, names: Sequence[str]) -> Sequence[RecordingRule]:
+        """Return the server's recording rules (see `MetricsServer`). Older servers ignore the names."""
+        arguments = [("type", "record"), *(("rule_name[]", name) for name in names)]
+        try:
+            response = await self._fetch_in_time("api/v1/rules", arguments)
+        except ProbeUnavailableError as error:
+            if isinstance(error.failure, MonitoringResponseTooLarge):
+                return ()
+            raise
+        return call_with_cpu_limit(_parse_recording_rules, response)
+
+    async def _fetch_in_time(self, path: str, query: Iterable[tuple[str, str]]) -> HttpResponse:
+        try:
+            async with asyncio.timeout(self._timeout_seconds):
+                return await self._fetch(path, query)
+        except TimeoutError:
+            raise ProbeUnavailableError(MeasurementTimeout(self._timeout_seconds, self.pending_operation())) from None
 
 
 class AlertProber(_MonitoringProber):
@@ -164,6 +231,29 @@ def parse_query_values(response: HttpResponse) -> list[tuple[str, float]]:
         if sample is None:
             raise ProbeUnavailableError(NonNumericSample("histogram", labels))
     return [(labels, float(sample[1])) for labels, sample in samples]
+
+
+def _time_argument(at_ms: int) -> tuple[str, str]:
+    return "time", f"{at_ms / 1000:.3f}"
+
+
+def _parse_facts(response: HttpResponse) -> dict[str, float]:
+    result = parse_prometheus_data(response)["result"]
+    return {series["metric"].get("fact", ""): float(series["value"][1]) for series in result}
+
+
+def _parse_recording_rules(response: HttpResponse) -> list[RecordingRule]:
+    """Return the recording rules in a response, or none if the server has no such API or does not allow its use."""
+    try:
+        groups = parse_prometheus_data(response)["groups"]
+    except ProbeUnavailableError:
+        return []
+    return [
+        RecordingRule(rule["name"], rule["query"], round(1000 * group["interval"]))
+        for group in groups or ()
+        for rule in group["rules"]
+        if rule["type"] == "recording"
+    ]
 
 
 def check_values(expected: PrometheusExpected, values: Iterable[tuple[str, float]]) -> MetricOutOfRange | None:

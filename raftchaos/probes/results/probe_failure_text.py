@@ -166,6 +166,26 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
             return (
                 f"the query returned NaN{_label_suffix(failure.labels)}, expected a number: it may have divided by zero"
             )
+        case probe_failures.QueryNotUnderstood():
+            return (
+                f"cannot tell which time the query describes; expected a constant duration in place of {failure.part}"
+            )
+        case probe_failures.QueryTooComplex():
+            return f"the query and its recording rules have over {failure.max_selectors} selectors; use a simpler one"
+        case probe_failures.RecordingRuleUnknown():
+            return (
+                "a recording rule has an unknown window, because the server does not list it; query its expression "
+                f"instead of {failure.name}"
+            )
+        case probe_failures.ScrapeIntervalUnknown():
+            return f"the scrape interval is unknown; wait for a second sample of {failure.selector}"
+        case probe_failures.SeriesNotScraped():
+            return f"the query has no current samples; check that the server scrapes the target of {failure.selector}"
+        case probe_failures.RangeTooShort():
+            return (
+                f"the query has a range of {failure.range_seconds:g} s, but samples are {failure.interval_seconds:g} s "
+                f"apart; use a range of at least {failure.min_range_seconds:g} s"
+            )
         case probe_failures.AlertRuleMissing():
             return f"the monitoring system has no alert {' and no '.join(failure.names)}, expected the name of a rule"
         case probe_failures.AlertRuleBroken():

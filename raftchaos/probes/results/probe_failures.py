@@ -521,6 +521,44 @@ class NonNumericSample(MeasurementFailure, frozen=True, tag="nonNumericSample"):
     labels: FailureText = ""
 
 
+class QueryNotUnderstood(MeasurementFailure, frozen=True, tag="queryNotUnderstood"):
+    """The period that a query describes is unknown, because raftchaos cannot read a part of the query."""
+
+    part: FailureText
+
+
+class QueryTooComplex(MeasurementFailure, frozen=True, tag="queryTooComplex"):
+    """A query and its recording rules have too many selectors to ask for the age of each."""
+
+    max_selectors: Count
+
+
+class RecordingRuleUnknown(MeasurementFailure, frozen=True, tag="recordingRuleUnknown"):
+    """A metric is named like a recording rule, but the server does not show the rule, so its window is unknown."""
+
+    name: FailureText
+
+
+class ScrapeIntervalUnknown(MeasurementFailure, frozen=True, tag="scrapeIntervalUnknown"):
+    """No series of a query has two consecutive samples yet."""
+
+    selector: FailureText
+
+
+class SeriesNotScraped(MeasurementFailure, frozen=True, tag="seriesNotScraped"):
+    """A query has a value, but none of its series has a current sample."""
+
+    selector: FailureText
+
+
+class RangeTooShort(MeasurementFailure, frozen=True, tag="rangeTooShort"):
+    """A range of a query does not always contain enough samples for its function."""
+
+    range_seconds: Finite
+    interval_seconds: Finite
+    min_range_seconds: Finite
+
+
 class AlertRuleMissing(MeasurementFailure, frozen=True, tag="alertRuleMissing"):
     """Prometheus has no alerting rules with these names."""
 
@@ -788,6 +826,12 @@ ProbeFailure = (
     | UnsupportedResultType
     | EmptyQueryResult
     | NonNumericSample
+    | QueryNotUnderstood
+    | QueryTooComplex
+    | RecordingRuleUnknown
+    | ScrapeIntervalUnknown
+    | SeriesNotScraped
+    | RangeTooShort
     | AlertRuleMissing
     | AlertRuleBroken
     | AlertFlapping

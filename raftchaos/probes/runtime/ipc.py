@@ -20,6 +20,7 @@ from raftchaos.common import limits
 from raftchaos.common.records.frames import encode_frame, frame_receiver
 from raftchaos.common.records.record import Finite, Record
 from raftchaos.common.records.wire import FrameError
+from raftchaos.probes.results.metric_timing import MetricReading
 from raftchaos.probes.results.probe_failures import MeasurementFailure, ProbeFailure
 from raftchaos.probes.results.response_shapes import ResponseBaseline
 from raftchaos.probes.results.write_audit import WriteAuditRequest, WriteAuditStatus
@@ -103,6 +104,8 @@ class ProbeResult(Record, frozen=True):
     """When the check was in progress, on the boot clock."""
     is_extra: bool = False
     """Whether this was an extra check between the regular ones (see `raftchaos.probes.spec.check_schedule`)."""
+    metric_reading: MetricReading | None = None
+    """For a query of metrics, the times that its value describes, if they are known."""
 
     @property
     def outcome(self) -> CheckOutcome:

@@ -144,6 +144,7 @@ async def run_probe_once(key: str, probe: ResolvedProbe, prober: Prober) -> Prob
     """Run a probe once, within its timeout. Its preparation, such as a login, is not timed."""
     started_at = time.monotonic()
     prober.measured_value = None
+    prober.metric_reading = None
     prober.key = key
     try:
         await prober.prepare(probe.timeout_seconds)
@@ -171,6 +172,7 @@ async def run_probe_once(key: str, probe: ResolvedProbe, prober: Prober) -> Prob
         measured_value=value,
         response_shapes=shapes or None,
         period=period,
+        metric_reading=prober.metric_reading,
     )
 
 

@@ -35,6 +35,7 @@ from raftchaos.common.events import Event
 from raftchaos.common.identity.callers import CALLER, Caller
 from raftchaos.common.identity.tokens import new_api_token, new_join_token
 from raftchaos.experiments.results.scan_report import ScanReport
+from raftchaos.experiments.results.tasks import PlannedMetricProbe
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.faults.results.observed_faults import ObservedFault
 from raftchaos.faults.runtime.interface import DryRunDetails
@@ -327,6 +328,9 @@ class FakePeer:
         if self.lacking and task not in self.state.tasks:
             raise Refused(self.lacking)
         return [{"node-1": "disk_fill takes 1 GiB"} for _ in orchestration.steps]
+
+    async def preview_metrics(self, orchestration: ResolvedOrchestration) -> tuple[PlannedMetricProbe, ...]:
+        return ()
 
     async def submit(self, task: str, orchestration: ResolvedOrchestration) -> ProposalResult:
         return self.write(commands.SubmitTask(task, orchestration))

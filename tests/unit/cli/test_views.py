@@ -287,6 +287,18 @@ def test_a_preview(capsys: pytest.CaptureFixture[str]) -> None:
         "steps": [step],
         "disabledSafeguards": ["selfHarm"],
         "stages": [["a"], ["a", "b"]],
+        "metricProbes": [
+            {"name": "far", "askedFrom": "a", "failure": "cannot connect"},
+            {
+                "name": "errors",
+                "askedFrom": "a",
+                "intervalSeconds": 60,
+                "windowSeconds": 300,
+                "ageSeconds": 12,
+                "maxAbortDelaySeconds": 61,
+                "tooCoarse": "shorten",
+            },
+        ],
     }
     render(*preview_parts(msgspec.convert(preview, PreviewResponse)))
     text = capsys.readouterr().out
@@ -300,6 +312,10 @@ def test_a_preview(capsys: pytest.CaptureFixture[str]) -> None:
         "1 GiB of /dev/sda",
         "halted",
         "selfHarm",
+        "lag is unknown",
+        "every 60 s",
+        "up to 61 s",
+        "too coarse",
     ):
         assert word in text, word
 

@@ -60,6 +60,43 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     ),
     (NO_ANSWER, NO_ANSWER_TEXT),
     (
+        observations.WindowOutOfRange(WRONG_ANSWERS, 60_000),
+        f"'shop' was out of range over its window of 60 s ({FAILURE})",
+    ),
+    (
+        observations.OutOfRangeNearFault("shop", STATUS_503, began_earlier=True, interval_ms=15_000),
+        f"'shop' was out of range ({FAILURE}), but the cause may lie before the faults",
+    ),
+    (
+        observations.OutOfRangeNearFault("shop", None, began_earlier=False, interval_ms=60_000),
+        "'shop' was out of range in the first sample after the faults, which also covers later requests; make the "
+        "step at least 60 s longer",
+    ),
+    (
+        observations.MetricsTooSparse("shop", 15_000, 15_000, 5),
+        "'shop' has a sample only every 15 s, and can miss an outage of 15 s, the limit is 5 s; query the rate of a "
+        "counter over several samples, or set maxOutageSeconds to 15",
+    ),
+    (
+        observations.WindowTooLong("shop", 300_000, 20_000, 30_000),
+        "'shop' has a window of 300 s, in which even an outage of 20 s may not show; use a shorter range in the "
+        "query, or faults that last at least 30 s",
+    ),
+    (
+        observations.MetricsIncomplete("shop", "counterReset"),
+        "'shop' may have missed failures, because a target restarted; query the metrics of its clients or its load "
+        "balancer",
+    ),
+    (
+        observations.MetricsBehind("shop", 15_000, 60_000, STATUS_503),
+        f"'shop' is out of range ({FAILURE}) and needs newer samples: it has one every 15 s, and a window of 60 s",
+    ),
+    (
+        observations.MetricsNotUpdated("shop", 56, 15_000),
+        "a series of 'shop' has had no new sample for 56 s, expected one every 15 s",
+    ),
+    (assertions.SuccessRateUnknown("shop", NO_ANSWER), f"the success rate is unknown: {NO_ANSWER_TEXT}"),
+    (
         observations.NoSuccessfulCheck(observations.FailedChecks("shop", 4, 4)),
         "4 of 4 checks of 'shop' failed; a longer step would show whether the failures last",
     ),

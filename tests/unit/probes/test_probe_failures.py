@@ -181,6 +181,25 @@ SENTENCES: Final[list[tuple[ProbeFailure, str]]] = [
     ),
     (probe_failures.NonNumericSample("histogram"), "the query returned a histogram, expected numbers"),
     (
+        probe_failures.QueryNotUnderstood("5m * 2"),
+        "cannot tell which time the query describes; expected a constant duration in place of 5m * 2",
+    ),
+    (probe_failures.QueryTooComplex(32), "the query and its recording rules have over 32 selectors; use a simpler one"),
+    (
+        probe_failures.RecordingRuleUnknown("job:errors:rate5m"),
+        "a recording rule has an unknown window, because the server does not list it; query its expression instead of "
+        "job:errors:rate5m",
+    ),
+    (probe_failures.ScrapeIntervalUnknown("up"), "the scrape interval is unknown; wait for a second sample of up"),
+    (
+        probe_failures.SeriesNotScraped("errors_total"),
+        "the query has no current samples; check that the server scrapes the target of errors_total",
+    ),
+    (
+        probe_failures.RangeTooShort(60, 60, 120),
+        "the query has a range of 60 s, but samples are 60 s apart; use a range of at least 120 s",
+    ),
+    (
         probe_failures.AlertRuleMissing(("Errors", "Latency")),
         "the monitoring system has no alert Errors and no Latency, expected the name of a rule",
     ),

@@ -50,6 +50,9 @@ def evaluate_recovery(assertion: ResolvedAssertion, period: FaultPeriod, status:
         return AssertionFinding(RecoveryTimeUnknown(assertion.subject))
     if not status.holds:
         return AssertionFinding(ProbeStillFailing(assertion.subject, assertion.threshold), False)
+    deadline_ms = period.end_ms + 1000 * assertion.threshold
+    if status.lag_ms and status.last_unhealthy_ms <= deadline_ms < status.healthy_since_ms:
+        return AssertionFinding(RecoveryTimeUnknown(assertion.subject))  # The deadline lies between two samples.
     if not status.last_unhealthy_ms:
         return AssertionFinding(ProbeHealthyAtOnce(assertion.subject, assertion.threshold), True)
     seconds = max(0, status.healthy_since_ms - period.end_ms) / 1000

@@ -126,7 +126,8 @@ async def preview(context: Context, request: web.Request) -> web.StreamResponse:
             steps = [
                 replace(step, actions=dict(actions)) for step, actions in zip(view.steps, actions_by_step, strict=False)
             ]
-            view = replace(view, steps=tuple(steps) or view.steps, checked_by_nodes=True)
+            metric_probes = await context.services.preview_metrics(orchestration)
+            view = replace(view, steps=tuple(steps) or view.steps, checked_by_nodes=True, metric_probes=metric_probes)
         except Refused as error:
             view = replace(view, accepted=False, refusals=(*view.refusals, _refusal(error)))
     return json_response(replace(view, **context.envelope_after_write))

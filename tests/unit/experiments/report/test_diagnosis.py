@@ -81,6 +81,15 @@ def test_observed_traffic_counts_a_changed_status_as_the_verdict_does() -> None:
     assert diagnose(report) == (diagnoses.WrongStatus("the traffic through web", ("db",), "4xx", None),)
 
 
+def test_the_queries_of_a_prometheus_probe_are_not_reported_as_requests() -> None:
+    probe = ResolvedProbe("errors", "prometheus", {"url": "http://127.0.0.1:9090", "query": "up"}, {"equals": 1})
+    experiment = experiment_reports.task("entry", (probe,)).orchestration
+    checks = [ProbeSample(1000 * second, ((1, 0),)) for second in range(50, 80)]
+    recorded = record_clients(experiment, FaultPeriod(60_000, 70_000), {"errors": checks}, {}, {})
+    (client,) = merge_clients(experiment, [recorded])
+    assert client.periods == {}
+
+
 def test_evidence_that_fits_no_rule_gets_no_diagnosis() -> None:
     assert database_report(Check(failures.HostNotFound())).diagnoses == ()
     assert experiment_reports.passed_report().diagnoses == ()

@@ -70,7 +70,7 @@ async def test_a_preview_for_a_viewer_inspects_no_machine(
     secured: SecuredPeer, document: dict[str, Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     inspections: list[str] = []
-    for name in ("resolve_pods", "check_targets"):
+    for name in ("resolve_pods", "check_targets", "preview_metrics"):
         original = getattr(secured.peer, name)
         monkeypatch.setattr(
             secured.peer, name, lambda *args, name=name, original=original: inspections.append(name) or original(*args)
@@ -86,7 +86,7 @@ async def test_a_preview_for_a_viewer_inspects_no_machine(
                 "POST", f"{API}/tasks/preview", headers=caller, json={"document": experiment}
             )
             outcomes.append((status, answer["accepted"], answer.get("checkedByNodes", False), len(inspections)))
-    assert outcomes == [(200, True, False, 0), (200, False, False, 0), (200, True, True, 2), (200, False, False, 3)]
+    assert outcomes == [(200, True, False, 0), (200, False, False, 0), (200, True, True, 3), (200, False, False, 4)]
 
 
 def fill_placeholders(path: str) -> str:

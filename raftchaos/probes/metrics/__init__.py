@@ -1,0 +1,5 @@
+"""Finds out which period of time the value of a PromQL query describes.
+
+`promql` finds the selectors in a query, and `inspector` asks the server about their samples and recording rules. The
+result is a `raftchaos.probes.results.metric_timing.MetricReading`. Nothing here knows about probes or experiments.
+"""

@@ -1,0 +1,205 @@
+"""Finds the selectors of a PromQL query, and how far into the past each of them looks. Nothing here does I/O.
+
+This is no full parser: it ignores operators and types, because the server validates the query. It therefore also reads
+most queries in the dialects of compatible servers.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import deque
+from typing import Final, NamedTuple
+
+_STRING: Final = r"""(?:"(?:\\.|[^"\\])*+"|'(?:\\.|[^'\\])*+'|`[^`]*+`)"""
+_TOKEN: Final = re.compile(
+    rf"""
+    (?P<ignored>\s+|\#[^\n]*)
+    | (?P<string>{_STRING})
+    | (?P<matchers>\{{(?:{_STRING}|\#[^\n]*+|[^}}"'`])*+\}})
+    | (?P<range>\[[^\]]*+\])
+    | (?P<number>\.?\d[\w.]*)
+    | (?P<name>[A-Za-z_:][\w:.]*)
+    | (?P<symbol>.)
+    """,
+    re.VERBOSE,
+)
+_MATCHER: Final = re.compile(rf"(?P<label>\w+)\s*(?P<operator>=~|!~|!=|=)\s*(?P<value>{_STRING})")
+_DURATION_PART: Final = re.compile(r"(\d+(?:\.\d+)?)(ms|[smhdwy])")
+_UNIT_MS: Final = {
+    "ms": 1,
+    "s": 1000,
+    "m": 60_000,
+    "h": 3_600_000,
+    "d": 86_400_000,
+    "w": 7 * 86_400_000,
+    "y": 365 * 86_400_000,
+}
+_KEYWORDS_WITH_LABELS: Final = frozenset({"by", "without", "on", "ignoring", "group_left", "group_right"})
+_OTHER_KEYWORDS: Final = frozenset({"and", "or", "unless", "bool", "atan2", "inf", "nan"})
+_DEFAULT_SUBQUERY_STEP_MS: Final = 60_000
+"""The step of a subquery that states none is the server's evaluation interval. This is the default of that interval."""
+_COUNTER_FUNCTIONS: Final = frozenset({"rate", "increase", "irate"})
+
+
+class PromQlError(ValueError):
+    """A part of a query could not be read. The message is that part."""
+
+
+class Selector(NamedTuple):
+    """A selector of series, with the ranges and offsets that apply to it, including those of enclosing subqueries."""
+
+    name: str
+    """The name of the metric, or an empty string if the selector does not name exactly one."""
+    text: str
+    """The name and the label matchers, which form a query of their own."""
+    function: str | None = None
+    """The function that is applied to the selector's own range, or None if it has no range."""
+    range_ms: int = 0
+    """The selector's own range, as in `requests_total[5m]`."""
+    window_ms: int = 0
+    """The sum of that range and the ranges of the enclosing subqueries."""
+    offset_ms: int = 0
+    step_ms: int = 0
+    """The sum of the steps of the enclosing subqueries. Their newest point can be that old."""
+    has_fixed_time: bool = False
+    """Whether an `@` with a timestamp ties the selector to one moment."""
+
+    @property
+    def is_counter_rate(self) -> bool:
+        """Whether the query uses the increase of a counter, which includes the events between two scrapes."""
+        return self.function in _COUNTER_FUNCTIONS
+
+    @property
+    def target_matchers(self) -> str:
+        """The matchers for the labels `job` and `instance`, in braces."""
+        matchers = [match[0] for match in _MATCHER.finditer(self.text) if match["label"] in ("job", "instance")]
+        return "{" + ", ".join(matchers) + "}"
+
+
+class _Token(NamedTuple):
+    kind: str
+    text: str
+
+
+_END: Final = _Token("end", "")
+
+
+def find_selectors(query: str) -> list[Selector]:
+    """Return the distinct selectors of a query, in their order of appearance.
+
+    Raises:
+        PromQlError: A duration is not a constant, or a parenthesis is not matched.
+    """
+    return list(dict.fromkeys(_SelectorFinder(query).run()))
+
+
+def parse_duration_ms(text: str) -> int:
+    """Convert a duration such as `1m30s`, or a number of seconds, to milliseconds. Raises `PromQlError`."""
+    text = text.strip()
+    if re.fullmatch(r"\d{1,12}(\.\d+)?", text):
+        return round(1000 * float(text))
+    if not re.fullmatch(r"(\d{1,12}(\.\d+)?(ms|[smhdwy]))+", text):
+        raise PromQlError(text)
+    return round(sum(float(amount) * _UNIT_MS[unit] for amount, unit in _DURATION_PART.findall(text)))
+
+
+class _SelectorFinder:
+    """One pass over the tokens of a query.
+
+    A range, `offset` or `@` modifies the operand before it. The selectors of that operand are always the last ones
+    that were found, so an index into the list of selectors identifies them.
+    """
+
+    def __init__(self, query: str) -> None:
+        tokens = (_Token(str(match.lastgroup), match[0]) for match in _TOKEN.finditer(query))
+        self._tokens = deque(token for token in tokens if token.kind != "ignored")
+        self._selectors: list[Selector] = []
+        self._operand_start = 0
+        self._open_parentheses: list[tuple[str, int]] = []
+        """For each, the function that it belongs to, if any, and the number of selectors before it."""
+        self._function = ""
+        """The function to which the next parenthesis belongs."""
+
+    def run(self) -> list[Selector]:
+        while self._tokens:
+            token = self._take()
+            if token.kind == "name":
+                self._on_name(token.text)
+            elif token.kind == "matchers":
+                self._add_selector("", token.text)
+            elif token.kind == "range":
+                self._on_range(token.text[1:-1])
+            elif token.text == "@":
+                self._on_at_modifier()
+            elif token.text == "(":
+                self._open_parentheses.append((self._function, len(self._selectors)))
+                self._function = ""
+            elif token.text == ")":
+                if not self._open_parentheses:
+                    raise PromQlError(")")
+                _, self._operand_start = self._open_parentheses.pop()
+        return self._selectors
+
+    def _peek(self) -> _Token:
+        return self._tokens[0] if self._tokens else _END
+
+    def _take(self) -> _Token:
+        return self._tokens.popleft() if self._tokens else _END
+
+    def _skip_parentheses(self) -> None:
+        if self._peek().text == "(":
+            while self._take().text not in (")", _END.text):
+                pass
+
+    def _on_name(self, name: str) -> None:
+        keyword = name.lower()
+        following = self._peek()
+        if keyword in _KEYWORDS_WITH_LABELS:
+            self._skip_parentheses()
+        elif keyword == "offset":
+            self._on_offset()
+        elif keyword in _OTHER_KEYWORDS:
+            return
+        elif following.text.lower() in ("(", "by", "without"):
+            self._function = keyword
+        else:
+            self._add_selector(name, self._take().text if following.kind == "matchers" else "")
+
+    def _add_selector(self, name: str, matchers: str) -> None:
+        text = name + matchers
+        for matcher in _MATCHER.finditer(matchers):
+            if (matcher["label"], matcher["operator"]) == ("__name__", "="):
+                name = matcher["value"][1:-1]
+        self._operand_start = len(self._selectors)
+        self._selectors.append(Selector(name, text))
+
+    def _on_range(self, content: str) -> None:
+        range_text, colon, step_text = content.partition(":")
+        range_ms = parse_duration_ms(range_text)
+        for index, selector in self._operand():
+            widened = selector._replace(window_ms=selector.window_ms + range_ms)
+            if colon:
+                step_ms = parse_duration_ms(step_text) if step_text.strip() else _DEFAULT_SUBQUERY_STEP_MS
+                self._selectors[index] = widened._replace(step_ms=selector.step_ms + step_ms)
+            else:
+                function, _ = self._open_parentheses[-1] if self._open_parentheses else ("", 0)
+                self._selectors[index] = widened._replace(function=function, range_ms=range_ms)
+
+    def _on_offset(self) -> None:
+        sign = 1
+        if self._peek().text in ("-", "+"):
+            sign = -1 if self._take().text == "-" else 1
+        offset_ms = sign * parse_duration_ms(self._take().text)
+        for index, selector in self._operand():
+            self._selectors[index] = selector._replace(offset_ms=selector.offset_ms + offset_ms)
+
+    def _on_at_modifier(self) -> None:
+        if self._take().kind == "name":
+            self._skip_parentheses()  # In an instant query, `start()` and `end()` are the time of the query.
+            return
+        for index, selector in self._operand():
+            self._selectors[index] = selector._replace(has_fixed_time=True)
+
+    def _operand(self) -> list[tuple[int, Selector]]:
+        """Return the selectors of the latest operand, each with its index."""
+        return list(enumerate(self._selectors))[self._operand_start :]
