@@ -88,7 +88,7 @@ class DiskFill(StressorFault[DiskFillParameters]):
         return description
 
     def _obstacle_to_full_disk(self, parameters: DiskFillParameters, path: str) -> str | None:
-        """Describe what would leave room for writes, or return None if nothing is known to."""
+        """Describe what would leave space for writes, or return None if nothing is known to."""
         floor = format_bytes(self._floor_bytes(parameters, path))
         if critical_contents := list(self._critical_contents(path)):
             return f"{floor} always stay free for {', '.join(critical_contents)} (give the service a volume of its own)"

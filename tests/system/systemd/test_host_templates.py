@@ -19,6 +19,7 @@ pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.timeout(600)]
 
 URL: Final = "http://127.0.0.1:8000/"
 STEP_SECONDS: Final = 15
+EXIT_INCONCLUSIVE: Final = 4
 LOW_PRIORITY: Final = "Nice=19\nCPUWeight=1"
 SIGNING_CLIENT: Final = """#!/bin/sh
 while :; do
@@ -35,12 +36,17 @@ def host(tmp_path: Path) -> Iterator[SystemdHost]:
         yield new_host
 
 
-def check_verdict(host: SystemdHost, template: str, version: str, evidence: str, **variables: str) -> None:
-    """Run a template. A weak service must fail with an explanation that matches `evidence`, and a sound one pass."""
+def run_command(host: SystemdHost, template: str, **variables: str) -> str:
+    """Save a template with shorter steps, and return the command that runs it."""
     document = host.run(f"raftchaos template {template}")
     host.write("experiment.yaml", re.sub(r"durationSeconds: \d+", f"durationSeconds: {STEP_SECONDS}", document))
     settings = " ".join(f"--set {name}={value}" for name, value in variables.items())
-    exit_code, output = host.attempt(f"raftchaos run experiment.yaml {settings} --wait")
+    return f"raftchaos run experiment.yaml {settings}"
+
+
+def check_verdict(host: SystemdHost, template: str, version: str, evidence: str, **variables: str) -> None:
+    """Run a template. A weak service must fail with an explanation that matches `evidence`, and a sound one pass."""
+    exit_code, output = host.attempt(f"{run_command(host, template, **variables)} --wait")
     (task,) = json.loads(host.run("raftchaos task list -o json"))["tasks"]
     if version == "weak":
         assert (task["verdict"], exit_code) == ("failed", 1), output
@@ -60,6 +66,15 @@ def test_disk_full(host: SystemdHost, version: str) -> None:
     host.start_service("shop", "AccessLog", version)
     check_verdict(host, "disk-full", version, "500", url=URL, folder="/srv")
     host.run(f"curl --fail {URL}")
+
+
+def test_disk_full_is_inconclusive_if_the_memory_behind_the_disk_runs_out_first(host: SystemdHost) -> None:
+    host.run("mount -t tmpfs -o size=4g tmpfs /srv")
+    host.start_service("shop", "AccessLog", "weak")
+    command = run_command(host, "disk-full", url=URL, folder="/srv")
+    assert "the disk will not be full" in " ".join(host.run(f"{command} --dry-run").split())
+    output = host.run(f"{command} --wait", exit_code=EXIT_INCONCLUSIVE)
+    assert "could not affect 1 disk enough to keep writes failing" in " ".join(output.split())
 
 
 @pytest.mark.parametrize(

@@ -21,6 +21,7 @@ _REQUIRED_FULL_SHARE: Final = 0.9
 """The share of the fault's time for which the disk must be full. The rest allows for filling it."""
 _START_TIMEOUT_SECONDS: Final = 0.5
 """How long the injection waits for the disk to be full. Larger disks are filled while the fault is active."""
+_FIRST_CHUNK_BYTES: Final = 64 * 1024 * 1024
 _QUICK_ALLOCATION_SECONDS: Final = 0.02
 """Allocations grow only while they are this quick, because the worker cannot check its lease during one."""
 _POLL_INTERVAL_SECONDS: Final = 0.05
@@ -43,7 +44,7 @@ class FullDiskStressor:
         self._block_bytes = min(status.f_frsize, _MAX_BLOCK_BYTES)
         self._capacity_bytes = status.f_blocks * status.f_frsize
         self._leaves_reserved_blocks = filesystems.inaccessible_reserve_bytes(self._folder) > 0
-        self._chunk_bytes = self._block_bytes
+        self._chunk_bytes = _FIRST_CHUNK_BYTES
         self._fd = -1
         self._peak_bytes = 0
         self._is_full = False
@@ -101,7 +102,9 @@ class FullDiskStressor:
             os.ftruncate(self._fd, max(held_bytes + allowed_bytes, 0))
         if allowed_bytes < self._block_bytes:
             return False
-        size = min(self._chunk_bytes, allowed_bytes - allowed_bytes % self._block_bytes)
+        status = os.statvfs(self._folder)
+        wanted_bytes = min(self._chunk_bytes, allowed_bytes, status.f_bfree * status.f_frsize)
+        size = max(wanted_bytes - wanted_bytes % self._block_bytes, self._block_bytes)
         try:
             self._append(held_bytes, size)
         except OSError as error:
@@ -124,7 +127,7 @@ class FullDiskStressor:
         else:
             os.posix_fallocate(self._fd, offset, size)
         if time.monotonic() - started_at < _QUICK_ALLOCATION_SECONDS:
-            self._chunk_bytes = 2 * size
+            self._chunk_bytes = max(self._chunk_bytes, 2 * size)
 
     def _stops_all_writers(self, error: OSError) -> bool:
         """Return whether the failure of the smallest write also hits other programs, as a user's quota would not."""
