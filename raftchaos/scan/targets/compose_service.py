@@ -159,6 +159,8 @@ class ComposeService(LoggedProgram):
             with self._stopping_scan_on_failure():
                 await self.capture.start(self._log)
         self._warns_of_worker_exit = True
+        if self.on_started is not None:
+            await self.on_started()
         return self
 
     async def wait(self) -> int:
@@ -187,6 +189,7 @@ class ComposeService(LoggedProgram):
         return None
 
     async def signal(self, number: Signals) -> None:
+        self.on_stopping()
         with self._stopping_scan_on_failure():
             await self.capture.copy.signal(number.name)
 
@@ -194,6 +197,7 @@ class ComposeService(LoggedProgram):
         return self.capture.copy.exit_code() is not None
 
     async def stop(self) -> None:
+        self.on_stopping()
         self._warns_of_worker_exit = False
         with self._stopping_scan_on_failure():
             copy = self.capture.copy

@@ -80,6 +80,10 @@ class LoggedProgram(ABC):
             secrets_in(os.environ) + secrets_in_command(arguments) + secrets_in_env_files(Path(), arguments)
         )
         """Masks the output that errors quote, since those end up in the logs of CI."""
+        self.on_started: Callable[[], Awaitable[None]] | None = None
+        """Is awaited after each start."""
+        self.on_stopping: Callable[[], None] = lambda: None
+        """Is called before the program is stopped, killed or sent a signal."""
         self._read_offset = 0
         self._keeps_log = False
         self._cleanup = contextlib.AsyncExitStack()
@@ -208,20 +212,27 @@ class LoggedCommand(LoggedProgram):
         if self._process is not None:
             await self.stop()
             await self._process.start()
-            return self._process
-        options = ProcessOptions(self._environment, stdout=self._log, stderr=self._log, ca_files=self._ca_files)
-        self._process = await self._start_first_instance(options)
+        else:
+            options = ProcessOptions(self._environment, stdout=self._log, stderr=self._log, ca_files=self._ca_files)
+            self._process = await self._start_first_instance(options)
+        if self.on_started is not None:
+            await self.on_started()
         return self._process
 
     def exit_code(self) -> int | None:
         """Return the exit code, or the negated number of the fatal signal, or None while the command is running."""
         return None if self._process is None else self._process.exit_code()
 
+    @property
+    def supervisor_pid(self) -> int | None:
+        """The ID of the process from which all of the command's descend, or None if none of those is running."""
+        return None if self._process is None else self._process.supervisor_pid
+
     def processes(self) -> list[psutil.Process]:
         """Return the command's process and its descendants."""
-        if self._process is not None and self._process.supervisor_pid is not None:
+        if self.supervisor_pid is not None:
             with contextlib.suppress(psutil.NoSuchProcess):
-                return psutil.Process(self._process.supervisor_pid).children(recursive=True)
+                return psutil.Process(self.supervisor_pid).children(recursive=True)
         return []
 
     async def entry_ports(self) -> set[int]:
@@ -239,6 +250,7 @@ class LoggedCommand(LoggedProgram):
 
     async def signal(self, number: Signals) -> None:
         """Send a signal to the main process. Wrappers are left out, because production need not have them."""
+        self.on_stopping()
         if not any(map(is_alive, self._main_processes)):
             self.prepare_signal()
         _signal_all(self._main_processes, number)
@@ -249,6 +261,7 @@ class LoggedCommand(LoggedProgram):
 
     async def stop(self) -> None:
         """Stop the command and its descendants."""
+        self.on_stopping()
         if self._process is not None:
             await self._process.stop(_STOP_GRACE_SECONDS)
 
@@ -271,6 +284,7 @@ class LoggedCommand(LoggedProgram):
 
     async def kill(self) -> None:
         """End the command and its descendants with SIGKILL."""
+        self.on_stopping()
         if self._process is not None:
             await self._process.stop(grace_seconds=0)
 

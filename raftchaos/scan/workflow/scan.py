@@ -93,6 +93,7 @@ from raftchaos.scan.targets.base import Target
 from raftchaos.scan.targets.compose_service import ComposeService, RelayedSession, ScannedProgram
 from raftchaos.scan.targets.other_clients import find_other_clients
 from raftchaos.scan.targets.process import ScannedCommand, public_name
+from raftchaos.scan.targets.sqlite_files import SqliteWatch
 from raftchaos.scan.targets.traffic_guard import MAX_ANSWER_SECONDS, AskPermission, TrafficGuard
 from raftchaos.scan.wording.sentences import describe_outcome
 from raftchaos.scan.wording.summary import build_scan_report
@@ -158,8 +159,7 @@ class Scan:
         self._verifier = None if plan.verify is None else Verifier(plan.verify, plan.settings.recovery_seconds)
         self._created_at = now()
         self._application = None if plan.application is None else plan.application.spec
-        own_requests = application_requests(self._application) if self._application else []
-        self._declared = without_duplicates([*own_requests, *plan.requests])
+        self._declared = _declared_requests(plan)
         self.skipped_requests: list[SkippedRequest] = []
         self.failing_requests: list[ScannedRequest] = []
         self._proxies = DependencyProxies((), (), None)
@@ -167,6 +167,7 @@ class Scan:
         self._batch_job: BatchJob | None = None
         self._compose: ComposeService | None = None
         self._inspector: Inspector | None = None
+        self._sqlite = SqliteWatch()
         self._flows: ServiceFlows | None = None
         self._recorder: Recorder | None = None
         self._step_names: list[str] = []
@@ -283,6 +284,7 @@ class Scan:
                 workload = JobWorkload(self._trial_session(self._named_session(session)), command, jobs, plan, on_event)
                 await workload.prepare(self._guard)
                 await self._guard.check(awaits_later_work=False)
+                await self._sqlite.count_writes()
                 if not workload.has_seen_calls:
                     raise self._no_dependency_error(command)
                 self._start_recording(plan.settings, stack)
@@ -346,6 +348,7 @@ class Scan:
     async def _open_program(self, client: Client, stack: contextlib.AsyncExitStack) -> ScannedProgram | None:
         """Return the command or the Compose service, ready to be started, or None if the plan has neither."""
         plan = self._plan
+        stack.push_async_callback(self._sqlite.close)
         uses_hooks = plan.finds_source_lines and plan.worker is None
         if plan.compose is not None:
             self._compose = ComposeService(
@@ -355,6 +358,7 @@ class Scan:
             if uses_hooks:
                 self._compose.capture.customize = self._inspector.install_hooks
             await stack.enter_async_context(self._compose)
+            self._sqlite.watch_containers(self._compose)
             self._plan = dataclasses.replace(plan, settings=self._compose.with_stop_settings(plan))
             self._created_at = now()  # The time to build and start the project is not that of the service's start.
             return self._compose
@@ -365,6 +369,7 @@ class Scan:
         if uses_hooks:
             stack.enter_context(self._inspector.hooks_installed())
         await stack.enter_async_context(command)
+        await self._sqlite.watch_command(command)
         return command
 
     def report(self) -> ScanReport:
@@ -480,6 +485,7 @@ class Scan:
             result,
             requests=(*result.requests, *self.failing_requests),
             untouched_destinations=self.untouched_destinations(),
+            sqlite_files=self._public_names(self._sqlite.written_files()),
             skipped_checks=self._selection.skipped,
             selected_trials=() if self._plan.worker is None else self._plan.worker.settings.selection,
             shard=self._scanned_shard(),
@@ -501,6 +507,10 @@ class Scan:
         if session.end_error is not None:  # The task ended during the last trial, whose faults may have been missing.
             self.result = replace(self.result, stopped_by=main_ending(result.stopped_by, Gap.CANCELLED))
         return self.result
+
+    def _public_names(self, files: Sequence[str]) -> tuple[str, ...]:
+        redactor = Redactor(self._secrets())
+        return tuple(dict.fromkeys(map(redactor.name, files)))
 
     def _scanned_shard(self) -> ScannedShard | None:
         if self._shard is None or self._requests is None:
@@ -532,6 +542,7 @@ class Scan:
         """Start the command if there is one, and return the requests that work without faults."""
         if command is None:
             service = await self._prepare_http_service(None)
+            await self._sqlite.watch_listeners(self.origins)
         elif isinstance(command, ComposeService):
             service = await self._prepare_container(command)
         elif self._plan.has_requests:
@@ -542,6 +553,7 @@ class Scan:
         while not self._proxies.current() and self._batch_job is None and now() < give_up_at:  # noqa: ASYNC110
             await asyncio.sleep(_FIRST_CONNECTION_SECONDS / 20)
         await self._guard.check(awaits_later_work=False)
+        await self._sqlite.count_writes(spans_restarts=self._batch_job is not None)
         # The requests that a dry run leaves out may be the only ones that use a dependency.
         if not self._proxies.current() and not (self._plan.is_dry_run and self._has_unsent_requests):
             raise self._no_dependency_error(command)
@@ -778,6 +790,11 @@ class Scan:
             hint = "give the batch job something to do in each run"
         if self._compose is None:
             hint += "; for a service in Docker Compose, use --compose SERVICE"
+        if sqlite_files := self._public_names(self._sqlite.opened_files()):
+            message += f". It uses SQLite ({', '.join(sqlite_files[:_MAX_LISTED])}), which cannot get faults"
+            hint = "configure it to use PostgreSQL or MySQL, and scan it again"
+        else:  # A single read can be too brief to be seen.
+            hint += "; if it uses SQLite, which cannot get faults, scan it on PostgreSQL or MySQL"
         if untouched:
             lines = _listing([f"{entry.address}: {describe_untouched(entry.reason)}" for entry in untouched])
             message += f". These connections got no proxy:{lines}"
@@ -786,6 +803,12 @@ class Scan:
         elif any(entry.reason == UntouchedReason.OTHER_USER for entry in untouched):
             hint = "let the service connect through TCP, as to 127.0.0.1, and not through the Unix socket"
         return ScanNotStarted.because(StartProblem.NO_DEPENDENCY, message, hint=hint)
+
+
+def _declared_requests(plan: ScanPlan) -> list[DeclaredRequest]:
+    """Return the requests of the plan's application, and those that the user has named."""
+    own_requests = [] if plan.application is None else application_requests(plan.application.spec)
+    return without_duplicates([*own_requests, *plan.requests])
 
 
 def _listing(lines: Sequence[str]) -> str:

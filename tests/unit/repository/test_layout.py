@@ -24,7 +24,11 @@ print(*(name for name, module in sys.modules.items() if name not in loaded_at_st
 
 @pytest.mark.parametrize(
     ("module", "libraries"),
-    [("raftchaos.faults.reaper.main", {"msgpack"}), ("raftchaos.scan.compose.sidecar", set())],
+    [
+        ("raftchaos.faults.reaper.main", {"msgpack"}),
+        ("raftchaos.scan.compose.sidecar", set()),
+        ("raftchaos.scan.targets.sqlite_watcher", set()),
+    ],
 )
 def test_a_small_process_loads_only_these_libraries(module: str, libraries: set[str]) -> None:
     output = subprocess.check_output([sys.executable, "-c", _PRINT_LOADED_MODULES, module], text=True)
