@@ -35,6 +35,7 @@ from raftchaos.scan.targets.sqlite_watcher import Fact
 
 _REPLY_SECONDS: Final = 30.0
 """How long a watcher may take to start or to exit. It is generous, since that of a container is a container too."""
+_EXCEPTION_EXIT_CODE: Final = 1
 _ABSOLUTE_PATH: Final = re.compile(r"/[^\s:;,?=\"'\0]+")
 _MAX_NAMED_FOLDERS: Final = 200
 _VARYING_PART: Final = re.compile(
@@ -146,7 +147,9 @@ class _WatcherClient:
                 self._is_counting.set()
             elif not self._is_ended:
                 self.facts[path].add(Fact(name))
-        await self._process.wait()
+        # A container's watcher is killed when the service exits, which is no failure.
+        if await self._process.wait() == _EXCEPTION_EXIT_CODE and self._is_counting.is_set():
+            log.warning("The check whether the service writes to SQLite has ended early: %s", self._last_message)
         self._is_counting.set()
 
 
