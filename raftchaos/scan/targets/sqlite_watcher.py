@@ -5,6 +5,9 @@ database by its header. A request may keep the file open for less than a millise
 inotify reports a write in one of the service's folders. Neither that event nor a file's time tells who has written,
 but SQLite's write lock does (https://www.sqlite.org/walformat.html#locks).
 
+A seccomp filter on those locks would miss nothing, but it reaches neither a container nor a running service. And a
+signal can make a suspended `fcntl` fail, which would cause a finding.
+
 Each line of its input is a JSON array of the name of a public method of `Watcher` and its arguments. It exits at the
 end of the input. Each line of its output is a JSON array of a `Fact` and a path.
 
