@@ -12,6 +12,7 @@ import json
 import re
 import sys
 from collections.abc import Callable
+from datetime import UTC, datetime
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
@@ -25,6 +26,8 @@ SCHEMA = """
     CREATE TABLE notes (id serial PRIMARY KEY, name text);
     CREATE TABLE rates (currency text PRIMARY KEY, name text);
     CREATE TABLE addresses (id serial PRIMARY KEY, name text, is_default bool);
+    CREATE TABLE users (id int PRIMARY KEY, name text, noted_at timestamptz);
+    INSERT INTO users VALUES (1001, 'Ann');
     INSERT INTO boxes SELECT generate_series(1001, 1003);
     INSERT INTO desks SELECT generate_series(1001, 1003);
     INSERT INTO rates VALUES ('USD', 'Dollar');
@@ -84,8 +87,15 @@ def delete_desk(database: Database, desk: int) -> Json | None:
     return database.execute("DELETE FROM desks WHERE id = %s RETURNING id", [desk]).fetchone()
 
 
+@operation("GET", "/users")
+def count_users(database: Database) -> Json | None:
+    return database.execute("SELECT count(*) FROM users").fetchone()
+
+
 @operation("POST", "/notes", name=_TEXT)
 def create_note(database: Database, name: str) -> Json | None:
+    """Also save the whole row of the user with a new time, as an ORM does."""
+    database.execute("UPDATE users SET name = %s, noted_at = %s WHERE id = 1001", ["Ann", datetime.now(UTC)])
     return database.execute("INSERT INTO notes (name) VALUES (%s) RETURNING id", [name]).fetchone()
 
 

@@ -8,7 +8,9 @@ Each of these is evidence:
 - Its response has the ID of an existing record, but with new values.
 
 Only the tables count that are named like a kind of record in the document. A counter of invoice numbers does not. Nor
-do columns such as `last_seen`, and the writes that the service also makes during reads or by itself.
+do columns such as `last_seen`, and the writes that the service also makes during reads or by itself. Many services
+note the time of a user's last activity, and an ORM may then write the whole row again. So an update of a user counts
+only once another run has written other values to it, apart from times.
 """
 
 from __future__ import annotations
@@ -17,12 +19,12 @@ from collections import Counter
 from collections.abc import Iterable
 from http import HTTPStatus
 
-from raftchaos.proxy.results.calls import Call, Change, WriteOperation
+from raftchaos.proxy.results.calls import Assignment, Call, Change, ValueKind, WriteOperation
 from raftchaos.scan.history.classifier import Classifier
 from raftchaos.scan.inputs.openapi import records
 from raftchaos.scan.inputs.openapi.catalog import Catalog, record_noun
 from raftchaos.scan.inputs.openapi.document import Json
-from raftchaos.scan.inputs.openapi.nouns import words_of
+from raftchaos.scan.inputs.openapi.nouns import shared_ending, words_of
 from raftchaos.scan.model.roles import TableOverrides
 from raftchaos.scan.results.left_behind import ChangedRecord
 from raftchaos.scan.workloads.openapi.ownership import Exchange
@@ -117,19 +119,36 @@ class OverwriteDetector:
 
     def _meets_existing_row(self, overwrite: RowChange, creation: Exchange, earlier: Exchange | None) -> bool:
         change, row_count = overwrite
+        step = creation.step
+        is_own_table = change.table in creation.rows.tables_of(record_noun(step.operation))
+        if not is_own_table and _may_only_touch_user(change, earlier):
+            return False
         is_counted = not self._has_missed_calls and change.table not in self._uncounted_tables
         if is_counted and row_count is not None and row_count > self._inserted_rows[change.table]:
             return True
         earlier_rows = {each.change.row_digest for each in earlier.rows.overwrites} if earlier else set()
         if change.row_digest and change.row_digest in earlier_rows:
             return True
-        step = creation.step
-        is_own_table = change.table in creation.rows.tables_of(record_noun(step.operation))
         if not (is_own_table and creation.is_accepted) or step.own_records:
             return False
         if change.operation is WriteOperation.UPSERT:
             return earlier is not None and not step.has_unique_value  # Both runs have sent the same key.
         return creation.has_inserted is False
+
+
+def _may_only_touch_user(change: Change, earlier: Exchange | None) -> bool:
+    """Return whether a write to a user may have changed nothing but times, judging by the same step in another run."""
+    if change.operation is not WriteOperation.UPDATE or not shared_ending(("user",), words_of(change.table)):
+        return False
+    if any(assignment.kind in (ValueKind.INCREMENT, ValueKind.DECREMENT) for assignment in change.assignments):
+        return False
+    earlier_changes = [] if earlier is None else [overwrite.change for overwrite in earlier.rows.overwrites]
+    earlier_contents = [_content_of(each) for each in earlier_changes if each.row_digest == change.row_digest]
+    return not earlier_contents or _content_of(change) in earlier_contents
+
+
+def _content_of(change: Change) -> list[Assignment]:
+    return [assignment for assignment in change.assignments if assignment.kind is not ValueKind.TIME]
 
 
 def _path_of(exchange: Exchange) -> str:

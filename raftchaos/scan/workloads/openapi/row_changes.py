@@ -82,6 +82,11 @@ class RowChanges:
                 elif change.operation in (WriteOperation.INSERT, WriteOperation.UPSERT):
                     self.undecided_tables.add(change.table)
 
+    @property
+    def has_added_nothing(self) -> bool:
+        """Whether the request has used a database, and has certainly inserted no row into any table."""
+        return bool(self.used_tables) and not (self.inserted or self.undecided_tables or self.has_unreadable_write)
+
     def tables_of(self, noun: Words) -> set[str]:
         """Return the tables in use that hold some kind of record: `photos` or `shop_photo` rather than `a_b_photos`."""
         lengths = {table: len(words_of(table)) for table in self.used_tables if shared_ending(noun, words_of(table))}
