@@ -3,6 +3,9 @@
 The same rules apply while the flows are made, in trials, in races and retries, and in the clean-up, because all of
 these send a `GeneratedRequest`. The ledger pairs each write with the calls that the proxies saw during it. It asks for
 the trace only before a step that needs it, so it does not delay a response that a trial measures.
+
+A creation that changes an existing record only during the trials ends the scan, because the flows that lack it would
+look like damage.
 """
 
 from __future__ import annotations
