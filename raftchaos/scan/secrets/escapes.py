@@ -61,8 +61,9 @@ def _decode_backslash(escape: str) -> str:
 
 def _decode_base64(word: str) -> str:
     """Return the text that a word encodes, or the word itself if it encodes none."""
+    standard_word = word.replace("-", "+").replace("_", "/")  # The word may use either alphabet of RFC 4648.
     try:
-        return base64.urlsafe_b64decode(word + "==").decode()
+        return base64.b64decode(standard_word + "==").decode()
     except ValueError:
         return word
 
