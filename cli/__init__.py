@@ -44,14 +44,14 @@ def reduce_garbage_collection() -> None:
 
 
 def defer_signals_of_peer() -> None:
-    """Block SIGTERM and SIGINT if the command is `raftchaos peer`, which unblocks them once it has its handler.
+    """Block the signals that `raftchaos peer` handles, if that is the command. It unblocks them when it is ready.
 
     They would otherwise end it during its imports, and leave running the proxies that it was about to take over.
     """
     if sys.argv[1:2] == ["peer"]:
-        import signal
+        from raftchaos.peer.lifecycle.stop_signals import defer_signals
 
-        signal.pthread_sigmask(signal.SIG_BLOCK, (signal.SIGTERM, signal.SIGINT))
+        defer_signals()
 
 
 def start() -> int:

@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 
 from raftchaos.common.network.address import DEFAULT_API
-from raftchaos.peer.config import DEFAULT_RAFT_LISTEN, LOG_FORMATS, LOG_LEVELS, load_settings
+from raftchaos.peer.config import DEFAULT_RAFT_LISTEN, LOG_FORMATS, LOG_LEVELS, peer_settings, read_config
 
 
 @click.command("peer")
@@ -127,6 +127,8 @@ def command(
 ) -> int:
     """Run a peer until Ctrl-C or SIGTERM, which also close its proxies. `raftchaos reload` restarts it without that.
 
+    SIGHUP reloads a peer that was started without a terminal, and stops one that was started in a terminal.
+
     The first peer creates a cluster; others join it. A peer that was a member before finds its cluster from its data
     directory, and ignores --join and --observer. An observer runs steps and serves the API like any other peer;
     `raftchaos node promote` makes it a voter.
@@ -140,23 +142,29 @@ def command(
       raftchaos peer --name node-2 --listen 127.0.0.1:7482 --raft-listen 127.0.0.1:7483 --join 127.0.0.1:7480
       raftchaos peer --name node-3 --listen 127.0.0.1:7484 --raft-listen 127.0.0.1:7485 --join 127.0.0.1:7480
     """
+    from raftchaos.peer.lifecycle.handover import Handover
+
+    handover = Handover() if check_reload else Handover.receive()
+    config_values = handover.config
+    if config_values is None and config is not None:
+        config_values = read_config(config)
     flag_values = {name.replace("_", "-"): value for name, value in flags.items()}
     with contextlib.ExitStack() as cleanup:
         if scratch:
             Path(scratch).mkdir(mode=0o700, exist_ok=True)
             flag_values["data-dir"] = cleanup.enter_context(tempfile.TemporaryDirectory(dir=scratch))
-        settings = load_settings(config, flag_values)
+        settings = peer_settings(flag_values, config_values, config)
 
         from raftchaos.common.identity.unix_socket import server_socket_path, usage_lock_path
         from raftchaos.common.identity.usage_lock import UsageLock
         from raftchaos.peer.lifecycle import start
 
         if check_reload:
-            start.check_reload(settings, check_reload)
+            start.check_reload(settings, config_values, check_reload)
             return 0
         usage_lock = None
         if temporary:
             usage_lock = UsageLock(usage_lock_path(server_socket_path(settings.listen)), sys.stdin.fileno())
             cleanup.callback(usage_lock.remove)
         # With `eager`, the peer starts its child processes right away instead of on demand.
-        return start.run_peer(settings, eager=for_run, usage_lock=usage_lock)
+        return start.run_peer(settings, config_file=config, handover=handover, eager=for_run, usage_lock=usage_lock)

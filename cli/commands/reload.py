@@ -30,8 +30,8 @@ def command(peers: str, output: str) -> int:
     """Restart a peer with the code and the configuration file that are installed now, and wait until it is ready.
 
     The proxies keep their ports and their connections. The peer reverts its faults first, so drain its node if tasks
-    are running. If the new code rejects the configuration, the peer continues unchanged. If a fault cannot be reverted,
-    the peer does not become ready, and the exit code is 6.
+    are running. The new code first checks the settings and reserves the new ports. If that fails, the peer continues
+    unchanged. If a fault cannot be reverted, the peer does not become ready, and the exit code is 6.
 
     \b
     Example:

@@ -52,6 +52,7 @@ from raftchaos.peer.health.processes import PeerProcesses
 from raftchaos.peer.health.readiness import ReadinessMonitor
 from raftchaos.peer.kubernetes.orphan_cleanup import revert_for_lost_nodes
 from raftchaos.peer.lifecycle.address_book import keep_address_book
+from raftchaos.peer.lifecycle.handover import Handover
 from raftchaos.peer.lifecycle.join_hint import startup_message
 from raftchaos.peer.lifecycle.membership import PeerReplica, advertised_address, wait_for_membership
 from raftchaos.peer.lifecycle.owned_tasks import cancel_abandoned_tasks
@@ -291,11 +292,17 @@ class Peer:
 
     # ---- Life cycle
 
-    async def start(self) -> None:
-        """Bind the ports and start the proxy process. Raises `HostEnvironmentError` or `DataCorrupt`."""
+    async def start(self, handover: Handover) -> None:
+        """Bind the ports and start the proxy process. Raises `HostEnvironmentError` or `DataCorrupt`.
+
+        Args:
+            handover: The ports that a reload has reserved. Each is released just before it is bound.
+        """
         host, port = parse_address(self._settings.listen, what="--listen")
+        handover.release(self._settings.raft_listen)
         await self.replica.start()
         await self.data_plane.proxy.start()
+        handover.release_all(except_for=self._settings.toxiproxy_listen)
         await self.proxies.open(self._settings.proxies)
         advertise = self._settings.advertise
         hosts = frozenset(name.lower() for name in (host, advertise, socket.gethostname()) if name)
@@ -317,6 +324,7 @@ class Peer:
         if (listen := self._settings.toxiproxy_listen) is not None:
             if self._settings.toxiproxy_config is not None:
                 await self.data_plane.toxiproxy.load_config(self._settings.toxiproxy_config)
+            handover.release(listen)
             await self.data_plane.toxiproxy.start(*parse_address(listen, what="--toxiproxy-listen"))
 
     async def run(self) -> None:

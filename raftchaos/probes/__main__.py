@@ -56,7 +56,7 @@ def main() -> None:
     )
     arguments = parser.parse_args()
     process_name = "load" if arguments.load else "probes"
-    for signal_number in (signal.SIGINT, signal.SIGTERM):
+    for signal_number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(signal_number, signal.SIG_IGN)  # Only the main process decides when this process exits.
     policy = ProbePolicy(arguments.plugins, arguments.link_local, arguments.secrets, frozenset(arguments.blocked_port))
     if not portability.IS_LINUX:

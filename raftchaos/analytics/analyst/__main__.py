@@ -40,7 +40,7 @@ def prepare() -> None:
     with contextlib.suppress(PermissionError):
         portability.drop_realtime_priority()
     lower_own_priority()
-    for signal_number in (signal.SIGINT, signal.SIGTERM):
+    for signal_number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(signal_number, signal.SIG_IGN)
 
 

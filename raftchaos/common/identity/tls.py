@@ -8,6 +8,7 @@ The explanations are messages for the user, in which "it" refers to the other si
 
 from __future__ import annotations
 
+import contextlib
 import ssl
 import time
 from collections.abc import Callable, Mapping
@@ -24,6 +25,7 @@ _X509_V_FLAG_NO_CHECK_TIME: Final = 0x20_0000  # The `ssl` module does not expor
 # These are OpenSSL's verification error codes.
 _DATE_ERRORS: Final = {9: "not valid yet", 10: "expired"}
 _HOSTNAME_MISMATCH_CODE: Final = 62
+_MAX_HANDSHAKE_ROUND_TRIPS: Final = 3  # This includes one in which the server asks for another curve.
 _NO_TLS_EXPLANATION: Final = "it does not speak TLS: it runs with --insecure, or is not raftchaos"
 _EXPLANATIONS: Final = (
     (
@@ -175,6 +177,21 @@ class PeerTlsContexts:
             directory: The ID of the peer's data directory, or None to accept any ID.
         """
         return peer_mismatch(subject_of(certificate), cluster=cluster, name=name, directory=directory)
+
+    def connect_to_self(self) -> Mapping[str, Any] | None:
+        """Perform a handshake in memory with this peer on both sides, and return its verified certificate.
+
+        Raises:
+            ssl.SSLError: If the certificate is not accepted for a server, or not for a client.
+        """
+        to_server = ssl.MemoryBIO()
+        to_client = ssl.MemoryBIO()
+        client = self.client.wrap_bio(to_client, to_server)
+        server = self.server.wrap_bio(to_server, to_client, server_side=True)
+        for side in (client, server) * _MAX_HANDSHAKE_ROUND_TRIPS:
+            with contextlib.suppress(ssl.SSLWantReadError):
+                side.do_handshake()
+        return server.getpeercert()
 
     def explain(self, error: BaseException) -> str | None:
         """Explain why a connection failed, or return None if TLS was not the cause."""

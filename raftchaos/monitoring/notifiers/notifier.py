@@ -62,7 +62,7 @@ class Notifier:
         self.name = settings.name
         self.type = settings.type
         self._only_failures = settings.only_failures
-        secret = _read_secret(settings)
+        secret = read_secret(settings)
         self._clock = clock
         self._cluster_id = cluster
         self._run_probe = run_probe
@@ -110,7 +110,8 @@ def _proxy_for(url: str) -> str | None:
     return None if proxy_bypass(parts.hostname or "") else getproxies().get(parts.scheme)
 
 
-def _read_secret(settings: NotifierSettings) -> bytes:
+def read_secret(settings: NotifierSettings) -> bytes:
+    """Return a notifier's secret. Raises `HostEnvironmentError` if it is unreadable, invalid or open to others."""
     path = absolute_path(settings.file)
     notifier_description = f"the notifier {settings.name}"
     check_private_file(path)

@@ -94,18 +94,11 @@ class DataDirectory:
                 f"the data directory {path} is in use by another peer",
                 hint="stop that peer, or give this one its own folder with --data-dir",
             ) from None
-        self.identity = self._read()
+        self.identity = read_identity(path)
         self.is_identity_stored = True
         """False if `identity` is only in memory because the disk was full. `store_identity` then makes up for that."""
         self.previous_incarnation = 0
         """The incarnation of the previous start, according to this directory."""
-
-    def _read(self) -> StoredIdentity | None:
-        file = self.path / "identity.msgpack"
-        identity = read_record(file, formats.DATA_DIRECTORY, StoredIdentity)
-        if identity is None and (self.path / "raft").exists():
-            raise DataCorrupt(f"{file} is missing, but {self.path / 'raft'} exists")
-        return identity
 
     def begin_incarnation(self, name: str, clock: Clock) -> StoredIdentity:
         """Create and store a new incarnation, and return the updated identity.
@@ -196,6 +189,15 @@ class DataDirectory:
     def close(self) -> None:
         """Release the lock."""
         os.close(self._lock_fd)
+
+
+def read_identity(data_dir: Path) -> StoredIdentity | None:
+    """Return the identity in a data directory, or None if no peer has started there. Raises `DataCorrupt`."""
+    file = data_dir / "identity.msgpack"
+    identity = read_record(file, formats.DATA_DIRECTORY, StoredIdentity)
+    if identity is None and (data_dir / "raft").exists():
+        raise DataCorrupt(f"{file} is missing, but {data_dir / 'raft'} exists")
+    return identity
 
 
 def disk_space_problems(folder: Path) -> list[str]:

@@ -10,7 +10,8 @@ import contextlib
 import errno
 import os
 import socket
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Any, Final, TypeVar
 
@@ -164,6 +165,17 @@ def validate_proxy(config: ProxyConfig) -> None:
         raise UsageError(f"TLS files were given for the plaintext service {upstream}; use https://{upstream}")
 
 
+def validate_proxy_names(configs: Iterable[ProxyConfig]) -> None:
+    """Raise `UsageError` if these are too many proxies for one node, or if a name occurs twice."""
+    names: list[str] = []
+    for config in configs:
+        names += [config.name, *config.server_proxies]
+    if len(names) > limits.MAX_PROXIES:
+        raise UsageError(f"found {len(names)} proxies, but at most {limits.MAX_PROXIES} are allowed")
+    if duplicates := [name for name, count in Counter(names).items() if count > 1]:
+        raise UsageError(f"the proxy name {min(duplicates)} is also used for a part of a cluster")
+
+
 def _validate_inner_tls(config: ProxyConfig) -> None:
     tls = config.tls
     if tls not in INNER_TLS_MODES:
@@ -216,23 +228,40 @@ def listen_on(address: str) -> socket.socket:
     except OSError as error:
         if sock is not None:
             sock.close()
-        reason = error.strerror or str(error)
-        hint = "choose one of this machine's addresses; to list them: `ip -brief address`"
-        if error.errno == errno.EADDRINUSE:
-            hint = (
-                "choose another port, or stop the process that uses this one; "
-                f"to find the process: `ss -ltnp sport = :{sockaddr[1]}`"
-            )
-        elif error.errno == errno.EACCES:
-            hint = (
-                f"allow all users to listen on this port: sudo sysctl net.ipv4.ip_unprivileged_port_start={sockaddr[1]}"
-            )
-        raise HostEnvironmentError(
-            f"cannot listen on {address}: {reason}",
-            hint=hint,
-            details={"address": format_socket_address(sockaddr), "reason": reason, "errno": error.errno},
-        ) from error
+        raise _listen_error(address, sockaddr, error) from error
     return sock
+
+
+def reserve_address(address: str) -> socket.socket:
+    """Return a socket that keeps other programs from listening on an address. Raises as `listen_on` does.
+
+    Clients are refused meanwhile, as they are at a free port.
+    """
+    family, sockaddr = resolve_listen_address(address)
+    try:
+        sock = _bind(family, sockaddr)
+    except OSError as error:
+        raise _listen_error(address, sockaddr, error) from error
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 0)  # Sockets that all have this option may share a port.
+    return sock
+
+
+def _listen_error(address: str, sockaddr: SocketAddress, error: OSError) -> HostEnvironmentError:
+    reason = error.strerror or str(error)
+    port = sockaddr[1]
+    hint = "choose one of this machine's addresses; to list them: `ip -brief address`"
+    if error.errno == errno.EADDRINUSE:
+        hint = (
+            "choose another port, or stop the process that uses this one; "
+            f"to find the process: `ss -ltnp sport = :{port}`"
+        )
+    elif error.errno == errno.EACCES:
+        hint = f"allow all users to listen on this port: sudo sysctl net.ipv4.ip_unprivileged_port_start={port}"
+    return HostEnvironmentError(
+        f"cannot listen on {address}: {reason}",
+        hint=hint,
+        details={"address": format_socket_address(sockaddr), "reason": reason, "errno": error.errno},
+    )
 
 
 def resolve_listen_address(address: str) -> tuple[int, SocketAddress]:

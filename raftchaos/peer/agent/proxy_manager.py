@@ -20,7 +20,6 @@ import asyncio
 import contextlib
 import hashlib
 import logging
-from collections import Counter
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import replace
 from operator import attrgetter
@@ -37,13 +36,13 @@ from raftchaos.common.errors import (
     NotFound,
     RaftchaosError,
     Refused,
-    UsageError,
 )
 from raftchaos.common.hints import InspectWith
 from raftchaos.common.network.address import HTTPS_PREFIX, parse_address, parse_service
 from raftchaos.common.records import formats
 from raftchaos.common.records.files import read_record, write_record
 from raftchaos.common.system.clock import Clock, SystemClock
+from raftchaos.peer.agent.port_check import ListenAddress, proxy_listeners, reserve_ports
 from raftchaos.peer.agent.proxy_config import (
     ProxyConfig,
     bound_address,
@@ -54,6 +53,7 @@ from raftchaos.peer.agent.proxy_config import (
     parse_configured_proxy,
     resolve_listen_address,
     validate_proxy,
+    validate_proxy_names,
 )
 from raftchaos.peer.agent.temporary_proxies import PeerResources, TemporaryProxyManager
 from raftchaos.peer.api.interface import ProxyRecord
@@ -63,6 +63,7 @@ from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.spec.proxy_spec import AUTO_CERTIFICATE, AnnouncedServers, ClusterSpec, ProxySpec, TlsFiles
 from raftchaos.proxy.tls.mitm_ca import ensure_host_certificates
 
+_PROXIES_FILE: Final = "proxies.msgpack"
 _USAGE_WINDOW_SECONDS: Final = 60
 
 log = logging.getLogger(__name__)
@@ -94,13 +95,13 @@ class ProxyManager:
         Raises:
             DataCorrupt: If the file of proxies is damaged.
         """
-        self._file = data_dir / "proxies.msgpack"
+        self._file = data_dir / _PROXIES_FILE
         self._certificates = data_dir / "certificates"
         self._control = control
         self._forbidden_ports = tuple(sorted(forbidden_ports))
         self._in_use = in_use
         self._on_change = on_change
-        self._configs: dict[str, ProxyConfig] = self._read()
+        self._configs: dict[str, ProxyConfig] = read_stored_proxies(data_dir)
         self._unavailable_configs: dict[str, ProxyConfig] = {}  # Proxies whose ports another program has taken.
         # The proxies of the config file are never stored. Each maps to the stored proxy that it hides, if any.
         self._from_config_file: dict[str, ProxyConfig | None] = {}
@@ -175,12 +176,12 @@ class ProxyManager:
                 for config in map(parse_configured_proxy, configured):
                     await asyncio.to_thread(validate_proxy, config)
                     self._configure(config)
-                if len(self.names()) > limits.MAX_PROXIES:
-                    raise UsageError(f"found {len(self.names())} proxies, but at most {limits.MAX_PROXIES} are allowed")
-                if duplicates := [name for name, count in Counter(self.names()).items() if count > 1]:
-                    raise UsageError(f"the proxy name {duplicates[0]} is also used for a part of a cluster")
+                validate_proxy_names(self._configs.values())
+                if inherited_sockets:
+                    await asyncio.to_thread(self._check_ports, inherited_sockets)
                 await self._release_reassigned_ports(inherited_sockets)
-                for name in sorted(self._configs):
+                # The configured proxies come first, because a stored one may do without its port.
+                for name in sorted(self._configs, key=lambda name: (name not in self._from_config_file, name)):
                     try:
                         await self._start(self._configs[name], inherited_sockets)
                     except HostEnvironmentError as error:
@@ -199,19 +200,33 @@ class ProxyManager:
             except DiskFull as error:
                 log.warning("a proxy whose port was chosen freely may get another one at the next start: %s", error)
 
+    def _check_ports(self, inherited_sockets: dict[str, HasFileno]) -> None:
+        """Raise `HostEnvironmentError` if a proxy could not listen, before any running proxy is closed. This blocks."""
+        running = {
+            name: bound_address(sock) for name, sock in inherited_sockets.items() if bound_port(sock) is not None
+        }
+        configs = [
+            config for name, config in self._configs.items() if name in self._from_config_file or name in running
+        ]
+        own_addresses = set(map(ListenAddress.resolve, running.values()))
+        for reservation in reserve_ports(proxy_listeners(configs, running), own_addresses):
+            reservation.close()
+
     async def _release_reassigned_ports(self, inherited_sockets: dict[str, HasFileno]) -> None:
         """Stop each running proxy whose port is now needed under another name or at another host address.
 
-        The proxy process outlives a start that fails, so every later start would find that port in use too.
+        The proxy process outlives a start that fails, so every later start would find that port in use too. If the
+        old and the new proxies together are too many for that process, all that are not reused are stopped.
         """
         addresses = {name: config.listen for name, config in self._configs.items()}
         for config in self._configs.values():
             addresses |= config.server_proxies
         needed_ports = {parse_address(address, any_port=True)[1] for address in addresses.values()}
+        are_too_many = len(addresses.keys() | inherited_sockets.keys()) > limits.MAX_PROXIES
         for name, sock in list(inherited_sockets.items()):
             address = addresses.get(name)
             is_reused = address is not None and await call_resolving(address, _listens_at, sock, address)
-            if not is_reused and bound_port(sock) in needed_ports:
+            if not is_reused and (are_too_many or bound_port(sock) in needed_ports):
                 await self._control.remove_proxy(name)
                 inherited_sockets.pop(name).close()
 
@@ -549,13 +564,16 @@ class ProxyManager:
         if config.cluster:
             await asyncio.to_thread(self._servers_file(config.name).unlink, missing_ok=True)
 
-    def _read(self) -> dict[str, ProxyConfig]:
-        return {config.name: config for config in read_record(self._file, formats.PROXIES, list[ProxyConfig]) or ()}
-
     async def _write(self, *, without: str | None = None) -> None:
         stored_configs = {**self._configs, **self._from_config_file, **self._unavailable_configs}
         configs = [config for name, config in sorted(stored_configs.items()) if config is not None and name != without]
         await asyncio.to_thread(write_record, self._file, formats.PROXIES, configs)
+
+
+def read_stored_proxies(data_dir: Path) -> dict[str, ProxyConfig]:
+    """Return the proxies that are stored in a data directory, by name. Raises `DataCorrupt`."""
+    configs = read_record(data_dir / _PROXIES_FILE, formats.PROXIES, list[ProxyConfig])
+    return {config.name: config for config in configs or ()}
 
 
 def _listens_at(sock: HasFileno, listen: str) -> bool:

@@ -11,15 +11,14 @@ import contextlib
 import gc
 import logging
 import resource
-import signal
-from collections.abc import Coroutine
-from functools import partial
+import socket
+from collections.abc import Callable, Collection, Coroutine
 from typing import Any, Final, TypeVar
 
 from raftchaos.cluster.log_clock import LogClock
 from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.common import limits
-from raftchaos.common.errors import RaftchaosError, RevertFailed
+from raftchaos.common.errors import RaftchaosError, Refused, RevertFailed
 from raftchaos.common.identity.usage_lock import TaskOwners, UsageLock
 from raftchaos.common.subprocesses.spawn import new_event_loop
 from raftchaos.common.system.clock import SystemClock
@@ -29,6 +28,7 @@ from raftchaos.experiments import validator_pool
 from raftchaos.faults.plugins import packages
 from raftchaos.peer.agent.data_directory import DataDirectory
 from raftchaos.peer.config import PeerSettings
+from raftchaos.peer.lifecycle.handover import Handover
 from raftchaos.peer.lifecycle.membership import open_replica
 from raftchaos.peer.lifecycle.reload import Invocation, Reloader
 from raftchaos.peer.lifecycle.shutdown import await_unwrapped
@@ -57,16 +57,18 @@ def run(
     directory: DataDirectory,
     token_text: str,
     stop_signals: StopSignals,
+    handover: Handover,
     *,
     invocation: Invocation | None = None,
     eager: bool = False,
     usage_lock: UsageLock | None = None,
-) -> bool:
-    """Run a peer until SIGTERM, SIGINT or a request to reload, and return whether it must now be started again.
+) -> socket.socket | None:
+    """Run a peer until a signal stops it or a reload begins. In the latter case, return the socket of the handover.
 
     Args:
         token_text: The token for joining a cluster, taken from the environment. It is empty if there is none.
-        stop_signals: The handler of those signals, which the caller has installed.
+        stop_signals: The handler of the signals, which the caller has installed.
+        handover: What the check of a reload has left for this start.
         invocation: How the peer is started again after a reload, or None if it cannot be reloaded.
         eager: Whether to start the child processes for document validation and for probes immediately. By default, they
             start on demand.
@@ -85,18 +87,53 @@ def run(
         )
     try:
         with asyncio.Runner(loop_factory=new_event_loop) as runner:
-            stop_requested = asyncio.Event()
-            reloader = Reloader(settings, invocation, partial(_request_stop, stop_requested))
+            requests = _Requests(settings, invocation, stop_signals)
             loop = runner.get_loop()
-            stop_for_good = partial(_stop_for_good, stop_requested, reloader)
-            with stop_signals.reported_to(lambda cause: loop.call_soon_threadsafe(stop_for_good, cause)):
-                runner.run(_run(settings, directory, token_text, usage_lock, stop_requested, reloader, eager=eager))
+            with stop_signals.reported_to(lambda: loop.call_soon_threadsafe(requests.on_signal)):
+                runner.run(_run(settings, directory, token_text, usage_lock, requests, handover, eager=eager))
     finally:
         # The signal may have come before the peer had control of its proxies, or after it had left them running.
         is_stopped = stop_signals.received is not None
         if is_stopped:
             shut_down_inherited(settings.proxy_socket)
-    return reloader.is_requested and not is_stopped
+    return None if is_stopped else requests.reloader.handover
+
+
+class _Requests:
+    """The requests to stop or reload the peer, within its event loop."""
+
+    def __init__(self, settings: PeerSettings, invocation: Invocation | None, signals: StopSignals) -> None:
+        self.stop_requested = asyncio.Event()
+        self.reloader = Reloader(settings, invocation, self._begin_shutdown)
+        self._signals = signals
+        self._reload_signalled = asyncio.Event()
+
+    def on_signal(self) -> None:
+        """Act on the signals that have arrived."""
+        if self._signals.received is not None:
+            LOGGER.info("%s: shutting down", self._signals.received.name)
+            self.reloader.cancel()
+            self.stop_requested.set()
+        elif self._signals.wants_reload:
+            self._reload_signalled.set()
+
+    async def reload_on_signal(self, temporary_proxies: Callable[[], Collection[str]]) -> None:
+        """Try a reload for each SIGHUP. A signal that comes once a reload has begun is left to the restarted peer."""
+        while await self._reload_signalled.wait() and not self.stop_requested.is_set():
+            self._reload_signalled.clear()
+            self._signals.wants_reload = False
+            try:
+                await self.reloader.request(temporary_proxies)
+            except asyncio.CancelledError:  # Another request has begun a reload, perhaps with an earlier file.
+                self._signals.wants_reload = True
+                raise
+            except Refused as error:
+                LOGGER.error("SIGHUP: %s; %s", error, error.hint)
+
+    def _begin_shutdown(self) -> None:
+        if not self.stop_requested.is_set():
+            set_shutdown_deadline()
+        self.stop_requested.set()
 
 
 def _raise_descriptor_limit() -> None:
@@ -117,11 +154,12 @@ async def _run(
     directory: DataDirectory,
     token_text: str,
     usage_lock: UsageLock | None,
-    stop_requested: asyncio.Event,
-    reloader: Reloader,
+    requests: _Requests,
+    handover: Handover,
     *,
     eager: bool,
 ) -> None:
+    stop_requested = requests.stop_requested
     if eager:
         validator_pool.prepare()
     clock = SystemClock()
@@ -140,14 +178,14 @@ async def _run(
                 _stop_when_unused(usage_lock, state_machine, stop_requested)
         log_clock = LogClock(clock, state_machine)
         replica = await _run_unless_stopped(
-            stop_requested, open_replica(settings, directory, state_machine, tls_identity, log_clock)
+            stop_requested, open_replica(settings, directory, state_machine, tls_identity, log_clock, handover=handover)
         )
-        peer = Peer(settings, directory, replica, state_machine, clock, log_clock, tls_identity, reloader)
+        peer = Peer(settings, directory, replica, state_machine, clock, log_clock, tls_identity, requests.reloader)
         if usage_lock is not None and not owners.is_enabled:
             peer.monitoring.analytics_feed.wants_recording = lambda: not _serves_only_scans(usage_lock, state_machine)
         if eager:
             peer.monitoring.probes.prestart()
-        await _serve(settings, peer, stop_requested, reloader, is_temporary=usage_lock is not None)
+        await _serve(settings, peer, requests, handover, is_temporary=usage_lock is not None)
     except _StopRequestedError:
         LOGGER.info("%s was stopped during startup", settings.name)
 
@@ -181,18 +219,6 @@ def _stop_without_owners(usage_lock: UsageLock, owners_lock: UsageLock, stop_req
         )
 
 
-def _stop_for_good(stop_requested: asyncio.Event, reloader: Reloader, cause: signal.Signals) -> None:
-    LOGGER.info("%s: shutting down", cause.name)
-    reloader.cancel()
-    stop_requested.set()
-
-
-def _request_stop(stop_requested: asyncio.Event) -> None:
-    if not stop_requested.is_set():
-        set_shutdown_deadline()
-    stop_requested.set()
-
-
 async def _run_unless_stopped(stop_requested: asyncio.Event, coroutine: Coroutine[Any, Any, T]) -> T:
     """Return the result of a coroutine, or cancel it and raise `_StopRequestedError` on a shutdown request."""
     task = asyncio.create_task(coroutine)
@@ -209,10 +235,12 @@ async def _run_unless_stopped(stop_requested: asyncio.Event, coroutine: Coroutin
 
 
 async def _serve(
-    settings: PeerSettings, peer: Peer, stop_requested: asyncio.Event, reloader: Reloader, *, is_temporary: bool
+    settings: PeerSettings, peer: Peer, requests: _Requests, handover: Handover, *, is_temporary: bool
 ) -> None:
+    stop_requested = requests.stop_requested
+    reloader = requests.reloader
     try:
-        await _run_unless_stopped(stop_requested, peer.start())
+        await _run_unless_stopped(stop_requested, peer.start(handover))
     except BaseException:
         # A service may depend on the proxies that were already running.
         await peer.close(with_proxies=not peer.data_plane.proxy.has_inherited_process)
@@ -223,9 +251,11 @@ async def _serve(
     shorten_gil_waits()
     LOGGER.info("%s serves its API at %s and Raft at %s", settings.name, settings.listen, settings.raft_listen)
     peer_task = asyncio.create_task(peer.run())
+    reload_task = asyncio.create_task(requests.reload_on_signal(peer.proxies.temporary.names))
     try:
         await peer.shutdown_monitor.wait(peer_task, stop_requested)
     finally:
+        reload_task.cancel()
         try:
             await _shut_down(peer, peer_task)
         finally:

@@ -34,6 +34,7 @@ from raftchaos.experiments.state.nodes import Node
 from raftchaos.peer.agent.data_directory import DataDirectory, StoredIdentity
 from raftchaos.peer.agent.proxy_config import listen_on
 from raftchaos.peer.config import PeerSettings
+from raftchaos.peer.lifecycle.handover import Handover
 from raftchaos.peer.security.identity import PeerIdentity
 from raftchaos.peer.security.join import join_with_token
 
@@ -120,10 +121,13 @@ async def open_replica(
     machine: ReplicatedState,
     tls_identity: PeerIdentity | None,
     clock: Clock | None = None,
+    *,
+    handover: Handover | None = None,
 ) -> PeerReplica:
     """Open or create the replica, without starting it.
 
-    `clock` provides the timestamps of the log entries that the replica appends as leader.
+    `clock` provides the timestamps of the log entries that the replica appends as leader. `handover` has the ports that
+    a reload has reserved.
 
     Raises:
         RaftchaosError: If the replica cannot be opened, or the cluster cannot be joined.
@@ -131,7 +135,7 @@ async def open_replica(
     identity = directory.identity
     assert identity is not None
     has_raft_files = identity.has_raft_files or PeerReplica.exists(directory.path)
-    _check_ports(settings, check_proxies=not has_raft_files)
+    _check_ports(settings, handover or Handover(), check_proxies=not has_raft_files)
     if has_raft_files:
         if tls_identity is not None:
             tls_identity.resume(identity.cluster)
@@ -296,7 +300,7 @@ async def _find_socket(address: str) -> Path:
         raise Unreachable(f"found no peer of this user at {address}, and no join token was given", hint=hint) from None
 
 
-def _check_ports(settings: PeerSettings, *, check_proxies: bool) -> None:
+def _check_ports(settings: PeerSettings, handover: Handover, *, check_proxies: bool) -> None:
     """Raise `HostEnvironmentError` if a port is unavailable. Call this before joining or founding a cluster.
 
     Pass `check_proxies=False` on a restart, because the proxy process from before the restart may still be running and
@@ -306,7 +310,8 @@ def _check_ports(settings: PeerSettings, *, check_proxies: bool) -> None:
     if settings.toxiproxy_listen is not None:
         other_addresses.append(settings.toxiproxy_listen)
     for address in (settings.listen, settings.raft_listen, *other_addresses):
-        listen_on(address).close()
+        if not handover.has_reserved(address):
+            listen_on(address).close()
 
 
 def _replica_config(

@@ -1,8 +1,9 @@
 """Restarts a peer in place, with the code and the configuration file that are installed now.
 
-The main process first has the new code check its settings in a child process. It then shuts down as usual, but leaves
-its proxy processes running, and executes its own command line again. Its process ID does not change, so a service
-manager or a container sees no exit. `raftchaos.proxy.control.supervisor` takes over the proxy processes.
+The main process first has the new code check its settings and reserve its new ports in a child process
+(`reload_check`). It then shuts down as usual, but leaves its proxy processes running, and executes its own command line
+again. Its process ID does not change, so a service manager or a container sees no exit.
+`raftchaos.proxy.control.supervisor` takes over the proxy processes.
 """
 
 from __future__ import annotations
@@ -12,31 +13,31 @@ import contextlib
 import logging
 import os
 import signal
+import socket
 import subprocess
 import sys
 import threading
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Final, NoReturn
 
+import msgspec
 import psutil
 
 from raftchaos.common import limits
-from raftchaos.common.errors import HostEnvironmentError, Refused
-from raftchaos.common.network.address import UNIX_PREFIX, parse_address
-from raftchaos.common.records.files import check_format_versions
+from raftchaos.common.errors import HostEnvironmentError, Refused, UsageError
 from raftchaos.common.subprocesses import spawn
+from raftchaos.common.system.files import read_bytes
 from raftchaos.common.text import join_names
-from raftchaos.peer.agent.proxy_config import listen_on, parse_configured_proxy, validate_proxy
 from raftchaos.peer.config import PeerSettings
+from raftchaos.peer.lifecycle.handover import RUNNING_SETTINGS_VARIABLE, SOCKET_VARIABLE, RunningSettings
 from raftchaos.peer.lifecycle.stop_signals import StopSignals
-from raftchaos.peer.toxiproxy.config_file import read_definitions
-from raftchaos.proxy.control.inherited import inherited_proxy_addresses
 
 _CHECK_OPTION: Final = "--check-reload"
-"""The option of `raftchaos peer` that calls `check_settings`. Later releases must keep it, with its three values."""
+"""The option of `raftchaos peer` that runs the check. Later releases must keep it, with its three values."""
 _CHILDREN_VARIABLE: Final = "RAFTCHAOS_INHERITED_CHILDREN"
-_MAX_CHECK_OUTPUT_BYTES: Final = 1_000
+_MAX_CHECK_OUTPUT_BYTES: Final = 64 * 1024  # An invalid file can have a line for each of many problems.
 _SCRIPT_NAME: Final = "raftchaos"
 
 LOGGER = logging.getLogger(__name__)
@@ -48,25 +49,32 @@ class Invocation:
 
     command: tuple[str, ...]
     environment: Mapping[str, str]
+    config_file: Path | None
 
     @classmethod
-    def of_this_process(cls, environment: Mapping[str, str]) -> Invocation:
+    def of_this_process(cls, environment: Mapping[str, str], config_file: Path | None) -> Invocation:
         """Return the invocation of this process, given the environment that it had at its start."""
         # The installed script is run by its path, which may lead to another virtual environment after an upgrade.
         if os.path.basename(sys.argv[0]) == _SCRIPT_NAME and os.access(sys.argv[0], os.X_OK):
-            return cls((os.path.abspath(sys.argv[0]), *sys.argv[1:]), environment)
-        return cls((sys.executable, *sys.orig_argv[1:]), environment)
+            return cls((os.path.abspath(sys.argv[0]), *sys.argv[1:]), environment, config_file)
+        return cls((sys.executable, *sys.orig_argv[1:]), environment, config_file)
 
-    def execute(self, stop_signals: StopSignals) -> NoReturn:
-        """Replace this process by a new start of the same command. Raises `HostEnvironmentError`."""
+    def execute(self, stop_signals: StopSignals, handover: socket.socket) -> NoReturn:
+        """Replace this process by a new start of the same command. Raises `HostEnvironmentError`.
+
+        Args:
+            handover: The socket with the message that the check has left for that start.
+        """
         child_pids = " ".join(str(child.pid) for child in psutil.Process().children())
         for handler in logging.getLogger().handlers:
             handler.flush()
         spawn.reset_inherited_state()
+        handover.set_inheritable(True)
+        environment = {**self.environment, _CHILDREN_VARIABLE: child_pids, SOCKET_VARIABLE: str(handover.fileno())}
         stop_signals.defer_to_next_program()
         signal.alarm(0)  # The deadline of the shutdown would otherwise kill the new program.
         try:
-            spawn.replace_this_process(self.command, {**self.environment, _CHILDREN_VARIABLE: child_pids})
+            spawn.replace_this_process(self.command, environment)
         except OSError as error:
             raise HostEnvironmentError(
                 f"cannot execute {self.command[0]}: {error.strerror}",
@@ -85,31 +93,8 @@ def collect_inherited_children() -> None:
         threading.Thread(target=collect, args=(int(pid),), name=f"wait-{pid}", daemon=True).start()
 
 
-def check_settings(settings: PeerSettings, running_peer: tuple[str, str, str]) -> None:
-    """Check that this code can continue as a running peer. Nothing is changed.
-
-    Args:
-        running_peer: The name, the data directory and the API address of that peer.
-
-    Raises:
-        RaftchaosError: If this code would not start, or would start as another peer.
-    """
-    for option, old, new in zip(("name", "data-dir", "listen"), running_peer, _identifying(settings), strict=True):
-        if new != old:
-            raise Refused(f"a reload cannot change `{option}` from {old} to {new}; that needs a stop and a start")
-    check_format_versions(settings.data_dir)
-    if settings.toxiproxy_config is not None:
-        read_definitions(settings.toxiproxy_config)
-    running_addresses = inherited_proxy_addresses(settings.proxy_socket).values()
-    own_ports = {parse_address(address)[1] for address in running_addresses if not address.startswith(UNIX_PREFIX)}
-    for config in map(parse_configured_proxy, settings.proxies):
-        validate_proxy(config)
-        for address in (config.listen, *config.server_proxies.values()):
-            if parse_address(address, any_port=True)[1] not in own_ports:
-                listen_on(address).close()
-
-
-def _identifying(settings: PeerSettings) -> tuple[str, str, str]:
+def identifying_settings(settings: PeerSettings) -> tuple[str, str, str]:
+    """Return the name, the data directory and the API address, which no reload can change."""
     return settings.name, str(settings.data_dir), settings.listen
 
 
@@ -129,16 +114,24 @@ class Reloader:
         self._lock = asyncio.Lock()
         self.is_cancelled = False
         """Whether the peer has been told to stop for good."""
-        self.is_requested = False
+        self.handover: socket.socket | None = None
+        """The socket with the message of the check, if the shutdown is that of a reload."""
+        self._checked_config: bytes | None = None
+
+    @property
+    def is_requested(self) -> bool:
         """Whether the shutdown is that of a reload."""
+        return self.handover is not None
 
     def cancel(self) -> None:
         """Turn the shutdown into a final one, and refuse later requests."""
         self.is_cancelled = True
-        self.is_requested = False
+        if self.handover is not None:
+            self.handover.close()
+            self.handover = None
 
     async def request(self, temporary_proxies: Callable[[], Collection[str]]) -> None:
-        """Begin a reload. A request during a reload has no further effect.
+        """Begin a reload. A request during a reload has no further effect, unless the file has changed again.
 
         Args:
             temporary_proxies: Returns the names of the temporary proxies, which no restart can keep.
@@ -152,30 +145,51 @@ class Reloader:
                 hint=f"stop it with `kill {os.getpid()}`, which closes its proxies",
             )
         async with self._lock:
+            config = await asyncio.to_thread(_read_if_possible, self._invocation.config_file)
             if self.is_requested:
-                return
-            await self._check_new_code(self._invocation)
-            if names := sorted(temporary_proxies()):
+                if config == self._checked_config:
+                    return
                 raise Refused(
-                    f"a reload would close the proxies of a running `raftchaos exec` or `raftchaos scan`: "
-                    f"{join_names(names)}",
-                    hint="wait until that command has ended",
+                    f"{self._settings.name} is already reloading, with an earlier version of its configuration file",
+                    hint="reload it again when it is ready",
                 )
-            if self.is_cancelled:
-                raise Refused(f"{self._settings.name} is stopping")
+            with contextlib.ExitStack() as cleanup:
+                own_end, check_end = socket.socketpair()
+                cleanup.enter_context(own_end)  # Closing it frees the reserved ports.
+                with check_end:
+                    await self._check_new_code(self._invocation, check_end)
+                self._check_may_stop(temporary_proxies())
+                cleanup.pop_all()
             LOGGER.info("reloading; the proxies keep relaying")
-            self.is_requested = True
+            self.handover = own_end
+            self._checked_config = config
             self._stop()
 
-    async def _check_new_code(self, invocation: Invocation) -> None:
-        command = [*invocation.command, _CHECK_OPTION, *_identifying(self._settings)]
+    def _check_may_stop(self, temporary_proxies: Collection[str]) -> None:
+        if temporary_proxies:
+            raise Refused(
+                f"a reload would close the proxies of a running `raftchaos exec` or `raftchaos scan`: "
+                f"{join_names(sorted(temporary_proxies))}",
+                hint="wait until that command has ended",
+            )
+        if self.is_cancelled:
+            raise Refused(f"{self._settings.name} is stopping")
+
+    async def _check_new_code(self, invocation: Invocation, handover: socket.socket) -> None:
+        command = [*invocation.command, _CHECK_OPTION, *identifying_settings(self._settings)]
+        environment = {
+            **invocation.environment,
+            SOCKET_VARIABLE: str(handover.fileno()),
+            RUNNING_SETTINGS_VARIABLE: msgspec.json.encode(RunningSettings.of(self._settings)).decode(),
+        }
         try:
             process = await spawn.start_async(
                 command,
-                invocation.environment,
+                environment,
                 cwd=None,  # The command line may have relative paths.
                 stdout=subprocess.PIPE,
                 stderr=subprocess.STDOUT,
+                pass_fds=[handover.fileno()],
                 start_new_session=True,
             )
             async with asyncio.timeout(limits.RELOAD_CHECK_TIMEOUT):
@@ -187,7 +201,16 @@ class Reloader:
         except OSError as error:
             problem = f"cannot execute {command[0]}: {error.strerror}"
         raise Refused(
-            f"{self._settings.name} continues unchanged, because it would not start again: "
+            f"{self._settings.name} continues unchanged, because the reload would fail: "
             f"{problem.removeprefix('error: ')}",
             hint="correct its installation or its configuration file, and reload again",
         )
+
+
+def _read_if_possible(config_file: Path | None) -> bytes | None:
+    if config_file is None:
+        return None
+    try:
+        return read_bytes(config_file)
+    except UsageError:  # The check reports this.
+        return None

@@ -12,7 +12,9 @@ import gc
 import importlib
 import logging
 import os
-from typing import Final
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, Final
 
 from raftchaos.common.errors import HostEnvironmentError, RaftchaosError, UnsupportedFormat
 from raftchaos.common.hints import RunCommand
@@ -25,16 +27,26 @@ from raftchaos.faults.journal.mirror import JournalMirror
 from raftchaos.faults.reaper.supervisor import restore_journal, start_reaper, start_reaper_for_dead_main
 from raftchaos.peer.agent.data_directory import DataDirectory
 from raftchaos.peer.config import TOXIPROXY_TOKEN_VARIABLE, PeerSettings
-from raftchaos.peer.lifecycle.stop_signals import StopSignals
+from raftchaos.peer.lifecycle.handover import Handover, send_handover
+from raftchaos.peer.lifecycle.stop_signals import HangupAction, StopSignals, hangup_action
 
 JOIN_TOKEN_VARIABLE: Final = "RAFTCHAOS_JOIN_TOKEN"
 LOGGER = logging.getLogger(__name__)
 
 
-def run_peer(settings: PeerSettings, *, eager: bool = False, usage_lock: UsageLock | None = None) -> int:
-    """Run a peer until SIGTERM or SIGINT, and return the exit code 0. After a reload, the process starts anew.
+def run_peer(
+    settings: PeerSettings,
+    *,
+    config_file: Path | None = None,
+    handover: Handover | None = None,
+    eager: bool = False,
+    usage_lock: UsageLock | None = None,
+) -> int:
+    """Run a peer until a signal stops it, and return the exit code 0. After a reload, the process starts anew.
 
     Args:
+        config_file: The file from which the settings come, if any.
+        handover: What the check of a reload has left for this start.
         eager: Whether an experiment is about to be submitted. If so, the child processes that validate documents and
             run probes start in parallel with the peer instead of on demand.
         usage_lock: The lock of a temporary peer, which also stops when it has no user and no task.
@@ -42,11 +54,24 @@ def run_peer(settings: PeerSettings, *, eager: bool = False, usage_lock: UsageLo
     Raises:
         RaftchaosError: If an error stops the peer.
     """
-    with StopSignals().handled() as stop_signals:
-        return _run_peer(settings, stop_signals, eager=eager, usage_lock=usage_lock)
+    on_hangup = hangup_action()
+    if on_hangup is HangupAction.RELOAD and usage_lock is not None:  # A temporary peer cannot be reloaded.
+        on_hangup = HangupAction.STOP
+    with StopSignals(on_hangup).handled() as stop_signals:
+        return _run_peer(
+            settings, config_file, handover or Handover(), stop_signals, eager=eager, usage_lock=usage_lock
+        )
 
 
-def _run_peer(settings: PeerSettings, stop_signals: StopSignals, *, eager: bool, usage_lock: UsageLock | None) -> int:
+def _run_peer(
+    settings: PeerSettings,
+    config_file: Path | None,
+    handover: Handover,
+    stop_signals: StopSignals,
+    *,
+    eager: bool,
+    usage_lock: UsageLock | None,
+) -> int:
     original_environment = dict(os.environ)
     # Remove the tokens first, so that no child process inherits them.
     token_text = os.environ.pop(JOIN_TOKEN_VARIABLE, "")
@@ -86,20 +111,21 @@ def _run_peer(settings: PeerSettings, stop_signals: StopSignals, *, eager: bool,
 
             gc.enable()
             collect_inherited_children()
-            invocation = Invocation.of_this_process(original_environment) if usage_lock is None else None
-            is_reload = run(
+            invocation = Invocation.of_this_process(original_environment, config_file) if usage_lock is None else None
+            next_handover = run(
                 settings,
                 directory,
                 token_text,
                 stop_signals,
+                handover,
                 invocation=invocation,
                 eager=eager,
                 usage_lock=usage_lock,
             )
         finally:
             directory.close()
-        if is_reload and invocation is not None:
-            invocation.execute(stop_signals)
+        if next_handover is not None and invocation is not None:
+            invocation.execute(stop_signals, next_handover)
     except RaftchaosError as error:
         if settings.log_format == logs.JSON_FORMAT:  # With other formats, the caller prints the error.
             LOGGER.critical("%s is exiting: %s", settings.name, error)
@@ -107,12 +133,19 @@ def _run_peer(settings: PeerSettings, stop_signals: StopSignals, *, eager: bool,
     return 0
 
 
-def check_reload(settings: PeerSettings, running_peer: tuple[str, str, str]) -> None:
-    """Check that this installation can take the place of a running peer, as `reload.check_settings` describes."""
+def check_reload(settings: PeerSettings, config: Mapping[str, Any] | None, running_peer: tuple[str, str, str]) -> None:
+    """Check that this installation can take the place of a running peer, as `reload_check` describes.
+
+    Args:
+        config: The content of the configuration file from which the settings come, if there is one.
+    """
     # A damaged installation or plugin must fail here, while the running peer can still continue.
     importlib.import_module("raftchaos.peer.lifecycle.main")
     from raftchaos.faults.plugins import packages
-    from raftchaos.peer.lifecycle.reload import check_settings
+    from raftchaos.peer.lifecycle.reload_check import check_settings
 
     packages.load()
-    check_settings(settings, running_peer)
+    reservations = check_settings(settings, running_peer)
+    send_handover(config, reservations)
+    for reservation in reservations:
+        reservation.close()

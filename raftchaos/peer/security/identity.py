@@ -8,6 +8,7 @@ certificates when they join. Alternatively, the user supplies certificates from 
 from __future__ import annotations
 
 import logging
+import ssl
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
@@ -138,6 +139,31 @@ class PeerIdentity:
             raise HostEnvironmentError(
                 problem, hint="correct the clock, or replace the certificate if the clock is right"
             )
+
+    def check_credentials(self, cluster: str) -> None:
+        """Load the credentials without renewing them, and check that a peer with the same CAs would accept them.
+
+        Raises:
+            HostEnvironmentError: If a file is unusable, or if the certificate would be rejected.
+        """
+        self.cluster = cluster
+        self.reload()
+        try:
+            certificate = self.contexts.connect_to_self()
+            problem = self.contexts.identity_mismatch(certificate, cluster, self.name, self.directory_id)
+        except ssl.SSLError as error:
+            problem = getattr(error, "verify_message", None) or str(error)
+        if problem is not None:
+            raise HostEnvironmentError(
+                f"other peers would reject {self._settings.tls_cert or self.folder.peer_file}: {problem}",
+                hint=f"use a valid certificate from a trusted CA, with {self.name} as a DNS name, and with both server "
+                "and client usage",
+            )
+
+    def trusts_any_of(self, authorities: bytes) -> bool:
+        """Return whether this peer trusts the key of at least one of these CAs, which are given as PEM."""
+        trusted_keys = [ca.public_key() for ca in load_certificates(self._trusted_pem())]
+        return any(ca.public_key() in trusted_keys for ca in load_certificates(authorities))
 
     def _ensure_certificate(self) -> None:
         certificate = self.folder.certificate()

@@ -54,7 +54,7 @@ class PeerToxiproxyBackend:
             persist: Whether to save the proxy's configuration to disk now. If false, the next call to `persist` saves
             it.
         """
-        _refuse_tls(ProxyRecord(name, listen, upstream, None))
+        refuse_tls(ProxyRecord(name, listen, upstream, None))
         return (
             await self._proxies.add(name, listen, upstream, toxiproxy_name=toxiproxy_name, persist=persist)
         ).to_record()
@@ -69,7 +69,7 @@ class PeerToxiproxyBackend:
 
     async def change_addresses(self, name: str, listen: str, upstream: str) -> ProxyRecord:
         """Change a proxy's addresses, and inject its toxics again."""
-        _refuse_tls(ProxyRecord(name, listen, upstream, None))
+        refuse_tls(ProxyRecord(name, listen, upstream, None))
         self._check_changeable(name)
         try:
             return (await self._proxies.change(name, listen, upstream)).to_record()
@@ -84,12 +84,12 @@ class PeerToxiproxyBackend:
 
     def _check_changeable(self, name: str) -> None:
         if proxy := self._proxies.record(name):
-            _refuse_tls(proxy)
+            refuse_tls(proxy)
         if self._used_by_task(PROXY_TARGET_PREFIX + name):
             raise Refused(f"a task uses the proxy {name}", hint="cancel the task, or wait until it ends")
 
 
-def _refuse_tls(proxy: ProxyRecord) -> None:
+def refuse_tls(proxy: ProxyRecord) -> None:
     """Raise `Refused` for a proxy with TLS.
 
     Such a proxy sees decrypted traffic, so redirecting it to another server would expose its clients' credentials.

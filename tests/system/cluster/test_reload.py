@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import contextlib
 import json
+import os
 import shutil
 import signal
+import socket
+import subprocess
 import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -17,10 +20,20 @@ import pytest
 import raftchaos
 from raftchaos.common.network.address import parse_address
 from raftchaos.common.subprocesses.ports import free_port
-from tests.support.processes.cluster_driver import Cluster, PeerProcess, Shop, orchestration, outage, wait_until
+from tests.support.processes.cluster_driver import (
+    ApiError,
+    Cluster,
+    PeerProcess,
+    Shop,
+    orchestration,
+    outage,
+    wait_until,
+)
 from tests.support.processes.http_traffic import probe
 from tests.support.processes.kept_alive import KeptAliveHttp, SteadyTraffic, relaying_process
 from tests.support.processes.stuck_plugin import write_stuck_plugin
+from tests.support.requirements import require_programs
+from tests.support.tls.own_ca import OwnCa
 
 NAME = "node-1"
 SIGNAL_AFTER_EVENT_LOOP = """
@@ -175,6 +188,153 @@ def test_a_reload_that_would_fail_is_refused(shop: Shop, peer: CopiedPeer, clien
     peer.version_file.write_text("raise ImportError('half installed')\n")
     assert "half installed" in peer.cli("reload").stderr
     assert (client.ask(), peer.get(f"/api/v1/nodes/{NAME}")["incarnation"]) == (200, incarnation)
+
+
+@pytest.mark.timeout(300)
+def test_a_reload_with_a_bad_setting_changes_nothing(shop: Shop, peer: CopiedPeer, client: KeptAliveHttp) -> None:
+    incarnation = peer.get(f"/api/v1/nodes/{NAME}")["incarnation"]
+    (web,) = shop.proxies(NAME)
+    stored = {"name": "x-stored", "listen": f"127.0.0.1:{free_port()}", "upstream": web["upstream"]}
+    assert peer.cli("proxy", "add", *stored.values()).returncode == 0
+    missing = str(peer.root / "missing")
+    toxiproxy_file = peer.root / "toxiproxy.json"
+    toxiproxy_file.write_text(json.dumps([{"name": "other", "listen": web["listen"], "upstream": web["upstream"]}]))
+    toxiproxy = {"toxiproxy-listen": f"127.0.0.1:{free_port()}", "toxiproxy-config": str(toxiproxy_file)}
+    changes_by_cause: dict[str, dict[str, object]] = {
+        "cannot listen on 192.0.2.9": {"proxies": [{**web, "listen": f"192.0.2.9:{shop.ports[NAME]}"}]},
+        "the proxy copy": {"proxies": [web, {**web, "name": "copy"}]},
+        "the proxy x-stored": {"proxies": [{**web, "listen": stored["listen"]}]},
+        "`raft-listen`": {"proxies": [{**web, "listen": f"127.0.0.1:{peer.raft}"}]},
+        "`toxiproxy-listen` cannot listen": {"toxiproxy-listen": web["upstream"]},
+        "from the running proxy web": {"proxies": [], "toxiproxy-listen": web["listen"]},
+        "the proxy other": toxiproxy,
+        "missing.crt": {"proxies": [{**web, "certificate": f"{missing}.crt", "key": f"{missing}.key"}]},
+        "missing.url": {"notifiers": [{"name": "chat", "type": "slack", "url-file": f"{missing}.url"}]},
+        "missing.pem": dict.fromkeys(("tls-cert", "tls-key", "tls-ca"), f"{missing}.pem"),
+        "`plugins`": {"plugins": missing},
+        "`insecure`": {"insecure": True},
+    }
+    for cause, changes in changes_by_cause.items():
+        peer.config.write_text(json.dumps({"proxies": [web], **changes}))
+        with pytest.raises(ApiError, match=f"continues unchanged.*{cause}"):
+            peer.post("/api/v1/reload", timeout=60)
+    assert (client.ask(), peer.get(f"/api/v1/nodes/{NAME}")["incarnation"]) == (200, incarnation)
+
+
+def test_a_reload_refuses_a_certificate_that_other_peers_would_reject(cluster: Cluster, tmp_path: Path) -> None:
+    require_programs("openssl")
+    own_ca = OwnCa(tmp_path)
+    (tmp_path / "other").mkdir()
+    other_ca = OwnCa(tmp_path / "other")
+    cluster.peers[NAME] = peer = PeerProcess(NAME, cluster.root)
+
+    def configure(flags: tuple[str, ...], **changes: str) -> None:
+        settings = {flag.removeprefix("--"): path for flag, path in zip(flags[::2], flags[1::2], strict=True)}
+        peer.config.write_text(json.dumps(settings | {f"tls-{name}": path for name, path in changes.items()}))
+
+    valid = own_ca.sign(NAME)
+    configure(valid)
+    peer.start()
+    cluster.wait_ready()
+    configure(own_ca.sign("node-9"))
+    assert "is for node-9" in peer.cli("reload").stderr
+    foreign = other_ca.sign(NAME)
+    configure(foreign, ca=str(own_ca.ca))
+    assert "other peers would reject" in peer.cli("reload").stderr
+    configure(foreign)
+    assert "would lose its cluster" in peer.cli("reload").stderr
+    configure(valid, key=str(tmp_path / "node-9.key"))
+    assert "cannot be used" in peer.cli("reload").stderr
+    configure(valid)
+    reload(peer)
+
+
+def test_a_reload_swaps_the_ports_of_two_proxies(shop: Shop, peer: CopiedPeer) -> None:
+    (web,) = shop.proxies(NAME)
+    addresses = [web["listen"], f"127.0.0.1:{free_port()}"]
+    for first, second in (addresses, reversed(addresses)):
+        proxies = [{**web, "name": "other", "listen": second}, {**web, "listen": first}]
+        peer.config.write_text(json.dumps({"proxies": proxies}))
+        reload(peer)
+        assert [proxy["listen"] for proxy in peer.get("/api/v1/proxies")["proxies"]] == [second, first]
+    assert [probe(parse_address(address)[1])[2] for address in addresses] == [200, 200]
+
+
+def test_what_was_checked_is_started_although_the_file_changes_and_a_port_is_wanted(
+    shop: Shop, peer: CopiedPeer, client: KeptAliveHttp
+) -> None:
+    (web,) = shop.proxies(NAME)
+    port = free_port()
+    peer.config.write_text(json.dumps({"proxies": [web, {**web, "name": "added", "listen": f"127.0.0.1:{port}"}]}))
+    peer.version_file.write_text(
+        f"import os, signal\nif os.getpid() == {peer.pid}: os.kill({peer.pid}, signal.SIGSTOP)\n"
+        + peer.version_file.read_text()
+    )
+    peer.post("/api/v1/reload", timeout=60)
+    wait_until(lambda: psutil.Process(peer.pid).status() == psutil.STATUS_STOPPED, 60, "the new code has started")
+    try:
+        peer.config.write_text("proxies: [")
+        with pytest.raises(OSError, match="in use"):
+            socket.create_server(("127.0.0.1", port))
+    finally:
+        peer.signal(signal.SIGCONT)
+    wait_until(peer.ready, 60, "the peer is ready again")
+    assert (client.ask(), probe(port)[2]) == (200, 200)
+
+
+def test_sighup_reloads_a_peer_without_a_terminal(shop: Shop, peer: CopiedPeer, client: KeptAliveHttp) -> None:
+    (web,) = shop.proxies(NAME)
+    peer.config.write_text(json.dumps({"proxies": [web, {**web, "name": "added"}]}))
+    peer.signal(signal.SIGHUP)
+    wait_until(lambda: "cannot share a port" in peer.output(), 60, "the refusal is logged")
+    for name in ("added", "renamed"):
+        port = free_port()
+        peer.config.write_text(json.dumps({"proxies": [web, {**web, "name": name, "listen": f"127.0.0.1:{port}"}]}))
+        reload_count = peer.output().count("reloading;")
+        relaying_process(client, peer.children()).send_signal(signal.SIGHUP)  # As `systemctl kill` would.
+        peer.signal(signal.SIGHUP)
+        # The second signal thus comes in the middle of the first reload.
+        wait_until(lambda count=reload_count: peer.output().count("reloading;") > count, 60, "the reload begins")
+    wait_until(lambda: probe(port)[2] == 200, 60, "the last configuration is in use")
+    assert client.ask() == 200
+
+
+@pytest.mark.parametrize("has_nohup", [False, True])
+def test_closing_its_terminal_stops_a_peer_gracefully_unless_it_has_nohup(
+    shop: Shop, cluster: Cluster, has_nohup: bool
+) -> None:
+    cluster.peers[NAME] = peer = PeerProcess(NAME, cluster.root, shop.proxies(NAME))
+    terminal, peer_side = os.openpty()
+    with peer.log.open("ab") as log:
+        peer.process = subprocess.Popen(
+            ["setsid", "--ctty", *(["nohup"] if has_nohup else []), *peer.command()],
+            stdin=peer_side,
+            stdout=peer_side if not has_nohup else log,
+            stderr=peer_side if not has_nohup else log,
+            env={**os.environ, "RAFTCHAOS_TEST_PEER": str(peer.data)},
+        )
+    os.close(peer_side)
+    try:
+        cluster.wait_ready()
+        reload(peer)
+    finally:
+        os.close(terminal)
+    if has_nohup:
+        reload(peer)
+        assert (peer.output().count("reloading;"), probe(shop.ports[NAME])[2]) == (2, 200)
+    else:
+        assert peer.wait_exit(60) == 0
+        peer.wait_childless()
+
+
+def test_a_start_with_a_mistyped_host_leaves_the_proxy_relaying(
+    shop: Shop, peer: CopiedPeer, client: KeptAliveHttp
+) -> None:
+    (web,) = shop.proxies(NAME)
+    peer.kill()
+    peer.config.write_text(json.dumps({"proxies": [{**web, "listen": f"192.0.2.9:{shop.ports[NAME]}"}]}))
+    assert peer.start().wait_exit(60) != 0
+    assert (client.ask(), probe(shop.ports[NAME])[2]) == (200, 200)
 
 
 def test_a_start_that_fails_leaves_the_proxies_relaying(shop: Shop, peer: CopiedPeer, client: KeptAliveHttp) -> None:

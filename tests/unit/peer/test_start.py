@@ -29,7 +29,7 @@ from pathlib import Path
 from raftchaos.peer.config import peer_settings
 from raftchaos.faults.journal.store import UndoJournal
 
-def run(settings, directory, offered, stop_signals, invocation, usage_lock, eager):
+def run(settings, directory, offered, stop_signals, handover, invocation, usage_lock, eager):
     end = time.monotonic() + 20
     while journal.open_records() and time.monotonic() < end:
         time.sleep(0.01)
