@@ -7,7 +7,9 @@ INSTALLED := $(VENV)/.installed
 READY := $(VENV)/.ready
 # uv installs much faster than pip. Pass UV= to use pip although uv is there.
 UV ?= $(shell command -v uv 2> /dev/null)
-INSTALL := $(if $(UV),$(UV) pip install --python $(BIN)/python,$(BIN)/python -m pip install --disable-pip-version-check) --quiet --constraint requirements.lock
+# The locked numpy has no wheel for Python 3.15. Pass LOCK= there to install the latest versions.
+LOCK ?= requirements.lock
+INSTALL := $(if $(UV),$(UV) pip install --python $(BIN)/python,$(BIN)/python -m pip install --disable-pip-version-check) --quiet $(if $(LOCK),--constraint $(LOCK))
 PYTEST := $(BIN)/python -m pytest
 IMAGE := dist/raftchaos-image.tar
 

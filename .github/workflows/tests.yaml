@@ -31,7 +31,8 @@ jobs:
         with:
           python-version: ${{ matrix.python }}
       - uses: astral-sh/setup-uv@v6
-      - run: make coverage
+      # The locked numpy has no wheel for 3.15, so that job tests the latest versions of all dependencies.
+      - run: make coverage ${{ matrix.python == '3.15' && 'LOCK=' || '' }}
       - uses: actions/upload-artifact@v4
         with:
           name: coverage-${{ matrix.python }}
