@@ -1,6 +1,7 @@
 """The way into the cluster for `halt` and `status` while the peer of this machine is down or frozen.
 
 These commands then call the other members in the peer's address book (see `raftchaos.common.identity.address_book`).
+`fault revert --all` uses the same book to learn about the faults that it cannot reach.
 """
 
 from __future__ import annotations
@@ -8,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import http.client
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Coroutine, Iterable, Iterator
 from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeVar
 
@@ -16,15 +17,18 @@ from raftchaos.cli.contexts import Login, credentials_for, read_contexts
 from raftchaos.cli.options import is_peer_named
 from raftchaos.cli.views.output import print_note
 from raftchaos.cluster.client import Client, Credentials
+from raftchaos.cluster.messages.cluster import ClusterStatus
 from raftchaos.common.errors import HostEnvironmentError, OutcomeUnknown, RaftchaosError, Unauthenticated, Unreachable
 from raftchaos.common.identity import unix_socket
 from raftchaos.common.identity.address_book import AddressBook, read_address_book
 from raftchaos.common.identity.local_data_dirs import is_in_default_folder, local_data_dirs
 from raftchaos.common.network.address import HTTP_PREFIX
 from raftchaos.common.network.blocking_http import BlockingConnection, HttpEndpoint
+from raftchaos.experiments.results.unconfirmed import UnconfirmedFault
 
 T = TypeVar("T")
 
+_STATUS_TIMEOUT_SECONDS: Final = 3.0
 _FROZEN_AFTER_SECONDS: Final = 2.0
 """A peer that takes longer to answer a health check counts as frozen. If it is not, more peers are called."""
 
@@ -36,6 +40,53 @@ class AbsentPeer(NamedTuple):
     book: AddressBook
     is_running: bool
     """Whether the peer is frozen rather than down."""
+
+
+class OtherNodes(NamedTuple):
+    """What is known about the faults of the other members of this machine's clusters."""
+
+    faults: list[UnconfirmedFault]
+    unknown: list[str]
+    """The names of the members about which no peer of this machine could be asked."""
+
+
+def ask_about_other_nodes(data_dirs: Iterable[Path]) -> OtherNodes:
+    """Ask the running peers of these data directories about the faults on all nodes but their own."""
+    books = []
+    for data_dir in data_dirs:
+        try:
+            book = read_address_book(data_dir)
+        except RaftchaosError as error:
+            print_note(f"warning: {error.message}")
+            continue
+        if book is not None:
+            books.append(book)
+
+    async def ask_all() -> list[ClusterStatus | None]:
+        return await asyncio.gather(*map(_status_if_running, books))
+
+    faults_by_run = {}
+    unknown_members: set[str] = set()
+    own_addresses = {book.address for book in books}
+    for book, status in zip(books, asyncio.run(ask_all()), strict=True):
+        own_nodes = {book.node} | {name for name, address in book.members.items() if address in own_addresses}
+        if status is None:
+            unknown_members |= book.members.keys() - own_nodes
+        else:
+            faults_by_run |= {fault.run: fault for fault in status.unconfirmed_faults if fault.node not in own_nodes}
+    return OtherNodes(list(faults_by_run.values()), sorted(unknown_members))
+
+
+async def _status_if_running(book: AddressBook) -> ClusterStatus | None:
+    if book.socket is None or not unix_socket.is_listening(Path(book.socket)):
+        return None
+    try:
+        async with asyncio.timeout(_STATUS_TIMEOUT_SECONDS):
+            async with Client([book.address], credentials=Credentials(socket=Path(book.socket))) as client:
+                status = await client.status(other_nodes=False)
+    except (RaftchaosError, TimeoutError):  # The caller reports the other members as unknown.
+        return None
+    return status if status.name == book.node else None  # Another peer may have taken the address.
 
 
 def call_peer_or_members(

@@ -24,6 +24,8 @@ from raftchaos.cli.views.task import task_exit_code, task_parts
 from raftchaos.common.errors import InvalidDocument, NotFound, RaftchaosError, Refused, RevertFailed, UsageError
 from raftchaos.common.hints import InspectWith
 from raftchaos.common.system.files import absolute_path
+from raftchaos.common.text import format_names
+from raftchaos.experiments.results.unconfirmed import UnconfirmedStatus, node_names
 from raftchaos.faults.results.observed_faults import ObservedFault
 from raftchaos.proxy.results.effects import AFFECTED_COUNTER
 
@@ -215,7 +217,8 @@ def revert(id_: str | None, everything: bool, data_dir: Path | None, peers: str,
     With --all, revert every fault of all your peers on this machine. This needs no cluster and no running peer,
     because it follows the undo journals in their data directories. A peer's watchdog process reverts faults in the same
     way, as does the peer when it next starts. The command is safe to repeat. If a peer is running, its runs end as
-    interrupted.
+    interrupted, and it is asked about the rest of its cluster: the exit code is also 6 if another node has left a
+    fault behind. Only `raftchaos halt` ends the faults of other machines.
 
     \b
     Examples:
@@ -223,8 +226,7 @@ def revert(id_: str | None, everything: bool, data_dir: Path | None, peers: str,
       raftchaos fault revert --all --data-dir /var/lib/raftchaos
     """
     if everything and id_ is None:
-        _revert_offline(data_dir, output)
-        return 0
+        return _revert_offline(data_dir, output)
     if id_ is None or everything:
         raise UsageError("expected either an ID or --all", hint="give the ID of a task or run, or --all")
     task = id_.partition("/")[0]
@@ -250,8 +252,8 @@ def dismiss(run: str, reason: str, peers: str, output: str) -> None:
     show(output, {"dismissed": run}, f"dismissed {escape(run)}; raftchaos does not know whether its faults have ended")
 
 
-def _revert_offline(data_dir: Path | None, output: str) -> None:
-    """Revert every fault in the undo journal of one data directory, or of all local ones, without a peer."""
+def _revert_offline(data_dir: Path | None, output: str) -> int:
+    """Revert every fault in the undo journal of one data directory, or of all local ones, and return the exit code."""
     from raftchaos.faults.journal.offline_revert import revert_all
 
     if data_dir is None:
@@ -271,8 +273,22 @@ def _revert_offline(data_dir: Path | None, output: str) -> None:
             details=data,
         )
     lines = [f"{escape(run)} is reverted" for run in reverted]
-    # The folders are named, because the peer that the user means may belong to another user.
-    show(output, data, *(lines or [f"there were no active faults in {escape(', '.join(map(str, outcomes)))}"]))
+    if not lines:
+        # The folders are named, because the peer that the user means may belong to another user.
+        lines.append(f"there were no active faults in {escape(', '.join(map(str, outcomes)))}")
+    # This comes last, so that neither the import nor a frozen peer delays a revert.
+    from raftchaos.cli.other_members import ask_about_other_nodes
+
+    other_nodes = ask_about_other_nodes(outcomes)
+    if live_faults := [fault for fault in other_nodes.faults if fault.status is UnconfirmedStatus.LIVE]:
+        lines.append(f"faults continue on {escape(format_names(node_names(live_faults)))}; `raftchaos halt` ends them")
+    if other_nodes.unknown:
+        lines.append(
+            f"the faults of {escape(format_names(other_nodes.unknown))} are unknown; "
+            "run `raftchaos fault list` on a machine whose peer is running"
+        )
+    show(output, {**data, "unconfirmedFaults": other_nodes.faults}, *lines, *unconfirmed_parts(other_nodes.faults))
+    return unconfirmed_exit_code(other_nodes.faults)
 
 
 def _revert_local_data_dirs() -> tuple[dict[Path, OfflineRevertResult], dict[Path, RaftchaosError]]:

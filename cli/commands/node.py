@@ -200,15 +200,24 @@ def drain(name: str, wait: bool, peers: str, output: str) -> int:
 @command.command("uncordon")
 @NODE_ARGUMENT
 @client_options
-def uncordon(name: str, peers: str, output: str) -> None:
+def uncordon(name: str, peers: str, output: str) -> int:
     """Give the drained node NAME runs again.
+
+    The exit code is 6 if a run of the node has ended without a confirmed revert.
 
     \b
     Example:
       raftchaos node uncordon node-2
     """
     node = call_peer(peers, lambda client: client.uncordon(name))
-    show(output, node, f"{escape(name)} accepts runs again")
+    if node.status is NodeStatus.ACTIVE:
+        summary = f"{name} accepts runs again"
+    else:
+        summary = f"{name} is no longer drained, but accepts no runs while it is {node.status}"
+        if node.reasons:
+            summary += f": {'; '.join(node.reasons)}"
+    show(output, node, escape(summary), *unconfirmed_parts(node.unconfirmed_faults))
+    return unconfirmed_exit_code(node.unconfirmed_faults)
 
 
 @command.command("promote")

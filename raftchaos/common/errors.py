@@ -56,6 +56,11 @@ class RaftchaosError(Exception):
         """Whether this error has its own hint rather than the default of its class."""
         return self.hint != self.spec.hint
 
+    @property
+    def message_with_remedy(self) -> str:
+        """The message followed by the error's own hint, for places that have only one text, such as a run's reason."""
+        return f"{self.message}; {self.hint}" if self.has_specific_hint and self.hint else self.message
+
     def problem(self) -> dict[str, Any]:
         """Return the error as a problem+json object (RFC 9457)."""
         return {

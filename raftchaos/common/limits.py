@@ -41,7 +41,10 @@ LATE_REQUEST_SECONDS: Final = 5.0
 """An open request counts as late after this time without any response."""
 MAX_DEGRADED_REASONS: Final = 8
 """The number of reasons that one node can give for being degraded."""
-MAX_DEGRADED_REASON_BYTES: Final = 120
+MAX_DEGRADED_REASONS_BYTES: Final = 960
+"""The size of those reasons together."""
+MAX_INCIDENT_REASON_BYTES: Final = 120
+"""The size of the reason that is remembered for a past problem of a node."""
 MAX_NODE_PROBLEMS: Final = 3
 """The maximum number of recent problems that are remembered per node.
 
@@ -84,7 +87,8 @@ MAX_TASK_REASONS_BYTES: Final = 768
 """The maximum encoded size of a task's reasons. It leaves space for a caller's message of MAX_REASON_LENGTH."""
 MAX_SERVICE_REASON_BYTES: Final = 400
 """The maximum encoded size of each reason that a task records when it evaluates the service under test."""
-MAX_RUN_REASON_BYTES: Final = 96
+RESERVED_RUN_REASON_BYTES: Final = 96
+"""The space that each run has for its reason. A longer one, up to MAX_REASON_LENGTH, takes free space of the state."""
 MAX_EFFECT_COUNTERS: Final = 12
 """The maximum number of counters that one fault reports."""
 MAX_EFFECT_NAME_LENGTH: Final = 24

@@ -25,6 +25,7 @@ from raftchaos.common.network.kubernetes import (
     parse_json_object,
 )
 from raftchaos.common.schema.names import NAME_RULE, is_name
+from raftchaos.common.text import shorten_message
 from raftchaos.experiments.spec.documents import API_VERSION
 
 _REQUEST_TIMEOUT_SECONDS: Final = 10.0
@@ -110,7 +111,7 @@ class ApiServerClient:
             "involvedObject": {"apiVersion": API_VERSION, "kind": "ChaosOrchestration", **reference},
             "type": "Warning" if warning else "Normal",
             "reason": reason,
-            "message": message[:_MAX_EVENT_MESSAGE_LENGTH],
+            "message": shorten_message(message, _MAX_EVENT_MESSAGE_LENGTH),
             "source": {"component": "raftchaos"},
             "firstTimestamp": now,
             "lastTimestamp": now,

@@ -28,8 +28,7 @@ from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.common import limits
 from raftchaos.common.records.record import Count, PeerMessage, Texts
 from raftchaos.common.runs import RunId, RunStatus
-from raftchaos.common.text import clip
-from raftchaos.experiments.state.nodes import Node, NodeStatus
+from raftchaos.experiments.state.nodes import Node, NodeStatus, fit_degraded_reasons
 from raftchaos.experiments.state.runs import Run
 
 MAX_RUN_OVERRUN: Final = 20.0
@@ -316,5 +315,4 @@ class LeaderLeases:
 
 def _normalize_reasons(problems: Sequence[str]) -> tuple[str, ...]:
     """Return health problems in the form that the replicated state stores, so that the two can be compared."""
-    clipped_problems = {clip(problem, limits.MAX_DEGRADED_REASON_BYTES) for problem in problems}
-    return tuple(sorted(clipped_problems))[: limits.MAX_DEGRADED_REASONS]
+    return fit_degraded_reasons(sorted(set(problems)))

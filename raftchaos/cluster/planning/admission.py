@@ -25,7 +25,7 @@ from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.common import limits
 from raftchaos.common.hints import Hint, InspectWith
 from raftchaos.common.records.record import pack
-from raftchaos.common.text import clip, join_names
+from raftchaos.common.text import clip, join_names, shorten_message
 from raftchaos.experiments.state import targeting
 from raftchaos.experiments.state.nodes import Node
 from raftchaos.experiments.state.progress import ASSIGNED_MODES, max_concurrent_nodes, nodes_per_step, slots
@@ -213,12 +213,29 @@ def extra_bytes_for_pause(task: Task, open_runs: Iterable[Run]) -> int:
     return sum(max_run_bytes(task, run.id.step) for run in open_runs)
 
 
+def extra_reason_bytes(reason: str) -> int:
+    """Return by how many bytes a run's reason exceeds the space that the admission has reserved for it."""
+    return max(len(reason.encode()) - limits.RESERVED_RUN_REASON_BYTES, 0)
+
+
+def fit_run_reason(state: ClusterState, reason: str) -> str:
+    """Return a run's reason as it can be stored: complete, unless it is very long or the state is full.
+
+    Few runs have a long reason, so reserving the maximum for each would refuse large tasks for nothing.
+    """
+    reason = shorten_message(reason, limits.MAX_REASON_LENGTH)
+    needed_bytes = 2 * extra_reason_bytes(reason)  # The record of an unreverted run is a second copy.
+    if needed_bytes and needed_bytes > free_bytes(state):
+        return shorten_message(reason, limits.RESERVED_RUN_REASON_BYTES)
+    return reason
+
+
 def max_node_bytes(node: Node) -> int:
     """Return the worst-case snapshot size of a node."""
     return (
         len(pack(replace(node, incidents=(), recently_used_proxies=node.proxies)))
         + 2 * limits.MAX_REASON_LENGTH
-        + limits.MAX_NODE_PROBLEMS * (limits.MAX_DEGRADED_REASON_BYTES + 24)
+        + limits.MAX_NODE_PROBLEMS * (limits.MAX_INCIDENT_REASON_BYTES + 24)
     )
 
 
@@ -233,7 +250,9 @@ def used_bytes(state: ClusterState) -> int:
     node_bytes = sum(max_node_bytes(node) for node in state.nodes.values())
     task_bytes = sum(task.reserved_bytes for task in state.tasks.values())
     unreverted_run_bytes = sum(
-        _RUN_BYTES + sum(len(name) + 2 for name in (*record.run.targets, *record.fault_types))
+        _RUN_BYTES
+        + extra_reason_bytes(record.run.reason)
+        + sum(len(name) + 2 for name in (*record.run.targets, *record.fault_types))
         for record in state.unreverted_runs.values()
     )
     schedule_bytes = sum(max_schedule_bytes(schedule) for schedule in state.schedules.values())

@@ -46,7 +46,7 @@ The sink is called on the thread that applies commands, so it must not block or 
 def build_audit_line(entry: CommittedEntry, command: Command, caller: Caller, result: CommandResult) -> AuditLine:
     """Return the audit record of an applied command."""
     audit_caller = AuditCaller(caller.name, caller.role, caller.address, caller.auth_method)
-    outcome = AuditOutcome(ACCEPTED, "") if result["ok"] else AuditOutcome(result["code"], _truncate(result["error"]))
+    outcome = AuditOutcome(ACCEPTED, "") if result["ok"] else AuditOutcome(result["code"], result["error"])
     return AuditLine(
         index=entry.index,
         wall_ms=entry.wall_ms,

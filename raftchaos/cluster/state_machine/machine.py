@@ -26,7 +26,7 @@ from raftchaos.common import limits
 from raftchaos.common.errors import HostEnvironmentError, UsageError
 from raftchaos.common.hints import HINT_KEYS
 from raftchaos.common.identity.callers import Caller
-from raftchaos.common.text import clip
+from raftchaos.common.text import shorten_message
 
 MAX_INTERNAL_ERRORS = 100
 """The number of messages about internal errors that are kept."""
@@ -217,7 +217,7 @@ def _repeated_result(command: Command, cached_result: CommandResult) -> CommandR
     """
     if not isinstance(command, SubmitTask):
         return {**cached_result, "repeated": True}
-    message = clip(
+    message = shorten_message(
         f"the task id {command.id} was refused before: {cached_result['error']}", limits.MAX_RESULT_TEXT_LENGTH
     )
     refusal = {key: value for key, value in cached_result.items() if key not in HINT_KEYS}

@@ -21,7 +21,7 @@ from raftchaos.common.errors import (
     UsageError,
 )
 from raftchaos.common.hints import Hint, InspectWith, encode_hint
-from raftchaos.common.text import clip
+from raftchaos.common.text import clip, shorten_message
 
 CommandResult = dict[str, Any]
 
@@ -45,9 +45,14 @@ def ok(**data: Any) -> CommandResult:
 
 def refuse(code: str, error: str, *, hint: Hint = "", **data: Any) -> CommandResult:
     """Return the result of a refused command. `error` is the message for the user."""
-    refusal: CommandResult = {"ok": False, "code": code, "error": clip(error, limits.MAX_RESULT_TEXT_LENGTH), **data}
+    refusal: CommandResult = {
+        "ok": False,
+        "code": code,
+        "error": shorten_message(error, limits.MAX_RESULT_TEXT_LENGTH),
+        **data,
+    }
     if hint:
-        refusal |= encode_hint(clip(hint, limits.MAX_RESULT_TEXT_LENGTH) if isinstance(hint, str) else hint)
+        refusal |= encode_hint(shorten_message(hint, limits.MAX_RESULT_TEXT_LENGTH) if isinstance(hint, str) else hint)
     return refusal
 
 

@@ -331,7 +331,14 @@ def _summarize_run(run: Run) -> FinishedRun:
 
 
 def _drop_runs(task: FinishedTask) -> FinishedTask:
-    return replace(task, runs=())
+    """Drop the runs, and keep each long reason only for the first node that has it."""
+    first_node_by_reason: dict[str, str] = {}
+    nodes = dict(task.nodes)
+    for name, node in task.nodes.items():
+        first_node = first_node_by_reason.setdefault(node.reason, name)
+        if first_node != name and len(node.reason.encode()) > limits.RESERVED_RUN_REASON_BYTES:
+            nodes[name] = replace(node, reason=f"the same as on {first_node}")
+    return replace(task, runs=(), nodes=nodes)
 
 
 def _drop_dependency_calls(task: FinishedTask) -> FinishedTask:

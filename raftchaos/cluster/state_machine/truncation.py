@@ -3,7 +3,7 @@
 A *reason* is a struct that explains a result, and its *code* identifies the kind of reason.
 
 Names and error messages make the size of a reason unpredictable, but only a fixed number of bytes is reserved for each
-task. If a reason exceeds its limit, its strings are truncated. If the reason is still too large, it is replaced by an
+task. If a reason exceeds its limit, its strings lose their middle. If it is still too large, it is replaced by an
 `Abridged` reason, which keeps only the code and at most one probe name.
 
 This module runs while Raft commands are applied, so its results must be identical on every peer. It therefore never
@@ -20,7 +20,7 @@ from msgspec.structs import asdict, replace
 from raftchaos.common import limits
 from raftchaos.common.records.record import pack
 from raftchaos.common.schema.reason import Abridged
-from raftchaos.common.text import clip
+from raftchaos.common.text import clip, shorten_message
 from raftchaos.experiments.reasons.explanation import AnyReason, Explanation
 from raftchaos.experiments.state.evaluation import Evaluation
 
@@ -76,7 +76,7 @@ def _fit(reason: OptionalReason, max_bytes: int) -> OptionalReason | Abridged:
 def _truncate_strings(value: Any, max_bytes: int) -> Any:
     """Return a copy of a reason, or of one of its fields, in which no string is longer than `max_bytes`."""
     if type(value) is str:  # Members of string enums are not truncated.
-        return clip(value, max_bytes)
+        return shorten_message(value, max_bytes)
     if type(value) is tuple:
         return tuple(_truncate_strings(element, max_bytes) for element in value)
     if isinstance(value, Struct):

@@ -28,6 +28,7 @@ from types import TracebackType
 from typing import Any, Final
 
 from raftchaos.common import limits
+from raftchaos.common.text import shorten_message
 
 MAX_BUFFERED_LOG_LINES: Final = 100
 """The maximum number of log lines of the proxy process that the main process has not yet collected."""
@@ -302,7 +303,9 @@ class RingBufferHandler(logging.Handler):
 
     def emit(self, record: logging.LogRecord) -> None:
         """Buffer a record, dropping the oldest if the buffer is full."""
-        self._lines.append((record.levelno, self._line_formatter.format(record)[: limits.MAX_LOG_LINE_LENGTH]))
+        self._lines.append(
+            (record.levelno, shorten_message(self._line_formatter.format(record), limits.MAX_LOG_LINE_LENGTH))
+        )
 
     def drain(self) -> list[tuple[int, str]]:
         """Remove and return the buffered lines as (level, text) pairs, oldest first."""

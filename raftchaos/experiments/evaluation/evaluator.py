@@ -33,6 +33,7 @@ from raftchaos.experiments.evaluation.active_intervals import merge_intervals
 from raftchaos.experiments.evaluation.causes.confounders import (
     find_confounder,
     find_kubelet_probes_hit,
+    find_lost_proxy_process,
     was_active_between,
 )
 from raftchaos.experiments.evaluation.causes.overload import HostLoadHistory, explain_slowness, find_slowness
@@ -73,6 +74,7 @@ from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.observations import Observation
 from raftchaos.experiments.reasons.steady_state import (
     AfterOneShotFault,
+    ClientSummary,
     Confounded,
     Confounder,
     DuringFaults,
@@ -381,7 +383,7 @@ class SteadyStateEvaluator(Evaluator):
         probe_names = [probe.name for probe in task.orchestration.steady_state if ProbePhase.AFTER in probe.during]
         status_by_probe = dict(zip(probe_names, statuses, strict=True))
         assertions = self._evaluate_assertions(task, fault_period, summaries, status_by_probe)
-        return replace(
+        evaluation = replace(
             task.evaluation,
             recovery_failure=recovery.breach,
             inconclusive_reason=task.evaluation.inconclusive_reason or recovery.inconclusive,
@@ -390,6 +392,9 @@ class SteadyStateEvaluator(Evaluator):
             probes=summaries,
             assertions=_keep_decided(task.evaluation.assertions, assertions),
         )
+        since_ms = task.evaluation.breach.at_ms if task.evaluation.breach else faults_started_ms
+        lost_proxy = find_lost_proxy_process(self._state, task, runs, since_ms, faults_ended_ms)
+        return _attribute_to(lost_proxy, evaluation, task) if lost_proxy else evaluation
 
     def evaluate_reach(self, task: Task) -> ReachResult | None:
         monitor = self._monitor_for(task)
@@ -655,6 +660,18 @@ def _summarize_probe(
         latency_after=times_after or previous.latency_after,
         latency_limit_ms=int(series.probe.expect.get("maxLatencyMs") or 0),
     )
+
+
+def _attribute_to(confounder: Confounder, evaluation: Evaluation, task: Task) -> Evaluation:
+    """Add a confounder to the findings that were made before the cluster knew about it."""
+    if isinstance(evaluation.inconclusive_reason, DuringFaults):
+        evaluation = replace(evaluation, inconclusive_reason=Confounded(evaluation.inconclusive_reason, confounder))
+    if isinstance(evaluation.client_summary, ClientSummary):
+        evaluation = replace(evaluation, client_summary=Confounded(evaluation.client_summary, confounder))
+    breach = next(iter(task.explanation.reasons), None)
+    if evaluation.alternative_cause is None and isinstance(breach, DuringFaults):
+        evaluation = replace(evaluation, alternative_cause=Confounded(breach, confounder))
+    return evaluation
 
 
 def _keep_decided(

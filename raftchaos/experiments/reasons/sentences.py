@@ -18,6 +18,7 @@ from raftchaos.common.schema.reason import Abridged, NameSample
 from raftchaos.experiments.reasons import assertions, execution, observations, scan, steady_state
 from raftchaos.experiments.reasons.explanation import AnyReason, Explanation
 from raftchaos.experiments.results.explanations import CATEGORY_HEADINGS, explain_run_reason
+from raftchaos.experiments.state.nodes import PROXY_PROCESS_LOST
 from raftchaos.experiments.state.statuses import (
     NODE_DRAINED,
     NODE_REMOVED,
@@ -304,6 +305,8 @@ def _confounder(reason: steady_state.Confounder) -> str:
         case steady_state.FailingBeforeFaults(probe, total, failed):
             counts = f"{_grouped(failed)} of {_grouped(total)} requests of {_quoted(probe)}"
             return f"{counts} had already failed before the first fault"
+        case steady_state.NodeUnhealthy(node, problem, after_ms) if problem == PROXY_PROCESS_LOST:
+            return f"raftchaos's own proxy on {node} had exited or hung, and was replaced{_after_fault_began(after_ms)}"
         case steady_state.NodeUnhealthy(node, problem, after_ms):
             return f"{node} was not healthy ({problem}){_after_fault_began(after_ms)}"
         case steady_state.KubeletProbesHit(not_ready_ms, restarts):

@@ -2,11 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from enum import StrEnum
+from typing import Final
 
 from msgspec import field
 
+from raftchaos.common import limits
 from raftchaos.common.records.record import Count, Record
+from raftchaos.common.text import shorten_message
+
+PROXY_PROCESS_LOST: Final = "the proxy process is restarting"
+"""The reason why a node is degraded after its proxy process has exited or hung. Clients may have failed meanwhile."""
 
 
 class NodeStatus(StrEnum):
@@ -15,6 +22,14 @@ class NodeStatus(StrEnum):
     ACTIVE = "active"
     DEGRADED = "degraded"
     FAILED = "failed"
+
+
+def fit_degraded_reasons(reasons: Sequence[str]) -> tuple[str, ...]:
+    """Return the reasons why a node is degraded as they can be stored. They share their space equally."""
+    kept_reasons = reasons[: limits.MAX_DEGRADED_REASONS]
+    return tuple(
+        shorten_message(reason, limits.MAX_DEGRADED_REASONS_BYTES // len(kept_reasons)) for reason in kept_reasons
+    )
 
 
 class NodeIncident(Record, frozen=True, array_like=True):

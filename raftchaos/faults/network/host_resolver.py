@@ -7,7 +7,7 @@ import ipaddress
 import logging
 import socket
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from typing import Any, Final
 
 from raftchaos.common import limits
@@ -66,6 +66,23 @@ def resolve_names_blocking(names: Iterable[str]) -> list[Network]:
         for _, lookup in lookups:
             lookup.cancel()
     return networks
+
+
+def resolve_endpoints_blocking(
+    endpoints: Sequence[tuple[str, int]],
+) -> list[tuple[ipaddress.IPv4Address | ipaddress.IPv6Address, int]]:
+    """Do what `resolve_endpoints` does, blocking the calling thread for at most `HOST_LOOKUP_TIMEOUT`."""
+    names = {name for name, _ in endpoints}
+    lookups = {name: _RESOLVER_POOL.submit(socket.getaddrinfo, name, None, type=socket.SOCK_STREAM) for name in names}
+    finished, unfinished = wait(lookups.values(), HOST_LOOKUP_TIMEOUT)
+    for lookup in unfinished:
+        lookup.cancel()
+    resolved = []
+    for name, port in endpoints:
+        lookup = lookups[name]
+        if lookup in finished and lookup.exception() is None:
+            resolved += [(network.network_address, port) for network in _to_networks(lookup.result())]
+    return resolved
 
 
 def _to_networks(address_infos: Iterable[tuple[Any, ...]]) -> list[Network]:

@@ -164,8 +164,10 @@ class NftFault(CatalogFault[P], Generic[P]):
         locations: dict[str, TargetLocation] = {}
         for namespace in target_resolver.resolve_namespaces(parameters.namespace, node.pods):
             locations |= self.locate_targets(parameters, namespace, SELF_HARM in node.disabled_safeguards, networks)
+        cluster_endpoints, cluster_names = self_isolation_check.split_cluster_addresses(self._host.cluster_addresses())
+        if any(location.namespace.is_own and not location.allows_self_harm for location in locations.values()):
+            cluster_endpoints += host_resolver.resolve_endpoints_blocking(cluster_names)
         for location in locations.values():
-            cluster_endpoints, _ = self_isolation_check.split_cluster_addresses(self._host.cluster_addresses())
             # This call is made only for its safety check, which may raise `Refused`.
             self._checked_match(parameters, location, networks, cluster_endpoints)
         for target, location in locations.items():

@@ -101,6 +101,13 @@ class ProxyFault(CatalogFault[ProxyParameters]):
             )
         member_proxies = (member for name in selected for member in self._upstream_cluster_proxies().get(name, ()))
         names = {*selected, *member_proxies, *parameters.target_groups()}
+        if not names:
+            raise NotFound(
+                f"it has no proxy, and {self.type} needs one",
+                hint=RunCommand(
+                    "add a proxy, and point your service at it", "raftchaos proxy add NAME LISTEN UPSTREAM"
+                ),
+            )
         return tuple(PROXY_TARGET_PREFIX + name for name in sorted(names))
 
     def _requires_http(self, parameters: ProxyParameters) -> bool:

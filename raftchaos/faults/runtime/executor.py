@@ -29,6 +29,7 @@ from typing import Final, Protocol
 from raftchaos.common import limits
 from raftchaos.common.errors import ApiServerFailed, Conflict, InjectionFailed, NotFound, RaftchaosError, Refused
 from raftchaos.common.system.clock import Clock
+from raftchaos.common.text import join_names
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Fault, Host
 from raftchaos.faults.journal.async_store import AsyncUndoJournal
@@ -326,7 +327,7 @@ class FaultExecutor:
             current_targets = await self._resolver.resolve(step, faults, report_targets)
         # Change the error's type, because the agent would take `Refused` to mean "retry later".
         except Refused as error:
-            raise InjectionFailed(str(error)) from error
+            raise InjectionFailed(error.message_with_remedy) from error
         except ApiServerFailed as error:  # The Kubernetes API server may recover, so let the agent retry.
             raise Refused(str(error)) from error
         injections = [
@@ -339,10 +340,9 @@ class FaultExecutor:
         # A process may have exited since the leader chose the targets. That is fine if another target remains.
         missing = sorted(target for target in vanished_targets if not injections or not target.startswith("process:"))
         if missing or not injections:
-            raise NotFound(
-                f"the targets granted to the run {run} are no longer on this node: "
-                f"{', '.join(missing) or 'none were granted'}"
-            )
+            if not missing:
+                raise NotFound("the node had no target for the step when the run was granted")
+            raise NotFound(f"these targets are no longer on this node: {join_names(missing)}")
         return tuple(injections)
 
     def _create_injection(

@@ -22,7 +22,7 @@ from typing import Any, Final
 from raftchaos.common import limits
 from raftchaos.common.errors import InjectionFailed, RaftchaosError, Refused, RevertFailed
 from raftchaos.common.schema.fault_type import TIMING_PARAMETERS, Parameters
-from raftchaos.common.text import join_names
+from raftchaos.common.text import format_names, join_names
 from raftchaos.faults.base import CURRENT_PERMISSION_CHECK, Fault, PermissionCheck
 from raftchaos.faults.journal.records import Effects, UndoStep
 from raftchaos.faults.runtime import counters
@@ -225,13 +225,19 @@ async def revert_all(injections: Sequence[Injection]) -> str | None:
 
 def describe_failures(injections: Sequence[Injection], results: Sequence[Any]) -> str | None:
     """Describe the `RaftchaosError`s among the results. Other exceptions, such as a cancellation, are raised."""
-    failures = []
+    targets_by_failure: dict[tuple[str, str], list[str]] = {}
     for injection, result in zip(injections, results, strict=True):
         if isinstance(result, RaftchaosError):
-            failures.append(f"{injection.fault.type} on {injection.target}: {result}")
+            failure = (injection.fault.type, result.message_with_remedy)
+            targets_by_failure.setdefault(failure, []).append(injection.target)
         elif isinstance(result, BaseException):
             raise result
-    return "; ".join(failures) or None
+    # A cause is given once for all its targets, so that it fits into a run's reason.
+    descriptions = [
+        f"{fault_type} on {format_names(targets)}: {cause}"
+        for (fault_type, cause), targets in targets_by_failure.items()
+    ]
+    return "; ".join(descriptions) or None
 
 
 async def _wait_until_forbidden(permit: Callable[[], float]) -> str:

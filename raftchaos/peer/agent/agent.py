@@ -27,6 +27,7 @@ from raftchaos.common.errors import ApiServerFailed, NotFound, RaftchaosError, R
 from raftchaos.common.runs import RunId, RunStatus
 from raftchaos.common.system import logs
 from raftchaos.common.system.clock import Backoff
+from raftchaos.common.text import shorten_message
 from raftchaos.experiments.state.statuses import InterruptReason
 from raftchaos.faults.results import early_end_reasons
 from raftchaos.faults.runtime.interface import RevertResult, RunExecutor
@@ -125,7 +126,7 @@ class Agent:
         faults = []
         for run in sorted(self._executor.unfinished_runs() | problems.keys()):
             error = problems.get(run)
-            problem = error[: limits.MAX_REASON_LENGTH] if error else None
+            problem = shorten_message(error, limits.MAX_REASON_LENGTH) if error else None
             injections = self._executor.injections(run)
             faults += [UnrevertedFault(run, fault, target, problem) for fault, target in injections]
             if not injections:
@@ -348,14 +349,14 @@ class Agent:
         """
         replicated_run = self._peer.state.runs.get(local.id)
         if one_shot:
-            return RunStatus.FAILED, str(error)
+            return RunStatus.FAILED, error.message_with_remedy
         if self._halts.halted or self._peer.state.halted:
             return RunStatus.INTERRUPTED, str(InterruptReason.HALT)
         if self._is_stopping:
             return RunStatus.INTERRUPTED, str(InterruptReason.RESTART)
         if replicated_run is not None and replicated_run.status is RunStatus.REVERTING:
             return RunStatus.INTERRUPTED, replicated_run.reason or str(InterruptReason.CANCEL)
-        return RunStatus.FAILED, str(error)
+        return RunStatus.FAILED, error.message_with_remedy
 
     def _authorize_injection(self, local: LocalRun) -> float:
         """Return the end of the lease if the injection may begin or be repeated, and raise `Refused` otherwise.
@@ -491,7 +492,7 @@ class Agent:
             node=self._peer.name,
             incarnation=self._peer.incarnation,
             status=str(action.status),
-            reason=(action.reason or "")[: limits.MAX_REASON_LENGTH],
+            reason=shorten_message(action.reason or "", limits.MAX_REASON_LENGTH),
             effects=[dict(effect) for effect in action.effects],
             target_loss=self._executor.target_losses().get(str(action.run)),
         )

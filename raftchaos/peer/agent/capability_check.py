@@ -20,7 +20,7 @@ from typing import Final, NamedTuple
 from raftchaos.common import limits
 from raftchaos.common.errors import RaftchaosError, Refused
 from raftchaos.common.records.record import PeerMessage, Text, pack, unpack
-from raftchaos.common.text import clip, join_names
+from raftchaos.common.text import join_names, shorten_message
 from raftchaos.experiments.state.nodes import NodeStatus
 from raftchaos.experiments.state.progress import ASSIGNED_MODES
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
@@ -198,11 +198,14 @@ class CapabilityChecker:
         try:
             actions = await self._executor.dry_run(step)
         except RaftchaosError as error:
-            problem = clip(str(error).replace("\n", " "), limits.MAX_REASON_LENGTH)
+            problem = shorten_message(str(error).replace("\n", " "), limits.MAX_RESULT_TEXT_LENGTH)
             return StepCapability(
-                problem, hint=clip(str(error.hint), limits.MAX_REASON_LENGTH) if error.has_specific_hint else None
+                problem,
+                hint=shorten_message(str(error.hint), limits.MAX_RESULT_TEXT_LENGTH)
+                if error.has_specific_hint
+                else None,
             )
-        return StepCapability(actions=clip("; ".join(actions), limits.MAX_REASON_LENGTH))
+        return StepCapability(actions=shorten_message("; ".join(actions), limits.MAX_RESULT_TEXT_LENGTH))
 
     def _on_request(self, sender: str, message: CapabilityRequest) -> None:
         if message.to != self._peer.name:

@@ -14,6 +14,7 @@ from typing import Final, Protocol
 from raftchaos.cluster.leases.leader_leases import Ping, Pong
 from raftchaos.cluster.leases.node_lease import LeaseChange, NodeLease
 from raftchaos.common import limits
+from raftchaos.experiments.state.nodes import fit_degraded_reasons
 from raftchaos.peer.agent.context import PeerContext
 from raftchaos.peer.agent.wakeups import wait_for_event
 
@@ -106,14 +107,10 @@ class LeaseRenewer:
             seq=self.lease.ping(now),
             applied_index=self._peer.log.status().applied_index,
             newest_pong=self.lease.newest_pong,
-            health_problems=self._truncated_health_problems(),
+            health_problems=fit_degraded_reasons(list(self._health())),
             reverting_runs=tuple(self._reverting())[:_MAX_REVERTING_RUNS_PER_PING],
         )
         self._last_ping_failed = not self._peer.bus.send(leader, ping)
-
-    def _truncated_health_problems(self) -> tuple[str, ...]:
-        problems = tuple(problem[: limits.MAX_DEGRADED_REASON_BYTES] for problem in self._health())
-        return problems[: limits.MAX_DEGRADED_REASONS]
 
     def _seconds_until_due(self) -> float:
         """Return the seconds until the next ping or the lease's expiry, whichever comes first."""

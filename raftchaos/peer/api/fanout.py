@@ -14,6 +14,7 @@ from raftchaos.common import limits
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.http_server.fair_queue import SlotPool
 from raftchaos.common.identity.callers import caller_queue_class
+from raftchaos.common.text import shorten_message
 from raftchaos.experiments.state.nodes import NodeStatus
 from raftchaos.peer.agent.context import PeerContext
 from raftchaos.peer.api.interface import FanoutResult
@@ -28,7 +29,6 @@ FANOUT_CONCURRENCY: Final = 32
 MAX_FANOUT_QUERIES: Final = 3
 """The maximum number of queries to all peers that one peer runs at the same time."""
 # A failure reason is truncated to this length, because its text may come from another peer.
-MAX_REASON_LENGTH = 200
 
 
 class PeerFanout:
@@ -130,4 +130,5 @@ class PeerFanout:
 def _printable_reason(error: RaftchaosError) -> str:
     """Return an error's message as one bounded line of printable text."""
     line = " ".join(error.message.split())
-    return "".join(character for character in line if character.isprintable())[:MAX_REASON_LENGTH] or error.spec.code
+    printable_line = "".join(character for character in line if character.isprintable())
+    return shorten_message(printable_line, limits.MAX_REASON_LENGTH) or error.spec.code

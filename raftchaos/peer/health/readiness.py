@@ -25,6 +25,7 @@ from raftchaos.common import limits
 from raftchaos.common.errors import DiskFull, HostEnvironmentError
 from raftchaos.common.system import portability
 from raftchaos.common.system.files import DISK_FULL_ERRNOS
+from raftchaos.experiments.state.nodes import PROXY_PROCESS_LOST
 from raftchaos.faults.reaper.supervisor import ReaperSupervisor
 from raftchaos.monitoring.peer_health import PeerHealth
 from raftchaos.peer.agent.agent import Agent
@@ -45,6 +46,8 @@ A Raft vote needs two synced writes, and would risk missing the 1.2 s for which 
 _LAG_PROBE_INTERVAL_SECONDS: Final = 0.25
 _LAG_SMOOTHING: Final = 0.4  # The weight of the newest measurement in the moving average.
 _DISK_CHECK_INTERVAL_SECONDS: Final = 2.0
+_PROXY_LOSS_REPORT_SECONDS: Final = 3.0
+"""A lost proxy process is reported for this long, so that the leader records even a quick restart for the verdicts."""
 _DISK_TIMEOUT_SECONDS: Final = 5.0  # If a disk check takes longer than this, the peer is degraded.
 
 _TEST_ALLOCATION_BYTES: Final = 256 * 1024
@@ -184,8 +187,10 @@ class ReadinessMonitor:
     def degraded_reasons(self) -> list[str]:
         """Return the reasons why this peer should get no new runs. They are sent to the leader with every ping."""
         reasons = list(self._agent.problems())
-        if not self._proxy.ready:
-            reasons.append("the proxy process is restarting")
+        lost_at = self._proxy.lost_at
+        was_just_lost = lost_at is not None and self._peer.clock.boot() - lost_at < _PROXY_LOSS_REPORT_SECONDS
+        if was_just_lost or not self._proxy.ready:
+            reasons.append(PROXY_PROCESS_LOST)
         if not self._reaper.running:
             reasons.append("the reaper process is restarting")
         if self._loop_lag.average > MAX_LOOP_LAG:

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final, assert_never
 
+from raftchaos.common.text import shorten_message
 from raftchaos.probes.results import probe_failures
-from raftchaos.probes.results.probe_failures import PendingOperation, ProbeFailure, truncate_text
+from raftchaos.probes.results.probe_failures import MAX_FAILURE_BYTES, PendingOperation, ProbeFailure
 
 _SIMPLIFY_ADVICE: Final = "use a simpler expression or a shorter response"
 _PAGINATION_ADVICE: Final = "the response is paginated; put {record} in the URL to read each record separately"
@@ -32,11 +33,11 @@ _COUNTED_SUBJECTS: Final = {
 def describe_failure(failure: ProbeFailure) -> str:
     """Return a clause that says what went wrong, such as "got status 502, expected 200".
 
-    The clause begins in lowercase and has no final period, so that it fits into a longer sentence. It is truncated to
-    `probe_failures.MAX_TEXT_BYTES` bytes. It may quote a service's response, so callers must escape it like any other
-    untrusted text.
+    The clause begins in lowercase and has no final period, so that it fits into a longer sentence. It has at most
+    `MAX_FAILURE_BYTES` bytes. It may quote a service's response, so callers must escape it like any other untrusted
+    text.
     """
-    return truncate_text(_describe(failure))
+    return shorten_message(_describe(failure), MAX_FAILURE_BYTES)
 
 
 def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat case for each kind

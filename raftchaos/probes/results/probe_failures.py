@@ -26,9 +26,10 @@ from msgspec import Meta
 from msgspec.structs import force_setattr
 
 from raftchaos.common.records.record import Count, Finite, Integer, Record
+from raftchaos.common.text import shorten_message
 
 MAX_TEXT_BYTES: Final = 200
-"""The size limit of each string in a failure. It also applies to the message that describes the failure."""
+"""The size limit of each string in a failure."""
 MAX_FAILURE_BYTES: Final = 4 * MAX_TEXT_BYTES
 """The size limit of an encoded failure. It is large enough for three strings, the code and the field names."""
 MAX_EXCERPT_LENGTH: Final = 60
@@ -50,19 +51,15 @@ PendingOperation = Literal["secret", "certificates", "dns", "monitoring", "kuber
 """What a probe can be waiting for when it times out, other than the service."""
 
 
-def truncate_text(text: str) -> str:
-    """Return the text as valid UTF-8 of at most `MAX_TEXT_BYTES`, ending in an ellipsis if it was cut."""
-    encoded = text.encode("utf-8", "replace")
-    if len(encoded) <= MAX_TEXT_BYTES:
-        return encoded.decode()
-    prefix = encoded[: MAX_TEXT_BYTES - len(ELLIPSIS.encode())]
-    return prefix.decode("utf-8", "ignore") + ELLIPSIS
+def _truncate_text(text: str) -> str:
+    """Return the text as valid UTF-8 of at most `MAX_TEXT_BYTES`. A longer one loses its middle."""
+    return shorten_message(text, MAX_TEXT_BYTES)
 
 
 def _truncate_texts(texts: tuple[str, ...]) -> tuple[str, ...]:
     fitting_texts: list[str] = []
     size = 0
-    for text in map(truncate_text, texts):
+    for text in map(_truncate_text, texts):
         size += len(text.encode()) + 1  # Even an empty text takes a byte when it is encoded.
         if fitting_texts and size > MAX_TEXT_BYTES:
             break
@@ -87,7 +84,7 @@ class _TaggedFailure(Record, frozen=True, tag_field="code"):
         for name in self.__struct_fields__:
             value = getattr(self, name)
             if isinstance(value, str):
-                force_setattr(self, name, truncate_text(value))
+                force_setattr(self, name, _truncate_text(value))
             elif isinstance(value, tuple):
                 force_setattr(self, name, _truncate_texts(value))
 

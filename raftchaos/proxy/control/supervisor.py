@@ -105,6 +105,8 @@ class ProxySupervisor:
         self._dropped_buckets = 0
         self.has_inherited_process = False
         """Whether `start` has found a process of the previous main process, on which a service may depend."""
+        self.lost_at: float | None = None
+        """The time since boot at which the latest loss of a process was noticed."""
         self.restarts = 0
         """The number of times that a lost process was replaced."""
 
@@ -199,6 +201,7 @@ class ProxySupervisor:
             if self._client is not None:
                 reason = await self._wait_for_failure()
                 log.warning("restarting the proxy process: %s", reason)
+                self.lost_at = self._clock.boot()
                 backoff.reset()
             await self._discard_process()
             try:

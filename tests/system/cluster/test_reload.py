@@ -285,13 +285,13 @@ def test_what_was_checked_is_started_although_the_file_changes_and_a_port_is_wan
 def test_sighup_reloads_a_peer_without_a_terminal(shop: Shop, peer: CopiedPeer, client: KeptAliveHttp) -> None:
     (web,) = shop.proxies(NAME)
     peer.config.write_text(json.dumps({"proxies": [web, {**web, "name": "added"}]}))
+    relaying_process(client, peer.children()).send_signal(signal.SIGHUP)  # `systemctl kill` signals all processes.
     peer.signal(signal.SIGHUP)
     wait_until(lambda: "cannot share a port" in peer.output(), 60, "the refusal is logged")
     for name in ("added", "renamed"):
         port = free_port()
         peer.config.write_text(json.dumps({"proxies": [web, {**web, "name": name, "listen": f"127.0.0.1:{port}"}]}))
         reload_count = peer.output().count("reloading;")
-        relaying_process(client, peer.children()).send_signal(signal.SIGHUP)  # As `systemctl kill` would.
         peer.signal(signal.SIGHUP)
         # The second signal thus comes in the middle of the first reload.
         wait_until(lambda count=reload_count: peer.output().count("reloading;") > count, 60, "the reload begins")

@@ -36,7 +36,7 @@ def test_a_fault_whose_proxy_process_is_gone_counts_as_reverted(
     result = raftchaos("fault", "revert", "--all", "--data-dir", str(tmp_path), "-o", "json")
     assert (result.code, json.loads(result.out)) == (
         0,
-        {"dataDirs": [str(tmp_path)], "reverted": [RUN], "notReverted": {}},
+        {"dataDirs": [str(tmp_path)], "reverted": [RUN], "notReverted": {}, "unconfirmedFaults": []},
     )
     assert [(record.done, record.reverted_by) for record in journal.records().values()] == [(True, "command")]
     assert journal.epoch == 1

@@ -314,7 +314,7 @@ def test_any_text_gives_a_small_failure_that_can_be_decoded(text: str) -> None:
         failure = replace(example, **changes)
         assert len(pack(failure)) <= MAX_FAILURE_BYTES
         assert unpack(pack(failure), ProbeFailure) == failure
-        assert len(describe_failure(failure).encode()) <= MAX_TEXT_BYTES
+        assert len(describe_failure(failure).encode()) <= MAX_FAILURE_BYTES
 
 
 def test_an_oversized_text_from_the_sandbox_is_rejected() -> None:

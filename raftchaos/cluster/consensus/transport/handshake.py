@@ -19,6 +19,7 @@ from raftchaos.common.network.address import parse_address
 from raftchaos.common.records import wire
 from raftchaos.common.records.formats import PEER_PROTOCOL
 from raftchaos.common.records.record import pack, unpack
+from raftchaos.common.text import shorten_message
 
 logger = logging.getLogger(__name__)
 
@@ -100,7 +101,7 @@ def parse_hello(body: bytes) -> Hello:
         )
     greeting: Hello | Refusal = unpack(body, Hello | Refusal)  # type: ignore[arg-type]  # msgspec accepts unions.
     if isinstance(greeting, Refusal):
-        raise HandshakeRefused(replace(greeting, reason=greeting.reason[:_MAX_REASON_LENGTH]))
+        raise HandshakeRefused(replace(greeting, reason=shorten_message(greeting.reason, _MAX_REASON_LENGTH)))
     try:
         parse_address(greeting.identity.address)
     except UsageError as error:

@@ -33,6 +33,7 @@ from raftchaos.common.errors import HostEnvironmentError, UsageError
 from raftchaos.common.identity.tls_listener import TlsListener, guard_protocol_factory
 from raftchaos.common.network.address import parse_address
 from raftchaos.common.system.clock import Backoff
+from raftchaos.common.text import shorten_message
 
 logger = logging.getLogger(__name__)
 
@@ -322,7 +323,9 @@ class TcpNetwork:
             self._admit(connection, hello.identity)
         except ValueError as error:
             self.rejections.record(
-                connection.socket_address, "it does not speak the raftchaos protocol", str(error)[:200]
+                connection.socket_address,
+                "it does not speak the raftchaos protocol",
+                shorten_message(str(error), limits.MAX_REASON_LENGTH),
             )
             return False
         except HandshakeRefused as error:
@@ -427,7 +430,9 @@ class TcpNetwork:
             message = validate(codec.loads(body))
         except ValueError as error:
             reason = f"{connection.peer} sent an invalid message"
-            self.rejections.record(connection.socket_address, reason, str(error)[:200])
+            self.rejections.record(
+                connection.socket_address, reason, shorten_message(str(error), limits.MAX_REASON_LENGTH)
+            )
             return False
         return self._notify(self._listener.on_received, connection.peer, message)
 

@@ -27,9 +27,9 @@ from raftchaos.common.events import EventType
 from raftchaos.common.hints import InspectWith
 from raftchaos.common.runs import RunStatus
 from raftchaos.common.schema.names import is_label, is_name, is_proxy_name
-from raftchaos.common.text import clip
+from raftchaos.common.text import shorten_message
 from raftchaos.experiments.state import run_reasons
-from raftchaos.experiments.state.nodes import Node, NodeIncident, NodeStatus
+from raftchaos.experiments.state.nodes import Node, NodeIncident, NodeStatus, fit_degraded_reasons
 
 _MAX_ADDRESS_LENGTH = 300
 _MAX_VERSION_LENGTH = 64
@@ -204,12 +204,10 @@ def node_degraded(transaction: Transaction, command: commands.NodeDegraded) -> C
         return _incarnation_not_found(command.name, command.incarnation)
     if node.status is NodeStatus.FAILED:
         return results.refuse(results.REFUSED, f"{node.name} is marked as failed")
-    status_reasons = tuple(
-        clip(reason, limits.MAX_DEGRADED_REASON_BYTES) for reason in command.reasons[: limits.MAX_DEGRADED_REASONS]
-    )
+    status_reasons = fit_degraded_reasons(command.reasons)
     status = NodeStatus.DEGRADED if status_reasons else NodeStatus.ACTIVE
     if (status, status_reasons) != (node.status, node.reasons):
-        incident_reason = status_reasons[0] if status_reasons else ""
+        incident_reason = shorten_message(status_reasons[0], limits.MAX_INCIDENT_REASON_BYTES) if status_reasons else ""
         incidents = _updated_incidents(node, transaction.context.wall_ms, incident_reason)
         _set_status(transaction, node, status, status_reasons, incidents)
     return results.ok()

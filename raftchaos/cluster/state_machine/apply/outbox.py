@@ -12,7 +12,6 @@ is therefore delivered at least once.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final
 
 from msgspec.structs import replace
 
@@ -28,13 +27,9 @@ from raftchaos.common import limits
 from raftchaos.common.events import Event, EventType
 from raftchaos.common.runs import RunStatus
 from raftchaos.common.schema.reason import NameSample
-from raftchaos.common.text import clip
+from raftchaos.common.text import clip, shorten_message
 from raftchaos.experiments.results.unconfirmed import left_behind, node_names
 from raftchaos.experiments.state.nodes import Node
-
-MAX_NOTICE_REASON_BYTES: Final = 256
-MAX_NOTICE_EXPLANATION_BYTES: Final = 512
-"""The maximum encoded size of the reasons in a notice that announces a task's verdict."""
 
 
 def receiver_names(nodes: Iterable[Node]) -> tuple[str, ...]:
@@ -61,7 +56,7 @@ def enqueue_notices(transaction: Transaction) -> None:
             explanation = task_summary.decode_summary(transaction.finished_tasks[event.task]).explanation
             notice = replace(
                 notice,
-                explanation=abridge_explanation(explanation, MAX_NOTICE_EXPLANATION_BYTES),
+                explanation=abridge_explanation(explanation),
                 unconfirmed_nodes=_unconfirmed_nodes(transaction, event.task),
             )
         transaction.notices.put(notice.id, notice)
@@ -130,7 +125,7 @@ def _build_notice(event: Event, kind: NoticeKind, names: tuple[str, ...]) -> Not
         node=event.node,
         status="" if kind is NoticeKind.HALTED else str(data["to"]),
         verdict=str(data.get("verdict", "")),
-        reason=clip(reason, MAX_NOTICE_REASON_BYTES),
+        reason=shorten_message(reason, limits.MAX_REASON_LENGTH),
         caller_name=clip(str(data.get("by", {}).get("name", "")), limits.MAX_NAME_LENGTH),
         pending_receivers=names,
     )

@@ -10,6 +10,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from raftchaos.cluster.planning import admission
 from raftchaos.cluster.state_machine import commands, results
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
 from raftchaos.cluster.state_machine.results import CommandResult
@@ -56,7 +57,9 @@ def record_late_failure(transaction: Transaction, record: UnrevertedRun, problem
     """
     if record.run.status is RunStatus.REVERT_FAILED:
         return results.ok(existing=True)
-    run = replace(record.run, status=RunStatus.REVERT_FAILED, reason=clip(problem, limits.MAX_RUN_REASON_BYTES))
+    run = replace(
+        record.run, status=RunStatus.REVERT_FAILED, reason=admission.fit_run_reason(transaction.base, problem)
+    )
     transaction.unreverted_runs.put(run.id, replace(record, run=run, is_late_failure=True))
     transaction.emit_run_status(run, str(record.run.status))
     return results.ok(late=True)

@@ -121,7 +121,7 @@ def start_run(transaction: Transaction, command: commands.StartRun) -> CommandRe
     if wait_reason:
         # Record the time of the request, so that the planner does not skip a run that a node is waiting for.
         waiting_run = replace(
-            run, deferred_ms=transaction.context.wall_ms, reason=clip(wait_reason, limits.MAX_RUN_REASON_BYTES)
+            run, deferred_ms=transaction.context.wall_ms, reason=transaction.reserve_reason(run, wait_reason)
         )
         transaction.runs.put(run.id, waiting_run)
         return results.refuse(results.REFUSED, wait_reason, retryable=True)

@@ -22,7 +22,7 @@ from raftchaos.common import limits
 from raftchaos.common.events import EventType
 from raftchaos.common.hints import InspectWith
 from raftchaos.common.identity.callers import Caller
-from raftchaos.common.text import clip
+from raftchaos.common.text import clip, shorten_message
 from raftchaos.experiments.reasons.execution import ReplacedBySchedule
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.state import run_reasons, targeting
@@ -100,7 +100,7 @@ def fire_schedule(transaction: Transaction, command: commands.FireSchedule) -> C
     unfinished_task_ids = [firing.task for firing in schedule.firings if _is_unfinished(transaction, firing)]
     skip_reason = command.reason or _skip_reason(transaction, schedule, unfinished_task_ids)
     if skip_reason or command.orchestration is None:
-        skipped = Firing(command.at_ms, reason=clip(skip_reason or "", limits.MAX_REASON_LENGTH))
+        skipped = Firing(command.at_ms, reason=shorten_message(skip_reason or "", limits.MAX_REASON_LENGTH))
         return _record_firing(transaction, schedule, command, skipped)
     if unfinished_task_ids and schedule.policy is ConcurrencyPolicy.REPLACE:
         _cancel_replaced_tasks(transaction, unfinished_task_ids)
@@ -108,7 +108,7 @@ def fire_schedule(transaction: Transaction, command: commands.FireSchedule) -> C
         return results.ok(schedule=schedule.name, waiting=unfinished_task_ids)
     task_id = scheduled_task_id(schedule.name, command.at_ms)
     result = submit_task(transaction, commands.SubmitTask(task_id, command.orchestration), schedule)
-    error = "" if result["ok"] else clip(str(result["error"]), limits.MAX_REASON_LENGTH)
+    error = "" if result["ok"] else shorten_message(str(result["error"]), limits.MAX_REASON_LENGTH)
     return _record_firing(transaction, schedule, command, Firing(command.at_ms, "" if error else task_id, error))
 
 

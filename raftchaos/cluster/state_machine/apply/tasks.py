@@ -25,7 +25,7 @@ from raftchaos.common.events import EventType
 from raftchaos.common.hints import InspectWith
 from raftchaos.common.records.record import pack
 from raftchaos.common.runs import RunStatus
-from raftchaos.common.text import clip
+from raftchaos.common.text import clip, shorten_message
 from raftchaos.experiments.evaluation.verdict import conclude, first_failure
 from raftchaos.experiments.reasons.execution import CancelRequested, EndHookFailed
 from raftchaos.experiments.reasons.explanation import Explanation
@@ -73,7 +73,9 @@ def submit_task(
         refusal = dict(decision.refusals[0])
         other_errors = [str(other["error"]) for other in decision.refusals[1:]]
         if other_errors:
-            refusal["error"] = clip("; ".join([str(refusal["error"]), *other_errors]), limits.MAX_RESULT_TEXT_LENGTH)
+            refusal["error"] = shorten_message(
+                "; ".join([str(refusal["error"]), *other_errors]), limits.MAX_RESULT_TEXT_LENGTH
+            )
         return refusal
     caller = transaction.context.caller
     if schedule:

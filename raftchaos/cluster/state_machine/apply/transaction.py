@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
+from raftchaos.cluster.planning import admission
 from raftchaos.cluster.state_machine.apply import transitions
 from raftchaos.cluster.state_machine.notices import Notice
 from raftchaos.cluster.state_machine.state import ClusterState, HaltRecord
@@ -19,7 +20,6 @@ from raftchaos.common.events import Event, EventType
 from raftchaos.common.identity.callers import Caller
 from raftchaos.common.records.record import to_plain
 from raftchaos.common.runs import RunId, RunStatus
-from raftchaos.common.text import clip
 from raftchaos.experiments.reasons.sentences import describe_explanation
 from raftchaos.experiments.state.nodes import Node
 from raftchaos.experiments.state.runs import Run, UnrevertedRun
@@ -164,7 +164,7 @@ class Transaction:
         """
         transitions.check_run(run.status, cause, status)
         if "reason" in changes:
-            changes["reason"] = clip(changes["reason"], limits.MAX_RUN_REASON_BYTES)
+            changes["reason"] = self.reserve_reason(run, changes["reason"])
         updated = replace(run, status=status, **changes)
         if updated.ended:
             # The targets of a run's faults matter only while the faults may be active. Dropping the targets keeps an
@@ -175,6 +175,16 @@ class Transaction:
         self.emit_run_status(updated, str(run.status))
         return updated
 
+    def reserve_reason(self, run: Run, reason: str) -> str:
+        """Return a run's new reason as it can be stored, and add the space for a long one to the run's task."""
+        if len(reason.encode(errors="replace")) > limits.RESERVED_RUN_REASON_BYTES:
+            reason = admission.fit_run_reason(self.commit(), reason)
+        growth_bytes = admission.extra_reason_bytes(reason) - admission.extra_reason_bytes(run.reason)
+        if growth_bytes:
+            task = self.tasks[run.id.task]
+            self.tasks.put(task.id, replace(task, reserved_bytes=task.reserved_bytes + growth_bytes))
+        return reason
+
     def transition_task(self, task: Task, cause: str, status: TaskStatus, **changes: Any) -> Task:
         """Change a task's status and other fields, and emit the event.
 
@@ -184,7 +194,7 @@ class Transaction:
         transitions.check_task(task.status, cause, status)
         updated = replace(task, status=status, **changes)
         self.tasks.put(task.id, updated)
-        reason = clip(describe_explanation(updated.explanation), limits.MAX_REASON_LENGTH)
+        reason = describe_explanation(updated.explanation)
         data = {"from": str(task.status), "to": str(status), "reason": reason}
         self.emit(EventType.TASK_STATUS, data, task=task.id)
         return updated

@@ -5,6 +5,7 @@ A breach with a confounder proves nothing about the service. These events are co
 - A node was *absent*: its raftchaos process (the peer) restarted, it was lost, drained or removed, or it never
   started its run.
 - A target node reported a problem of its own, unless the experiment's faults may have caused that problem.
+- The proxy process of any node exited or hung while clients were using it.
 - Pods became unready because a fault also affected the kubelet's health probes.
 - Faults of other tasks were active, and could have reached the service (see the module `confinement`).
 
@@ -34,7 +35,7 @@ from raftchaos.experiments.reasons.steady_state import (
 )
 from raftchaos.experiments.state import run_reasons
 from raftchaos.experiments.state.execution import ExecutionState
-from raftchaos.experiments.state.nodes import NodeIncident
+from raftchaos.experiments.state.nodes import PROXY_PROCESS_LOST, NodeIncident
 from raftchaos.experiments.state.runs import Effect, Run
 from raftchaos.experiments.state.statuses import TaskStatus
 from raftchaos.experiments.state.tasks import Task
@@ -47,10 +48,14 @@ from raftchaos.proxy.results.effects import (
 )
 from raftchaos.proxy.spec.kubelet_probes import KUBELET_PROBES_SAFEGUARD
 
-_DETECTION_DELAY_MS: Final = dict.fromkeys(
-    (run_reasons.PEER_RESTARTED, run_reasons.NODE_FAILED), int(limits.NODE_FAILURE_TIMEOUT * 1000)
-)
-"""For each kind of absence, how long a node may be gone before the cluster notices."""
+_PROXY_HANG_DETECTION_MS: Final = int((limits.CONTROL_CALL_TIMEOUT + 4) * 1000)
+"""The timeout of a ping to the proxy process, plus the waits for that ping and for the report to the leader."""
+_DETECTION_DELAY_MS: Final = {
+    run_reasons.PEER_RESTARTED: int(limits.NODE_FAILURE_TIMEOUT * 1000),
+    run_reasons.NODE_FAILED: int(limits.NODE_FAILURE_TIMEOUT * 1000),
+    PROXY_PROCESS_LOST: _PROXY_HANG_DETECTION_MS,
+}
+"""For each kind of incident, how long it may have lasted before the cluster notices."""
 _ABSENCE_REASONS: Final = frozenset(
     {
         run_reasons.PEER_RESTARTED,
@@ -82,6 +87,19 @@ def find_confounder(
         *_other_tasks(state, task, since_ms, until_ms),
     ]
     return confounders[0] if confounders else None
+
+
+def find_lost_proxy_process(
+    state: ExecutionState, task: Task, runs: Sequence[Run], since_ms: int, until_ms: int
+) -> NodeUnhealthy | None:
+    """Return the first loss of a proxy process that could explain errors in the given period, or None.
+
+    A hanging process is noticed only after its errors have been judged, so ask this again when the task ends.
+    """
+    for problem in _node_problems(state, task, runs, since_ms, until_ms):
+        if isinstance(problem, NodeUnhealthy) and problem.problem == PROXY_PROCESS_LOST:
+            return problem
+    return None
 
 
 def find_kubelet_probes_hit(task: Task, runs: Iterable[Run]) -> KubeletProbesHit | None:
@@ -134,7 +152,8 @@ def _node_problems(
     """Yield a confounder for each incident of a node that could explain a breach in the given period.
 
     An *incident* is a period in which a node was absent or unhealthy. On the task's target nodes, both kinds are
-    considered. On other nodes, only absences are considered, and only if clients were using the node's proxies.
+    considered. On other nodes, only absences and lost proxy processes are considered, and only if clients were using
+    the node's proxies.
     """
     faults_began_ms = min((run.active_ms for run in runs if run.active_ms), default=0)
     for name, node in sorted(state.nodes.items()):
@@ -148,6 +167,8 @@ def _node_problems(
             is_target = name in task.targets
             if incident.reason in _ABSENCE_REASONS:
                 is_confounder = is_target or bool(incident.had_clients)
+            elif incident.reason == PROXY_PROCESS_LOST and not is_target:
+                is_confounder = incident.had_clients
             else:
                 is_confounder = is_target and not _may_have_stressed(task, runs, name, incident)
             if is_confounder:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import os
+import socket
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -170,6 +172,22 @@ def test_the_peer_is_not_cut_off_from_its_own_cluster(tmp_path: Path) -> None:
     with pytest.raises(Refused, match="loopback"):
         FaultDriver("packet_loss", {"hosts": "127.0.0.1"}, tmp_path, cluster=cluster).resolve()
     FaultDriver("partition", {"hosts": "192.0.2.0/24", "ports": 5432}, tmp_path, cluster=cluster).resolve()
+
+
+def test_a_dry_run_protects_peers_that_are_known_by_their_names(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    require(not missing_namespace_requirement(), missing_namespace_requirement())
+    getaddrinfo = socket.getaddrinfo
+
+    def resolve(host: str, port: None, **options: Any) -> Any:
+        return getaddrinfo("192.0.2.7" if host == "node-2.test" else host, port, flags=socket.AI_NUMERICHOST, **options)
+
+    monkeypatch.setattr(socket, "getaddrinfo", resolve)
+    cluster = ("unknown.test:7481", "node-2.test:7481")
+    with pytest.raises(Refused, match="cut this peer off from its own cluster"):
+        FaultDriver("partition", {"hosts": "192.0.2.7"}, tmp_path, cluster=cluster).resolve()
+    FaultDriver("partition", {"hosts": "192.0.2.8"}, tmp_path, cluster=cluster).resolve()
 
 
 def test_a_tool_run_by_an_injection_inherits_the_journal_lock(hosts: TwoHosts, tmp_path: Path) -> None:

@@ -40,9 +40,12 @@ def test_only_the_large_reasons_of_an_evaluation_are_abridged() -> None:
     assert len(pack(evaluation.inconclusive_reason)) <= limits.MAX_SERVICE_REASON_BYTES
 
 
-def test_a_reason_with_a_long_message_keeps_its_type_and_the_start_of_the_message() -> None:
-    explanation = abridge_explanation(Explanation.of(None, CancelRequested("é" * 1000), *[SMALL] * 20))
+def test_a_reason_with_a_long_message_keeps_its_type_and_both_ends_of_the_message() -> None:
+    explanation = abridge_explanation(
+        Explanation.of(None, CancelRequested(f"subject {'é' * 1000} cause"), *[SMALL] * 20)
+    )
     assert len(pack(explanation)) <= limits.MAX_TASK_REASONS_BYTES
     (reason,) = explanation.reasons
     assert isinstance(reason, CancelRequested)
-    assert reason.message.startswith("é" * 300)
+    assert reason.message.startswith("subject " + "é" * 100)
+    assert reason.message.endswith("é" * 200 + " cause")

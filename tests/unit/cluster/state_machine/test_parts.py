@@ -15,7 +15,6 @@ from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine import invariants, snapshot, task_summary
 from raftchaos.cluster.state_machine.access import Access, ApiToken, JoinToken, NodeIdentity, TrustedAuthority
 from raftchaos.cluster.state_machine.apply import transitions
-from raftchaos.cluster.state_machine.apply.outbox import MAX_NOTICE_EXPLANATION_BYTES, MAX_NOTICE_REASON_BYTES
 from raftchaos.cluster.state_machine.backup import MAX_SNAPSHOT_BYTES
 from raftchaos.cluster.state_machine.dedup import ResultCache
 from raftchaos.cluster.state_machine.notices import Notice
@@ -143,7 +142,7 @@ def _largest_run(key: RunId, node: str) -> Run:
         big,
         big,
         1.5,
-        "r" * limits.MAX_RUN_REASON_BYTES,
+        "r" * limits.RESERVED_RUN_REASON_BYTES,
         (counts,),
         target_loss=TargetLoss("c" * limits.MAX_RUN_REASON_BYTES, big, big),
     )
@@ -179,11 +178,11 @@ def _largest_notice(index: int) -> Notice:
     task = "t" * limits.MAX_TASK_ID_LENGTH
     run = str(RunId(task, 1, 199, name, 99_999))
     names = tuple(f"{number}".rjust(limits.MAX_NAME_LENGTH, "r") for number in range(limits.MAX_NOTIFIERS))
-    reason = "r" * MAX_NOTICE_REASON_BYTES
-    # A real notice has either a reason or an explanation, so one with both is an upper bound.
-    explanation = Explanation.of(None, CancelRequested("r" * MAX_NOTICE_EXPLANATION_BYTES))
+    # A notice has either a reason or an explanation, and the explanation may be the larger.
+    assert limits.MAX_REASON_LENGTH <= limits.MAX_TASK_REASONS_BYTES
+    explanation = Explanation.of(None, CancelRequested("r" * limits.MAX_TASK_REASONS_BYTES))
     notice = Notice(
-        f"{2**60}-{index}", "revertFailed", 2**60, task, run, name, "revertFailed", "", reason, name, names, explanation
+        f"{2**60}-{index}", "revertFailed", 2**60, task, run, name, "revertFailed", "", "", name, names, explanation
     )
     return replace(notice, unconfirmed_nodes=NameSample.from_names([name] * limits.MAX_NODES))
 

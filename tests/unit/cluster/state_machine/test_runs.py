@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 import pytest
 
+from raftchaos.cluster.planning import admission
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.common import limits
 from raftchaos.common.node_selection import TargetRule
@@ -193,7 +195,37 @@ def test_effects_are_kept_within_their_bounds() -> None:
     assert len(stored.effects) == 1
     assert len(stored.effects[0]) == limits.MAX_EFFECT_COUNTERS
     assert stored.effects[0]["affected"] == 4
-    assert len(stored.reason.encode()) <= limits.MAX_RUN_REASON_BYTES
+    assert len(stored.reason.encode()) <= limits.MAX_REASON_LENGTH
+
+
+def test_a_long_reason_is_stored_completely_and_its_space_is_reserved() -> None:
+    driver = StateMachineDriver(2)
+    run = active_run(driver)
+    used_bytes = admission.used_bytes(driver.state)
+    reason = f"the subject {'x' * 400}: the cause; the remedy"
+    driver.must(c.RunFinished(run, "n1", 1, "failed", reason, []))
+    assert driver.run(run).reason == reason
+    assert admission.used_bytes(driver.state) - used_bytes == len(reason) - limits.RESERVED_RUN_REASON_BYTES
+
+
+def test_a_reason_keeps_both_its_ends_if_the_state_is_full(monkeypatch: pytest.MonkeyPatch) -> None:
+    driver = StateMachineDriver(2)
+    run = active_run(driver)
+    monkeypatch.setattr(limits, "MAX_ACTIVE_STATE_BYTES", admission.used_bytes(driver.state))
+    driver.must(c.RunFinished(run, "n1", 1, "failed", f"the subject {'x' * 400}: the cause; the remedy", []))
+    assert re.fullmatch("the subject x+…x+: the cause; the remedy", driver.run(run).reason)
+    assert admission.used_bytes(driver.state) == limits.MAX_ACTIVE_STATE_BYTES
+
+
+def test_a_degraded_node_keeps_the_cause_of_its_problem() -> None:
+    driver = StateMachineDriver(1)
+    reason = f"the subject {'x' * 400}: the cause"
+    driver.must(c.NodeDegraded(driver.state.term, "n1", 1, [reason]))
+    assert driver.state.nodes["n1"].reasons == (reason,)
+    driver.must(c.NodeDegraded(driver.state.term, "n1", 1, [f"{number} {reason}" for number in range(20)]))
+    reasons = driver.state.nodes["n1"].reasons
+    assert len("".join(reasons).encode()) <= limits.MAX_DEGRADED_REASONS_BYTES
+    assert all(stored.endswith("the cause") for stored in reasons)
 
 
 def test_a_failed_revert_ends_the_task_and_keeps_the_target_blocked() -> None:

@@ -16,7 +16,7 @@ from raftchaos.experiments.reasons.steady_state import (
     NodeUnhealthy,
     OtherTasksActive,
 )
-from raftchaos.experiments.state.nodes import NodeStatus
+from raftchaos.experiments.state.nodes import PROXY_PROCESS_LOST, NodeStatus
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.faults.spec.resolved import Pod, PodRule, ResolvedFault
 from raftchaos.probes.spec.resolved import ResolvedProbe
@@ -75,6 +75,20 @@ def test_a_restart_is_a_confounder_only_if_clients_use_the_proxies_of_the_node()
         driver.pass_time(2)
         driver.must(driver.registration("n2", incarnation=2))
         assert confounder_between(driver) == expected
+
+
+def test_a_hanging_proxy_process_of_another_node_is_a_confounder_if_it_had_clients() -> None:
+    for called, expected in ((["web"], NodeUnhealthy("n2", PROXY_PROCESS_LOST, about_seconds(9))), ([], None)):
+        driver = StateMachineDriver(1)
+        driver.accept("t", orchestration("parallel", step("one", 100)))
+        driver.pass_time(1)
+        driver.add_node("n2")
+        driver.must(c.UpdateProxies("n2", 1, ["web"], called))
+        driver.pass_time(2)
+        frozen_at = (driver.now_ms - START_MS) / 1000
+        driver.pass_time(limits.CONTROL_CALL_TIMEOUT + 1)
+        driver.must(c.NodeDegraded(1, "n2", 1, [PROXY_PROCESS_LOST]))
+        assert confounder_between(driver, until=frozen_at) == expected
 
 
 def test_events_outside_the_window_are_not_confounders() -> None:
