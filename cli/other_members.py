@@ -65,7 +65,7 @@ def ask_about_other_nodes(data_dirs: Iterable[Path]) -> OtherNodes:
     async def ask_all() -> list[ClusterStatus | None]:
         return await asyncio.gather(*map(_status_if_running, books))
 
-    faults_by_run = {}
+    faults_by_run: dict[str, UnconfirmedFault] = {}
     unknown_members: set[str] = set()
     own_addresses = {book.address for book in books}
     for book, status in zip(books, asyncio.run(ask_all()), strict=True):
