@@ -14,6 +14,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
+from raftchaos.common.text import clip
+
 Migration = Callable[[bytes], bytes]
 
 
@@ -66,9 +68,15 @@ def _recording_from_1(recording: dict[str, Any]) -> dict[str, Any]:
 # ---- The changes of release 0.3.0, which adds reasons, and fields that have defaults
 
 
+_COMMAND_15_RUN_REASON_BYTES: Final = 96
+"""Release 0.2.0 stored only this much of a run's reason. A peer that applies its log again must store the same."""
+
+
 def _command_from_15(command: list[Any]) -> list[Any]:
-    _version, *content = command
-    return [16, *content]
+    _version, kind, fields, *rest = command
+    if kind == "runFinished" and "reason" in fields:
+        fields["reason"] = clip(fields["reason"], _COMMAND_15_RUN_REASON_BYTES)
+    return [16, kind, fields, *rest]
 
 
 def _snapshot_from_15(snapshot: list[Any]) -> list[Any]:
