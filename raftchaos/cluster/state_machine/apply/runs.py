@@ -27,7 +27,7 @@ from raftchaos.common import limits
 from raftchaos.common.errors import UsageError
 from raftchaos.common.events import EventType
 from raftchaos.common.runs import RunId, RunStatus
-from raftchaos.common.text import clip, join_names
+from raftchaos.common.text import clip, join_names, shorten_message
 from raftchaos.experiments.state import run_reasons
 from raftchaos.experiments.state.nodes import Node, NodeStatus
 from raftchaos.experiments.state.progress import ASSIGNED_MODES, Progress, slot_of, slots
@@ -292,7 +292,7 @@ def _bounded_loss(run: Run, reported: TargetLoss | None) -> TargetLoss | None:
     """Return the loss to store. A report without one, which may be late or from a restarted peer, erases nothing."""
     if reported is None:
         return run.target_loss
-    return replace(reported, cause=clip(reported.cause, limits.MAX_RUN_REASON_BYTES))
+    return replace(reported, cause=shorten_message(reported.cause, limits.RESERVED_RUN_REASON_BYTES))
 
 
 def _bounded_effects(transaction: Transaction, run: Run, command: commands.RunFinished) -> tuple[Effect, ...]:

@@ -144,7 +144,7 @@ def _largest_run(key: RunId, node: str) -> Run:
         1.5,
         "r" * limits.RESERVED_RUN_REASON_BYTES,
         (counts,),
-        target_loss=TargetLoss("c" * limits.MAX_RUN_REASON_BYTES, big, big),
+        target_loss=TargetLoss("c" * limits.RESERVED_RUN_REASON_BYTES, big, big),
     )
 
 
