@@ -1027,6 +1027,13 @@ MUTANTS = (
     ),
     # ---- verdicts
     Mutant(
+        "metrics that may have missed a failure cannot pass",
+        "experiments.evaluation.metric_series:MetricSeries.blind_spot",
+        "",
+        "verdicts/test_metrics_lag.py",
+        "return None",
+    ),
+    Mutant(
         "an experiment without a hypothesis cannot pass", "experiments.evaluation.verdict:_verdict", "BEFORE", JUDGED
     ),
     Mutant(

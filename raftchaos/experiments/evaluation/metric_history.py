@@ -1,4 +1,4 @@
-"""What the successive values of one query have shown, on the clock of the replicated log.
+"""The history of the values of one query, on the clock of the replicated log.
 
 `raftchaos.probes.results.metric_timing` defines the terms. In addition:
 

@@ -1,4 +1,4 @@
-"""What a query of metrics can and cannot show, given only its timing. A dry run and a verdict use the same rules.
+"""The limits of what a query of metrics can show, given its timing. A dry run and a verdict use the same rules.
 
 `raftchaos.probes.results.metric_timing` defines the terms. Times are in milliseconds.
 """

@@ -167,7 +167,7 @@ class QueryInspector:
 
     async def _latest_samples(self, inputs: list[_Input], earliest_ms: int, latest_ms: int) -> list[_Samples]:
         """Return the samples of the scraped selectors that have series, for an evaluation between these two times."""
-        found = []
+        samples = []
         for source in inputs:
             selector = source.selector
             newest_at_ms = latest_ms - selector.offset_ms
@@ -176,7 +176,7 @@ class QueryInspector:
             if not facts:
                 # A rule stores nothing if its result is empty, but that result still rests on the rule's inputs.
                 last_evaluation_ms = oldest_at_ms - (source.interval_ms or 0) - _SCRAPE_DURATION_MS
-                found += await self._latest_samples(source.rule_inputs, last_evaluation_ms, newest_at_ms)
+                samples += await self._latest_samples(source.rule_inputs, last_evaluation_ms, newest_at_ms)
                 continue
             source.has_had_series = True
             newest_ms = round(1000 * facts["newest"])
@@ -186,7 +186,7 @@ class QueryInspector:
             if oldest_ms is None:
                 oldest_ms = oldest_at_ms  # The series did not exist yet.
             if source.rule_inputs:
-                found += await self._latest_samples(source.rule_inputs, oldest_ms - _SCRAPE_DURATION_MS, newest_ms)
+                samples += await self._latest_samples(source.rule_inputs, oldest_ms - _SCRAPE_DURATION_MS, newest_ms)
                 continue
             if source.interval_ms is None:
                 source.interval_ms = await self._measure_interval_ms(selector, round(1000 * facts["oldest"]))
@@ -196,8 +196,8 @@ class QueryInspector:
                 resets=int(facts.get("resets", 0)),
             )
             begin_ms = min(oldest_ms, earliest_ms - selector.offset_ms - selector.window_ms)
-            found.append(_Samples(begin_ms, oldest_ms, newest_ms, counts))
-        return found
+            samples.append(_Samples(begin_ms, oldest_ms, newest_ms, counts))
+        return samples
 
     async def _measure_interval_ms(self, selector: Selector, oldest_ms: int) -> int | None:
         """Return the scrape interval of the slowest series, or None if no series has two samples.

@@ -104,7 +104,7 @@ def parse_duration_ms(text: str) -> int:
 
 
 class _SelectorFinder:
-    """One pass over the tokens of a query.
+    """A single pass over the tokens of a query.
 
     A range, `offset` or `@` modifies the operand before it. The selectors of that operand are always the last ones
     that were found, so an index into the list of selectors identifies them.
