@@ -98,6 +98,8 @@ async def _corrections(client: Client, view: TaskView, initial_errors: Awaitable
     if category is ReasonCategory.NO_EVIDENCE:
         if any(reason.code == "targetLost" for reason in view.reasons[:1]):
             return ["a fault ends with its target: set `retarget: replacements` to move it to a new process or pod"]
+        if any(reason.code == "faultFellShort" for reason in view.reasons[:1]):
+            return []  # The fault had an effect, and the verdict says by how much it was too weak.
         coverages = (coverage for step in view.steps for run in step.runs for coverage in run.coverage)
         if any(coverage.could_not_be_affected for coverage in coverages):
             return []  # The verdict already says what escaped the fault.

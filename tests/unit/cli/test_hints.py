@@ -2,13 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any
 
 import pytest
 
-from raftchaos.cli.hints import unreached_request_hints
+from raftchaos.cli.hints import collect_corrections, unreached_request_hints
+from raftchaos.cluster.client import Client
 from raftchaos.common.schema.reason import NameSample
-from raftchaos.experiments.reasons.execution import DependencyNotUsed, FaultAffectedNothing
+from raftchaos.experiments.reasons.execution import (
+    AmountNotReached,
+    DependencyNotUsed,
+    FaultAffectedNothing,
+    FaultFellShort,
+)
 from raftchaos.peer.api.task_views import reason_view
 from tests.support.api.task_views import step, task
 
@@ -36,3 +43,10 @@ def test_a_fault_on_writes_needs_a_request_that_writes(
         reasons=[reason_view(FaultAffectedNothing(fault, "one"))],
     )
     assert any("a request that writes" in hint for hint in unreached_request_hints(view)) is affects_only_writes
+
+
+async def test_a_fault_that_was_too_weak_is_not_said_to_have_affected_nothing() -> None:
+    reason = FaultFellShort("disk_fill", "one", "node-1", AmountNotReached("diskSpace", 0.6))
+    view = task(verdict="inconclusive", reasonCategory="noEvidence", reasons=[reason_view(reason)])
+    async with Client(["127.0.0.1:1"]) as client:
+        assert await collect_corrections(client, asyncio.sleep(0), [view]) == []
