@@ -33,7 +33,7 @@ _SYSTEMD: Final = "/lib/systemd/systemd"
 _SAMPLE_SERVICES: Final = REPOSITORY_ROOT / "tests/support/services/host_services.py"
 _VOLUME_BYTES: Final = 400 * 1024**2
 _MEMORY_BYTES: Final = 2 * 1024**3
-_CPU_PRIORITY_FACTOR: Final = 20
+_CPU_PRIORITY_FACTOR: Final = 100
 """The host's CPU weight relative to the default, so that other tests leave it nearly all of its processor."""
 _NAMESPACES: Final = ("--cgroup", "--ipc", "--mount", "--net", "--pid", "--uts")
 _ENVIRONMENT: Final = {"HOME": "/run", "PATH": "/usr/local/bin:/usr/sbin:/usr/bin", "LANG": "C.UTF-8"}

@@ -84,17 +84,23 @@ class Uploads(Service):
 
 
 class BatchJobs(Service):
-    """Runs jobs that need half a processor. In the weak version, requests wait in the same queue as the jobs."""
+    """Runs jobs in the background.
 
-    JOB_CPU_SECONDS: Final = 0.05
+    In the weak version, they need half a processor, and requests wait in the same queue. In the sound one, they need a
+    fifth, and requests do not wait for them.
+    """
+
+    JOB_INTERVAL_SECONDS: Final = 0.1
+    MAX_WAITING_JOBS: Final = 25
 
     def start(self) -> None:
-        self._queue: queue.Queue[Callable[[], None]] = queue.Queue()
-        repeat_in_background(lambda: self._queue.put(self._run_job), 2 * self.JOB_CPU_SECONDS)
+        self._queue: queue.Queue[Callable[[], None]] = queue.Queue(self.MAX_WAITING_JOBS)
+        repeat_in_background(lambda: self._queue.put(self._run_job), self.JOB_INTERVAL_SECONDS)
         repeat_in_background(lambda: self._queue.get()(), 0)
 
     def _run_job(self) -> None:
-        end = time.thread_time() + self.JOB_CPU_SECONDS
+        processor_share = 0.5 if self.is_weak else 0.2
+        end = time.thread_time() + processor_share * self.JOB_INTERVAL_SECONDS
         while time.thread_time() < end:
             pass
 

@@ -1,6 +1,7 @@
 """Tests that each template with host faults fails a weak service and passes a sound one, under the shipped unit.
 
-The templates run as `raftchaos template` prints them, except that their steps are shorter.
+The templates run as `raftchaos template` prints them, except that their steps are shorter. Run these tests one at a
+time, because all hosts use the same processor.
 """
 
 from __future__ import annotations
