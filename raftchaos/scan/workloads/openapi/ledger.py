@@ -58,8 +58,8 @@ class Ledger:
         """Those, and the writes that overlap with them."""
         self._calls: dict[int, Call] = {}
         """The calls to databases since the first of those was sent."""
-        self._latest_creations: dict[Step, Exchange] = {}
-        """The latest good send of each step, until its run begins to delete."""
+        self._first_creations: dict[Step, Exchange] = {}
+        """The first good send of each creation."""
 
     def leftovers(self) -> tuple[LeftRecords, ...]:
         """Return the records that the runs so far have created and not deleted, by operation."""
@@ -109,10 +109,6 @@ class Ledger:
         if step.operation.writes:
             self._unjudged.append(exchange)
             self._recent_writes.append(exchange)
-        if intents.is_destructive(step.operation):  # The service may then give the same IDs to new records.
-            for creation in list(self._latest_creations.values()):
-                if creation.run_name == exchange.run_name:
-                    del self._latest_creations[creation.step]
         return exchange
 
     def end(self, exchange: Exchange) -> None:
@@ -154,12 +150,11 @@ class Ledger:
 
     def _inspect(self, creation: Exchange) -> None:
         step = creation.step
-        earlier = self._latest_creations.get(step)
-        if earlier is not None and (earlier.run_name == creation.run_name or _is_during(earlier, creation.sent_at)):
-            earlier = None
+        # Only the first two runs are compared. Later ones overlap, and may get the ID of a deleted record.
+        earlier = None if step.samples else self._first_creations.get(step)
         change = self._detector.inspect(creation, earlier)
         if creation.is_accepted:
-            self._latest_creations[step] = creation
+            self._first_creations.setdefault(step, creation)
         if change is None:
             return
         if step.is_given:  # The user has asked for this very request.

@@ -3,7 +3,7 @@
 Each of these is evidence:
 
 - The request has updated or deleted more rows of a table than the service has inserted since the scan began.
-- Two runs have updated the same row, so it is not the own record of both.
+- The first two runs have updated the same columns of the same row, so it is not the own record of both.
 - The request has updated a row of its record's table in the place of an INSERT.
 - Its response has the ID of an existing record, but with new values.
 
@@ -76,7 +76,7 @@ class OverwriteDetector:
         """Return the change that a creation has made to an existing record, if any, and note whether it returns one.
 
         Args:
-            earlier: The same step in another run, whose record has not been deleted.
+            earlier: The same step in the run before, if that has ended and its record has not been deleted.
         """
         name = creation.step.operation.name
         has_overwritten_record = self._inspect_response(creation, earlier)
@@ -126,8 +126,7 @@ class OverwriteDetector:
         is_counted = not self._has_missed_calls and change.table not in self._uncounted_tables
         if is_counted and row_count is not None and row_count > self._inserted_rows[change.table]:
             return True
-        earlier_rows = {each.change.row_digest for each in earlier.rows.overwrites} if earlier else set()
-        if change.row_digest and change.row_digest in earlier_rows:
+        if change.row_digest and _same_writes(change, earlier):
             return True
         if not (is_own_table and creation.is_accepted) or step.own_records:
             return False
@@ -136,14 +135,20 @@ class OverwriteDetector:
         return creation.has_inserted is False
 
 
+def _same_writes(change: Change, earlier: Exchange | None) -> list[Change]:
+    """Return the changes of an earlier request that set the same columns of the same row."""
+    changes = [] if earlier is None else [overwrite.change for overwrite in earlier.rows.overwrites]
+    target = (change.row_digest, change.updated_columns)
+    return [each for each in changes if (each.row_digest, each.updated_columns) == target]
+
+
 def _may_only_touch_user(change: Change, earlier: Exchange | None) -> bool:
     """Return whether a write to a user may have changed nothing but times, judging by the same step in another run."""
     if change.operation is not WriteOperation.UPDATE or not shared_ending(("user",), words_of(change.table)):
         return False
     if any(assignment.kind in (ValueKind.INCREMENT, ValueKind.DECREMENT) for assignment in change.assignments):
         return False
-    earlier_changes = [] if earlier is None else [overwrite.change for overwrite in earlier.rows.overwrites]
-    earlier_contents = [_content_of(each) for each in earlier_changes if each.row_digest == change.row_digest]
+    earlier_contents = list(map(_content_of, _same_writes(change, earlier)))
     return not earlier_contents or _content_of(change) in earlier_contents
 
 

@@ -52,3 +52,9 @@ def test_only_a_new_row_in_the_table_of_the_record_counts(calls: list[Call], has
 def test_a_row_may_be_that_of_a_simultaneous_run(row_count: int, has_inserted: bool | None) -> None:
     calls = [write("photos")] * row_count
     assert RowChanges.of(calls, other_runs=1).has_inserted(("photos",)) is has_inserted
+
+
+@pytest.mark.parametrize(("other_runs", "overwrite_count"), [(0, 1), (1, 0)])
+def test_an_update_is_not_charged_to_one_of_two_simultaneous_runs(other_runs: int, overwrite_count: int) -> None:
+    rows = RowChanges.of([write("albums", WriteOperation.UPDATE), write("photos")], other_runs=other_runs)
+    assert len(rows.overwrites) == overwrite_count
