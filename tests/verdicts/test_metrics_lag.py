@@ -18,7 +18,7 @@ from raftchaos.experiments.reasons.steady_state import ErrorsOutsideFaults, Faul
 from tests.support.reasons import reasons_of_type
 from tests.verdicts.oracle import FAILED, INCONCLUSIVE, PASSED
 from tests.verdicts.play import simulate
-from tests.verdicts.services import DOWN, Service
+from tests.verdicts.services import CRASHED, DOWN, Service
 from tests.verdicts.situations import MONITORING, Probe, Situation, Step
 from tests.verdicts.truth import Truth
 
@@ -59,6 +59,13 @@ def test_a_recovery_is_judged_by_the_start_of_the_window(after_lasts: float, ver
     truth = simulate(Situation(service, probes=(probe,), recover_within=60))
     assert truth.verdict == verdict, truth.reason
     assert has_reason(truth, NotRecovered, RecoveredLate) == (verdict == FAILED)
+
+
+def test_a_crash_under_the_faults_of_another_experiment_is_no_failure_to_recover() -> None:
+    service = Service(under=CRASHED, after=CRASHED)
+    probe = replace(MINUTE, errors=0.3, window=120)
+    truth = simulate(Situation(service, probes=(probe,), steps=(Step(seconds=90),), other=6), seed=20011089)
+    assert truth.verdict == INCONCLUSIVE, truth.reason
 
 
 def test_metrics_that_are_too_coarse_do_not_pass_until_the_advice_is_followed() -> None:

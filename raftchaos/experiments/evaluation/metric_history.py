@@ -362,11 +362,13 @@ class MetricHistory:
         observation: Observation = OutageTooLong(errors, excursion.last_ms - excursion.first_ms)
         if self.timing.window_ms:
             observation = WindowOutOfRange(errors, self.timing.window_ms)
+        # The cause can lie anywhere in the window of the first bad value, even before the faults had ended.
+        cause_since_ms = max(0, (excursion.last_good_ms or 0) - self.timing.window_ms)
         return SloStatus(
             False,
             observation,
             last_unhealthy_ms=excursion.last_begin_ms,
-            breach_interval=(max(since_ms, excursion.last_good_ms or 0), excursion.last_ms),
+            breach_interval=(cause_since_ms, excursion.last_ms),
             lag_ms=self._health_lag_ms,
         )
 
