@@ -309,12 +309,32 @@ def _first_weak_fault(step: ResolvedStep, runs: list[Run]) -> FaultFellShort | F
                     sources=_miss_sources(run, deficit),
                     pods=pods,
                 )
-        if effect_count(runs, fault_index) <= 0:
+        if effect_count(runs, fault_index) <= 0 and not _had_no_connection_to_end(step, runs, fault_index):
             run_reason = next((run.reason for run in runs if run.status in _SELF_ENDED_STATUSES and run.reason), "")
             return FaultAffectedNothing(
                 fault.type, step.name, "" if run_reason == run_reasons.STAGE_BROKE_SERVICE else run_reason
             )
     return None
+
+
+def _had_no_connection_to_end(step: ResolvedStep, runs: list[Run], fault_index: int) -> bool:
+    """Return whether a fault that ends connections found none, because the step refused all that clients attempted.
+
+    The two faults together imitate a server that is gone. A client that connects for each request experiences that
+    outage in full, although it meets only one of them.
+    """
+    fault = step.faults[fault_index]
+    ends_sessions = fault.type == "postgresql_error" and fault.parameters.get("error") == "admin_shutdown"
+    if fault.type != "reset_peer" and not ends_sessions:
+        return False
+    # A fault that saw a connection and left it alone reports that in a counter.
+    if any(any(run.effects[fault_index].values()) for run in runs if fault_index < len(run.effects)):
+        return False
+    for other_index, other in enumerate(step.faults):
+        refuses_same_clients = other.type == "connection_refused" and other.common.proxies == fault.common.proxies
+        if refuses_same_clients and effect_count(runs, other_index) > 0:
+            return True
+    return False
 
 
 def _miss_sources(run: Run, deficit: AmountNotReached | TargetPartlyMissed) -> str:

@@ -1,0 +1,54 @@
+"""Tests of the one case in which a fault without an effect leaves no gap in the evidence."""
+
+from __future__ import annotations
+
+import pytest
+
+from raftchaos.common.runs import RunId, RunStatus
+from raftchaos.experiments.evaluation.verdict import missing_evidence
+from raftchaos.experiments.reasons.execution import FaultAffectedNothing
+from raftchaos.experiments.state.progress import Progress
+from raftchaos.experiments.state.runs import Run
+from raftchaos.experiments.state.tasks import Task
+from raftchaos.faults.spec.resolved import ResolvedFault
+from tests.support.core.state_machine_driver import orchestration, step
+
+RESET = ResolvedFault("reset_peer", {"proxy": ["web"]})
+REFUSAL = ResolvedFault("connection_refused", {"proxy": ["web"]})
+NO_TRAFFIC = {"affected": 0}
+ONE_CONNECTION = {"affected": 1, "connections": 1}
+
+
+def evidence_gap(fault: ResolvedFault, effect: dict[str, int], refusal_effect: dict[str, int]) -> object:
+    """Return what is missing after a step with this fault and `REFUSAL`."""
+    task = Task("t", orchestration("parallel", step("gone", faults=(fault, REFUSAL))), ("a",), 1, 1, 1)
+    run = Run(RunId("t", 1, 0, "a", 1), RunStatus.SUCCEEDED, "a", effects=(effect, refusal_effect))
+    return missing_evidence(Progress(task, [run]))
+
+
+@pytest.mark.parametrize(
+    "fault", [RESET, ResolvedFault("postgresql_error", {"proxy": ["web"], "error": "admin_shutdown"})]
+)
+def test_no_connection_has_to_end_if_all_were_refused(fault: ResolvedFault) -> None:
+    assert evidence_gap(fault, NO_TRAFFIC, ONE_CONNECTION) is None
+
+
+@pytest.mark.parametrize(
+    ("fault", "effect", "refusal_effect"),
+    [
+        pytest.param(RESET, NO_TRAFFIC, NO_TRAFFIC, id="nobody connected"),
+        pytest.param(RESET, {"affected": 0, "unmatched": 1}, ONE_CONNECTION, id="a connection was left alone"),
+        pytest.param(ResolvedFault("reset_peer", {"proxy": ["db"]}), NO_TRAFFIC, ONE_CONNECTION, id="another proxy"),
+        pytest.param(ResolvedFault("latency", {"proxy": ["web"]}), NO_TRAFFIC, ONE_CONNECTION, id="another fault"),
+        pytest.param(
+            ResolvedFault("postgresql_error", {"proxy": ["web"], "error": "deadlock_detected"}),
+            NO_TRAFFIC,
+            ONE_CONNECTION,
+            id="another error",
+        ),
+    ],
+)
+def test_a_refusal_excuses_nothing_else(
+    fault: ResolvedFault, effect: dict[str, int], refusal_effect: dict[str, int]
+) -> None:
+    assert evidence_gap(fault, effect, refusal_effect) == FaultAffectedNothing(fault.type, "gone")
