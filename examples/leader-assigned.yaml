@@ -7,13 +7,22 @@ spec:
   description: Does the service notice that one of its nodes is slow, whichever it is?
   coordinationMode: leaderAssigned
   # targetNodes: {selector: {zone: eu-1}}   # only nodes with this label
+  variables:
+    url: "http://shop.example/"   # your service: --set url=URL
+  load:
+    - {name: users, url: "{{ url }}", requestsPerSecond: 10}
+  steadyState:
+    - name: users are served
+      type: traffic
+      parameters: {load: users}
+      expect: {maxErrorRate: 0.01, latency: {maxLatencyMs: 1500}}
   steps:
     - name: slow node
       scenario: slow-backend      # the ChaosScenario below
       durationSeconds: 30
       retries: 2                  # new attempts on other nodes
       parameters:
-        latencyMs: 500            # replaces the 300 of the scenario
+        latencyMs: 2000           # replaces the 300 of the scenario
     - name: failing node
       scenario: flaky-service     # a built-in scenario
       durationSeconds: 30

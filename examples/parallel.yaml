@@ -8,10 +8,15 @@ spec:
   coordinationMode: parallel
   targetNodes:
     percent: 50                   # of the active nodes, rounded up; or names, selector, count
+  variables:
+    url: "http://shop.example/"   # your service: --set url=URL
+  load:
+    - {name: users, url: "{{ url }}", requestsPerSecond: 10}
   steadyState:                    # what must be true of the service; if it breaks, all faults are reverted at once
-    - name: most payments work
-      type: traffic               # watches the real traffic through the proxies of all nodes
-      expect: {maxErrorRate: 0.3}
+    - name: users are served
+      type: traffic
+      parameters: {load: users}   # if omitted, all traffic through the proxies, including the injected errors
+      expect: {maxErrorRate: 0.01}
   steps:
     - name: slow payments
       scenario: latency           # a fault type: `raftchaos fault types` lists them

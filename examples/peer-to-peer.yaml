@@ -9,6 +9,15 @@ spec:
   targetNodes:
     count: 2                      # how many nodes run each step; default 1
     onNoTargets: skip             # no active node: end the task instead of failing it
+  variables:
+    url: "http://shop.example/"   # your service: --set url=URL
+  load:
+    - {name: users, url: "{{ url }}", requestsPerSecond: 10}
+  steadyState:
+    - name: users are served
+      type: traffic
+      parameters: {load: users}
+      expect: {maxErrorRate: 0.01}
   steps:
     - name: slow answers
       scenario: latency

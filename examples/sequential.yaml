@@ -6,6 +6,15 @@ metadata:
 spec:
   description: Does every client cope with a reset connection, node by node?
   coordinationMode: sequential
+  variables:
+    url: "http://shop.example/"   # your service: --set url=URL
+  load:
+    - {name: users, url: "{{ url }}", requestsPerSecond: 10}
+  steadyState:
+    - name: users are served
+      type: traffic
+      parameters: {load: users}
+      expect: {maxErrorRate: 0.01}
   steps:
     - name: resets
       scenario: reset_peer

@@ -17,5 +17,5 @@ spec:
       parameters: {proxy: "{{ proxy }}", error: leader_not_available, match: {topic: "{{ topic }}"}}
     - name: the old leader refuses
       scenario: kafka_error
-      durationSeconds: 2
+      durationSeconds: 10           # usually shorter, but the probe tolerates one outage of up to 5 s
       parameters: {proxy: "{{ proxy }}", error: not_leader_or_follower, match: {topic: "{{ topic }}"}}

@@ -1,5 +1,4 @@
 # A master of Redis Cluster dies. Until the others agree on that, only its slots fail; then all do, until a replica takes over.
-# The times are those of Redis 7 with a node timeout of 3 s; with the default of 15 s the first step lasts that much longer.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata: {name: redis-cluster-failover}
@@ -13,10 +12,10 @@ spec:
     - {name: the service answers, type: http, parameters: {url: "{{ url }}"}, timeoutSeconds: baseline}
   steps:
     - name: one master is gone
-      durationSeconds: 4
+      durationSeconds: 15           # the default of cluster-node-timeout
       faults: [{type: reset_peer}, {type: connection_refused}]
       parameters: {proxy: "{{ master }}"}
     - name: the cluster is down
       scenario: redis_error
-      durationSeconds: 2
+      durationSeconds: 10           # often only 2 s, but the probe tolerates one outage of up to 5 s
       parameters: {proxy: "{{ proxy }}", error: clusterdown}

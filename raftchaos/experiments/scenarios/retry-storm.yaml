@@ -1,4 +1,4 @@
-# Half of the responses are errors. Clients that keep retrying make it worse. Name the proxy, here payments.
+# A dependency answers every request with an error. Clients that keep retrying make it worse. Name the proxy, here payments.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata: {name: retry-storm}
@@ -6,13 +6,20 @@ spec:
   variables:                        # --set NAME=VALUE
     url: "http://shop.example/"           # your service
     proxy: payments                       # to the service that fails
+    attempts: 3                           # that each call may take, including the first
   description: Do clients react to errors with a storm of retries?
+  load:                             # at a constant rate, so that any further request is a retry
+    - {name: users, url: "{{ url }}", requestsPerSecond: 5, timeoutSeconds: 30}
   steadyState:
-    - {name: the service answers, type: http, parameters: {url: "{{ url }}"}, timeoutSeconds: baseline}
+    - name: the service answers
+      type: traffic
+      parameters: {load: users}
+      expect: {maxErrorRate: 0.05}
+      during: [before, after]       # meanwhile it may report errors
   steps:
-    - name: half of the requests fail
+    - name: all requests fail
       scenario: http_error
       durationSeconds: 60
-      parameters: {proxy: "{{ proxy }}", statusCode: 503, probability: 0.5}
+      parameters: {proxy: "{{ proxy }}", statusCode: 503}
   assertions:
-    - {proxy: "{{ proxy }}", maxRetryAmplification: 2}
+    - {proxy: "{{ proxy }}", maxRetryAmplification: "{{ attempts + 0.5 }}"}

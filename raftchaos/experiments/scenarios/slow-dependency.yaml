@@ -1,11 +1,11 @@
-# A dependency responds more and more slowly, until your service fails.
+# A dependency responds more and more slowly. A service passes if it stops waiting in time, and answers without it.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata: {name: slow-dependency}
 spec:
   variables:                        # --set NAME=VALUE
     url: "http://shop.example/"           # your service
-  description: How slow may a dependency become before the service fails?
+  description: Does the service answer in time, however slow a dependency becomes?
   steadyState:
     - name: the service answers in time
       type: http
@@ -14,6 +14,7 @@ spec:
   steps:
     - name: slower and slower
       scenario: latency
-      durationSeconds: 30           # of each strength at most
-      bisect: {parameter: latencyMs, from: 100, to: 5000}
+      durationSeconds: 30           # of each strength
+      # To measure the limit, write `bisect` for `ramp`. The experiment then fails only if the first strength is too much.
+      ramp: {parameter: latencyMs, from: 100, to: 5000}
       # parameters: {proxy: payments}

@@ -5,11 +5,12 @@ from __future__ import annotations
 from typing import Final
 
 _MINIMAL: Final = """\
-# The shortest experiment: 100 ms of latency for 60 seconds, on all proxies of all active nodes.
+# The shortest experiment with a verdict: 100 ms of latency for 60 seconds, on all proxies of all active nodes.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata: {name: minimal}
 spec:
+  steadyState: [{name: the service answers, type: http, parameters: {url: "http://127.0.0.1:8080/"}}]
   steps: [{name: test, scenario: latency}]
 """
 
@@ -24,10 +25,15 @@ spec:
   coordinationMode: parallel
   targetNodes:
     percent: 50                   # of the active nodes, rounded up; or names, selector, count
+  variables:
+    url: "http://shop.example/"   # your service: --set url=URL
+  load:
+    - {name: users, url: "{{ url }}", requestsPerSecond: 10}
   steadyState:                    # what must be true of the service; if it breaks, all faults are reverted at once
-    - name: most payments work
-      type: traffic               # watches the real traffic through the proxies of all nodes
-      expect: {maxErrorRate: 0.3}
+    - name: users are served
+      type: traffic
+      parameters: {load: users}   # if omitted, all traffic through the proxies, including the injected errors
+      expect: {maxErrorRate: 0.01}
   steps:
     - name: slow payments
       scenario: latency           # a fault type: `raftchaos fault types` lists them
@@ -58,6 +64,15 @@ metadata:
 spec:
   description: Does every client cope with a reset connection, node by node?
   coordinationMode: sequential
+  variables:
+    url: "http://shop.example/"   # your service: --set url=URL
+  load:
+    - {name: users, url: "{{ url }}", requestsPerSecond: 10}
+  steadyState:
+    - name: users are served
+      type: traffic
+      parameters: {load: users}
+      expect: {maxErrorRate: 0.01}
   steps:
     - name: resets
       scenario: reset_peer
@@ -84,13 +99,22 @@ spec:
   description: Does the service notice that one of its nodes is slow, whichever it is?
   coordinationMode: leaderAssigned
   # targetNodes: {selector: {zone: eu-1}}   # only nodes with this label
+  variables:
+    url: "http://shop.example/"   # your service: --set url=URL
+  load:
+    - {name: users, url: "{{ url }}", requestsPerSecond: 10}
+  steadyState:
+    - name: users are served
+      type: traffic
+      parameters: {load: users}
+      expect: {maxErrorRate: 0.01, latency: {maxLatencyMs: 1500}}
   steps:
     - name: slow node
       scenario: slow-backend      # the ChaosScenario below
       durationSeconds: 30
       retries: 2                  # new attempts on other nodes
       parameters:
-        latencyMs: 500            # replaces the 300 of the scenario
+        latencyMs: 2000           # replaces the 300 of the scenario
     - name: failing node
       scenario: flaky-service     # a built-in scenario
       durationSeconds: 30
@@ -121,6 +145,15 @@ spec:
   targetNodes:
     count: 2                      # how many nodes run each step; default 1
     onNoTargets: skip             # no active node: end the task instead of failing it
+  variables:
+    url: "http://shop.example/"   # your service: --set url=URL
+  load:
+    - {name: users, url: "{{ url }}", requestsPerSecond: 10}
+  steadyState:
+    - name: users are served
+      type: traffic
+      parameters: {load: users}
+      expect: {maxErrorRate: 0.01}
   steps:
     - name: slow answers
       scenario: latency

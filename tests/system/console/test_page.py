@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from raftchaos.common.subprocesses.ports import free_port
+from raftchaos.experiments import scenarios
 from tests.support.console import ConsoleLinkFactory
 from tests.support.processes.browser_driver import Browser
 from tests.support.processes.cluster_driver import Cluster, Shop, orchestration, outage, wait_until
@@ -104,7 +105,10 @@ async def test_a_search_is_one_row_however_many_strengths_it_has(
 ) -> None:
     await browser.open(link(shared_shop.cluster))
     await browser.click("New experiment")
-    await browser.click("slow-dependency")
+    await browser.until("document.querySelector('.editor')?.shadowRoot?.querySelector('.cm-content')")
+    await browser.value("document.querySelector('.editor').shadowRoot.querySelector('.cm-content').focus()")
+    await browser.press("a", control=True)
+    await browser.write(scenarios.read_yaml("slow-dependency").replace(" ramp: ", " bisect: "))
     await browser.sees("a bisection: 30")
     assert await browser.value("document.querySelectorAll('.plan > li').length") == 1
 
