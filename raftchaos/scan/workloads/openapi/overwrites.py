@@ -40,6 +40,8 @@ class OverwriteDetector:
         self._overrides = overrides
         self._classifier = Classifier(overrides)
         self._inserted_rows: Counter[str] = Counter()
+        self._first_inserts: dict[str, int] = {}
+        """The ID of the first call that has inserted into each table."""
         self._uncounted_tables: set[str] = set()
         """The tables that may have got any number of new rows."""
         self._has_missed_calls = False
@@ -54,9 +56,10 @@ class OverwriteDetector:
         for call in calls:
             if not call.changes:
                 self._uncounted_tables.update(call.tables_written)
-            for change, row_count in changes_of(call):
+            for change, row_count, call_id in changes_of(call):
                 if change.operation is WriteOperation.INSERT and row_count is not None:
                     self._inserted_rows[change.table] += row_count
+                    self._first_inserts.setdefault(change.table, call_id)
                 elif change.operation in (WriteOperation.INSERT, WriteOperation.UPSERT):
                     self._uncounted_tables.add(change.table)
 
@@ -118,13 +121,15 @@ class OverwriteDetector:
         return self._catalog.has_collection(words_of(change.table))
 
     def _meets_existing_row(self, overwrite: RowChange, creation: Exchange, earlier: Exchange | None) -> bool:
-        change, row_count = overwrite
+        change, row_count, call_id = overwrite
         step = creation.step
         is_own_table = change.table in creation.rows.tables_of(record_noun(step.operation))
         if not is_own_table and _may_only_touch_user(change, earlier):
             return False
         is_counted = not self._has_missed_calls and change.table not in self._uncounted_tables
-        if is_counted and row_count is not None and row_count > self._inserted_rows[change.table]:
+        is_before_inserts = call_id < self._first_inserts.get(change.table, call_id)
+        new_row_count = 0 if is_before_inserts else self._inserted_rows[change.table]
+        if is_counted and row_count is not None and row_count > new_row_count:
             return True
         if change.row_digest and _same_writes(change, earlier):
             return True

@@ -18,6 +18,7 @@ class RowChange(NamedTuple):
     change: Change
     row_count: int | None
     """The number of rows that it has changed, or None if the reply does not show that."""
+    call_id: int
 
 
 def changes_of(call: Call) -> Iterator[RowChange]:
@@ -25,7 +26,7 @@ def changes_of(call: Call) -> Iterator[RowChange]:
     for change in call.changes:
         row_count = change.rows_changed if call.further_changes else call.rows_changed
         if row_count != 0 and call.outcome is not CallOutcome.ERROR:
-            yield RowChange(change, row_count)
+            yield RowChange(change, row_count, call.id)
 
 
 @dataclass
@@ -76,9 +77,9 @@ class RowChanges:
             if not write.changes:
                 self.undecided_tables.update(write.tables_written)
                 self.has_unreadable_write |= not write.tables_written
-            for change, row_count in changes_of(write):
+            for change, row_count, call_id in changes_of(write):
                 if change.operation is not WriteOperation.INSERT:
-                    self.overwrites.append(RowChange(change, row_count))
+                    self.overwrites.append(RowChange(change, row_count, call_id))
                 if change.operation is WriteOperation.INSERT and row_count and is_certain:
                     self.inserted[change.table] += row_count
                 elif change.operation in (WriteOperation.INSERT, WriteOperation.UPSERT):
