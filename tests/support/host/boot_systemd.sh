@@ -4,6 +4,7 @@
 set -euo pipefail
 folder=$1
 memory_cgroup=$2
+cd "$folder"
 
 # Changes to the system's folders stay in memory.
 mount -t tmpfs -o mode=755 run /run
@@ -11,6 +12,8 @@ for path in /etc /home /opt /usr/local /var/lib; do
   mkdir -p "/run/overlays$path"/{upper,work}
   mount -t overlay -o "lowerdir=$path,upperdir=/run/overlays$path/upper,workdir=/run/overlays$path/work" overlay "$path"
 done
+# The mounts above may have hidden the folder, but it is still the working directory.
+mount --mkdir --no-canonicalize --bind . "$folder"
 mount -o loop "$folder/volume" /srv
 mount --bind "$folder/units" /etc/systemd/system
 touch /run/resolv.conf

@@ -35,7 +35,7 @@ _VOLUME_BYTES: Final = 400 * 1024**2
 _MEMORY_BYTES: Final = 2 * 1024**3
 _CPU_PRIORITY_FACTOR: Final = 100
 """The host's CPU weight relative to the default, so that other tests leave it nearly all of its processor."""
-_NAMESPACES: Final = ("--cgroup", "--ipc", "--mount", "--net", "--pid", "--uts")
+_NAMESPACES: Final = ("--ipc", "--mount", "--net", "--pid", "--uts")
 _ENVIRONMENT: Final = {"HOME": "/run", "PATH": "/usr/local/bin:/usr/sbin:/usr/bin", "LANG": "C.UTF-8"}
 _TARGETS: Final = ("basic", "sysinit", "shutdown", "network-online")
 
@@ -67,7 +67,7 @@ def systemd_host(folder: Path) -> Iterator[SystemdHost]:
     require_programs("mkfs.ext4", "ip", "nft", "curl", "setpriv", "stress-ng")
     _prepare_files(folder)
     with _limited_cgroups() as cgroup_by_controller, _boot(folder, cgroup_by_controller) as systemd_pid:
-        enter = ["nsenter", *_NAMESPACES, f"--target={systemd_pid}", "bash"]
+        enter = ["nsenter", "--cgroup", *_NAMESPACES, f"--target={systemd_pid}", "bash"]
         with subprocess.Popen(enter, env=_ENVIRONMENT, stdin=subprocess.PIPE, bufsize=0) as shell:
             try:
                 host = SystemdHost(shell, folder)
@@ -132,11 +132,13 @@ def _remove_cgroup_tree(top: Path) -> None:
 def _boot(folder: Path, cgroup_by_controller: dict[str, Path]) -> Iterator[int]:
     """Start systemd in new namespaces, and return its PID on this machine once it accepts commands."""
     processor = max(os.sched_getaffinity(0))
-    unshare = ["taskset", "--cpu-list", str(processor), "unshare", *_NAMESPACES, "--mount-proc", "--kill-child"]
+    unshare = ["unshare", *_NAMESPACES, "--mount-proc", "--kill-child"]
     script = Path(__file__).with_name("boot_systemd.sh")
-    boot = shlex.join([*unshare, "bash", str(script), str(folder), str(cgroup_by_controller["memory"])])
+    boot = shlex.join(["unshare", "--cgroup", "bash", str(script), str(folder), str(cgroup_by_controller["memory"])])
+    # Only PID 1 joins the cgroups, because systemd cannot enable controllers beside a process that it does not see.
     join_cgroups = [f"echo $$ > {cgroup}/cgroup.procs" for cgroup in cgroup_by_controller.values()]
-    command = ["sh", "-c", " && ".join([*join_cgroups, f"exec setpriv --pdeathsig KILL {boot}"])]
+    first_process = ["sh", "-c", " && ".join([*join_cgroups, f"exec {boot}"])]
+    command = ["setpriv", "--pdeathsig", "KILL", "taskset", "--cpu-list", str(processor), *unshare, *first_process]
     with subprocess.Popen(command, env=_ENVIRONMENT, stdin=subprocess.DEVNULL) as process:
 
         def ready_systemd_pid() -> int | None:
