@@ -11,11 +11,10 @@ from raftchaos.cli.views.output import as_yaml
 from raftchaos.common.errors import UsageError
 from raftchaos.common.system.files import read_text
 from raftchaos.experiments.results.scan_report import AcceptedFinding
-from raftchaos.scan.results.scan_result import ScanResult
-from raftchaos.scan.wording.accepted import accepted_document, parse_accepted, with_findings
+from raftchaos.scan.wording.accepted import accepted_document, parse_accepted
 
 _ACCEPTED_HEADER: Final = """\
-# The findings of `raftchaos scan` that are known, and do not fail the scan.
+# The findings, suspicions and gaps of `raftchaos scan` that are known, and do not prevent a pass.
 # Say why in each `reason`. `--update-accepted` keeps reasons, but not comments.
 """
 _USUAL_PROJECT_FILES: Final = (
@@ -54,9 +53,9 @@ def read_accepted(file: Path) -> tuple[AcceptedFinding, ...]:
     return parse_accepted(read_text(file), str(file))
 
 
-def write_accepted(file: Path, result: ScanResult, previous: Sequence[AcceptedFinding]) -> None:
-    """Write a file that accepts the scan's findings in addition to the previous entries, or raise `UsageError`."""
-    document = accepted_document(with_findings(previous, result.findings))
+def write_accepted(file: Path, entries: Sequence[AcceptedFinding]) -> None:
+    """Write an accepted-findings file with these entries, or raise `UsageError`."""
+    document = accepted_document(entries)
     _write(file, _ACCEPTED_HEADER + as_yaml([document]))
 
 

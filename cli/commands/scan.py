@@ -348,9 +348,11 @@ class _ScanCommand(CommandWithConfig):
     "--accepted",
     type=click.Path(dir_okay=False, path_type=Path),
     metavar="FILE",
-    help="Known findings, which do not fail the scan.",
+    help="Known findings, suspicions and gaps, which do not prevent a pass.",
 )
-@click.option("--update-accepted", is_flag=True, help="Show the new findings, and add them to --accepted.")
+@click.option(
+    "--update-accepted", is_flag=True, help="Add the new findings, suspicions and lasting gaps to --accepted."
+)
 @click.option(
     "--fail-on",
     type=click.Choice(["low", "medium", "high"]),
@@ -451,21 +453,24 @@ def command(**values: Any) -> int:
         _show_dry_run(scan, options.output)
         return 0
     if plan.accepts_all and options.accepted is not None:
-        _update_accepted(options.accepted, scan, result, accepted)
+        _update_accepted(options.accepted, result, plan)
     return EXIT_CODES[show_result(scan, result).verdict]
 
 
-def _update_accepted(file: Path, scan: Scan, result: ScanResult, previous: Sequence[AcceptedFinding]) -> None:
+def _update_accepted(file: Path, result: ScanResult, plan: ScanPlan) -> None:
     from raftchaos.cli.scan_files import write_accepted
-    from raftchaos.experiments.report.text import count_of
     from raftchaos.scan.model.cases import Gap
+    from raftchaos.scan.results.verdict import Policy
+    from raftchaos.scan.wording.accepted import updated_entries
 
     if result.stopped_by is Gap.CANCELLED:
         print_note(sanitize(f"{file} is unchanged, because the scan was cancelled."))
         return
-    write_accepted(file, result, previous)
-    if count := sum(finding.is_newly_accepted for finding in scan.report().findings):
-        print_note(sanitize(f"Added {count_of(count, 'finding')} to {file}. Note there why you accept each."))
+    entries = updated_entries(result, Policy(plan.accepted, plan.fail_on, plan.min_coverage))
+    write_accepted(file, entries)
+    if count := len(entries) - len({entry.fingerprint for entry in plan.accepted}):
+        added = "1 entry" if count == 1 else f"{count} entries"
+        print_note(sanitize(f"Added {added} to {file}. Note there why you accept each."))
 
 
 def plan_from_arguments(arguments: Sequence[str], password: str | None = None) -> ScanPlan:

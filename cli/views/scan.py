@@ -17,7 +17,7 @@ from raftchaos.cli.views.output import (
 )
 from raftchaos.cli.views.scan_findings import FindingsView
 from raftchaos.cli.views.scan_text import COLUMN_GAP, first_destinations, one_line, text_width, wrap
-from raftchaos.experiments.report.scan.findings import acceptance_notes, new_findings
+from raftchaos.experiments.report.scan.findings import acceptance_notes, new_findings, suspicion_notes
 from raftchaos.experiments.report.text import count_of
 from raftchaos.experiments.results.scan_report import Criticality, MatrixRow
 from raftchaos.experiments.state.statuses import Verdict
@@ -58,6 +58,7 @@ def scan_parts(report: ScanReport, findings: FindingsView | None = None) -> list
     if report.trials is not None:
         lines += _trial_lines(report.trials)
     lines += _list_lines("Accepted findings", acceptance_notes(report))
+    lines += _list_lines("Suspicious", suspicion_notes(report))
     lines += _list_lines("Not tested", report.not_tested) if verbose else _brief_gap_lines(report)
     untouched = report.untouched_destinations
     lines += _list_lines("Called without faults", untouched if verbose else first_destinations(untouched))
@@ -74,7 +75,7 @@ def _brief_gap_lines(report: ScanReport) -> list[str]:
     limits: tuple[str, ...] = ()
     if isinstance(report, ReportWithResult):
         gaps = describe_gaps(report.result, is_brief=True)
-        limits = tuple(describe_limits(report.result, is_brief=True))
+        limits = tuple(describe_limits(report.result))
     if report.verdict is Verdict.INCONCLUSIVE:  # The gaps are then the result, and the summary refers to them.
         return _list_lines("Not tested", (*gaps, *limits))
     listed_gaps = []

@@ -3,18 +3,20 @@
     target --calls--> proxies --> dependencies
       ^                  ^
       | work             | faults
-    workload ------> procedures --> history --> checks --> coverage --> report
+    workload ------> procedures --> history --> checks --> log --> verdict --> report
 
-| concept   | what it is                                                             | where             |
-|-----------|------------------------------------------------------------------------|-------------------|
-| target    | The program under test, which the scan starts, watches and stops.      | `targets`         |
-| workload  | Its work: HTTP requests, flows, a batch job, or queued jobs.           | `workloads`       |
-| trial     | Some of that work under chosen faults.                                 | `model.trials`    |
-| procedure | A way to carry out a trial, such as holding a call.                    | `procedures`      |
-| history   | What happened in one trial.                                            | `history`         |
-| check     | A kind of weakness. It plans trials, judges histories, and words both. | `checks`          |
-| case      | One check at one call of one request. Each ends with a status.         | `engine.coverage` |
-| place     | A commit point, a dependency or a call. Coverage counts these.         | `results.places`  |
+| concept   | what it is                                                             | where              |
+|-----------|------------------------------------------------------------------------|--------------------|
+| target    | The program under test, which the scan starts, watches and stops.      | `targets`          |
+| workload  | Its work: HTTP requests, flows, a batch job, or queued jobs.           | `workloads`        |
+| trial     | Some of that work under chosen faults.                                 | `model.trials`     |
+| procedure | A way to carry out a trial, such as holding a call.                    | `procedures`       |
+| history   | What happened in one trial.                                            | `history`          |
+| check     | A kind of weakness. It plans trials, judges histories, and words both. | `checks`           |
+| log       | What each check has made of each run. It only grows.                   | `engine.trial_log` |
+| case      | One check at one call of one request. Each ends with a status.         | `engine.coverage`  |
+| place     | A commit point, a dependency or a call. Coverage counts these.         | `results.places`   |
+| verdict   | It follows from the findings, and from what is suspicious or untested. | `results.verdict`  |
 
 Each folder imports only from those further down in this list, which `setup.cfg` enforces:
 
@@ -51,7 +53,7 @@ if TYPE_CHECKING:
     from raftchaos.scan.history.requests import History
     from raftchaos.scan.inputs.declared_requests import parse_url_options
     from raftchaos.scan.inputs.plan import ScanPlan
-    from raftchaos.scan.model.cases import NotApplicable, NotTested
+    from raftchaos.scan.model.cases import GapKind, NotApplicable, NotTested
     from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
     from raftchaos.scan.planning import faults
     from raftchaos.scan.planning.knowledge import Knowledge
@@ -65,6 +67,7 @@ __all__ = [
     "DistinctCall",
     "Evidence",
     "Finding",
+    "GapKind",
     "History",
     "JobCheck",
     "Judgment",
@@ -88,6 +91,7 @@ _LAZY_IMPORTS = {
     "DistinctCall": "raftchaos.scan.model.profiles",
     "Evidence": "raftchaos.scan.checks.framework.check",
     "Finding": "raftchaos.scan.results.scan_result",
+    "GapKind": "raftchaos.scan.model.cases",
     "History": "raftchaos.scan.history.requests",
     "JobCheck": "raftchaos.scan.checks.framework.check",
     "Judgment": "raftchaos.scan.checks.framework.check",

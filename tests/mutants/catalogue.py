@@ -1202,6 +1202,13 @@ MUTANTS = (
         "True",
     ),
     Mutant(
+        "a scan's weakness that does not recur is cleared only by evidence",
+        "scan.workloads.judging:shows_delay",
+        "",
+        "unit/scan/engine/test_engine_verdicts.py::test_a_weakness_that_does_not_recur_is_flaky",
+        "return True",
+    ),
+    Mutant(
         "only the JVM's user can supply its stacks",
         "scan.source_lines.jvm_stacks:_check_listener",
         "",

@@ -32,6 +32,7 @@ from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.procedures.request import IdenticalCopies, ResponseListener
 from raftchaos.scan.proxies.session import ScanSession
 from raftchaos.scan.results.scan_result import ScanResult
+from raftchaos.scan.results.verdict import Policy, decide
 from raftchaos.scan.targets.base import Target
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
 
@@ -197,3 +198,8 @@ class CachingService:
     async def handle(self) -> int:
         self._is_cached = self._is_cached or await self._dependencies.call("b", timeout=None)
         return 200 if self._is_cached and await self._dependencies.call("a") else 503
+
+
+def obstacles(result: ScanResult) -> set[str]:
+    """Return the codes of the reasons that prevent a pass, however small the share of tested calls may be."""
+    return {reason.code for reason in decide(result, Policy(min_coverage=0)).obstacles}

@@ -11,10 +11,11 @@ class ScanCounts(Record, frozen=True):
 
     new_findings: Count
     accepted_findings: Count
-    """The number of findings that the user has listed as known, or tolerates because of their severity."""
+    """The number of findings, suspicions and gaps that the user has accepted, and of findings that are too mild."""
     passed_cases: Count
     untested_cases: Count
     is_complete: bool
+    """Whether no suspicion and no gap prevents a pass. `raftchaos.scan.results.verdict` decides that."""
 
     @property
     def verdict(self) -> Verdict:

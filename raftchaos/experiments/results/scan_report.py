@@ -13,7 +13,7 @@ from raftchaos.common.schema.api_body import ApiObject
 from raftchaos.experiments.evaluation.scan_verdict import ScanCounts
 from raftchaos.experiments.state.statuses import Verdict
 
-FORMAT_VERSION: Final = 2
+FORMAT_VERSION: Final = 3
 """The version of the JSON form. It is raised if a field is removed or changes its meaning, but not if one is added."""
 
 
@@ -53,8 +53,29 @@ class CaseStatus(StrEnum):
     NOT_APPLICABLE = "not_applicable"
 
 
+class ReasonKind(StrEnum):
+    """Why a scan cannot vouch for something."""
+
+    SUSPICIOUS = "suspicious"
+    """A trial has shown something that has neither become a finding nor been cleared by evidence."""
+    UNTESTED = "untested"
+    """The scan should have tested it, but has not."""
+    OUT_OF_SCOPE = "out_of_scope"
+    """The user has left it out, or no scan tries it."""
+
+
+class ReasonStatus(StrEnum):
+    """The effect of a reason on the verdict."""
+
+    PREVENTS_PASS = "prevents_pass"
+    ACCEPTED = "accepted"
+    """An entry of the accepted-findings file names it."""
+    TOLERATED = "tolerated"
+    """A pass does not need it, or needs only a share of its kind, which the scan has reached."""
+
+
 class AcceptedFinding(ApiObject, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """An entry of the accepted-findings file: a known weakness that does not fail a scan."""
+    """An entry of the accepted-findings file: a known weakness, suspicion or gap that does not prevent a pass."""
 
     fingerprint: str
     description: str = ""
@@ -86,6 +107,18 @@ class ReportedFinding(ApiObject, frozen=True):
     """The entry that accepts the finding, or null if the finding is new."""
     is_newly_accepted: bool = False
     """Whether this scan has added that entry, because of `--update-accepted`."""
+
+
+class ReportedReason(ApiObject, frozen=True, kw_only=True):
+    """A suspicion, a gap in the coverage, or something that is out of scope."""
+
+    kind: ReasonKind
+    code: str
+    status: ReasonStatus
+    name: str | None
+    """The fingerprint of an entry that accepts it, or null if none can, as when more time would remove it."""
+    text: str
+    """What it is about and what to do, in full sentences. Code is enclosed in backticks."""
 
 
 class MatrixCell(ApiObject, frozen=True):
@@ -140,13 +173,15 @@ class ScanReport(ApiObject, frozen=True, kw_only=True):
     format_version: int
     task_id: str
     verdict: Verdict
-    """`failed` if a finding is new, `inconclusive` if the scan has tested too little, and else `passed`."""
+    """`failed` if a finding is new, `inconclusive` if a reason prevents a pass, and else `passed`."""
     summary: str
     """The reason for the verdict, in full sentences."""
     findings: tuple[ReportedFinding, ...]
     """The new findings and then the accepted ones, each with the most severe first."""
     former_findings: tuple[str, ...] = ()
     """A sentence for each number whose finding has since joined another, or was withdrawn."""
+    reasons: tuple[ReportedReason, ...] = ()
+    """All that the verdict weighs besides the findings. Gaps that cannot be accepted share one for each code."""
     matrix: DependencyMatrix
     trials: TrialTable | None = None
     """The trials of a worker, or null if requests were scanned."""

@@ -15,7 +15,7 @@ from raftchaos.experiments.report.text import format_duration
 from raftchaos.scan.checks.framework.check import DeploymentCheck, Judgment, Weakness, on_development_server
 from raftchaos.scan.history.deployments import DeploymentEvent, RestartHistory
 from raftchaos.scan.model import harms
-from raftchaos.scan.model.cases import NotTested
+from raftchaos.scan.model.cases import GapKind, NotTested
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning.deployments import SWEEP_FACTOR
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding
@@ -25,6 +25,7 @@ _MAY_RESUME_LATER: Final = NotTested(
     "may_resume_later",
     "the service used the data again, but not in a way that shows the work finished. If it waits for a lease to end, "
     "shorten that, or raise `--timeout`",
+    GapKind.UNTESTED,
 )
 
 

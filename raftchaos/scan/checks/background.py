@@ -104,7 +104,7 @@ def judge_worker(history: WorkerTrialResult, settings: WorkerSettings) -> Judgme
         return NotTested(
             "freed_by_revert",
             "ending this fault resets the connections, which wakes a silent subscriber",
-            GapKind.LIMIT,
+            GapKind.OUT_OF_SCOPE,
         )
     return None
 

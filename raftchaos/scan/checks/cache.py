@@ -33,7 +33,7 @@ from raftchaos.scan.checks.framework.lasting_change import LastingChange, harm_o
 from raftchaos.scan.history.aftermath import Deviations, WrongResponse
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model import harms
-from raftchaos.scan.model.cases import Exemption, Gap, NotApplicable, NotTested
+from raftchaos.scan.model.cases import Exemption, Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import DistinctCall, Occurrence, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
@@ -48,16 +48,21 @@ from raftchaos.scan.wording.sentences import describe_deviations, describe_outco
 _NAME: Final = "cache"
 _NO_CALL_OF_CACHE: Final = NotApplicable("no_call_of_cache", "the call neither reads, updates nor fills a cache")
 NOT_A_CACHE: Final = NotApplicable("not_a_cache", "after a miss, the request does not restore the value from elsewhere")
-MAY_NEED_WRITES: Final = NotTested("may_need_writes", "the request also writes to Redis, and may need it for that")
+MAY_NEED_WRITES: Final = NotTested(
+    "may_need_writes", "the request also writes to Redis, and may need it for that", GapKind.NOTE
+)
 NOT_VISIBLE: Final = NotTested(
     "not_visible",
     "no response shows this write. If it updates a cache, add a request that reads it, and write a `${unique}` value",
+    GapKind.NOTE,
 )
-_MAY_BE_COUNTER: Final = NotTested("may_be_counter", "the call does not show whether it updates a cache")
+_MAY_BE_COUNTER: Final = NotTested("may_be_counter", "the call does not show whether it updates a cache", GapKind.NOTE)
 _ONLY_WRITE: Final = NotTested(
-    "only_write", "the scan sees no other write, so this one may be the data and not a cache"
+    "only_write", "the scan sees no other write, so this one may be the data and not a cache", GapKind.NOTE
 )
-NOT_COMPARABLE: Final = NotTested("not_comparable", "the later responses do not show whether the failure was cached")
+NOT_COMPARABLE: Final = NotTested(
+    "not_comparable", "the later responses do not show whether the failure was cached", GapKind.NOTE
+)
 
 
 class CacheRequired(Evidence, frozen=True, tag="cache_required"):
@@ -185,7 +190,7 @@ def _judge_first_send(history: History, profile: RequestProfile, call: DistinctC
         return NOT_COMPARABLE
     if paths := profile.content.missing_from(history.recovery.content):
         weakness = _cached(history, "poisoned", (WrongResponse(profile.name, profile.outcome, paths),), knowledge)
-        return replace(weakness, grace_seconds=knowledge.settings.recovery_seconds)
+        return replace(weakness, grace_seconds=knowledge.settings.recovery_seconds, may_end_with_time=True)
     return NOT_COMPARABLE if profile.content.changed_in(history.recovery.content) else None
 
 

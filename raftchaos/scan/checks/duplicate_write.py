@@ -46,15 +46,19 @@ from raftchaos.scan.wording.sentences import format_times, paragraph, request_la
 MAY_BE_REPEATABLE: Final = NotTested(
     "may_be_repeatable",
     "a call was sent again after a failure, and does not show whether it repeats a write. Let `--verify` check that",
-    GapKind.UNVERIFIED,
+    GapKind.UNTESTED,
+    needs_verification=True,
 )
 IDEMPOTENCE_UNKNOWN: Final = NotTested(
     "idempotence_unknown",
     "the write does not show whether a repetition is harmless. Check your data with `--verify`",
-    GapKind.UNCOMPARED,
+    GapKind.UNTESTED,
+    needs_verification=True,
 )
 RETRY_NOT_SEEN: Final = NotTested(
-    "retry_not_seen", "a job failed after a write to another service. Make sure that its retry does not repeat that"
+    "retry_not_seen",
+    "a job failed after a write to another service. Make sure that its retry does not repeat that",
+    GapKind.NOTE,
 )
 _IDEMPOTENT: Final = NotApplicable("idempotent", "a repetition of the write changes nothing")
 

@@ -22,7 +22,7 @@ from raftchaos.scan.history.effects import Effects, names_of
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, commit_points, is_outside_write, surely_writes
 from raftchaos.scan.model import harms
-from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
+from raftchaos.scan.model.cases import Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.transactions import may_write
@@ -36,8 +36,11 @@ MAY_BE_HARMLESS: Final = NotTested(
     "may_be_harmless",
     "a call to another dependency went out although nothing was committed, which is right for a query or a metric. "
     "Make sure that it is one",
+    GapKind.NOTE,
 )
-_MAY_BE_UNRELATED: Final = NotTested("may_be_unrelated", "the writes of a batch job need not belong together")
+_MAY_BE_UNRELATED: Final = NotTested(
+    "may_be_unrelated", "the writes of a batch job need not belong together", GapKind.NOTE
+)
 _NO_DUAL_WRITE: Final = NotApplicable("no_dual_write", "the call is no database write beside an effect elsewhere")
 
 

@@ -20,7 +20,7 @@ from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Pla
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import surely_writes
 from raftchaos.scan.model import harms
-from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
+from raftchaos.scan.model.cases import Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.content import Content, StableContent
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
 from raftchaos.scan.model.trials import Procedure, Stage, Trial
@@ -35,8 +35,12 @@ _TRUNCATED_BYTES: Final = 1
 _CONFIRMATIONS: Final = (HTTPStatus.CREATED, HTTPStatus.ACCEPTED, HTTPStatus.NO_CONTENT)
 """The statuses that tell the result by themselves, so that a success is true even without the body."""
 _RETURNS_NO_DATA: Final = NotApplicable("returns_no_data", "the call fetches no data, or the request returns none")
-MAY_BE_DEGRADED: Final = NotTested("may_be_degraded", "the response lost a part of its content, which may be intended")
-MAY_BE_VALID: Final = NotTested("may_be_valid", "the service does not parse the reply, so an empty one may be valid")
+MAY_BE_DEGRADED: Final = NotTested(
+    "may_be_degraded", "the response lost a part of its content, which may be intended", GapKind.NOTE
+)
+MAY_BE_VALID: Final = NotTested(
+    "may_be_valid", "the service does not parse the reply, so an empty one may be valid", GapKind.NOTE
+)
 
 
 class EmptySuccess(Evidence, frozen=True, tag="empty_success"):

@@ -9,7 +9,8 @@ results of that, each only if the request then succeeds:
 
 Not a finding: a rate limit that lets a request pass, and a write that the control makes too. A write may also record
 the failure, which is right. Only the names of its columns, or that it runs in the background, suggest that, so it
-counts as not tested.
+counts as not tested. A success in place of a refusal that neither writes nor fetches data is suspicious, unless a send
+without faults succeeds too.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from raftchaos.scan.history.essential_writes import essential_writes
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, surely_writes
 from raftchaos.scan.model import harms
-from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
+from raftchaos.scan.model.cases import Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
@@ -44,12 +45,16 @@ _API_PREFIX: Final = re.compile(r"api|rest|v\d.*|\*")
 _ACCESS_REFUSALS: Final = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
 
 MAY_RECORD_FAILURE: Final = NotTested(
-    "may_record_failure", "the failed call caused an unusual write. Make sure that it only records the failure"
+    "may_record_failure",
+    "the failed call caused an unusual write. Make sure that it only records the failure",
+    GapKind.NOTE,
 )
 MAY_FAIL_OPEN: Final = NotTested(
     "may_fail_open",
     "a request that is normally refused succeeded, which is right for a rate limit or a fallback. Make sure that it "
     "is one",
+    GapKind.SUSPICIOUS,
+    has_control=True,
 )
 _DECIDES_NOTHING: Final = NotApplicable("decides_nothing", "no write and no refusal depends on the call")
 

@@ -39,10 +39,12 @@ STILL_REPLACING: Final = NotTested(
     GapKind.UNTESTED,
 )
 OLD_CONNECTION_OPEN: Final = NotTested(
-    "old_connection_open", "requests succeeded, but the service kept a read-only connection that it may use later"
+    "old_connection_open",
+    "requests succeeded, but the service kept a read-only connection that it may use later",
+    GapKind.NOTE,
 )
 WRITE_IS_OPTIONAL: Final = NotTested(
-    "write_is_optional", "the request succeeded although the replica refused its write"
+    "write_is_optional", "the request succeeded although the replica refused its write", GapKind.NOTE
 )
 
 

@@ -30,13 +30,15 @@ from raftchaos.scan.results.scan_result import Dependency, Description, Finding
 from raftchaos.scan.wording.sentences import format_times, precise_duration, request_label
 
 NO_INDEPENDENT_REQUEST: Final = NotTested(
-    "no_independent_request", "add a request that does not use the dependency, such as a health check", GapKind.LIMIT
+    "no_independent_request",
+    "add a request that does not use the dependency, such as a health check",
+    GapKind.OUT_OF_SCOPE,
 )
 FAILED_ONLY_ONCE: Final = NotTested(
     "failed_only_once",
     "other requests failed once, and the hanging ones timed out before that could be confirmed. "
     "If the machine was busy, scan again",
-    GapKind.UNTESTED,
+    GapKind.SUSPICIOUS,
 )
 _MAX_BYSTANDERS: Final = 6
 """The number of bystanders in one trial. More of them would be a load of their own."""

@@ -24,7 +24,7 @@ from raftchaos.scan.checks.framework.repetition_check import (
 from raftchaos.scan.checks.framework.repetition_wording import AFTER_COMMIT_FIX, describe_anomalies
 from raftchaos.scan.history.anomalies import Comparison, certain
 from raftchaos.scan.history.writes import is_job
-from raftchaos.scan.model.cases import NotTested
+from raftchaos.scan.model.cases import GapKind, NotTested
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
@@ -33,6 +33,7 @@ from raftchaos.scan.wording.sentences import describe_outcome, paragraph, reques
 NO_WORKER: Final = NotTested(
     "no_worker",
     "a message goes out before a commit, but the scan saw no worker act on it. Let the command start the worker too",
+    GapKind.NOTE,
 )
 
 

@@ -19,7 +19,7 @@ from raftchaos.scan.history.effect_comparison import EffectComparison
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, NOT_A_WRITE, surely_writes
 from raftchaos.scan.model import harms
-from raftchaos.scan.model.cases import Gap, NotTested
+from raftchaos.scan.model.cases import Gap, GapKind, NotTested
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.transactions import may_write
@@ -32,6 +32,7 @@ from raftchaos.scan.wording.sentences import describe_outcome, request_label
 MAY_BE_FOLLOW_UP: Final = NotTested(
     "may_be_follow_up",
     "a write followed the failure of the request, which is right for a counter or a cleanup. Make sure that it is one",
+    GapKind.NOTE,
 )
 
 

@@ -21,7 +21,7 @@ from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model import harms
-from raftchaos.scan.model.cases import WHOLE_DEPENDENCY, Gap, NotApplicable, NotTested
+from raftchaos.scan.model.cases import WHOLE_DEPENDENCY, Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.trials import Stage, Trial
@@ -35,7 +35,9 @@ _MIN_REPETITIONS: Final = 10
 """How many calls of that sequence must be the same statement. That is a loop over a small page of results."""
 _ADDED_LATENCY_SECONDS: Final = 0.02
 """The round-trip time to a database in a neighboring region, or to a busy one."""
-_ENDED_EARLY: Final = NotTested("ended_early", "the added latency made the request fail before its last call")
+_ENDED_EARLY: Final = NotTested(
+    "ended_early", "the added latency made the request fail before its last call", GapKind.NOTE
+)
 
 
 class SequentialCalls(Evidence, frozen=True, tag="sequential_calls"):

@@ -43,11 +43,12 @@ _CARRIES_NO_DATA: Final = NotApplicable("carries_no_data", "the check fails the 
 TOO_FEW_FAILURES: Final = NotTested(
     "too_few_failures",
     "the request fails too slowly, or its rate is limited, so too few calls failed to empty a large pool",
-    GapKind.LIMIT,
+    GapKind.OUT_OF_SCOPE,
 )
 NOT_USED_AGAIN: Final = NotTested(
     "not_used_again",
     "a transaction was not ended, and no later request used its connection. Make sure that the service closes it",
+    GapKind.NOTE,
 )
 _NO_TRANSACTION: Final = NotApplicable("no_transaction", "the call is not part of an SQL transaction")
 

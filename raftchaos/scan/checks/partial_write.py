@@ -23,7 +23,7 @@ from raftchaos.scan.history.essential_writes import is_live_notification
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, stored_writes, surely_writes
 from raftchaos.scan.model import harms
-from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
+from raftchaos.scan.model.cases import Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import CallKey, DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.transactions import Transaction, may_write, split_transactions
@@ -35,6 +35,7 @@ from raftchaos.scan.wording.sentences import describe_outcome, request_label
 MAY_BE_INTENDED: Final = NotTested(
     "may_be_intended",
     "only some of the request's writes were stored, which may be intended. Check your data with `--verify`",
+    GapKind.NOTE,
 )
 _SINGLE_WRITE: Final = NotApplicable("single_write", "the request makes only one write")
 

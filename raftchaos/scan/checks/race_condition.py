@@ -7,7 +7,8 @@ server error after a constraint has rejected a write. A lost update shows in num
 
 Not a finding: a second copy that waits for a lock, is refused, or is asked to retry, and a total that both copies
 compute anew. The case is not tested if the second copy makes no call or waits inside the service, since a second
-process may not wait. So are two successes in place of any other refusal, which are harmless for a mere change of state.
+process may not wait. Two successes in place of any other refusal are suspicious: they are harmless for a mere change of
+state, but not for a voucher.
 
 The part `race_condition.pair` sends two different requests of a flow at once. A writing step races with the next one,
 if one of them reads rows that the other writes, and the second needs nothing from the response to the first. It also
@@ -15,9 +16,10 @@ races with the same step in a second run of the flow, as of another user, if bot
 they write. Each request is held before the writes that follow such a read, and before the COMMIT after them. The
 statuses and the total effect must then be those of one of the two serial orders, and status 500 is a weakness if no
 order has it. Any other status that no order has, such as 409, is no finding. A pair is not tested if the flow breaks
-before it, or if only the race gets status 429. A request that reports a success and stores nothing gets a note, since
-it may have told its user so. So does an audit trail that lists the same old value twice, and work that may have been
-undone, as by a refund. The last writer may win, unless other data must fit the column.
+before it, or if only the race gets status 429. A request that answers as usual, although neither has stored its main
+write, is a weakness. If only the other has, or the response differs, that is suspicious. An audit trail that lists the
+same old value twice gets a note, and so does work that may have been undone, as by a refund.
+The last writer may win, unless other data must fit the column.
 """
 
 from __future__ import annotations

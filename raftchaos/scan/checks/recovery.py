@@ -48,7 +48,9 @@ _GRACE_FACTOR: Final = 1.5
 _GRACE_MARGIN_SECONDS: Final = 0.5
 """These two allow for a backoff that has jitter, or that grows from one failure to the next."""
 _NOT_CALLED_AGAIN: Final = NotTested(
-    "not_called_again", "the request succeeded after the fault, but without calling the dependency. Raise `--timeout`"
+    "not_called_again",
+    "the request succeeded after the fault, but without calling the dependency. Raise `--timeout`",
+    GapKind.UNTESTED,
 )
 STILL_RECONNECTING: Final = NotTested(
     "still_reconnecting",
@@ -138,7 +140,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     if recovery.last_failure is not None and recovery.failed_requests >= _MIN_FAILED_REQUESTS:
         failures = LaterRequestsFailed(recovery.failed_requests, recovery.seconds, recovery.last_failure, fault_type)
         grace_seconds = _GRACE_FACTOR * recovery.seconds + _GRACE_MARGIN_SECONDS
-        return Weakness(harms.PASSING_ERROR, failures, "later_requests_failed", grace_seconds)
+        return Weakness(harms.PASSING_ERROR, failures, "later_requests_failed", grace_seconds, may_end_with_time=True)
     return judgment
 
 

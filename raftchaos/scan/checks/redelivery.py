@@ -3,7 +3,8 @@
 Providers deliver a webhook at least once, and a client sends a key because it may repeat the request. It is a
 weakness if two copies in sequence do more than one, or if the second always gets status 500.
 
-Not a finding: rows that may be a log of deliveries, and a second job, which its worker may drop.
+Not a finding: rows that may be a log of deliveries, and a second job, which its worker may drop. Any other server
+error is suspicious, unless the second copy of every serial run gets it too.
 """
 
 from __future__ import annotations
@@ -18,14 +19,21 @@ from raftchaos.scan.history.anomalies import Comparison, certain, doubted
 from raftchaos.scan.history.requests import is_server_error
 from raftchaos.scan.history.totals import Measure, Quantity
 from raftchaos.scan.model import harms
-from raftchaos.scan.model.cases import NotTested
+from raftchaos.scan.model.cases import GapKind, NotTested
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
 from raftchaos.scan.wording.sentences import describe_outcome, paragraph, request_label
 
 SECOND_DELIVERY_FAILED: Final = NotTested(
-    "second_delivery_failed", "a second delivery got a server error or no response. Look at the service's log"
+    "second_delivery_failed",
+    "a second delivery got a server error or no response. Look at the service's log",
+    GapKind.SUSPICIOUS,
+)
+_SECOND_DELIVERY_REFUSED: Final = NotTested(
+    "second_delivery_refused",
+    "every second delivery gets a server error, so its sender will keep trying. Make sure that this is intended",
+    GapKind.NOTE,
 )
 
 
@@ -45,7 +53,10 @@ def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
     second = comparison.history.copies[-1].outcome
     if baseline.second_status == second.status == HTTPStatus.INTERNAL_SERVER_ERROR:
         return weakness_of(comparison, (), harms.PASSING_ERROR)
-    return SECOND_DELIVERY_FAILED if is_server_error(second) else note_on(comparison, anomalies)
+    if not is_server_error(second):
+        return note_on(comparison, anomalies)
+    is_usual_refusal = second.status is not None and second.status == baseline.second_status
+    return _SECOND_DELIVERY_REFUSED if is_usual_refusal else SECOND_DELIVERY_FAILED
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:

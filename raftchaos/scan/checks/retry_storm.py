@@ -24,7 +24,7 @@ from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Pla
 from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model import harms
-from raftchaos.scan.model.cases import Gap, NotTested
+from raftchaos.scan.model.cases import Gap, GapKind, NotTested
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.trials import Stage
@@ -45,7 +45,9 @@ _AWS_LIBRARY_PREFIXES: Final = ("boto", "aws-", "aiobotocore")
 _CONNECTIONS_PER_CALL: Final = 2
 """The connections that one call may cause during an outage: its own, and one to write a fallback value to a cache."""
 _MAY_BE_SEPARATE_CALLS: Final = NotTested(
-    "may_be_separate_calls", "the request connected many times without a pause, but perhaps for different calls"
+    "may_be_separate_calls",
+    "the request connected many times without a pause, but perhaps for different calls",
+    GapKind.NOTE,
 )
 
 

@@ -15,11 +15,15 @@ because services ignore many failed writes on purpose. The check therefore repor
 A request's own data is known only if a value in its body, or `${unique}`, differs from send to send, and reaches the
 dependency unencoded.
 
+A lost main write is reported whichever trial has seen it, and with any `--check`. If a trial that repeats the request
+shows it, the same fault is tried with a single send, in which a flow can react to the response.
+
 Not a finding: a successful retry. Any other missing write counts as not tested: that of a cache, a counter, a log or a
 column such as `last_login`, and one that reading requests make too. So does a trial in which the service may have
 recorded the failure, or has left its rows to an outbox or to the next run of a task. A replay passes if stored data
 then carries the work. The failure of later work may also be kept in memory, where a reading request shows it. A flag or
 a text that only the fault causes may report the error, except to the sender of a webhook, which reads only the status.
+That is suspicious, unless a send without faults does the same.
 """
 
 from __future__ import annotations
@@ -46,12 +50,13 @@ from raftchaos.scan.history.jobs import WorkerTrialResult
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, commit_points, is_job, is_outside_write, resource_of
 from raftchaos.scan.model import harms
-from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
+from raftchaos.scan.model.cases import Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.settings import WorkerSettings
-from raftchaos.scan.planning import faults, interruptions
+from raftchaos.scan.model.trials import Procedure, Trial
+from raftchaos.scan.planning import faults, interruptions, repetitions
 from raftchaos.scan.planning.deployments import is_health_check
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
@@ -61,15 +66,19 @@ from raftchaos.scan.wording.workers import queue_label
 MAY_BE_BEST_EFFORT: Final = NotTested(
     "may_be_best_effort",
     "the failure of the call was ignored, which is right for a cache, a log or a query. Make sure that it is one",
+    GapKind.NOTE,
 )
 _MAY_REPORT_ERROR: Final = NotTested(
     "may_report_error",
     "a write was lost, and the response was a success with other content. Make sure that it reports the error or, if "
     "its sender reads only the status, name the request with `--webhook`",
+    GapKind.SUSPICIOUS,
+    has_control=True,
 )
 MAY_BE_SHOWN_LATER: Final = NotTested(
     "may_be_shown_later",
     "the work after the response failed, and no call recorded that. Make sure that a later response shows the failure",
+    GapKind.NOTE,
 )
 _NO_FAILED_WRITE: Final = NotApplicable("no_failed_write", "the trial does not reject a write of a job")
 
@@ -82,6 +91,9 @@ class Loss(StrEnum):
     ROLLED_BACK = "rolled_back"
     SKIPPED_OUTSIDE_WRITE = "skipped_outside_write"
     ABANDONED_WORK = "abandoned_work"
+
+
+_LOSSES_OF_MAIN_WRITE: Final = (Loss.IGNORED_ERROR, Loss.FAILED_COMMIT, Loss.ROLLED_BACK)
 
 
 class EffectMissing(Evidence, frozen=True, tag="effect_missing"):
@@ -139,6 +151,21 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     harm = harms.SIDE_EFFECT_WRONG if is_only_mail else harms.DATA_LOST
     stopped_work = ("recovery",) if history.recovery.deviations.lacks(CallOrigin.LATER_WORK) else ()
     return Weakness(harm, evidence, profile.name, grace_seconds, symptom_of=stopped_work)
+
+
+def follow_up(history: History, profile: RequestProfile, knowledge: Knowledge) -> Trial | None:
+    """Return a single send with the same faults, if a request needed no retry although it has lost its main write."""
+    trial = history.trial
+    if trial.procedure not in (Procedure.RETRY, Procedure.CONFLICT) or len(history.copies) != 1:
+        return None
+    comparison = EffectComparison(history, profile, essential_writes(profile, knowledge.classifier))
+    is_lost = history.outcome.is_good and bool(comparison.absent) and _lacks_purpose(comparison, knowledge)
+    return repetitions.as_single_send(trial) if is_lost else None
+
+
+def _is_lost_main_write(weakness: Weakness) -> bool:
+    evidence = weakness.evidence
+    return isinstance(evidence, EffectMissing) and evidence.loss in _LOSSES_OF_MAIN_WRITE
 
 
 def _shows_fix(comparison: EffectComparison, lost_writes: list[Call], knowledge: Knowledge) -> bool:
@@ -283,6 +310,8 @@ CHECK = Check(
     compares_requests=True,
     compares_trials=True,
     judges_all_trials=True,
+    observes=_is_lost_main_write,
+    follow_up=follow_up,
 )
 
 

@@ -43,7 +43,9 @@ class StillWaiting(Evidence, frozen=True, tag="still_waiting"):
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
     if call.kind is CallKind.BLOCKING:
         yield NotTested(
-            "blocking_call", "the call is meant to wait, so the scan cannot tell how long is too long", GapKind.LIMIT
+            "blocking_call",
+            "the call is meant to wait, so the scan cannot tell how long is too long",
+            GapKind.OUT_OF_SCOPE,
         )
     elif not (profile.is_concurrent or call.is_regular) and knowledge.first_user(call.dependency) is not None:
         yield WHOLE_DEPENDENCY

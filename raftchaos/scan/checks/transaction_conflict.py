@@ -5,33 +5,34 @@ objects in memory. The database aborts a transaction at its last write, or at it
 request then succeeds with doubled or missing work, or if it repeats the writes without a transaction.
 
 Not a finding: a part that is given up at a savepoint, and a request that simply fails. `unsafe_retry` tests what its
-client does next.
+client does next. A success without any of the request's data is suspicious, and `swallowed_error` then examines it.
 """
 
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import Final
 
 from raftchaos.common.records.record import Texts
 from raftchaos.common.text import format_names
 from raftchaos.scan.checks.framework.check import Evidence, Judgment, Weakness
-from raftchaos.scan.checks.framework.repetition_check import RepetitionAnomalies, note_on, repetition_check, weakness_of
+from raftchaos.scan.checks.framework.repetition_check import (
+    NOTHING_STORED,
+    RepetitionAnomalies,
+    lacks_all_data,
+    note_on,
+    repetition_check,
+    weakness_of,
+)
 from raftchaos.scan.checks.framework.repetition_wording import describe_anomalies, repeated_action
 from raftchaos.scan.history.anomalies import AnomalyKind, Comparison, certain, doubted
 from raftchaos.scan.history.effects import Effects, names_of
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model import harms
-from raftchaos.scan.model.cases import NotTested
 from raftchaos.scan.model.profiles import call_key
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
 from raftchaos.scan.wording.sentences import request_label
-
-NOTHING_STORED: Final = NotTested(
-    "nothing_stored", "the request succeeded without its aborted transaction. Make sure that those writes are optional"
-)
 
 
 class RetriedWithoutTransaction(Evidence, frozen=True, tag="retried_without_transaction"):
@@ -58,7 +59,7 @@ def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
     ]
     if len(unprotected) > 1:
         return Weakness(harms.WORK_UNEVEN, RetriedWithoutTransaction(names_of(unprotected)), profile.name)
-    return note_on(comparison, anomalies) if comparison.has_stored_data(comparison.total) else NOTHING_STORED
+    return NOTHING_STORED if lacks_all_data(comparison) else note_on(comparison, anomalies)
 
 
 def _returns_to_savepoint(history: History) -> bool:

@@ -16,7 +16,7 @@ from raftchaos.proxy.results.calls import CallProtocol
 from raftchaos.scan.checks.framework.check import JobCheck, Judgment, Weakness
 from raftchaos.scan.history.jobs import WorkerFault, WorkerState, WorkerTrialResult
 from raftchaos.scan.model import harms
-from raftchaos.scan.model.cases import NotTested
+from raftchaos.scan.model.cases import GapKind, NotTested
 from raftchaos.scan.model.settings import WorkerSettings
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding
 from raftchaos.scan.wording.workers import describe_trials, job_fix, share_of_jobs, was_or_were
@@ -57,7 +57,11 @@ _GUIDE: Final = "`docs/guides/job-queues.md` has tested settings for common queu
 def judge(history: WorkerTrialResult, settings: WorkerSettings) -> Judgment:
     # The backlog of a stalled worker is a part of that finding, unless even a new worker did not do it.
     if history.worker is WorkerState.STALLED and history.not_done <= history.done_later:
-        return NotTested("worker_stalled", "the worker stalled, and only a new one did its jobs. Fix the stall first")
+        return NotTested(
+            "worker_stalled",
+            "the worker stalled, and only a new one did its jobs. Fix the stall first",
+            GapKind.UNTESTED,
+        )
     return Weakness(harms.DATA_LOST, history, _CAUSES[history.trial.fault]) if history.not_done else None
 
 

@@ -24,7 +24,14 @@ from typing import Final
 from raftchaos.experiments.report.text import format_duration
 from raftchaos.proxy.results.calls import Call, CallOutcome, ConditionKind
 from raftchaos.scan.checks.framework.check import Judgment, Weakness
-from raftchaos.scan.checks.framework.repetition_check import RepetitionAnomalies, note_on, repetition_check, weakness_of
+from raftchaos.scan.checks.framework.repetition_check import (
+    NOTHING_STORED,
+    RepetitionAnomalies,
+    lacks_all_data,
+    note_on,
+    repetition_check,
+    weakness_of,
+)
 from raftchaos.scan.checks.framework.repetition_wording import (
     AFTER_COMMIT_FIX,
     IDEMPOTENCY_KEY_FIX,
@@ -49,19 +56,25 @@ _ERASING_COMMANDS: Final = ("DROP", "TRUNCATE", "FLUSH")
 
 NOT_RETRIED: Final = NotApplicable("not_retried", "the request succeeded despite the fault, so no client retries it")
 MAY_BE_LEASE: Final = NotTested(
-    "may_be_lease", "retries were refused after a failure, but what blocks them seems to expire. Make sure that it does"
+    "may_be_lease",
+    "retries were refused after a failure, but what blocks them seems to expire. Make sure that it does",
+    GapKind.NOTE,
 )
 STILL_PENDING: Final = NotTested(
-    "still_pending", "a retry got 202, and its work was left for later. Make sure that something completes it"
+    "still_pending",
+    "a retry got 202, and its work was left for later. Make sure that something completes it",
+    GapKind.NOTE,
 )
 NOT_RECOVERED: Final = NotTested(
     "not_recovered", "the retries failed, but so did new requests, as while a circuit breaker is open", GapKind.UNTESTED
 )
 RETRY_REJECTED: Final = NotTested(
-    "retry_rejected", "the service rejected the retry, perhaps because its token or its session was no longer valid"
+    "retry_rejected",
+    "the service rejected the retry, perhaps because its token or its session was no longer valid",
+    GapKind.UNTESTED,
 )
 RESETS_DATA: Final = NotTested(
-    "resets_data", "the service erases or adds data when it starts. Prepare the data before the scan"
+    "resets_data", "the service erases or adds data when it starts. Prepare the data before the scan", GapKind.UNTESTED
 )
 
 
@@ -69,7 +82,9 @@ def judge_retry(comparison: Comparison, settings: ScanSettings) -> Judgment:
     """Judge a request that has failed and was sent again. A failure that it hides is a matter for other checks."""
     copies = comparison.history.copies
     if len(copies) == 1:
-        return NOT_RETRIED
+        # Any other write may hand the work on, as to a queue.
+        is_lost = comparison.history.outcome.is_good and not comparison.total.all_writes and lacks_all_data(comparison)
+        return NOTHING_STORED if is_lost else NOT_RETRIED
     last = copies[-1].outcome
     missing = comparison.missing()
     is_blocked = is_temporary_failure(last) and last.status != comparison.baseline.second_status

@@ -10,8 +10,10 @@ from typing import Any, Final
 
 import msgspec
 
-from raftchaos.scan.checks.framework.check import BaseCheck
-from raftchaos.scan.engine.coverage import Coverage
+from raftchaos.scan.checks.framework.check import BaseCheck, CheckErrors
+from raftchaos.scan.engine.coverage import Plans
+from raftchaos.scan.engine.findings import findings_of
+from raftchaos.scan.engine.trial_log import Confirmed, TrialLog, conclude
 from raftchaos.scan.model.cases import AnyTrial, Exemption, Gap, NotApplicable, NotTested, Site
 from raftchaos.scan.results.replay_id import Replay
 from raftchaos.scan.results.scan_result import ScanResult
@@ -23,11 +25,12 @@ _GONE: Final = NotApplicable("trial_gone", "the check no longer needs the replay
 class Agenda:
     """Asks every check about every site, records the answers as cases, and hands out each trial once."""
 
-    def __init__(self, workload: Workload[Any, Any, Any], checks: Sequence[BaseCheck], coverage: Coverage) -> None:
+    def __init__(self, workload: Workload[Any, Any, Any], checks: Sequence[BaseCheck], errors: CheckErrors) -> None:
         self._workload = workload
         self._checks = checks
         self._planning_checks = [check for check in checks if not check.is_observer]
-        self._coverage = coverage
+        self._errors = errors
+        self.plans = Plans()
         self._planners: defaultdict[bytes, dict[str, None]] = defaultdict(dict)
         self._finished: set[bytes] = set()
         self.pending: dict[bytes, AnyTrial] = {}
@@ -35,7 +38,7 @@ class Agenda:
 
     async def plan(self) -> None:
         """Bring the cases and the pending trials up to date with what the workload knows."""
-        self._coverage.forget_unplanned()
+        self.plans.forget_unplanned()
         for site in self._workload.sites():
             await asyncio.sleep(0)  # The same event loop renews the lease, which a large API would outlast.
             for check in self._planning_checks:
@@ -70,10 +73,10 @@ class Agenda:
         return result
 
     def _ask(self, check: BaseCheck, site: Site) -> list[AnyTrial | Exemption]:
-        return self._coverage.errors.call(check, lambda: list(self._workload.plan(check, site)), [Gap.CHECK_FAILED])
+        return self._errors.call(check, lambda: list(self._workload.plan(check, site)), [Gap.CHECK_FAILED])
 
     def _open_case(self, check: BaseCheck, site: Site, items: Sequence[AnyTrial | Exemption]) -> None:
-        self._coverage.plan(check.name, site, items)
+        self.plans.add(check.name, site, items)
         trials = _trials_among(items)
         self._add(trials)
         for trial in trials:
@@ -97,9 +100,15 @@ class ReplayAgenda(Agenda):
     """
 
     def __init__(
-        self, workload: Workload[Any, Any, Any], checks: Sequence[BaseCheck], coverage: Coverage, replay: Replay
+        self,
+        workload: Workload[Any, Any, Any],
+        checks: Sequence[BaseCheck],
+        errors: CheckErrors,
+        replay: Replay,
+        trial_log: TrialLog,
     ) -> None:
-        super().__init__(workload, checks, coverage)
+        super().__init__(workload, checks, errors)
+        self._trial_log = trial_log
         self._replay = replay
         self._has_found_trial = False
         self._site_of_notes: Site | None = None
@@ -151,7 +160,7 @@ class ReplayAgenda(Agenda):
 
     def finish(self, trial: AnyTrial) -> None:
         super().finish(trial)
-        findings = self._coverage.findings(()) if self._check.spans_dependencies else ()
+        findings = findings_of(conclude(self._trial_log), (), self._errors) if self._check.spans_dependencies else ()
         if any(map(self._replay.selects_finding, findings)):
             for needless in list(self.pending.values()):
                 super().finish(needless)
@@ -161,7 +170,7 @@ class ReplayAgenda(Agenda):
 
     def is_decided(self) -> bool:
         is_final = not self._check.judges_aftermath
-        return is_final and any(case.fingerprints for case in self._coverage.cases())
+        return is_final and any(isinstance(entry, Confirmed) for entry in self._trial_log)
 
     def complete(self, result: ScanResult) -> ScanResult:
         gap = None

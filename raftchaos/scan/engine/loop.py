@@ -1,27 +1,43 @@
 """The main loop of every scan: learn, plan, run, judge, confirm, conclude.
 
-The engine names no check and no kind of workload. It knows them only through `BaseCheck` and `Workload`.
+The engine names no check and no kind of workload. It knows them only through `BaseCheck` and `Workload`. It appends
+every judgment to the log of trials, and derives its result from that log at the end.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import itertools
 import logging
 import math
-from collections import Counter, defaultdict
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from enum import Enum, auto
 from typing import Any, Final
 
 from raftchaos.common.errors import FaultRefused, ScanEnded, UsageError
 from raftchaos.experiments.results.scan_report import CaseStatus, Severity
-from raftchaos.scan.checks.framework.check import BaseCheck, Judgment, Weakness
+from raftchaos.scan.checks.framework.check import BaseCheck, CheckErrors, Judgment, Weakness
 from raftchaos.scan.engine.agenda import Agenda, ReplayAgenda
-from raftchaos.scan.engine.coverage import Coverage, fingerprint
+from raftchaos.scan.engine.coverage import Coverage
 from raftchaos.scan.engine.finding_details import DetailCollector
-from raftchaos.scan.model.cases import AnyTrial, Case, Exemption, Gap, GapKind, ScanStopped
+from raftchaos.scan.engine.findings import findings_of, suspicions_of
+from raftchaos.scan.engine.trial_log import (
+    Cleared,
+    Confirmed,
+    Judged,
+    Refutation,
+    Reopened,
+    Seen,
+    Suspected,
+    TrialLog,
+    conclude,
+    fingerprint,
+    is_suspicion,
+)
+from raftchaos.scan.model.cases import AnyTrial, Case, Exemption, Gap, GapKind, NotTested, ScanStopped
 from raftchaos.scan.model.trials import Phase
 from raftchaos.scan.planning.pace import Pace
 from raftchaos.scan.proxies.tracer import now
@@ -29,7 +45,7 @@ from raftchaos.scan.recording.entries import Occasion
 from raftchaos.scan.results.progress import FindingConfirmed, ScanEvent, TrialStarted
 from raftchaos.scan.results.replay_id import Replay
 from raftchaos.scan.results.same_cause import with_joined_fingerprints
-from raftchaos.scan.results.scan_result import ScanResult, main_ending
+from raftchaos.scan.results.scan_result import Finding, ScanResult, main_ending
 from raftchaos.scan.workloads.base import AnyHistory, Workload
 
 log = logging.getLogger(__name__)
@@ -53,10 +69,10 @@ class _Reproduction(Enum):
     """The result of an attempt to reproduce a weakness."""
 
     CONFIRMED = auto()
-    REFUTED = auto()
-    """The faults took effect again, and the check saw no weakness."""
-    INCONCLUSIVE = auto()
-    """The control failed, the faults did not take effect, or the check saw another weakness."""
+    DELAYED = auto()
+    """The service has done what was missing, because it had more time."""
+    FAILED = auto()
+    """The control failed, the faults did not take effect, or the check saw no weakness or another one."""
 
 
 class Engine:
@@ -86,17 +102,26 @@ class Engine:
         self._collector = collector or DetailCollector(workload)
         self._workload = workload
         self._aftermath_checks = {
-            check.name for check in checks if check.judges_aftermath and (replay is None or replay.check == check.name)
+            check.name: check
+            for check in checks
+            if check.judges_aftermath and (replay is None or replay.check == check.name)
         }
         self.remaining_seconds = budget_seconds
         """The part of the budget that the trials have not used, once `run` has ended."""
         self._on_event = on_event
         self._on_history = on_history
-        self._coverage = Coverage()
+        self._log = TrialLog()
+        self._errors = CheckErrors()
         if replay is None:
-            self._agenda = Agenda(workload, checks, self._coverage)
+            self._agenda = Agenda(workload, checks, self._errors)
         else:
-            self._agenda = ReplayAgenda(workload, checks, self._coverage, replay)
+            self._agenda = ReplayAgenda(workload, checks, self._errors, replay, self._log)
+        self._unjudged: deque[AnyHistory] = deque()
+        """The histories that some check has yet to judge. The end of the scan must not lose what they show."""
+        self._reproductions: deque[AnyHistory] = deque()
+        """The same for the repetitions of trials."""
+        self._suspected: set[tuple[str, str]] = set()
+        """The suspicious reasons that a run without faults has not explained, each with its request."""
         self._max_reproductions = 1 if replay is None else _REPLAY_REPRODUCTIONS
         self._cancelled = asyncio.Event()
         self._attempts: Counter[bytes] = Counter()
@@ -115,7 +140,7 @@ class Engine:
 
         Each comes with its duration in seconds. All checks that see a weakness in that history share them.
         """
-        self._postponed: dict[tuple[str, bytes], tuple[BaseCheck, AnyHistory]] = {}
+        self._postponed: dict[tuple[str, bytes], tuple[BaseCheck, AnyHistory, Weakness]] = {}
         """The weaknesses of low severity that wait for the end of the first phase, by their checks and trials."""
         self._final_seconds = math.inf if replay or workload.has_verification else _FINAL_BUDGET_SHARE * budget_seconds
         self._unannounced: dict[str, AnyTrial] = {}
@@ -141,16 +166,23 @@ class Engine:
             self._judge_last_revisions()
         except ScanStopped as stop:
             stopped_by = stop.reason
+        for history in (*self._unjudged, *self._reproductions):
+            self._screen(history)
+        self._screen_preliminary_histories()
         self._announce_findings()
         self._withdraw_recoveries([*self._workload.take_suspects(), *self._workload.unverified_trials()])
         if stopped_by is not None:  # The trials that would have followed must count as not tested.
             await self._agenda.plan()
-        cases = self._coverage.cases(stopped_by or Gap.CANCELLED)
-        places = self._coverage.places(self._workload, stopped_by or Gap.CANCELLED, is_verified=self._is_verified)
+        conclusions = conclude(self._log)
+        unfinished = stopped_by or Gap.CANCELLED
+        coverage = Coverage(self._agenda.plans, conclusions, unfinished)
+        cases = coverage.cases()
+        places = coverage.places(self._workload, is_verified=self._is_verified)
         dependencies = self._workload.dependencies()
-        findings = self._coverage.findings(dependencies)
+        findings = self._findings()
+        suspicions = suspicions_of(conclusions, dependencies, self._errors, unfinished)
         missing_seconds = self._pace.seconds_for(self._agenda.pending.values())
-        if self._coverage.errors.failed_checks:
+        if self._errors.failed_checks:
             stopped_by = main_ending(stopped_by, Gap.CHECK_FAILED)
         is_explained = any(case.fingerprints for case in cases if case.check in self._aftermath_checks)
         if self._aftermath_checks and self._workload.has_seen_damage() and not is_explained:
@@ -160,12 +192,12 @@ class Engine:
             await self._run_within(_LOCATING_SECONDS, self._locate([each.fingerprint for each in findings]))
         result = ScanResult(
             dependencies=dependencies,
-            findings=self._coverage.findings(dependencies, self._collector.details()),
+            findings=findings_of(conclusions, dependencies, self._errors, self._collector.details()),
             announced=tuple(self._announced),
             cases=with_joined_fingerprints(cases, findings),
-            unconfirmed=tuple(self._coverage.unconfirmed.values()),
+            suspicions=suspicions,
             places=places,
-            decided_trials=self._coverage.decided_trials(),
+            decided_trials=coverage.decided_trials(),
             disturbed_dependencies=tuple(sorted(self._disturbed_dependencies)),
             undisturbed_dependencies=tuple(sorted(_dependencies_in_use(cases) - self._disturbed_dependencies)),
             trials=len(self._attempts),
@@ -213,6 +245,9 @@ class Engine:
 
     # ---- Showing findings
 
+    def _findings(self) -> tuple[Finding, ...]:
+        return findings_of(conclude(self._log), self._workload.dependencies(), self._errors, self._collector.details())
+
     async def _show_new_findings(self) -> None:
         """Announce findings with the source locations that are cheap. The others wait until all cases are decided."""
         for key, trial in list(self._unannounced.items()):
@@ -227,7 +262,7 @@ class Engine:
     def _announce_findings(self) -> None:
         if not self._unannounced:
             return
-        for finding in self._coverage.findings(self._workload.dependencies(), self._collector.details()):
+        for finding in self._findings():
             key = finding.fingerprint
             # A symptom is not among the findings, but may make its cause more severe.
             if key in self._unannounced or self._announced.get(key) is not finding.severity:
@@ -273,8 +308,8 @@ class Engine:
 
     def _withdraw_recoveries(self, trials: Iterable[AnyTrial]) -> None:
         """Keep trials from counting as passed by the checks of the aftermath, until they have been judged again."""
-        for trial, check in itertools.product(trials, self._aftermath_checks):
-            self._coverage.withdraw(check, trial)
+        for trial, check in itertools.product(trials, self._aftermath_checks.values()):
+            self._log.append(Reopened(check, trial))
 
     def _needs_run(self, trial: AnyTrial) -> bool:
         if self._conclude_if_known(trial):
@@ -291,7 +326,9 @@ class Engine:
         self._on_history(history, Occasion.TRIAL)
         judgments = [(check, self._judge(check, history)) for check in self._agenda.judges_of(trial)]
         weaknesses = [(check, judgment) for check, judgment in judgments if isinstance(judgment, Weakness)]
-        if not all(self._coverage.is_known(fingerprint(check, trial, each), each) for check, each in weaknesses):
+        if not all(self._log.is_known(Seen(check, trial, each)) for check, each in weaknesses):
+            return False
+        if any(is_suspicion(judgment) for _, judgment in judgments):  # It needs a control of its own.
             return False
         for check, judgment in judgments:
             self._record(check, history, judgment)
@@ -300,12 +337,12 @@ class Engine:
 
     def _reason_to_skip(self, trial: AnyTrial) -> Exemption | None:
         planners = self._agenda.planners_of(trial)
-        have_findings = all(self._coverage.has_finding(check, trial.site.dependency) for check in planners)
+        have_findings = all(self._log.has_finding(check, trial.site.dependency) for check in planners)
         return self._workload.reason_to_skip(trial, has_similar_finding=bool(planners) and have_findings)
 
     def _skip(self, trial: AnyTrial, reason: Exemption) -> None:
         for check in self._agenda.judges_of(trial):
-            self._coverage.conclude(check, trial, reason)
+            self._log.append(Judged(check, trial, reason))
         self._agenda.finish(trial)
 
     def _report_progress(self, trial: AnyTrial) -> None:
@@ -338,12 +375,17 @@ class Engine:
             self._collector.note_output(())
             histories = await self._workload.run(batch)
             await self._workload.tracer.verify()
+            self._unjudged.extend(histories)
+            self._screen_preliminary_histories()
             self._pace.note(batch, now() - started_at)
             self._collector.note_output(batch)
             for history in histories:
                 await self._conclude(history)
+                self._unjudged.popleft()
         except (UsageError, FaultRefused) as error:
             await self._workload.tracer.revert_all()
+            while self._unjudged:
+                self._screen(self._unjudged.popleft())
             for trial in batch:
                 if trial.key in self._agenda.pending:
                     log.warning("The trial %s was skipped: %s", trial.name, error.message)
@@ -358,37 +400,45 @@ class Engine:
         self._attempts[trial.key] += 1
         if history.took_effect:
             self._disturbed_dependencies.add(trial.site.dependency)
-        is_final = history.took_effect
+        is_decided = history.took_effect
+        has_only_evidence = False
         self._repetitions.clear()
         for check in self._agenda.judges_of(trial):
             judgment = self._judge(check, history) if history.took_effect or check.judges_aftermath else None
             self._postponed.pop((check.name, trial.key), None)
             may_wait = check.needs_reproduction and not check.judges_aftermath and self._may_postpone_for(trial)
             if may_wait and isinstance(judgment, Weakness) and judgment.severity is Severity.LOW:
-                self._postponed[check.name, trial.key] = (check, history)
-                self._coverage.await_confirmation(check, trial, judgment)
+                self._postponed[check.name, trial.key] = (check, history, judgment)
+                self._log.append(Seen(check, trial, judgment))
             else:
-                self._record(check, history, await self._confirmed(check, history, judgment))
+                await self._examine(check, history, judgment)
+            if isinstance(judgment, NotTested) and judgment.may_be_chance:
+                is_decided = False
             if isinstance(judgment, Weakness) and not check.needs_reproduction:
-                is_final = True  # Another attempt would replace the only history that shows the weakness.
-        if is_final or self._attempts[trial.key] >= self._workload.attempts_allowed(trial):
+                has_only_evidence = True  # Another attempt would run on the damaged data.
+        if is_decided or has_only_evidence or self._attempts[trial.key] >= self._workload.attempts_allowed(trial):
             self._agenda.finish(trial)
+        self._screen_repetitions()
 
     async def _judge_late_damage(self, upcoming: Sequence[AnyTrial]) -> None:
         await self._workload.look_for_late_damage(upcoming)
         await self._workload.tracer.verify()
-        for check, history in self._revisions():
-            judgment = self._judge(check, history)
-            if isinstance(judgment, Weakness):  # Its reproduction may also end as a pass.
+        judgments = [(check, history, self._judge(check, history)) for check, history in self._revisions()]
+        for check, history, judgment in judgments:  # The time may end during the first reproduction.
+            self._revise(check, history, judgment)
+        for check, history, judgment in judgments:
+            if isinstance(judgment, Weakness) and check.needs_reproduction:
                 self._repetitions.clear()
                 self._record(check, history, await self._confirmed(check, history, judgment))
-            else:
-                self._revise(check, history, judgment)
+                self._screen_repetitions()
 
     def _judge_last_revisions(self) -> None:
         """Judge what can no longer be reproduced, such as the fault that has left the target down for good."""
         for check, history in self._revisions():
-            self._revise(check, history, self._judge(check, history))
+            judgment = self._judge(check, history)
+            self._revise(check, history, judgment)
+            if isinstance(judgment, Weakness) and check.needs_reproduction:
+                self._record(check, history, judgment)
 
     def _revisions(self) -> list[tuple[BaseCheck, AnyHistory]]:
         histories = self._workload.take_revisions()
@@ -402,26 +452,63 @@ class Engine:
         ]
 
     def _revise(self, check: BaseCheck, history: AnyHistory, judgment: Judgment) -> None:
-        """Record a later judgment. Without a reproduction, it cannot turn the result of one into a pass."""
-        if judgment is not None or not check.needs_reproduction:
+        """Record the judgment of a history that later events have changed. A weakness still needs its reproduction."""
+        trial = history.trial
+        if check.judges_latest_counts:
+            current = fingerprint(check, trial, judgment) if isinstance(judgment, Weakness) else None
+            for name in self._log.confirmed_in(check, trial) - {current}:
+                self._log.append(Cleared(check, trial, name, Refutation.DELAY))
+        if isinstance(judgment, Weakness) and check.needs_reproduction:
+            self._log.append(Seen(check, trial, judgment, is_noticed_later=True))
+        elif judgment is not None or not check.needs_reproduction:
             self._record(check, history, judgment)
 
     def _judge(self, check: BaseCheck, history: AnyHistory) -> Judgment:
-        return self._coverage.errors.call(check, lambda: self._workload.judge(check, history), Gap.CHECK_FAILED)
+        return self._errors.call(check, lambda: self._workload.judge(check, history), Gap.CHECK_FAILED)
 
     def _record(self, check: BaseCheck, history: AnyHistory, judgment: Judgment) -> None:
+        """Append the final judgment of a run to the log. A weakness must have been confirmed."""
+        trial = history.trial
         if judgment is Gap.NOT_REPRODUCED:
-            self._workload.note_unconfirmed_weakness(history.trial)
+            self._workload.note_unconfirmed_weakness(trial)
         if not isinstance(judgment, Weakness):
-            self._coverage.conclude(check, history.trial, judgment or history.gap)
+            self._log.append(Judged(check, trial, judgment or history.gap))
             return
-        key = fingerprint(check, history.trial, judgment)
-        is_new = not self._coverage.is_known(key, judgment)
-        self._coverage.conclude(check, history.trial, judgment)
+        entry = Confirmed(check, trial, judgment)
+        is_new = not self._log.is_known(entry)
+        self._log.append(entry)
         self._workload.note_finding(check, history, judgment)
         if is_new:
-            self._collector.note_finding(key, history, judgment)
-            self._unannounced[key] = history.trial
+            self._collector.note_finding(entry.fingerprint, history, judgment)
+            self._unannounced[entry.fingerprint] = trial
+
+    # ---- Runs that decide nothing
+
+    def _screen_preliminary_histories(self) -> None:
+        for history in self._workload.take_preliminary_histories():
+            self._on_history(history, Occasion.PRELIMINARY)
+            self._screen(history)
+
+    def _screen_repetitions(self) -> None:
+        """Look for further weaknesses in the reproductions, which only the checks that asked for them have judged."""
+        while self._reproductions:
+            self._screen(self._reproductions.popleft())
+
+    def _screen(self, history: AnyHistory) -> None:
+        """Log what a run shows against the target, and have its trial run once more for each new weakness."""
+        trial = history.trial
+        for check in self._agenda.judges_of(trial) if history.took_effect else ():
+            judgment = self._judge(check, history)
+            if isinstance(judgment, NotTested) and is_suspicion(judgment):
+                self._log.append(Suspected(check, trial, judgment))
+            if not isinstance(judgment, Weakness):
+                continue
+            sighting = Seen(check, trial, judgment)
+            if self._log.is_known(sighting) or self._log.has_seen(sighting):
+                continue
+            self._log.append(sighting)
+            self._workload.note_unconfirmed_weakness(trial)
+            self._agenda.reopen(trial)
 
     # ---- Confirming
 
@@ -430,45 +517,75 @@ class Engine:
         return self._workload.phase_of(trial) is Phase.COMMIT_POINTS and self._deadline - now() > self._final_seconds
 
     async def _confirm_postponed(self) -> None:
-        await self._judge_late_damage([history.trial for _, history in self._postponed.values()][:1])
-        for key, (check, history) in list(self._postponed.items()):
+        await self._judge_late_damage([history.trial for _, history, _ in self._postponed.values()][:1])
+        for key, (check, history, weakness) in list(self._postponed.items()):
             self._repetitions.clear()
-            self._record(check, history, await self._confirmed(check, history, self._judge(check, history)))
+            await self._examine(check, history, self._judge_again(check, history, weakness))
             del self._postponed[key]
+            self._screen_repetitions()
             await self._show_new_findings()
         self._reopen_suspects()
 
-    async def _confirmed(self, check: BaseCheck, history: AnyHistory, judgment: Judgment) -> Judgment:
-        """Return a check's judgment, but a new weakness only if it can be reproduced."""
-        if not isinstance(judgment, Weakness) or not check.needs_reproduction:
-            return judgment
-        key = fingerprint(check, history.trial, judgment)
-        if self._coverage.is_known(key, judgment):
-            return judgment
-        self._coverage.await_confirmation(check, history.trial, judgment)
+    def _judge_again(self, check: BaseCheck, history: AnyHistory, weakness: Weakness) -> Judgment:
+        """Return the judgment of a history in the light of the runs without faults since it has shown a weakness."""
+        name = fingerprint(check, history.trial, weakness)
+        judgment = self._judge(check, history)
+        is_same = isinstance(judgment, Weakness) and fingerprint(check, history.trial, judgment) == name
+        if not is_same and judgment is not Gap.CHECK_FAILED:
+            self._log.append(Cleared(check, history.trial, name, Refutation.SAME_WITHOUT_FAULTS))
+        return judgment
+
+    async def _examine(self, check: BaseCheck, history: AnyHistory, judgment: Judgment) -> None:
+        """Record a check's judgment, after the runs that a new weakness or a suspicion needs."""
+        if isinstance(judgment, Weakness) and check.needs_reproduction:
+            self._log.append(Seen(check, history.trial, judgment))
+            judgment = await self._confirmed(check, history, judgment)
+        if isinstance(judgment, NotTested) and is_suspicion(judgment):
+            await self._examine_suspicion(check, history, judgment)
+        self._record(check, history, judgment)
+
+    async def _examine_suspicion(self, check: BaseCheck, history: AnyHistory, reason: NotTested) -> None:
+        trial = history.trial
+        self._log.append(Suspected(check, trial, reason))
+        if not reason.has_control or (reason.code, trial.site.request) in self._suspected:
+            return
+        if await self._workload.does_the_same_without_faults(history):
+            self._log.append(Cleared(check, trial, reason.code, Refutation.SAME_WITHOUT_FAULTS))
+        else:
+            self._suspected.add((reason.code, trial.site.request))
+
+    async def _confirmed(self, check: BaseCheck, history: AnyHistory, weakness: Weakness) -> Judgment:
+        """Return a weakness that is in the log if it is known or can be reproduced, and else what replaces it."""
+        key = fingerprint(check, history.trial, weakness)
+        if self._log.is_known(Seen(check, history.trial, weakness)):
+            return weakness
         # Requests may have pools and backoffs of their own, so a failed reproduction in one says nothing of another.
         similar_trials = (key, history.trial.site.request, self._workload.kind_of(history.trial))
         if self._failed_reproductions[similar_trials] >= _MAX_FAILED_REPRODUCTIONS:
             return Gap.NOT_REPRODUCED
         deadline = now() + _REPLAY_REPRODUCTION_SECONDS
         for _ in range(self._max_reproductions):
-            reproduction = await self._reproduce(check, history, judgment)
+            reproduction = await self._reproduce(check, history, weakness)
             await self._workload.tracer.verify()
             if reproduction is _Reproduction.CONFIRMED:
-                return judgment
+                return weakness
             self._repetitions.clear()  # A further attempt needs runs of its own.
             if now() >= deadline:
                 break
-        self._failed_reproductions[similar_trials] += 1
-        # A weakness that disappears when the service is given more time was only a delay.
-        if judgment.grace_seconds and reproduction is _Reproduction.REFUTED:
+        if reproduction is _Reproduction.DELAYED:
+            self._log.append(Cleared(check, history.trial, key, Refutation.DELAY))
             return None
-        return Gap.NOT_REPRODUCED
+        self._failed_reproductions[similar_trials] += 1
+        judgment = self._judge_again(check, history, weakness)
+        if isinstance(judgment, Weakness):
+            self._log.append(Seen(check, history.trial, judgment))
+            return Gap.NOT_REPRODUCED
+        return judgment
 
     async def _reproduce(self, check: BaseCheck, history: AnyHistory, weakness: Weakness) -> _Reproduction:
         """Confirm a weakness if a control without the faults goes well, and the same weakness then shows again."""
         if weakness.grace_seconds not in self._repetitions and not await self._workload.passes_control(history):
-            return _Reproduction.INCONCLUSIVE
+            return _Reproduction.FAILED
         repetitions = self._repetitions.setdefault(weakness.grace_seconds, [])
         for index in range(0 if weakness.is_reproduced else 2):
             if index == len(repetitions):
@@ -477,21 +594,31 @@ class Engine:
                 self._collector.note_output([history.trial])
                 self._on_history(repetition, Occasion.REPRODUCTION)
                 repetitions.append((repetition, now() - started_at))
+                self._reproductions.append(repetition)
             repetition, seconds = repetitions[index]
             judgment = self._judge(check, repetition)
             if judgment is None and repetition.gap is None:
-                return _Reproduction.REFUTED
+                # A weakness that the first repetition has shown despite its grace is no delay.
+                is_delay = index == 0 and self._is_delay(check, history, repetition, weakness)
+                return _Reproduction.DELAYED if is_delay else _Reproduction.FAILED
             if not isinstance(judgment, Weakness) or judgment.cause != weakness.cause:
-                return _Reproduction.INCONCLUSIVE
+                return _Reproduction.FAILED
             if weakness.severity is Severity.HIGH and judgment.severity is not Severity.HIGH:
-                return _Reproduction.INCONCLUSIVE
+                return _Reproduction.FAILED
             if seconds >= _QUICK_TRIAL_SECONDS:
                 break
         return _Reproduction.CONFIRMED
 
+    def _is_delay(self, check: BaseCheck, first: AnyHistory, repetition: AnyHistory, weakness: Weakness) -> bool:
+        """Return whether a repetition that has passed is evidence that the service had only needed more time."""
+        if not weakness.grace_seconds:
+            return False
+        shows_delay = functools.partial(self._workload.shows_delay, check, first, repetition)
+        return weakness.may_end_with_time or self._errors.call(check, shows_delay, False)
+
 
 def _dependencies_in_use(cases: Iterable[Case]) -> set[str]:
     """Return the dependencies that have a call or an event to which a check applies."""
-    possible = (case for case in cases if case.gap_kind is not GapKind.LIMIT or case.reason == Gap.COLD_CALL)
+    possible = (case for case in cases if case.gap_kind is not GapKind.OUT_OF_SCOPE or case.reason == Gap.COLD_CALL)
     sites = (case.site for case in possible if case.status is not CaseStatus.NOT_APPLICABLE)
     return {site.dependency for site in sites if site.dependency and (site.call or site.event)}

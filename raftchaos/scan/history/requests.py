@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from http import HTTPStatus
 from typing import Final
@@ -84,6 +84,8 @@ class Recovery:
     """Whether the request has not called a disturbed dependency again."""
     deviations: Deviations = field(default_factory=Deviations)
     """What still differed from a normal run, although the request succeeded."""
+    late_work: Deviations = field(default_factory=Deviations)
+    """The work that was missing after its usual time, but came when a reproduction waited longer."""
     called_dependencies: frozenset[str] = frozenset()
     """The dependencies that the request has called or connected to, in any of these sends."""
     survives_restart: bool = False
@@ -185,6 +187,26 @@ class History:
     def responded_at(self) -> float:
         """When the request ended, on the clock of `calls`."""
         return self.sent_at + self.seconds
+
+    def without_grace(self, seconds: float) -> History:
+        """Return the history that the scan would have if it had stopped watching some seconds after the response."""
+        end = self.responded_at + seconds
+
+        def until_end(calls: tuple[Call, ...]) -> tuple[Call, ...]:
+            return tuple(call for call in calls if (call.ended_at or call.started_at) <= end)
+
+        # The first retry of a client follows at once, whatever the grace.
+        copies = (*self.copies[:2], *(copy for copy in self.copies[2:] if copy.sent_at <= end))
+        if len(copies) > 1:
+            end = max(end, copies[-1].sent_at + copies[-1].seconds)
+        return replace(
+            self,
+            calls=until_end(self.calls),
+            trace=until_end(self.trace),
+            watched_until=min(end, self.watched_until),
+            copies=copies,
+            recovery=replace(self.recovery, deviations=self.recovery.late_work or self.recovery.deviations),
+        )
 
     @property
     def has_response(self) -> bool:

@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol
 from raftchaos.scan.history.classifier import is_query
-from raftchaos.scan.model.cases import Exemption, Gap, NotApplicable, NotTested
+from raftchaos.scan.model.cases import Exemption, Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.transactions import may_write, split_transactions
@@ -96,4 +96,4 @@ def commit_points(profile: RequestProfile, call: DistinctCall) -> list[CommitPoi
             )
     if call.kind is CallKind.COMMIT:
         return points or NOT_A_WRITE
-    return points or NotTested("never_committed", "the write was not committed even without faults")
+    return points or NotTested("never_committed", "the write was not committed even without faults", GapKind.NOTE)

@@ -99,6 +99,8 @@ class Gap(StrEnum):
     """The user's verification has kept failing since a trial, so later ones would run on damaged data."""
     WRITES_NOT_ALLOWED = "writes_not_allowed"
     """An operation of an OpenAPI document writes, and the user has not allowed that."""
+    EXCLUDED = "excluded"
+    """The user's `--include` or `--exclude` leaves out an operation of an OpenAPI document."""
     CANNOT_BUILD = "cannot_build"
     """An OpenAPI document has no usable example of an operation."""
     NOT_REPEATABLE = "not_repeatable"
@@ -153,45 +155,76 @@ class Gap(StrEnum):
     """After the first runs, the service or a flow has tried to send more than a read to a further machine."""
     SHARDS_DIFFER = "shards_differ"
     """The shards have seen different requests or dependencies, so each may have left some cases to another."""
+    SHARD_MISSING = "shard_missing"
+    """A merged result lacks that of a shard."""
+    NO_FAULT = "no_fault"
+    """A dependency was due for faults, but none has affected a call to it."""
+    SQLITE_FILE = "sqlite_file"
+    """The service has written to a SQLite database, whose calls pass no proxy."""
+    NOTHING_DECIDED = "nothing_decided"
+    """No case has passed, and none has a finding."""
+    REMOTE_DESTINATION = "remote_destination"
+    """The user has not allowed faults at a destination that the service has called."""
+    OTHER_PROGRAM = "other_program"
+    """A program outside of the scanned command uses the same dependencies."""
+    CHECK_SKIPPED = "check_skipped"
+    """The user's `--check` or `--skip-check` leaves out a check."""
     OUT_OF_TIME = "out_of_time"
     CANCELLED = "cancelled"
     """The user interrupted the scan, or its task was cancelled or halted."""
 
 
 class GapKind(StrEnum):
-    """The meaning of an untested case for the coverage. The most important kind comes first."""
+    """What a case without a result means for the verdict. The most important kind comes first."""
 
+    SUSPICIOUS = "suspicious"
+    """A trial has shown something that a sound service rarely does, but that is no finding. It prevents a pass."""
     UNTESTED = "untested"
-    """The place of the case does not count as tested."""
-    UNVERIFIED = "unverified"
-    """The same, unless `--verify` has run: a write was repeated or abandoned, and may have done harm."""
+    """The scan should have tested this, but has not. It prevents a pass wherever a pass needs the place."""
     NOTE = "note"
-    """The report asks the user to look at something, but the place counts as tested."""
-    UNCOMPARED = "uncompared"
-    """The place counts as tested, but no trace shows what one of its writes stores. Only `--verify` checks that."""
-    LIMIT = "limit"
-    """A scan never tries this with such a workload or after such a finding, however much time it has."""
+    """The trial has run, and the service has done what many sound ones do. The report only asks for a look."""
+    OUT_OF_SCOPE = "out_of_scope"
+    """The user has left this out, or no scan tries it with such a workload, at every call, or after such a finding."""
 
 
 _GAP_KINDS: Final = {
+    Gap.NOT_REPRODUCED: GapKind.SUSPICIOUS,
+    Gap.UNEXPLAINED_DAMAGE: GapKind.SUSPICIOUS,
     Gap.NO_CALLS: GapKind.NOTE,
     Gap.UNUSED_BY_JOBS: GapKind.NOTE,
     Gap.NO_LATER_WRITE: GapKind.NOTE,
     Gap.CHANGES_AT_START: GapKind.NOTE,
     Gap.PROGRAM_EXITED: GapKind.NOTE,
-    Gap.COLD_CALL: GapKind.LIMIT,
-    Gap.NOT_CONCURRENT: GapKind.LIMIT,
-    Gap.TOO_MANY_CALLS: GapKind.LIMIT,
-    Gap.ENOUGH_LOAD: GapKind.LIMIT,
-    Gap.ENOUGH_HOLDS: GapKind.LIMIT,
-    Gap.ENOUGH_CRASHES: GapKind.LIMIT,
-    Gap.NEEDS_EARLIER_STEP: GapKind.LIMIT,
-    Gap.ONE_RUN_AT_A_TIME: GapKind.LIMIT,
-    Gap.RACE_RATE_LIMITED: GapKind.LIMIT,
-    Gap.CANNOT_KILL: GapKind.LIMIT,
-    Gap.LONG_LEASE: GapKind.LIMIT,
-    Gap.SIMILAR_FINDING: GapKind.LIMIT,
+    Gap.COLD_CALL: GapKind.OUT_OF_SCOPE,
+    Gap.NOT_CONCURRENT: GapKind.OUT_OF_SCOPE,
+    Gap.TOO_MANY_CALLS: GapKind.OUT_OF_SCOPE,
+    Gap.ENOUGH_LOAD: GapKind.OUT_OF_SCOPE,
+    Gap.ENOUGH_HOLDS: GapKind.OUT_OF_SCOPE,
+    Gap.ENOUGH_CRASHES: GapKind.OUT_OF_SCOPE,
+    Gap.NEEDS_EARLIER_STEP: GapKind.OUT_OF_SCOPE,
+    Gap.ONE_RUN_AT_A_TIME: GapKind.OUT_OF_SCOPE,
+    Gap.CANNOT_KILL: GapKind.OUT_OF_SCOPE,
+    Gap.LONG_LEASE: GapKind.OUT_OF_SCOPE,
+    Gap.SIMILAR_FINDING: GapKind.OUT_OF_SCOPE,
+    Gap.WRITES_NOT_ALLOWED: GapKind.OUT_OF_SCOPE,
+    Gap.EXCLUDED: GapKind.OUT_OF_SCOPE,
 }
+"""Every other gap is untested, so a new one cannot lead to a pass by oversight."""
+
+SCAN_FAILURES: Final = frozenset(
+    {
+        Gap.CANCELLED,
+        Gap.CHECK_FAILED,
+        Gap.NOT_PLANNED,
+        Gap.SIDECAR_FAILED,
+        Gap.TRAFFIC_NOT_ALLOWED,
+        Gap.INVARIANT_FAILS,
+        Gap.CANNOT_COUNT_JOBS,
+        Gap.SHARDS_DIFFER,
+        Gap.SHARD_MISSING,
+    }
+)
+"""The gaps that show an interrupted or wrongly set up scan. They say nothing about the service, so none is accepted."""
 
 
 @dataclass(frozen=True)
@@ -201,7 +234,15 @@ class NotTested:
     code: str
     explanation: str
     """A clause that begins in lower case, followed by the remedy if there is one. Backticks enclose code."""
-    kind: GapKind = GapKind.NOTE
+    kind: GapKind = GapKind.UNTESTED
+    needs_verification: bool = False
+    """Whether no trace shows what a write has stored. A pass then needs `--verify`, wherever that write is."""
+    may_be_chance: bool = False
+    """Whether another attempt at the trial may decide it, as on a machine that is less busy."""
+    has_control: bool = False
+    """Whether this suspicion is cleared if a send without faults has the same status, and lacks the same writes."""
+    symptom_of: str | None = None
+    """The check that examines this suspicion further. Its result for the same request and dependency replaces it."""
 
 
 @dataclass(frozen=True)
@@ -219,11 +260,14 @@ Exemption = Gap | NotTested | NotApplicable
 """Any reason why a case has neither passed nor failed."""
 
 
-def kind_of_gap(gap: Exemption | None) -> GapKind:
-    """Return what a reason means for the coverage. A pass, and a check that does not apply, count like a note."""
-    if isinstance(gap, Gap):
-        return _GAP_KINDS.get(gap, GapKind.UNTESTED)
-    return gap.kind if isinstance(gap, NotTested) else GapKind.NOTE
+def kind_of_gap(gap: Gap | NotTested) -> GapKind:
+    """Return what the reason for an undecided case means for the verdict."""
+    return _GAP_KINDS.get(gap, GapKind.UNTESTED) if isinstance(gap, Gap) else gap.kind
+
+
+def has_kind(judgment: object, kind: GapKind) -> bool:
+    """Return whether a judgment, or an item of a plan, leaves its case undecided for a reason of this kind."""
+    return isinstance(judgment, Gap | NotTested) and kind_of_gap(judgment) is kind
 
 
 class Case(Record, frozen=True, omit_defaults=True):

@@ -9,7 +9,7 @@ from typing import Final
 from raftchaos.experiments.results.scan_report import Criticality
 from raftchaos.scan.history.classifier import words_of
 from raftchaos.scan.history.deployments import DeploymentEvent, DeploymentTrial
-from raftchaos.scan.model.cases import Exemption, NotApplicable, NotTested, Site
+from raftchaos.scan.model.cases import Exemption, GapKind, NotApplicable, NotTested, Site
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.trials import Procedure
@@ -27,12 +27,13 @@ _MAX_HOLD_SECONDS: Final = 0.5
 _REQUIRED_BUT_NOT_PROBED: Final = NotTested(
     "required_but_not_probed",
     "the health check does not call this required dependency. That is right for liveness, but rarely for readiness",
+    GapKind.NOTE,
 )
 _NOT_PROBED: Final = NotApplicable("not_probed", "the endpoint does not call the dependency")
 _PARTLY_NEEDED: Final = NotTested(
-    "partly_needed", "the other requests do not show whether the service is of use without the dependency"
+    "partly_needed", "the other requests do not show whether the service is of use without the dependency", GapKind.NOTE
 )
-_NO_CALL_TO_HOLD: Final = NotTested("no_call_to_hold", "add a request that calls a dependency")
+_NO_CALL_TO_HOLD: Final = NotTested("no_call_to_hold", "add a request that calls a dependency", GapKind.NOTE)
 
 
 def plan_trials(knowledge: Knowledge, dependencies: Sequence[str]) -> dict[Site, DeploymentTrial | Exemption]:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import itertools
 from collections import defaultdict
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from typing import Any, Final
 
 from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol, ValueKind
@@ -39,12 +40,13 @@ _CHECK_NAMES: Final = {
 }
 _NOT_REPEATED: Final = NotApplicable("not_repeated", "only an HTTP request that is meant to write is sent twice")
 LATER_WORK: Final = NotTested(
-    "later_work", "the write follows the response, and the scan does not make two jobs race", GapKind.LIMIT
+    "later_work", "the write follows the response, and the scan does not make two jobs race", GapKind.OUT_OF_SCOPE
 )
 UNREADABLE_WRITE: Final = NotTested(
     "unreadable_write",
     "the scan cannot add up these writes, as with a script, an upsert or a cache. Check your data with `--verify`",
-    GapKind.UNCOMPARED,
+    GapKind.UNTESTED,
+    needs_verification=True,
 )
 _NO_SUCH_POINT: Final = NotApplicable("no_such_point", "the check has no trial at this call")
 
@@ -89,6 +91,11 @@ def in_order(profile: RequestProfile) -> list[Trial]:
     turns = itertools.chain.from_iterable(itertools.zip_longest(retries(profile), all_races[2:]))
     later = [trial for planner in (late_commits, conflicts, crashes) for trial in planner(profile)]
     return [*all_races[:1], *redeliveries(profile), *all_races[1:2], *filter(None, turns), *later]
+
+
+def as_single_send(trial: Trial) -> Trial:
+    """Return a trial with the same faults that sends the request only once, and that every check judges."""
+    return replace(trial, procedure=Procedure.SEND, only_for=None)
 
 
 # ---- The planners

@@ -85,6 +85,7 @@ class Health:
         self.stopped_work = Deviations()
         """The later work for which a restart is due. That waits until the damage to other requests is known."""
         self.aftermath = Aftermath(requests, tracer, knowledge, self.exit_code)
+        self._restarted_work = Deviations()
         self.needed_restarts: list[NeededRestart] = []
         self._workers_ready_at = 0.0
         self._last_sent_at = 0.0
@@ -161,7 +162,16 @@ class Health:
         if self.is_broken:
             await self._restart_because(_as_reason(self._last_request, self._last_recovery), names)
         elif needs_later_work and self.stopped_work:
-            await self._restart_because(NeededRestart(deviations=self.stopped_work), names)
+            stopped_work = self.stopped_work
+            await self._restart_because(NeededRestart(deviations=stopped_work), names)
+            if all(map(self.has_later_work, requests_without_later_work(stopped_work))):
+                self._restarted_work = structs.replace(stopped_work, is_cured_by_restart=True)
+
+    def take_restarted_work(self) -> Deviations:
+        """Return the work that a restart in `ensure` has brought back since the previous call."""
+        work = self._restarted_work
+        self._restarted_work = Deviations()
+        return work
 
     async def await_work(self, earlier: Deviations, seconds: float) -> Deviations:
         """Wait for the work that was missing earlier, and return what still is. If nothing is, no restart is due."""

@@ -42,6 +42,8 @@ class Occasion(StrEnum):
 
     TRIAL = "trial"
     """Its trial has run, or an earlier trial was the same experiment."""
+    PRELIMINARY = "preliminary"
+    """Its run has only prepared a trial, or did not count. It decides nothing, but may show a weakness."""
     REVISION = "revision"
     """Later events have changed the history. Only the checks of the aftermath judge it again."""
     REPRODUCTION = "reproduction"

@@ -11,11 +11,19 @@ from msgspec.structs import replace
 
 from raftchaos.common.errors import UsageError
 from raftchaos.experiments.results.scan_report import CaseStatus
-from raftchaos.scan.model.cases import Case, Gap
+from raftchaos.scan.model.cases import Case, Gap, Site
 from raftchaos.scan.model.roles import NO_OVERRIDES
 from raftchaos.scan.results.left_behind import add_up
+from raftchaos.scan.results.places import Place, PlaceKind
 from raftchaos.scan.results.same_cause import join_same_cause, with_joined_fingerprints
-from raftchaos.scan.results.scan_result import Finding, ScannedShard, ScanResult, main_ending, severity_rank
+from raftchaos.scan.results.scan_result import (
+    DocumentedOperation,
+    Finding,
+    ScannedShard,
+    ScanResult,
+    main_ending,
+    severity_rank,
+)
 
 _Item = TypeVar("_Item")
 
@@ -36,16 +44,14 @@ def merge_results(results: Sequence[ScanResult]) -> ScanResult:
     findings = join_same_cause(_merge_findings(finding for result in results for finding in result.findings))
     disturbed = {name for result in results for name in result.disturbed_dependencies}
     undisturbed = {name for result in results for name in result.undisturbed_dependencies} - disturbed
-    # A place is tested only if no shard lacks one of its trials.
-    places = [place for result in results for place in result.places]
-    places.sort(key=lambda place: (place.reason is None, bool(place.unconfirmed)))
     return ScanResult(
         dependencies=_distinct((result.dependencies for result in results), lambda dependency: dependency.name),
         requests=_distinct((result.requests for result in results), lambda request: request.name),
         findings=tuple(findings),
-        unconfirmed=tuple(weakness for result in results for weakness in result.unconfirmed),
+        suspicions=tuple(suspicion for result in results for suspicion in result.suspicions),
         cases=with_joined_fingerprints(_merge_cases(results), findings),
-        places=_distinct([places], lambda place: (place.kind, place.site)),
+        places=_merge_places(results),
+        operations=_merge_operations(results),
         decided_trials=_distinct((result.decided_trials for result in results), str),
         skipped_checks=results[0].skipped_checks,
         disturbed_dependencies=tuple(sorted(disturbed)),
@@ -116,6 +122,26 @@ def _merge_cases(results: Sequence[ScanResult]) -> tuple[Case, ...]:
     cases = [case for case in cases if case.reason != Gap.NO_CALLS or case.site.dependency not in called]
     cases.sort(key=lambda case: list(CaseStatus).index(case.status))
     return _distinct([cases], lambda case: (case.check, case.site))
+
+
+def _merge_places(results: Sequence[ScanResult]) -> tuple[Place, ...]:
+    """Return each place with the gaps of all shards, so that it is tested only if none lacks one of its trials."""
+    merged: dict[tuple[PlaceKind, Site], Place] = {}
+    for result in results:
+        for place in result.places:
+            first = merged.setdefault((place.kind, place.site), place)
+            gaps = tuple(dict.fromkeys((*first.gaps, *place.gaps)))
+            has_decided_trial = any(each.is_partly_tested or not each.gaps for each in (first, place))
+            is_partly_tested = bool(gaps) and has_decided_trial
+            merged[place.kind, place.site] = replace(first, gaps=gaps, is_partly_tested=is_partly_tested)
+    return tuple(merged.values())
+
+
+def _merge_operations(results: Sequence[ScanResult]) -> tuple[DocumentedOperation, ...]:
+    """Return each operation, as left out if any shard has left it out. That shard may have owned its cases."""
+    operations = [operation for result in results for operation in result.operations]
+    operations.sort(key=lambda operation: operation.gap is None)
+    return _distinct([operations], lambda operation: operation.name)
 
 
 def _merge_findings(findings: Iterable[Finding]) -> tuple[Finding, ...]:

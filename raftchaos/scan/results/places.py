@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from enum import StrEnum
-from typing import Final
 
-from raftchaos.common.records.record import Count, Record, Text, Texts
+from raftchaos.common.records.record import Count, Record, Text
 from raftchaos.scan.model.cases import Site
 
 
@@ -24,10 +23,6 @@ class PlaceKind(StrEnum):
     """A start, a stop or a readiness probe of a service, or a trial of a worker."""
 
 
-REQUIRED_KINDS: Final = tuple(kind for kind in PlaceKind if kind not in (PlaceKind.CALL, PlaceKind.EVENT))
-"""The kinds of which a pass needs every place."""
-
-
 class PlaceCount(Record, frozen=True):
     """How many places of one kind a scan has tested."""
 
@@ -36,20 +31,31 @@ class PlaceCount(Record, frozen=True):
     total: Count
 
 
+class PlaceGap(Record, frozen=True, omit_defaults=True):
+    """A reason why a place was not tested."""
+
+    code: Text
+    explanation: Text = ""
+    """A check's wording of the reason. It is empty for a `Gap`."""
+    needs_verification: bool = False
+    """Whether no trace shows what a write has stored. A pass then needs the place, whatever its kind."""
+
+
 class Place(Record, frozen=True, omit_defaults=True):
     """A commit point, a dependency, a call or an event, for which some check needs a trial."""
 
     kind: PlaceKind
     site: Site
     """A commit point has the site of its first write."""
-    reason: Text | None = None
-    """The code of the reason why it was not tested, or None if it was."""
-    explanation: Text = ""
-    """A check's wording of that reason. It is empty for a `Gap`."""
+    gaps: tuple[PlaceGap, ...] = ()
+    """The reasons why it was not tested, the most important first. A tested place has none."""
     is_partly_tested: bool = False
     """Whether it was not tested, although some of its trials have been decided."""
-    unconfirmed: Texts = ()
-    """The fingerprints of the weaknesses that could not be confirmed here, if nothing else is missing."""
+
+    @property
+    def reason(self) -> str | None:
+        """The code of the most important reason why it was not tested, or None if it was."""
+        return self.gaps[0].code if self.gaps else None
 
     @property
     def stands_for_unknown_calls(self) -> bool:

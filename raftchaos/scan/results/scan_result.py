@@ -11,17 +11,22 @@ from raftchaos.experiments.results.scan_report import AcceptedFinding, CaseStatu
 from raftchaos.proxy.results.calls import CallKind
 from raftchaos.scan.history.aftermath import Deviations
 from raftchaos.scan.history.jobs import ScannedWorker
-from raftchaos.scan.model.cases import Case, Gap, Site
+from raftchaos.scan.model.cases import SCAN_FAILURES, Case, Gap, Site
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.model.untouched import CAPTURE_FAILURES, UntouchedDestination
 from raftchaos.scan.results.left_behind import ChangedRecord, LeftRecords
-from raftchaos.scan.results.places import REQUIRED_KINDS, Place, PlaceCount, PlaceKind, count_places
+from raftchaos.scan.results.places import Place, PlaceCount, PlaceGap, PlaceKind, count_places
 
 
 def main_ending(*endings: Gap | None) -> Gap | None:
-    """Return the first reason why a scan is incomplete. A lack of time, which may still allow a pass, comes last."""
-    return min(filter(None, endings), key=lambda ending: ending is Gap.OUT_OF_TIME, default=None)
+    """Return the reason for an incomplete scan that is the hardest to tolerate, or the first of those.
+
+    A failure of the scan itself comes first, since it cannot be accepted. A lack of time, which may still allow a pass,
+    comes last.
+    """
+    reasons = [ending for ending in endings if ending is not None]
+    return min(reasons, key=lambda ending: (ending not in SCAN_FAILURES, ending is Gap.OUT_OF_TIME), default=None)
 
 
 class Problem(StrEnum):
@@ -149,6 +154,24 @@ class Finding(Record, frozen=True, kw_only=True):
         return tuple(dict.fromkeys(site.call for site in self.sites if site.call))
 
 
+class Suspicion(Record, frozen=True, kw_only=True):
+    """Something that trials have shown, and that has neither become a finding nor been cleared by evidence."""
+
+    code: Text
+    """The code of a check's suspicious reason or, for a weakness, `not_reproduced` or why the scan has ended first."""
+    check: Text
+    site: Site
+    """The site of the first trial that has shown it."""
+    subject: Text
+    """The fingerprint of a weakness, or else the request, the pair or the dependency. It is the same in every scan."""
+    explanation: Text
+    """A check's wording of its reason, or the text that a weakness would have as a finding."""
+    severity: Severity | None = None
+    """The severity of a weakness, or None if the check has seen none."""
+    replay: Text | None = None
+    """The ID that selects the trial of a weakness in another scan."""
+
+
 def severity_rank(severity: Severity) -> int:
     """Return the position of a severity, which is 0 for the highest."""
     return list(Severity).index(severity)
@@ -237,6 +260,15 @@ class SkippedRequest(Record, frozen=True):
     request: Text
 
 
+class DocumentedOperation(Record, frozen=True):
+    """An operation of an OpenAPI document."""
+
+    name: Text
+    writes: bool
+    gap: Gap | None = None
+    """The reason why no request of the scan stands for it, or None if one does."""
+
+
 class LeftOutService(Record, frozen=True):
     """A running program that uses dependencies of the scanned one, but was not captured."""
 
@@ -302,11 +334,12 @@ class ScanResult(Record, frozen=True):
     """The findings, most severe first."""
     announced: Texts = ()
     """The fingerprints of the findings that were announced during the scan, in that order, which numbers them."""
-    unconfirmed: tuple[tuple[Text, Severity], ...] = ()
-    """The fingerprint and the severity of each weakness that a trial has shown, but that has not become a finding."""
+    suspicions: tuple[Suspicion, ...] = ()
     cases: tuple[Case, ...] = ()
     """One entry for each combination of a check and a site."""
     places: tuple[Place, ...] = ()
+    operations: tuple[DocumentedOperation, ...] = ()
+    """All operations of the OpenAPI document, if the scan has one."""
     decided_trials: Texts = ()
     """The `Replay.trial_id` of the trials that have taken effect, and have been judged."""
     skipped_checks: Texts = ()
@@ -368,27 +401,18 @@ class ScanResult(Record, frozen=True):
         return tuple(dict.fromkeys([*without_proxy, *refused, *undisturbed]))
 
     @property
-    def coverage(self) -> dict[PlaceKind, PlaceCount]:
-        """The counts of the places. A request whose calls are unknown counts as one call, if any check needs calls."""
+    def counted_places(self) -> list[Place]:
+        """The places of the coverage. A request whose calls are unknown is one call, if any check needs calls."""
         missed = [Site(dependency=name) for name in self.missed_dependencies if self.stopped_by is None]
         places = [place for place in self.places if place.site not in missed]
         if not any(place.kind is PlaceKind.CALL and place.site.call for place in places):
             places = [place for place in places if place.kind is not PlaceKind.CALL]
-        return count_places([*places, *(Place(PlaceKind.DEPENDENCY, site, Gap.NO_EFFECT) for site in missed)])
+        return [*places, *(Place(PlaceKind.DEPENDENCY, site, (PlaceGap(Gap.NO_FAULT),)) for site in missed)]
 
     @property
-    def lacks_required_place(self) -> bool:
-        """Whether a place that every pass needs was not tested."""
-        return any(count.tested < count.total for count in self.coverage.values() if count.kind in REQUIRED_KINDS)
-
-    @property
-    def lacks_only_time(self) -> bool:
-        """Whether the time ran out, but only for known calls, of which a pass needs no more than a share."""
-        has_phases = not self.is_replay and any(place.kind is not PlaceKind.EVENT for place in self.places)
-        late = (place for place in self.places if place.reason == Gap.OUT_OF_TIME)
-        lacks_only_calls = all(place.kind is PlaceKind.CALL and not place.stands_for_unknown_calls for place in late)
-        lacks_more = not has_phases or self.missed_dependencies or self.missing_shards
-        return self.stopped_by is Gap.OUT_OF_TIME and lacks_only_calls and not lacks_more
+    def coverage(self) -> dict[PlaceKind, PlaceCount]:
+        """The counts of those places."""
+        return count_places(self.counted_places)
 
     @property
     def is_complete(self) -> bool:

@@ -1,10 +1,12 @@
 """The accepted-findings file, which lists the known weaknesses of a service so that a scan fails only on new ones.
 
 Linters call such a file a baseline. It is YAML, meant to be committed and reviewed. Only the fingerprints are compared.
+An entry may also name a suspicion or a gap (`results.verdict`).
 """
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Sequence
 from typing import Any, Final
 
@@ -16,13 +18,13 @@ from raftchaos.common.schema.errors import Problems
 from raftchaos.common.schema.yaml_loader import read_yaml
 from raftchaos.experiments.results.scan_report import AcceptedFinding, CaseStatus
 from raftchaos.scan.model.former_names import (
-    accepting_entry,
     accepting_fingerprints,
     with_current_fingerprints,
-    without_damage,
 )
 from raftchaos.scan.results.replay_id import Replay
-from raftchaos.scan.results.scan_result import Finding, ScanResult, Variant
+from raftchaos.scan.results.scan_result import Finding, ScanResult
+from raftchaos.scan.results.verdict import REASON_PREFIXES, Policy, decide
+from raftchaos.scan.wording.reasons import describe_reason
 
 _REPAIR_HINT: Final = "correct the file, or delete it and create it again with --update-accepted"
 
@@ -52,23 +54,6 @@ def parse_accepted(text: str, file: str) -> tuple[AcceptedFinding, ...]:
     return with_current_fingerprints(entry for content in contents for entry in content.accepted or ())
 
 
-def acceptance_of(finding: Finding, accepted: Sequence[AcceptedFinding]) -> AcceptedFinding | None:
-    """Return the entry that accepts a finding, or None if the finding is new or includes a new one."""
-    return None if new_variants(finding, accepted) else accepting_entry(finding.fingerprint, accepted)
-
-
-def new_variants(finding: Finding, accepted: Sequence[AcceptedFinding]) -> list[Variant]:
-    """Return the variants that an accepted finding must not hide.
-
-    An entry covers whatever else the same race damages, but not the race of another request for the same data.
-    """
-    if accepting_entry(finding.fingerprint, accepted) is None:
-        return []
-    known = [each for each in (finding.as_variant(), *finding.variants) if accepting_entry(each.fingerprint, accepted)]
-    known_races = {without_damage(finding.check, each.fingerprint) for each in known}
-    return [each for each in finding.variants if without_damage(finding.check, each.fingerprint) not in known_races]
-
-
 def with_findings(accepted: Sequence[AcceptedFinding], findings: Sequence[Finding]) -> list[AcceptedFinding]:
     """Return entries that also accept the findings, and all that has joined them.
 
@@ -83,12 +68,26 @@ def with_findings(accepted: Sequence[AcceptedFinding], findings: Sequence[Findin
     return list(entries.values())
 
 
+def updated_entries(result: ScanResult, policy: Policy) -> list[AcceptedFinding]:
+    """Return the entries of a policy, with new ones for the findings and for each reason that prevents a pass.
+
+    A reason without a name gets none, such as a gap that more time would close.
+    """
+    entries = {entry.fingerprint: entry for entry in with_findings(policy.accepted, result.findings)}
+    for reason in decide(result, dataclasses.replace(policy, accepted=list(entries.values()))).obstacles:
+        if reason.name is not None:
+            entry = AcceptedFinding(reason.name, describe_reason(reason, result), replay=reason.replay or "")
+            entries.setdefault(reason.name, entry)
+    return list(entries.values())
+
+
 def unseen_entries(result: ScanResult, accepted: Sequence[AcceptedFinding]) -> list[AcceptedFinding]:
-    """Return the entries whose weakness no trial has shown."""
+    """Return the entries of findings whose weakness no trial has shown."""
     seen = [each.fingerprint for finding in result.findings for each in (finding.as_variant(), *finding.joined)]
-    seen += [fingerprint for fingerprint, _ in result.unconfirmed]
+    seen += [suspicion.subject for suspicion in result.suspicions if suspicion.severity is not None]
     names = {name for fingerprint in seen for name in accepting_fingerprints(fingerprint)}
-    return [entry for entry in accepted if entry.fingerprint not in names]
+    of_findings = (entry for entry in accepted if not entry.fingerprint.startswith(REASON_PREFIXES))
+    return [entry for entry in of_findings if entry.fingerprint not in names]
 
 
 def has_run_trial(result: ScanResult, entry: AcceptedFinding) -> bool:

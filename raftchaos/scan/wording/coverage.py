@@ -25,7 +25,7 @@ from raftchaos.scan.model.untouched import (
     UntouchedReason,
     describe_untouched,
 )
-from raftchaos.scan.results.places import Place, PlaceCount, PlaceKind, count_places
+from raftchaos.scan.results.places import Place, PlaceCount, PlaceGap, PlaceKind, count_places
 from raftchaos.scan.results.scan_result import (
     DependencyCriticality,
     Leftover,
@@ -58,19 +58,10 @@ _LIMITS: Final[dict[str, str]] = {
     Gap.ENOUGH_CRASHES: "crashes at further commit points",
     Gap.SIMILAR_FINDING: "slow trials after a similar finding",
     Gap.NEEDS_EARLIER_STEP: "pairs in which the flow needs the first response before its next write",
-    Gap.RACE_RATE_LIMITED: "races that the service refuses with status 429",
     Gap.CANNOT_KILL: "crashes",
     Gap.LONG_LEASE: "crashes that leave a lock",
 }
 
-_GAPS_OF_OPERATIONS: Final = frozenset(
-    [
-        *(Gap.WRITES_NOT_ALLOWED, Gap.CANNOT_BUILD, Gap.NOT_REPEATABLE, Gap.OPERATION_FAILS, Gap.FAILS_WHEN_REPEATED),
-        *(Gap.NEEDS_LOGIN, Gap.FORBIDDEN, Gap.NO_RECORD, Gap.NOT_OWN_RECORD, Gap.OWN_ACCOUNT),
-        *(Gap.NO_UNIQUE_VALUE, Gap.MAY_CASCADE, Gap.CHANGED_EXISTING_RECORD),
-    ]
-)
-"""The reasons why an operation of an OpenAPI document is left out. Each such operation gets a line of its own."""
 _GAPS: Final = {
     Gap.REQUEST_FAILS: "a request fails even without faults",
     Gap.NO_CALLS: "no request called it. Add a request that does",
@@ -145,6 +136,14 @@ _GAPS: Final = {
     Gap.CHECK_FAILED: "a check raised an exception. Correct it, or leave it out with `--skip-check`",
     Gap.SHARDS_DIFFER: "the shards saw different requests or dependencies. Give them the same options, ports and data",
     Gap.TRAFFIC_NOT_ALLOWED: "traffic to another machine lacked permission. Add `--allow-traffic`, or turn it off",
+    Gap.EXCLUDED: "`--include` or `--exclude` leaves it out",
+    Gap.SHARD_MISSING: "its report is missing",
+    Gap.NO_FAULT: "no fault has affected a call to it",
+    Gap.SQLITE_FILE: "the service writes this SQLite database, which a scan cannot see. Scan it on PostgreSQL or MySQL",
+    Gap.NOTHING_DECIDED: "no check has decided a trial",
+    Gap.REMOTE_DESTINATION: "it gets faults only with `--allow-host`",
+    Gap.OTHER_PROGRAM: "it uses the same dependencies, but is not part of the scanned command",
+    Gap.CHECK_SKIPPED: "`--check` or `--skip-check` leaves it out",
     Gap.OUT_OF_TIME: "the time was up",
     Gap.SIDECAR_FAILED: "the sidecar of raftchaos failed",
     Gap.CANCELLED: "the run was interrupted",
@@ -212,8 +211,13 @@ def describe_skipped(skipped: Iterable[SkippedRequest], failing: Sequence[Scanne
     return [f"{entry.request}: {explain_gap(entry.reason, entry.request, failing)}." for entry in skipped]
 
 
-def _explain(gap: Case | Place, result: ScanResult) -> str:
-    return gap.explanation or explain_gap(Gap(gap.reason or ""), gap.site.request, result.requests)
+def explain(code: str, explanation: str, request: str, result: ScanResult) -> str:
+    """Return a check's own explanation of a reason or, if it has none, that of the `Gap` with this code."""
+    return explanation or explain_gap(Gap(code), request, result.requests)
+
+
+def _explain(case: Case, result: ScanResult) -> str:
+    return explain(case.reason, case.explanation, case.site.request, result)
 
 
 def describe_coverage(counts: Iterable[PlaceCount]) -> str:
@@ -237,44 +241,56 @@ def _join_with_and(phrases: Sequence[str]) -> str:
 
 
 def describe_gaps(result: ScanResult, *, is_brief: bool = False) -> tuple[str, ...]:
-    """Return a sentence for each left-out service, for each reason why places were not tested, and for each note.
+    """Return a sentence for each part of the service that was not tested, and for each note.
 
-    Commit points come first, and then the reasons with the most places. The most frequent one is never later than
-    second, because a terminal shows only two. A brief sentence names only one place.
+    Whole programs, files and operations come first, then commit points, and then the reasons with the most places. The
+    most frequent one is never later than second among those, because a terminal shows only a few. A brief sentence
+    names only one place.
     """
     untested: defaultdict[str, list[Place]] = defaultdict(list)
     for place in sorted(result.places, key=lambda place: list(PlaceKind).index(place.kind)):
-        is_settled = result.has_replayed_finding and place.reason == Gap.CANCELLED  # A replay ends at its finding.
-        if place.reason is not None and not (place.stands_for_unknown_calls or is_settled):
-            untested[_explain(place, result)].append(place)
+        for gap in place.gaps if not place.stands_for_unknown_calls else ():
+            if not (result.has_replayed_finding and gap.code == Gap.CANCELLED):  # A replay ends at its finding.
+                untested[_explain_place_gap(gap, place, result)].append(place)
     sentences = _describe_left_out_services(result)
+    sentences += [f"{without_backticks(file)}: {_GAPS[Gap.SQLITE_FILE]}." for file in result.sqlite_files]
     reasons = sorted(untested.items(), key=lambda item: (list(PlaceKind).index(item[1][0].kind), -len(item[1])))
     main_reason = max(untested, key=lambda explanation: len(untested[explanation]), default=None)
     for explanation, places in (*reasons[:1], *sorted(reasons[1:], key=lambda item: item[0] != main_reason)):
-        sentences.append(f"{describe_places(places)}, namely {_describe_sites(places, is_brief)}: {explanation}.")
-    operations = [place for place in result.places if place.reason in _GAPS_OF_OPERATIONS]
+        distinct_places = list(dict.fromkeys(places))
+        names = _describe_sites(distinct_places, is_brief)
+        sentences.append(f"{describe_places(distinct_places)}, namely {names}: {explanation}.")
+    operations = [each for each in result.operations if each.gap not in (None, Gap.EXCLUDED)]
     if is_brief and operations:
         sentences.append(f"{count_of(len(operations), 'operation')} of the OpenAPI document, as listed at the start.")
+    sentences += _describe_notes(result, untested.keys(), is_brief)
+    for operation in operations if not is_brief else ():
+        explanation = explain(operation.gap or "", "", operation.name, result)
+        sentences.append(f"{without_backticks(operation.name)}: {explanation}.")
+    return tuple(sentences)
+
+
+def _explain_place_gap(gap: PlaceGap, place: Place, result: ScanResult) -> str:
+    return explain(gap.code, gap.explanation, place.site.request, result)
+
+
+def _describe_notes(result: ScanResult, listed: Collection[str], is_brief: bool) -> list[str]:
+    """Return a sentence for each explanation of cases that is not `listed` with a place, a suspicion or the limits."""
     notes: defaultdict[str, list[Case]] = defaultdict(list)
     # A note on a write is the most likely to be damage.
     writing = {request.name for request in result.requests if request.writes}
     for case in sorted(result.not_tested, key=lambda case: case.site.request not in writing):
-        is_listed = case.gap_kind in (GapKind.UNCOMPARED, GapKind.LIMIT) or case.reason in _GAPS_OF_OPERATIONS
-        if not is_listed and _explain(case, result) not in untested:
+        if case.gap_kind in (GapKind.UNTESTED, GapKind.NOTE) and _explain(case, result) not in listed:
             notes[_explain(case, result)].append(case)
-    sentences += [f"{_describe_sites(cases, is_brief)}: {text}." for text, cases in notes.items()]
-    return (*sentences, *(f"{_label_of(each)}: {_explain(each, result)}." for each in operations if not is_brief))
+    return [f"{_describe_sites(cases, is_brief)}: {text}." for text, cases in notes.items()]
 
 
-def describe_limits(result: ScanResult, *, is_brief: bool = False) -> Iterator[str]:
-    """Yield a sentence each about the writes that a scan cannot compare, what it never tries, and its flow."""
-    if uncompared := [case for case in result.not_tested if case.gap_kind is GapKind.UNCOMPARED]:
-        yield (
-            f"The writes of {_describe_sites(uncompared, is_brief)} could not be compared, as with an upsert, a "
-            "function or a cache. Only `--verify` can tell whether they were lost or doubled."
-        )
+def describe_limits(result: ScanResult) -> Iterator[str]:
+    """Yield a sentence about what a scan never tries with this workload, and one about the limits of its flow."""
     cases = (
-        each for each in result.not_tested if each.gap_kind is GapKind.LIMIT and each.reason != Gap.ONE_RUN_AT_A_TIME
+        each
+        for each in result.not_tested
+        if each.gap_kind is GapKind.OUT_OF_SCOPE and each.reason != Gap.ONE_RUN_AT_A_TIME
     )
     if limits := [_LIMITS.get(case.reason) or f"some trials of {check_label(case.check)}" for case in cases]:
         yield f"Limits with this workload, which do not count: {'; '.join(dict.fromkeys(limits))}."

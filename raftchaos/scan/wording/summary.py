@@ -1,4 +1,4 @@
-"""Build the report of a scan: its verdict, and all of its sentences."""
+"""Build the report of a scan: its verdict and its results in sentences."""
 
 from __future__ import annotations
 
@@ -9,25 +9,32 @@ from typing import Final
 import msgspec
 
 from raftchaos.common.text import format_names
-from raftchaos.experiments.evaluation.scan_verdict import ScanCounts
 from raftchaos.experiments.report.text import as_sentence, count_of, format_count, format_duration
 from raftchaos.experiments.results.finding_details import DetailedFinding
 from raftchaos.experiments.results.scan_report import (
     FORMAT_VERSION,
     AcceptedFinding,
-    CaseStatus,
     ReportedFinding,
     ScanReport,
     Severity,
 )
-from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.model.cases import Gap, GapKind, kind_of_gap
 from raftchaos.scan.model.former_names import accepting_entry
 from raftchaos.scan.model.settings import MIN_COVERAGE_PERCENT
 from raftchaos.scan.model.untouched import OVERRIDABLE_REASONS
+from raftchaos.scan.results.acceptance import acceptance_of, new_variants
 from raftchaos.scan.results.merge import merge_results
-from raftchaos.scan.results.places import REQUIRED_KINDS, Place, PlaceKind
-from raftchaos.scan.results.scan_result import Finding, NeededRestart, ReportWithResult, ScanResult, severity_rank
-from raftchaos.scan.wording.accepted import acceptance_of, has_run_trial, new_variants, unseen_entries, with_findings
+from raftchaos.scan.results.places import PlaceKind
+from raftchaos.scan.results.scan_result import (
+    DocumentedOperation,
+    Finding,
+    NeededRestart,
+    ReportWithResult,
+    ScanResult,
+    severity_rank,
+)
+from raftchaos.scan.results.verdict import Decision, Policy, decide
+from raftchaos.scan.wording.accepted import has_run_trial, unseen_entries, updated_entries
 from raftchaos.scan.wording.coverage import (
     call_rows,
     check_outcomes,
@@ -40,10 +47,10 @@ from raftchaos.scan.wording.coverage import (
     explain_gap,
 )
 from raftchaos.scan.wording.left_behind import describe_left_behind, summarize_changes
+from raftchaos.scan.wording.reasons import describe_decision, report_reasons
 from raftchaos.scan.wording.sentences import UNFINISHED_FLOW, describe_damage, format_times, paragraph, request_label
 from raftchaos.scan.wording.workers import trial_table
 
-_UNCONFIRMED: Final = "A trial showed {}, which could not be confirmed. Scan again, or list it in the --accepted file."
 _MAX_LISTED_RESTART_REASONS: Final = 2
 """The progress and the JSON report have all of them."""
 _TIME_MARGIN: Final = 1.2
@@ -59,46 +66,40 @@ def build_scan_report(
     *,
     accepts_all: bool = False,
 ) -> ScanReport:
-    """Return the report of a scan. Findings that are `accepted`, or less severe than `fail_on`, do not fail it.
+    """Return the report of a scan, with the verdict of `decide`.
 
-    A pass needs every commit point, dependency and pair, and `min_coverage` percent of the calls. That does not hold
-    for a replay or for selected trials of a worker, which answer only for what the user has named. Shards must reach
-    the percentage together. An unconfirmed weakness prevents a pass if it would fail the scan as a finding. With
-    `accepts_all`, the other findings are reported as newly accepted.
+    Args:
+        accepted, fail_on, min_coverage: What the user tolerates, as in `Policy`.
+        accepts_all: Whether to accept the other findings too, and each suspicion and gap that can be accepted.
     """
+    policy = Policy(accepted, fail_on, min_coverage)
     fingerprints = dict.fromkeys([*result.announced, *(finding.fingerprint for finding in result.findings)])
     numbers = {fingerprint: number for number, fingerprint in enumerate(fingerprints, start=1)}
     findings = [_describe(finding, numbers[finding.fingerprint], accepted) for finding in result.findings]
     if accepts_all:
-        accepted = with_findings(accepted, result.findings)
+        accepted = updated_entries(result, policy)
         findings = [_accept(finding, accepted) for finding in findings]
     findings.sort(key=lambda finding: (finding.accepted is not None, severity_rank(finding.severity)))
     unseen = unseen_entries(result, accepted) if result.shard is None else []
     absent = [entry for entry in unseen if has_run_trial(result, entry)]
-    tolerated = () if result.is_replay else list(Severity)[severity_rank(fail_on) + 1 :]
-    serious = {name for name, severity in result.unconfirmed if severity not in tolerated}
-    unconfirmed = sorted(name for name in serious if accepting_entry(name, accepted) is None)
-    result = _with_tolerated_places(result, unconfirmed)
-    shortfall = _describe_shortfall(result, min_coverage)
-    counts = _count_results(result, findings, tolerated)
+    decision = decide(result, Policy(accepted, fail_on, min_coverage))
+    has_threshold = policy.tolerates(Severity.LOW) and not result.is_replay
     summary = paragraph(
-        _summary(result, findings),
+        _summary(result, findings, decision),
         _describe_restarts(result.restarts),
-        shortfall if counts.is_complete and not counts.new_findings else "",
-        _UNCONFIRMED.format(format_names(unconfirmed)) if unconfirmed and not counts.new_findings else "",
         summarize_changes(result.changed_records),
+        describe_decision(decision, min_coverage),
         UNFINISHED_FLOW if result.has_unfinished_flow else "",
-        f"Findings below the severity {fail_on} do not fail this scan." if tolerated else "",
+        f"Findings below the severity {fail_on} do not fail this scan." if has_threshold else "",
     )
-    if shortfall or unconfirmed:
-        counts = msgspec.structs.replace(counts, is_complete=False)
     return ScanReport(
         format_version=FORMAT_VERSION,
         task_id=task_id,
-        verdict=counts.verdict,
+        verdict=decision.verdict,
         summary=summary,
         findings=tuple(findings),
         former_findings=_former_findings(result, numbers),
+        reasons=report_reasons(decision, result),
         matrix=dependency_matrix(ScanResult() if result.is_replay else result),
         trials=trial_table(result),
         not_tested=(*describe_gaps(result), *describe_limits(result)),
@@ -106,7 +107,7 @@ def build_scan_report(
         left_behind=describe_left_behind(result.changed_records, result.left_records),
         absent_findings=tuple(absent),
         untested_findings=tuple(entry for entry in unseen if entry not in absent),
-        counts=counts,
+        counts=decision.counts,
         duration_seconds=result.duration_seconds,
         facts=_facts(result),
         checks=check_outcomes(result, {finding.fingerprint for finding in findings if finding.accepted is not None}),
@@ -158,15 +159,6 @@ def _former_findings(result: ScanResult, numbers: Mapping[str, int]) -> tuple[st
     )
 
 
-def _with_tolerated_places(result: ScanResult, serious: Sequence[str]) -> ScanResult:
-    """Count a place as tested if it would pass whether or not its unconfirmed weaknesses, none `serious`, are real."""
-    places = (
-        Place(place.kind, place.site) if place.unconfirmed and set(place.unconfirmed).isdisjoint(serious) else place
-        for place in result.places
-    )
-    return msgspec.structs.replace(result, places=tuple(places))
-
-
 def _describe(finding: Finding, number: int, accepted: Sequence[AcceptedFinding]) -> ReportedFinding:
     text = " ".join(description.text for description in (finding.description, *finding.symptoms))
     if titles := [f'"{variant.title}"' for variant in finding.variants]:
@@ -188,43 +180,6 @@ def _describe(finding: Finding, number: int, accepted: Sequence[AcceptedFinding]
     )
 
 
-def _count_results(
-    result: ScanResult, findings: Sequence[ReportedFinding], tolerated: Sequence[Severity]
-) -> ScanCounts:
-    accepted_count = sum(finding.accepted is not None or finding.severity in tolerated for finding in findings)
-    passed_count = len(result.passed)
-    if result.is_replay:  # A fix can make a check inapplicable, as when the write has become idempotent.
-        passed_count += sum(case.status is CaseStatus.NOT_APPLICABLE for case in result.cases)
-    return ScanCounts(
-        new_findings=len(findings) - accepted_count,
-        accepted_findings=accepted_count,
-        passed_cases=passed_count,
-        untested_cases=len(result.not_tested),
-        is_complete=result.is_complete or result.lacks_only_time,
-    )
-
-
-def _describe_shortfall(result: ScanResult, min_coverage: int) -> str:
-    """Return what the coverage lacks for a pass, or an empty string if it is sufficient."""
-    if result.is_replay or result.selected_trials:
-        return ""
-    coverage = result.coverage
-    if result.lacks_required_place:
-        kinds = (kind for kind, count in coverage.items() if kind in REQUIRED_KINDS and count.tested < count.total)
-        return f"A pass needs every {' and every '.join(kinds).replace('_', ' ')}."
-    if any(place.reason == Gap.NEEDS_LOGIN for place in result.places):
-        return "A pass needs a login for the operations that get 401 or 403 without one, unless --exclude names them."
-    if coverage and not result.tested:
-        return "No check could decide its trials."
-    count = coverage.get(PlaceKind.CALL) or coverage.get(PlaceKind.EVENT)
-    if count is None or result.shard is not None or 100 * count.tested >= min_coverage * count.total:
-        return ""
-    return (
-        f"A pass needs {min_coverage}\N{NO-BREAK SPACE}% of the {count.kind}s. Follow the advice for those that were "
-        f"not tested, or accept less with --min-coverage={100 * count.tested // count.total}."
-    )
-
-
 def _facts(result: ScanResult) -> tuple[tuple[str, str], ...]:
     size = ("Requests", format_count(len(result.requests)))
     if result.worker is not None:
@@ -232,8 +187,8 @@ def _facts(result: ScanResult) -> tuple[tuple[str, str], ...]:
     return (size, ("Dependencies", format_count(len(result.dependencies))), ("Trials", format_count(result.trials)))
 
 
-def _summary(result: ScanResult, findings: Sequence[ReportedFinding]) -> str:
-    if result.is_replay and result.is_complete:
+def _summary(result: ScanResult, findings: Sequence[ReportedFinding], decision: Decision) -> str:
+    if result.is_replay and result.is_complete and (findings or not decision.obstacles):
         if findings and not result.has_replayed_finding:
             return "The finding did not occur, but its trial shows a different one."
         if findings:
@@ -249,7 +204,8 @@ def _summary(result: ScanResult, findings: Sequence[ReportedFinding]) -> str:
         as_sentence(f"{_count_findings(findings)} in {format_duration(result.duration_seconds)}"),
         f"Tested {describe_coverage(counts.values())}." if counts else nothing,
         f"Partly tested: {describe_places(begun)}." if begun and result.stopped_by else "",
-        _describe_missing_time(result),
+        _describe_operations(result.operations),
+        _describe_missing_time(result, decision),
     ]
     if result.stopped_by is not None and result.stopped_by is not Gap.OUT_OF_TIME:
         sentences.append(f"The scan is incomplete, because {explain_gap(result.stopped_by).replace('`', '')}.")
@@ -279,10 +235,21 @@ def _describe_missed_dependencies(result: ScanResult) -> str:
     )
 
 
-def _describe_missing_time(result: ScanResult) -> str:
+def _describe_operations(operations: Sequence[DocumentedOperation]) -> str:
+    """Return how many operations of an OpenAPI document the scan has sent, or an empty string without a document."""
+    if not operations:
+        return ""
+    left_out = [operation.gap for operation in operations if operation.gap is not None]
+    unwanted_count = sum(kind_of_gap(gap) is GapKind.OUT_OF_SCOPE for gap in left_out)
+    wanted = count_of(len(operations) - unwanted_count, "operation")
+    further = f"; your options leave out {format_count(unwanted_count)} more" if unwanted_count else ""
+    return f"Scanned {format_count(len(operations) - len(left_out))} of {wanted}{further}."
+
+
+def _describe_missing_time(result: ScanResult, decision: Decision) -> str:
     """Return how much time a complete scan needs, or an empty string if no case has lacked it."""
     lacks_time = any(case.reason == Gap.OUT_OF_TIME for case in result.cases)
-    if not lacks_time and (result.stopped_by is not Gap.OUT_OF_TIME or result.lacks_only_time):
+    if not lacks_time and not any(reason.code == Gap.OUT_OF_TIME for reason in decision.obstacles):
         return ""
     if not result.missing_seconds:
         return "The scan ran out of time. To test more, raise --max-duration."

@@ -101,7 +101,7 @@ def _join(first: ScanResult, second: ScanResult) -> ScanResult:
         findings=tuple(findings),
         announced=second.announced,
         decided_trials=(*first.decided_trials, *second.decided_trials),
-        unconfirmed=(*first.unconfirmed, *second.unconfirmed),
+        suspicions=(*first.suspicions, *second.suspicions),
         cases=(*first.cases, *second.cases),
         places=(*first.places, *second.places),
         is_replay=second.is_replay,

@@ -76,6 +76,7 @@ from raftchaos.scan.recording.entries import Occasion, ScanOptions
 from raftchaos.scan.results.progress import ScanEvent
 from raftchaos.scan.results.replay_id import Replay
 from raftchaos.scan.results.scan_result import (
+    DocumentedOperation,
     LeftOutService,
     ScannedRequest,
     ScannedShard,
@@ -111,6 +112,7 @@ from raftchaos.scan.workloads.http.service import (
     silent_command_error,
 )
 from raftchaos.scan.workloads.jobs import JobWorkload
+from raftchaos.scan.workloads.openapi.coverage import scanned_operations
 from raftchaos.scan.workloads.openapi.service import AskToken, DocumentedService
 from raftchaos.scan.workloads.producer import create_job_tracker
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
@@ -398,9 +400,10 @@ class Scan:
             # The other steps are sent in any case, and their later work must be known.
             is_step = any(request.kind is RequestKind.STEP for request in selected)
             requests = [request for request in requests if request.kind is RequestKind.STEP] if is_step else selected
-        return dataclasses.replace(
-            service, requests=requests, skipped_requests=self.skipped_requests, verifier=self._verifier
-        )
+        # The operations that are left out are counted by themselves, and not as requests.
+        operations = [] if self._api is None else self._api.skipped_requests
+        skipped = [entry for entry in self.skipped_requests if entry not in operations]
+        return dataclasses.replace(service, requests=requests, skipped_requests=skipped, verifier=self._verifier)
 
     def _create_engine(
         self, workload: RequestWorkload | JobWorkload, on_event: Callable[[ScanEvent], None]
@@ -486,6 +489,7 @@ class Scan:
             requests=(*result.requests, *self.failing_requests),
             untouched_destinations=self.untouched_destinations(),
             sqlite_files=self._public_names(self._sqlite.written_files()),
+            operations=self._operations(result),
             skipped_checks=self._selection.skipped,
             selected_trials=() if self._plan.worker is None else self._plan.worker.settings.selection,
             shard=self._scanned_shard(),
@@ -511,6 +515,13 @@ class Scan:
     def _public_names(self, files: Sequence[str]) -> tuple[str, ...]:
         redactor = Redactor(self._secrets())
         return tuple(dict.fromkeys(map(redactor.name, files)))
+
+    def _operations(self, result: ScanResult) -> tuple[DocumentedOperation, ...]:
+        if self._api is None or result.is_replay:
+            return ()
+        failing = {request.name for request in result.requests if not request.normal_outcome.is_good}
+        working = [name for name in self.request_names if name not in failing]
+        return scanned_operations(self._api.document, self._plan.operations, working, self.skipped_requests)
 
     def _scanned_shard(self) -> ScannedShard | None:
         if self._shard is None or self._requests is None:

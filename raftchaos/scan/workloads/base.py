@@ -131,6 +131,10 @@ class Workload(ABC, Generic[CheckT, TrialT, HistoryT]):
         """Return the trials that have come under suspicion since the previous call, and must run again."""
         return ()
 
+    def take_preliminary_histories(self) -> Sequence[HistoryT]:
+        """Return the runs since the previous call that decide no trial. What they show against the target counts."""
+        return ()
+
     def unverified_trials(self) -> Sequence[TrialT]:
         """Return the trials that have been judged, but whose aftermath is not known yet."""
         return ()
@@ -150,6 +154,14 @@ class Workload(ABC, Generic[CheckT, TrialT, HistoryT]):
         # The engine calls this only after a passed control, so a workload without controls need not override it.
         raise NotImplementedError
 
+    def shows_delay(self, check: CheckT, first: HistoryT, repetition: HistoryT) -> bool:
+        """Return whether the work that the first run has lacked came late in a repetition, which has passed."""
+        return False
+
+    async def does_the_same_without_faults(self, history: HistoryT) -> bool:
+        """Return whether a run without faults explains a suspicious history."""
+        return False
+
     def kind_of(self, trial: TrialT) -> object:
         """Return a value that is equal for trials so similar that a failed reproduction in one stands for all."""
         return trial.key
@@ -162,7 +174,7 @@ class Workload(ABC, Generic[CheckT, TrialT, HistoryT]):
         """Take into account that a trial shows a confirmed weakness."""
 
     def note_unconfirmed_weakness(self, trial: TrialT) -> None:
-        """Take into account that a trial has shown a weakness which could not be reproduced."""
+        """Take into account that a trial has shown a weakness which is not confirmed. It may run again."""
 
     # ---- The result
 

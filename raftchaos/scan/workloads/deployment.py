@@ -30,7 +30,7 @@ from raftchaos.scan.workloads.base import Workload
 from raftchaos.scan.workloads.judging import judge_deployment, why_not_applicable
 
 _NOT_STARTED: Final = NotTested(
-    "not_started", "the scan did not start the service. Put its command after `--`", GapKind.LIMIT
+    "not_started", "the scan did not start the service. Put its command after `--`", GapKind.OUT_OF_SCOPE
 )
 
 
@@ -114,6 +114,11 @@ class DeploymentWorkload(Workload[DeploymentCheck, DeploymentTrial, DeploymentHi
         if verification is not None and verification.before.is_good and not verification.after.is_good:
             self._revisions.append(replace(repetition, verification=verification))
         return repetition
+
+    def shows_delay(self, check: DeploymentCheck, first: DeploymentHistory, repetition: DeploymentHistory) -> bool:
+        if not isinstance(first, RestartHistory) or not isinstance(repetition, RestartHistory):
+            return False
+        return repetition.waited_seconds >= first.waited_seconds / 2  # The time of a sweep varies.
 
     def take_revisions(self) -> Sequence[DeploymentHistory]:
         revisions = self._revisions

@@ -5,9 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
-from typing import Final
-
-import msgspec
+from typing import Final, NamedTuple
 
 from raftchaos.scan.history.aftermath import Deviations
 from raftchaos.scan.history.effects import Effects
@@ -23,6 +21,7 @@ from raftchaos.scan.procedures.service import ScannedService
 from raftchaos.scan.procedures.shared_runs import SharedRuns
 from raftchaos.scan.proxies.tracer import now
 from raftchaos.scan.workloads.background_watch import BackgroundWatch
+from raftchaos.scan.workloads.judging import does_the_same
 from raftchaos.scan.workloads.pairs import PairTrials
 from raftchaos.scan.workloads.repetitions import RepetitionTrials
 
@@ -30,6 +29,13 @@ MAX_ATTEMPTS: Final = 3
 """How often a trial is run if its faults do not take effect, for example because a background call takes them."""
 _LATE_EXIT_SECONDS: Final = 1.5
 """How long an exit is awaited after the service has seemed to recover."""
+
+
+class _AwaitedWork(NamedTuple):
+    """The background work that has not come in its usual time."""
+
+    stopped: Deviations = Deviations()
+    late: Deviations = Deviations()
 
 
 def has_stopped_work(history: History) -> bool:
@@ -114,7 +120,7 @@ class Investigator:
 
     async def _look_for_stopped_work(self, last: History, upcoming: Sequence[Trial]) -> None:
         """Restart the service if background work has stopped, and have the trial that is to blame judged again."""
-        if deviations := await self._examine_stopped_work(last):
+        if deviations := await self._examine_stopped_work():
             for name in requests_without_later_work(deviations):
                 self.shared_runs.note_damage(name)
             self._known_results.forget(last.trial)
@@ -124,16 +130,12 @@ class Investigator:
             history = await self._background.find_stop()
             self.revisions += [] if history is None else [history]
 
-    async def _examine_stopped_work(self, last: History) -> Deviations:
+    async def _examine_stopped_work(self) -> Deviations:
         """Return the later work that has newly stopped after a trial, and whether a restart brings it back."""
+        restarted_work = self._health.take_restarted_work()  # The control of another check's weakness may cause that.
         if self._health.stopped_work:
             return await self._health.try_restart(self._health.stopped_work)
-        # The control of another check's weakness may have needed that restart already.
-        deviations = last.recovery.deviations
-        is_unexamined = has_stopped_work(last) and deviations.is_cured_by_restart is None
-        if is_unexamined and all(map(self._health.has_later_work, requests_without_later_work(deviations))):
-            return msgspec.structs.replace(deviations, is_cured_by_restart=True)
-        return Deviations()
+        return restarted_work
 
     def blame_last_trial(self, name: str, recovery: Recovery) -> None:
         """Charge the damage that a request shows to the last trial whose faults had an effect, if there is one."""
@@ -202,6 +204,13 @@ class Investigator:
             return False
         return control.outcome.is_good and all(response.outcome.is_good for response in control.bystanders)
 
+    async def does_the_same_without_faults(self, history: History) -> bool:
+        """Return whether a control explains what a trial with a single send has shown."""
+        with self.blaming_last_trial():
+            await self.shared_runs.leave()
+            control = await self._runner.run_control(history.trial)
+        return does_the_same(control, history, self._knowledge.profiles[history.trial.request])
+
     async def repeat(self, history: History, grace_seconds: float) -> History:
         """Run a trial again, and look for the damage that it has shown before."""
         if history.recovery.is_late:
@@ -221,8 +230,8 @@ class Investigator:
         if self.has_had_effect([repetition]):
             recovery = await self._probe_damaged_request(history) or repetition.recovery
             if awaits_work and recovery.is_complete:
-                deviations = await self._probe_stopped_work(history, grace_seconds, program_count)
-                recovery = replace(recovery, deviations=deviations)
+                work = await self._probe_stopped_work(history, grace_seconds, program_count)
+                recovery = replace(recovery, deviations=work.stopped, late_work=work.late)
         if history.verification is not None and history.verification.after.is_good:
             (verified,) = await self.verified([history])
             if verified.verification != history.verification:  # Otherwise the next trial would get the blame.
@@ -230,7 +239,9 @@ class Investigator:
         return replace(repetition, recovery=recovery, has_all_calls=self._tracer.dropped_calls == dropped_calls)
 
     async def _shows_same_damage(self, history: History) -> bool:
-        return await self._probe_damaged_request(history) is not None or bool(await self._probe_stopped_work(history))
+        if await self._probe_damaged_request(history) is not None:
+            return True
+        return bool((await self._probe_stopped_work(history)).stopped)
 
     async def _probe_damaged_request(self, history: History) -> Recovery | None:
         """Send the request that was found broken after a trial, and return how it fares if it is broken again."""
@@ -240,18 +251,21 @@ class Investigator:
 
     async def _probe_stopped_work(
         self, history: History, grace_seconds: float = 0.0, program_count: int = 0
-    ) -> Deviations:
+    ) -> _AwaitedWork:
         """Wait for the work that had stopped after a trial. If it stays away again, see whether a restart helps.
 
         The grace is meant for a backoff, so it is not given if fewer than `program_count` programs are left.
         """
         if not _has_needed_restart_for_work(history) or self._health.is_broken:
-            return Deviations()
+            return _AwaitedWork()
         deadline = now() + self._knowledge.settings.recovery_seconds + grace_seconds
-        deviations = await self._health.await_work(history.recovery.deviations, self._health.work_seconds)
-        if deviations and now() < deadline and await self._health.count_programs() >= program_count:
-            deviations = await self._health.await_work(history.recovery.deviations, deadline - now())
+        overdue = await self._health.await_work(history.recovery.deviations, self._health.work_seconds)
+        missing = overdue
+        if overdue and now() < deadline and await self._health.count_programs() >= program_count:
+            missing = await self._health.await_work(history.recovery.deviations, deadline - now())
         await self._runner.finish_flows()
-        if not deviations or self._health.exit_code() is not None:
-            return Deviations()
-        return await self._health.try_restart(deviations)
+        if self._health.exit_code() is not None:
+            return _AwaitedWork()
+        if not missing:
+            return _AwaitedWork(late=overdue)
+        return _AwaitedWork(stopped=await self._health.try_restart(missing))

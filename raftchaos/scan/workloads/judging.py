@@ -13,22 +13,51 @@ from raftchaos.scan.checks.framework.check import Check, DeploymentCheck, JobChe
 from raftchaos.scan.history.aftermath import NO_INVARIANT
 from raftchaos.scan.history.classifier import Classifier, tables_written_by
 from raftchaos.scan.history.deployments import DeploymentHistory
+from raftchaos.scan.history.effects import Effects
 from raftchaos.scan.history.jobs import WorkerTrialResult
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.cases import Exemption, NotApplicable, NotTested, Site
+from raftchaos.scan.model.profiles import RequestProfile
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.settings import WorkerSettings
 from raftchaos.scan.model.transactions import may_write
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.workloads.guesses import with_guess
 
+_SCHEDULING_SECONDS: Final = 0.5
+"""How long a busy machine may keep a service from making its next call."""
 _OTHER_EVENT: Final = NotApplicable("other_event", "the check tests another part of a deployment")
 
 
 def judge_request(check: Check, history: History, knowledge: Knowledge) -> Judgment:
     """Return a check's judgment of a request's trial. It sees no weakness in a trial that is only for another check."""
-    if check.is_observer and not (history.recovery.needs_restart or knowledge.is_replay):
-        return None
+    if not check.is_observer or knowledge.is_replay:
+        return _judge_request(check, history, knowledge)
+    if check.observes is None:
+        return _judge_request(check, history, knowledge) if history.recovery.needs_restart else None
+    judgment = _judge_request(check, history, knowledge)
+    return judgment if isinstance(judgment, Weakness) and check.observes(judgment) else None
+
+
+def shows_delay(check: Check, first: History, repetition: History, knowledge: Knowledge) -> bool:
+    """Return whether a repetition has passed only because it had more time than the first run of its trial.
+
+    It must not pass if the scan stops watching it early. The time of late work varies, so half of the first run's wait
+    is enough. Work that follows a response at once explains a short wait, but not one of several seconds.
+    """
+    waited_seconds = first.watched_until - first.responded_at
+    shortened = repetition.without_grace(max(0.0, waited_seconds / 2 - _SCHEDULING_SECONDS))
+    judgment = judge_request(check, shortened, knowledge)
+    return judgment is not None and not isinstance(judgment, NotApplicable)
+
+
+def does_the_same(control: History, history: History, profile: RequestProfile) -> bool:
+    """Return whether a send without faults has had the same status as a trial, and has lacked the same writes."""
+    lacks_same_writes = Effects.of(history).missing(profile) <= Effects.of(control).missing(profile)
+    return control.outcome.status == history.outcome.status and lacks_same_writes
+
+
+def _judge_request(check: Check, history: History, knowledge: Knowledge) -> Judgment:
     has_other_damage = check.judges_verification or _has_damage_for_other_checks(history)
     if history.trial.only_for != check.name and not history.trial.faults and not check.judges_verification:
         return None

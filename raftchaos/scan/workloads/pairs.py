@@ -1,8 +1,8 @@
 """The part of the request workload that runs the trials of pairs, each after the serial runs that it is compared with.
 
-As long as a pair goes as usual, its run of the flow continues to the next pair. Anything unusual counts only in a run
-of its own, since an earlier pair may have caused it. A failure of a pair's first attempt may be chance, so that does
-not count either.
+As long as a pair goes as usual, its run of the flow continues to the next pair. Anything unusual is decided only by a
+run of its own, since an earlier pair may have caused it. A failure of a pair's first attempt may be chance, so that
+decides nothing either. Both are *preliminary*: whatever they show against the service stays in the log.
 """
 
 from __future__ import annotations
@@ -38,6 +38,9 @@ class PairTrials:
         """The pairs that get a new run for each trial."""
         self._controlled_trial: Trial | None = None
         """The race that the latest serial runs have followed, if nothing else has run since."""
+        self._failed_serial_runs: dict[bytes, History] = {}
+        """The serial runs with a server error, by their keys, until one of the same order has none."""
+        self.preliminary_histories: list[History] = []
 
     def reason_to_skip(self, trial: Trial, pair: Pair) -> Exemption | None:
         """Return why the flow cannot support a trial. Two of its runs that break each other reach no later step."""
@@ -105,12 +108,18 @@ class PairTrials:
             await self._runner.finish_flows()
         is_first_attempt = pair not in self._knowledge.pair_runs and pair not in self._unusual_pairs
         has_failed = not history.copies or any(is_server_error(copy.outcome) for copy in history.copies)
+        if history.copies and has_failed and not trial.faults:
+            self._failed_serial_runs[trial.key] = history
         may_be_chance = is_first_attempt and has_failed and self._health.exit_code() is None
         if may_be_chance or (is_continued and not is_usual):
             self._unusual_pairs.add(pair)
+            if trial.faults:
+                self.preliminary_histories.append(history)
             return None
         if not trial.faults:
             self._knowledge.observe(SerialPair(history))
+            if not has_failed and trial.key in self._failed_serial_runs:
+                self.preliminary_histories.append(self._failed_serial_runs.pop(trial.key))
         return history
 
     def _shows_difference(self, history: History, pair: Pair) -> bool:

@@ -50,6 +50,8 @@ class RepetitionTrials:
         """The transactions for which their request does not wait, such as that in which a quick worker takes a job."""
         self._findings: set[tuple[str, Procedure]] = set()
         self._has_crashed = False
+        self.preliminary_histories: list[History] = []
+        """The histories of the prerequisites with faults."""
 
     def reason_to_skip(self, trial: Trial) -> Exemption | None:
         """Return why a trial is impossible or not worth its time, or None."""
@@ -104,7 +106,7 @@ class RepetitionTrials:
         failed_count = 0
         while failed_count < MIN_SERIAL_RUNS and (prerequisite := self.prerequisite(trial)) is not None:
             if prerequisite.faults:
-                await self.run(prerequisite)
+                self.preliminary_histories.append(await self.run(prerequisite))
             else:
                 failed_count += not await self.passes_control(trial)
 
@@ -132,6 +134,8 @@ class RepetitionTrials:
             self._knowledge.observe(SerialCopies(history))
         elif history is not None:
             self._learn_from(history)
+            if prerequisite is not None:
+                self.preliminary_histories.append(history)
         return history if prerequisite is None else None
 
     def _learn_from(self, history: History) -> None:

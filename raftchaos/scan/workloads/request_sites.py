@@ -21,7 +21,7 @@ _UNREACHABLE_CALLS: Final[dict[Occurrence, Exemption]] = {
     Occurrence.AFTER_MISS: Gap.COLD_CALL,
     Occurrence.UNCERTAIN: Gap.UNATTRIBUTED_CALL,
     Occurrence.LIKE_BACKGROUND: NotTested(
-        "like_background", "the call has no data, so a fault cannot tell it from that of a poller", GapKind.LIMIT
+        "like_background", "the call has no data, so a fault cannot tell it from that of a poller", GapKind.OUT_OF_SCOPE
     ),
 }
 _MAKES_NO_CALL: Final = NotApplicable("makes_no_call", "the request made no call, even right after a start")

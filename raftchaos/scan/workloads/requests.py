@@ -22,7 +22,7 @@ from raftchaos.scan.model.cases import Case, Exemption, Gap, NotTested, ScanStop
 from raftchaos.scan.model.outcomes import OutcomeKind
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.model.trials import Phase, Preparation, Procedure, Stage, Trial
-from raftchaos.scan.planning import faults, interruptions, matrix
+from raftchaos.scan.planning import faults, interruptions, matrix, repetitions
 from raftchaos.scan.planning.irregular_calls import forced_misses
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.known_results import KnownResults
@@ -42,7 +42,7 @@ from raftchaos.scan.proxies.addresses import HasAddresses
 from raftchaos.scan.proxies.rate_limit import RateLimit
 from raftchaos.scan.proxies.session import ScanSession
 from raftchaos.scan.proxies.tracer import Tracer, now
-from raftchaos.scan.results.places import Place
+from raftchaos.scan.results.places import Place, PlaceGap
 from raftchaos.scan.results.progress import LearningFinished, ScanEvent
 from raftchaos.scan.results.scan_result import Dependency, ScanResult, SkippedRequest, Subject
 from raftchaos.scan.source_lines.inspector import Inspector
@@ -52,7 +52,7 @@ from raftchaos.scan.workloads.base import Workload
 from raftchaos.scan.workloads.deployment import DeploymentWorkload
 from raftchaos.scan.workloads.guesses import unknown_tables
 from raftchaos.scan.workloads.investigation import MAX_ATTEMPTS, Investigator, has_stopped_work
-from raftchaos.scan.workloads.judging import judge_request
+from raftchaos.scan.workloads.judging import judge_request, shows_delay
 from raftchaos.scan.workloads.pairs import PairTrials
 from raftchaos.scan.workloads.repetitions import RepetitionTrials
 from raftchaos.scan.workloads.request_sites import RequestSites
@@ -207,6 +207,8 @@ class RequestWorkload(Workload[Check, Trial, History]):
             return []
         profile = self._knowledge.profiles[site.request]
         at_call = interruptions.conditional_trials(profile, (site.dependency, site.call), self._knowledge)
+        interrupted = (*repetitions.retries(profile), *repetitions.conflicts(profile))
+        at_call += [repetitions.as_single_send(trial) for trial in interrupted if trial.site == site]
         return [*at_call, faults.hang(profile, site.dependency), faults.half_open(profile, site.dependency)]
 
     def note_checks(self, checks: Sequence[Check], *, is_replay: bool) -> None:
@@ -414,6 +416,12 @@ class RequestWorkload(Workload[Check, Trial, History]):
             self._known_results.forget(trial)
         return suspects
 
+    def take_preliminary_histories(self) -> Sequence[History]:
+        histories = [*self._repetitions.preliminary_histories, *self._pairs.preliminary_histories]
+        self._repetitions.preliminary_histories.clear()
+        self._pairs.preliminary_histories.clear()
+        return histories
+
     def unverified_trials(self) -> Sequence[Trial]:
         return self._shared_runs.unverified_trials
 
@@ -425,6 +433,10 @@ class RequestWorkload(Workload[Check, Trial, History]):
             self._sites.undecided_trials.add((check.name, history.trial.key))
         elif history.took_effect:
             self._sites.undecided_trials.discard((check.name, history.trial.key))
+        if check.follow_up is not None and history.took_effect:
+            profile = self._knowledge.profiles[history.trial.request]
+            if (trial := check.follow_up(history, profile, self._knowledge)) is not None:
+                self._shared_runs.suspect([trial])
         return judgment
 
     async def passes_control(self, history: History) -> bool:
@@ -433,10 +445,17 @@ class RequestWorkload(Workload[Check, Trial, History]):
     async def repeat(self, history: History, grace_seconds: float) -> History:
         return await self._investigator.repeat(history, grace_seconds)
 
+    def shows_delay(self, check: Check, first: History, repetition: History) -> bool:
+        return shows_delay(check, first, repetition, self._knowledge)
+
+    async def does_the_same_without_faults(self, history: History) -> bool:
+        return await self._investigator.does_the_same_without_faults(history)
+
     def kind_of(self, trial: Trial) -> tuple[Stage, bool]:
         return (trial.stage, trial.key in self._shared_runs.suspects)
 
     def note_unconfirmed_weakness(self, trial: Trial) -> None:
+        self._known_results.forget(trial)
         self._shared_runs.note_unconfirmed_weakness(trial)
 
     def has_seen_damage(self) -> bool:
@@ -518,16 +537,16 @@ class RequestWorkload(Workload[Check, Trial, History]):
             for request in scanned_requests(self._knowledge, self.tracer.clients)
             if self.assignment.owns_request(request.name)
         )
-        undecided = {Site("", *key) for key in self._background.undecided_calls()} if result.stopped_by else ()
-        cases = (
-            Case(case.check, case.site, CaseStatus.NOT_TESTED, reason=result.stopped_by)
-            if result.stopped_by and case.status is CaseStatus.PASSED and case.site in undecided
-            else case
-            for case in result.cases
-        )
-        places = (
-            Place(each.kind, each.site, result.stopped_by) if each.site in undecided else each for each in result.places
-        )
+        cases = list(result.cases)
+        places = list(result.places)
+        if (ending := result.stopped_by) is not None:
+            undecided = {Site("", *key) for key in self._background.undecided_calls()}
+            for index, case in enumerate(cases):
+                if case.status is CaseStatus.PASSED and case.site in undecided:
+                    cases[index] = Case(case.check, case.site, CaseStatus.NOT_TESTED, reason=ending)
+            for index, place in enumerate(places):
+                if place.site in undecided:
+                    places[index] = msgspec.structs.replace(place, gaps=(PlaceGap(ending), *place.gaps))
         restarts = tuple(self._health.needed_restarts)
         return msgspec.structs.replace(
             result, cases=tuple(cases), places=tuple(places), requests=tuple(requests), restarts=restarts

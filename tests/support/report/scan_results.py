@@ -15,13 +15,13 @@ from raftchaos.scan.checks.retry_storm import RapidRetries, RetryAfterIgnored
 from raftchaos.scan.checks.swallowed_error import EffectMissing, Loss
 from raftchaos.scan.checks.timeout import StillWaiting
 from raftchaos.scan.checks.wrong_status import MisleadingStatus
-from raftchaos.scan.engine.coverage import Coverage
 from raftchaos.scan.history.aftermath import Deviations, WrongResponse
 from raftchaos.scan.model.cases import Case, Gap, Site, kind_of_gap
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.trials import Stage, Trial
 from raftchaos.scan.model.untouched import UntouchedDestination
 from raftchaos.scan.results import scan_result as results
+from tests.support.scan_findings import confirmed_findings
 
 OK = Outcome(OutcomeKind.GOOD, 200)
 UNAVAILABLE = Outcome(OutcomeKind.BAD_STATUS, 503)
@@ -41,14 +41,27 @@ def finding(
     cause: str = "",
 ) -> results.Finding:
     """Return the finding of a built-in check, in that check's wording."""
-    coverage = Coverage()
     trial = Trial(request, dependency, (), Stage.SINGLE_FAILURE, call)
-    coverage.conclude(select_checks(Check, only=[check]).checks[0], trial, Weakness(severity, evidence, cause))
-    return coverage.findings([results.Dependency("payments", "http")])[0]
+    weakness = (select_checks(Check, only=[check]).checks[0], trial, Weakness(severity, evidence, cause))
+    return confirmed_findings([weakness], [results.Dependency("payments", "http")])[0]
 
 
 def untested(reason: Gap, check: str, site: Site) -> Case:
     return Case(check, site, CaseStatus.NOT_TESTED, reason=reason, gap_kind=kind_of_gap(reason))
+
+
+def flaky(fingerprint: str, severity: Severity = Severity.MEDIUM, code: Gap = Gap.NOT_REPRODUCED) -> results.Suspicion:
+    """Return a weakness that a trial has shown, but that is not confirmed."""
+    check = fingerprint.partition(":")[0]
+    return results.Suspicion(
+        code=code,
+        check=check,
+        site=Site(CART),
+        subject=fingerprint,
+        explanation="It hung.",
+        severity=severity,
+        replay=f"{check}-0123456789abcdef",
+    )
 
 
 TIMEOUT = finding("timeout", "redis", StillWaiting(10))

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 from raftchaos.scan.checks.framework.check import BaseCheck, Check, DeploymentCheck, JobCheck, Judgment, Weakness
 from raftchaos.scan.checks.framework.registry import select_checks
-from raftchaos.scan.engine.coverage import Coverage, fingerprint
+from raftchaos.scan.engine.trial_log import fingerprint
 from raftchaos.scan.history.deployments import DeploymentHistory
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.cases import AnyTrial, Exemption
@@ -17,6 +17,7 @@ from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.recording.entries import Entry, Occasion, ScanOptions
 from raftchaos.scan.results.scan_result import Dependency, Finding
 from raftchaos.scan.workloads.judging import judge_deployment, judge_request, judge_worker
+from tests.support.scan_findings import confirmed_findings
 
 
 class TrialJudgment(NamedTuple):
@@ -52,14 +53,18 @@ class JudgedScan:
     def findings(self) -> tuple[Finding, ...]:
         """Return the weaknesses that the recording also reproduces, or that need no reproduction, as findings."""
         reproduced = {each.fingerprint for each in self.judgments if each.occasion is Occasion.REPRODUCTION}
-        coverage = Coverage()
+        confirmed: dict[tuple[str, bytes, str | None], TrialJudgment] = {}
         for each in self.judgments:
-            is_reproduced = each.fingerprint and (each.fingerprint in reproduced or each.judgment.is_reproduced)
-            if each.occasion is not Occasion.REPRODUCTION and (is_reproduced or not each.check.needs_reproduction):
-                coverage.conclude(each.check, each.trial, each.judgment)
-        findings = coverage.findings(self.dependencies)
-        assert not coverage.errors.failed_checks, "a check has raised an exception while it described its finding"
-        return findings
+            if each.occasion in (Occasion.REPRODUCTION, Occasion.PRELIMINARY):
+                continue
+            if each.check.judges_latest_counts:
+                confirmed[each.check.name, each.trial.key, None] = each
+            elif each.fingerprint and (
+                each.fingerprint in reproduced or each.judgment.is_reproduced or not each.check.needs_reproduction
+            ):
+                confirmed[each.check.name, each.trial.key, each.fingerprint] = each
+        weaknesses = [(each.check, each.trial, each.judgment) for each in confirmed.values() if each.fingerprint]
+        return confirmed_findings(weaknesses, self.dependencies)
 
     def results(self) -> list[TrialJudgment]:
         """Return each check's last judgment of each of its own trials. In other trials, only a weakness counts."""

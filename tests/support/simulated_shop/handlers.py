@@ -198,6 +198,15 @@ async def dispatch(request: Request) -> int:
     return 200
 
 
+@handler(f"{_succeeded('use_voucher')} GROUP BY name HAVING count(*) > 1")
+async def use_voucher(request: Request) -> int:
+    """Succeed twice, which leaves the same row as one success. It follows `open_order`."""
+    condition = " AND state = 'new'" if request.is_repaired else ""
+    if not await request.sql("SELECT name FROM orders WHERE name = ? AND state = 'new'"):
+        return 409
+    return 200 if await request.sql(f"UPDATE orders SET state = 'used' WHERE name = ?{condition}") else 409
+
+
 @handler(_twice("shipments"))
 async def check_out(request: Request) -> int:
     """Save an address between two checks of the order, and then ship it twice. It follows `open_order`."""
@@ -496,6 +505,29 @@ async def reserve(request: Request) -> int:
         async with request.database.transaction():
             await request.sql(_INSERT_ORDER)
     return 200
+
+
+@handler(f"{_succeeded('reserve_seat')} EXCEPT SELECT name FROM shipments")
+async def reserve_seat(request: Request) -> int:
+    """Report success although the whole transaction is lost. It follows `open_order`."""
+    with contextlib.suppress(() if request.is_repaired else CallFailed):
+        async with request.database.transaction():
+            await request.sql(_INSERT_SHIPMENT)
+    return 201
+
+
+@handler(f"{_succeeded('save_later')} EXCEPT SELECT name FROM orders")
+async def save_later(request: Request) -> int:
+    """Rightly report success after a failed write, and make it in the background until it works."""
+    statement = _INSERT_ORDER.replace("?", f"'{request.name}'")
+
+    async def retry(database: Connection) -> None:
+        while not await _try_after(_RETRY_PAUSE_SECONDS / 2, statement, database):
+            pass
+
+    if not await _try_after(0.0, statement, request.database):
+        request.run_later(retry)
+    return 201
 
 
 @handler(f"{_succeeded('subscribe')} EXCEPT SELECT name FROM orders")

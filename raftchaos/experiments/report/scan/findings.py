@@ -8,7 +8,7 @@ from raftchaos.common.text import format_names
 from raftchaos.experiments.report.text import as_sentence
 from raftchaos.experiments.results.explanations import explain_verdict
 from raftchaos.experiments.results.finding_details import details_of
-from raftchaos.experiments.results.scan_report import ReportedFinding, ScanReport
+from raftchaos.experiments.results.scan_report import ReasonKind, ReasonStatus, ReportedFinding, ScanReport
 from raftchaos.experiments.results.tasks import TaskView
 
 
@@ -38,13 +38,23 @@ def headline(finding: ReportedFinding) -> str:
     return f"Finding {finding.number}: {finding.title} ({status_label(finding)})"
 
 
+def suspicion_notes(report: ScanReport) -> list[str]:
+    """Return the texts of the suspicions that are not accepted. Code is enclosed in backticks."""
+    suspicions = (reason for reason in report.reasons if reason.kind is ReasonKind.SUSPICIOUS)
+    return [reason.text for reason in suspicions if reason.status is not ReasonStatus.ACCEPTED]
+
+
 def acceptance_notes(report: ScanReport) -> list[str]:
-    """Return sentences about the findings that were accepted before this scan, including those that it has not seen."""
+    """Return sentences about the accepted findings, even those that were not seen, and the accepted reasons."""
     notes = [
         f"{headline(finding)}. {finding.accepted.reason}".rstrip()
         for finding in report.findings
         if finding.accepted is not None and not finding.is_newly_accepted
     ]
+    for kind, label in ((ReasonKind.SUSPICIOUS, "Suspicions"), (ReasonKind.UNTESTED, "Gaps")):
+        of_kind = (reason for reason in report.reasons if reason.kind is kind)
+        if names := [reason.name for reason in of_kind if reason.name and reason.status is ReasonStatus.ACCEPTED]:
+            notes.append(f"{label}: {format_names(names)}.")
     notes += [
         f"{entry.fingerprint} did not occur in its trial. If it is fixed, remove it from the file."
         for entry in report.absent_findings

@@ -20,6 +20,7 @@ from raftchaos.experiments.report.scan.findings import (
     new_findings,
     replay_advice,
     status_label,
+    suspicion_notes,
 )
 from raftchaos.experiments.report.scan.sequence_diagram import sequence_diagram
 from raftchaos.experiments.report.text import format_duration
@@ -35,6 +36,7 @@ def render(report: ScanReport) -> str:
     sections = [
         _findings_section(report),
         *map(_finding_section, new_findings(report)),
+        _list_section("Suspicious", map(with_code_spans, suspicion_notes(report))),
         _matrix_section(report.matrix),
         None if report.trials is None else _trials_section(report.trials),
         _list_section("Accepted findings", ([note] for note in acceptance_notes(report))),

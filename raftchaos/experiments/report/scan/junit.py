@@ -14,6 +14,7 @@ from raftchaos.experiments.report.scan.findings import (
     fix_text,
     headline,
     replay_advice,
+    suspicion_notes,
 )
 from raftchaos.experiments.results.finding_details import details_of
 from raftchaos.experiments.results.scan_report import CaseStatus, CheckOutcome, Criticality, ReportedFinding, ScanReport
@@ -39,6 +40,7 @@ def render(report: ScanReport) -> str:
     untouched_lines = [f"Called without faults: {destination}" for destination in report.untouched_destinations]
     # A test case shows only one finding, so this list may have further ones.
     finding_lines = [*map(headline, report.findings), *report.former_findings]
+    finding_lines += [f"Suspicious: {note}" for note in suspicion_notes(report)]
     output = [report.summary, *finding_lines, *matrix_lines, *matrix.notes, *untouched_lines]
     output += [f"Left behind: {line}" for line in report.left_behind]
     return render_suites([build_suite("scan", cases, output)])

@@ -12,6 +12,7 @@ from raftchaos.experiments.report.scan.findings import (
     new_findings,
     replay_advice,
     status_label,
+    suspicion_notes,
 )
 from raftchaos.experiments.results.finding_details import details_of
 from raftchaos.experiments.results.scan_report import ScanReport
@@ -35,6 +36,7 @@ def _lines(report: ScanReport) -> Iterator[str]:
         yield from ("", f"**Replay:** {escape_outside_code(replay_advice(finding))}")
     if report.former_findings:
         yield from ("", escape(" ".join(report.former_findings)))
+    yield from _list_lines("Suspicious", map(escape_outside_code, suspicion_notes(report)))
     matrix = report.matrix
     if matrix.rows:
         yield from ("", "## What each request needs", "")

@@ -9,7 +9,7 @@ from urllib.parse import quote
 
 from raftchaos._version import VERSION
 from raftchaos.experiments.report.scan.details import fix_code_lines
-from raftchaos.experiments.report.scan.findings import check_label, fix_text, replay_advice
+from raftchaos.experiments.report.scan.findings import check_label, fix_text, replay_advice, suspicion_notes
 from raftchaos.experiments.results.finding_details import SourceLine, details_of
 from raftchaos.experiments.results.scan_report import ReportedFinding, ScanReport, Severity
 
@@ -21,7 +21,9 @@ def render(report: ScanReport) -> str:
     """Return a SARIF log with one run. Accepted findings are suppressed results, and gaps are notifications."""
     checks = dict.fromkeys(finding.check for finding in report.findings)
     rules = [{"id": check, "shortDescription": {"text": check_label(check).capitalize()}} for check in checks]
-    notes = [report.summary, *report.former_findings, *(f"Not tested: {gap}" for gap in report.not_tested)]
+    notes = [report.summary, *report.former_findings]
+    notes += [f"Suspicious: {note}" for note in suspicion_notes(report)]
+    notes += [f"Not tested: {gap}" for gap in report.not_tested]
     notes += [f"Left behind: {line}" for line in report.left_behind]
     invocation = {
         "executionSuccessful": report.counts.is_complete,

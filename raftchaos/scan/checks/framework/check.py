@@ -16,7 +16,7 @@ from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.history.deployments import DeploymentEvent
 from raftchaos.scan.history.jobs import WorkerTrialResult
 from raftchaos.scan.history.requests import History
-from raftchaos.scan.model.cases import Exemption, NotTested
+from raftchaos.scan.model.cases import Exemption, GapKind, NotTested
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
 from raftchaos.scan.model.roles import TableGuess
 from raftchaos.scan.model.settings import ScanSettings, WorkerSettings
@@ -53,7 +53,9 @@ class Weakness:
     cause: str = ""
     """What tells this weakness from others of the same check and dependency. It must be the same in every scan."""
     grace_seconds: float = 0.0
-    """How long the reproduction leaves the service alone after the faults. If that is all it needed, it has passed."""
+    """How long the reproduction leaves the service alone after the faults. Missing work that comes then was delayed."""
+    may_end_with_time: bool = False
+    """Whether the weakness is a state, such as an open circuit breaker, that may end within the grace."""
     is_reproduced: bool = False
     """Whether the history itself shows the weakness twice, so that only the control remains to be run."""
     call: Call | None = None
@@ -94,9 +96,13 @@ class BaseCheck:
     judges_aftermath: bool = False
     """Whether the check also judges trials whose faults missed their call, and damage that is noticed later."""
     explains_restarts: bool = False
-    """Whether the check reports damage that only a restart ends. It does so even if `--check` names other checks."""
+    """Whether the check reports damage that only a restart ends."""
+    observes: Callable[[Weakness], bool] | None = None
+    """Selects the weaknesses that the check reports even if `--check` names other checks."""
     is_observer: bool = False
     """Whether the check runs only for that purpose, and so has no trials of its own."""
+    judges_latest_counts: bool = False
+    """Whether a revised history has later counts of the same work, and so shows which was only delayed."""
     judges_verification: bool = False
     """Whether the check judges the result of the user's own verification, which follows every kind of trial."""
     required_option: str | None = None
@@ -127,9 +133,14 @@ class Check(BaseCheck):
     plan: Callable[[RequestProfile, DistinctCall, Knowledge], Plan]
     """Is called for every call of every request, and again when all trials have run. No trial runs twice."""
     judge: Callable[[History, RequestProfile, Knowledge], Judgment]
-    """Judges every trial whose faults took effect. In a trial of another check, only a `Weakness` counts."""
+    """Judges every trial whose faults took effect.
+
+    In a trial of another check, only a weakness or a suspicion counts.
+    """
     plan_background: Callable[[BackgroundCall, Knowledge], Plan] | None = None
     """Is called for every subscription and periodic call of the idle service, if the check applies to those."""
+    follow_up: Callable[[History, RequestProfile, Knowledge], Trial | None] | None = None
+    """Returns the trial that can decide what the history of another check's trial only suggests, if there is one."""
     judges_all_trials: bool = False
     """Whether the check also gets the trials that are `only_for` another one, whose faults may forge a reply."""
     needs_service: bool = False
@@ -147,6 +158,7 @@ class JobCheck(BaseCheck):
     judge: Callable[[WorkerTrialResult, WorkerSettings], Judgment]
     needs_reproduction: bool = False
     judges_aftermath: bool = True
+    judges_latest_counts: bool = True
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -163,7 +175,7 @@ class DeploymentCheck(BaseCheck):
 def on_development_server(name: str) -> NotTested:
     """Return the note that replaces a finding about the shutdown of a development server."""
     explanation = f"the shutdown was not graceful, but `{name}` is a development server. Scan the one that you deploy"
-    return NotTested("development_server", explanation)
+    return NotTested("development_server", explanation, GapKind.NOTE)
 
 
 class CheckErrors:

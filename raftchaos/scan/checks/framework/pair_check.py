@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Sequence
+from dataclasses import replace
 from http import HTTPStatus
 from typing import Final
 
@@ -14,12 +15,15 @@ from raftchaos.scan.checks.framework import races
 from raftchaos.scan.checks.framework.check import Evidence, Judgment, Partner, Weakness
 from raftchaos.scan.checks.framework.repetition_check import UNKNOWN_RESULT
 from raftchaos.scan.history.baseline import route_of
+from raftchaos.scan.history.claims import Claim, claim_of
 from raftchaos.scan.history.classifier import table_of
+from raftchaos.scan.history.essential_writes import essential_writes
 from raftchaos.scan.history.pairs import Aspect, PairResult, is_lasting_write, is_refusal
-from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.requests import History, Recovery, is_server_error
 from raftchaos.scan.history.serial_orders import Difference, SerialOrders
 from raftchaos.scan.history.stale_reads import statement_of
 from raftchaos.scan.history.totals import Measure
+from raftchaos.scan.history.writes import resource_of
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Exemption, Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.outcomes import Outcome
@@ -35,11 +39,18 @@ _OTHER_ROWS: Final = NotApplicable("other_rows", "neither request writes after r
 CONNECTION_CLOSED: Final = NotTested(
     "connection_closed",
     "in a race, the service closed a connection without a response. Look for a crash in its log",
-    GapKind.UNTESTED,
+    GapKind.SUSPICIOUS,
 )
 STORED_NOTHING: Final = NotTested(
     "stored_nothing",
     "beside another request, this one got its usual status but stored nothing. Check that its response says so",
+    GapKind.SUSPICIOUS,
+)
+ERROR_DID_NOT_RECUR: Final = NotTested(
+    "error_did_not_recur",
+    "one of the two requests got a server error without any fault, but not when they were sent again. Look at the "
+    "service's log",
+    GapKind.SUSPICIOUS,
 )
 
 
@@ -84,7 +95,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         return Gap.RACE_RATE_LIMITED if HTTPStatus.TOO_MANY_REQUESTS in new_statuses else None
     differences = orders.differences(race)
     if certain := [difference for difference in differences if not difference.is_doubtful]:
-        return STORED_NOTHING if _has_single_writer(race, orders) else _weakness(race, orders, knowledge, certain)
+        return _judge_differences(race, orders, knowledge, certain)
     if not orders.orders_with_same_statuses(race) and not any(is_refusal(copy.outcome) for copy in history.copies):
         return races.BOTH_SUCCEEDED
     if gap := races.reason_for_wait(history, race.profiles[1], knowledge.background):
@@ -92,8 +103,22 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     return _note_on(differences[0]) if differences else None
 
 
+def _judge_differences(
+    race: PairResult, orders: SerialOrders, knowledge: Knowledge, differences: Sequence[Difference]
+) -> Judgment:
+    """Judge a race that differs from both orders. A request that has stored nothing may have told its user so."""
+    idle_sender = _sender_without_data(race, orders)
+    if idle_sender is None or _hides_lost_write(race, idle_sender, knowledge):
+        return _weakness(race, orders, knowledge, differences)
+    serial_results = (run for runs in orders.runs.values() for run in runs)
+    is_usual = any(_sender_without_data(run, orders) is not None for run in serial_results)
+    return _note_on(differences[0]) if is_usual else STORED_NOTHING
+
+
 def _result_of_first_run(history: History, orders: SerialOrders, knowledge: Knowledge) -> Exemption:
     """Return whether the first serial run of a pair leads to races, or why not. It tests nothing by itself."""
+    if _has_passing_error(history, orders):
+        return ERROR_DID_NOT_RECUR
     if not history.copies or orders.pair.is_of_two_users:
         if orders.obstacle is not None:
             return orders.obstacle
@@ -102,13 +127,34 @@ def _result_of_first_run(history: History, orders: SerialOrders, knowledge: Know
     return _ONLY_CONTROL if any(trial.faults for trial in pairs.trials_of(orders.pair, knowledge)) else _OTHER_ROWS
 
 
-def _has_single_writer(race: PairResult, orders: SerialOrders) -> bool:
-    """Return whether only one request of a race has stored data, although both were accepted."""
+def _has_passing_error(history: History, orders: SerialOrders) -> bool:
+    """Return whether a serial run has got a server error, although another run of the same order has worked."""
+    has_error = any(is_server_error(copy.outcome) for copy in history.copies)
+    runs = orders.runs[history.trial.request]
+    return has_error and any(not any(is_server_error(copy.outcome) for copy in run.history.copies) for run in runs)
+
+
+def _sender_without_data(race: PairResult, orders: SerialOrders) -> int | None:
+    """Return the position of the one request that has stored no data, although both were accepted, or None."""
     profile = orders.profiles[orders.pair.earlier]
     writes = filter(is_lasting_write, race.total.all_writes)
     stored = [write for write in writes if not orders.classifier.classify(write, profile).role.is_incidental]
-    has_refusal = any(is_refusal(copy.outcome) for copy in race.history.copies)
-    return not has_refusal and set(map(race.sender_of, stored)) in ({0}, {1})
+    if any(is_refusal(copy.outcome) for copy in race.history.copies):
+        return None
+    writers = set(map(race.sender_of, stored))
+    return next((sender for sender in (0, 1) if writers == {1 - sender}), None)
+
+
+def _hides_lost_write(race: PairResult, sender: int, knowledge: Knowledge) -> bool:
+    """Return whether a request answers as on success, although neither request has written to its main tables."""
+    profile = race.profiles[sender]
+    main_tables = {resource_of(write.example) for write in essential_writes(profile, knowledge.classifier)}
+    is_lost = bool(main_tables) and main_tables.isdisjoint(map(resource_of, race.total.all_writes))
+    outcome = race.history.copies[sender].outcome
+    # A redirect may leave an error message for the next page, which a race does not read.
+    is_final = outcome.status == profile.outcome.status and (outcome.status or 0) < HTTPStatus.MULTIPLE_CHOICES
+    response = replace(race.history, outcome=outcome, recovery=Recovery(content=profile.outcome.content))
+    return is_lost and is_final and claim_of(response, profile, knowledge.settings) is Claim.SUCCESS
 
 
 def _note_on(difference: Difference) -> NotTested:
@@ -116,6 +162,7 @@ def _note_on(difference: Difference) -> NotTested:
         "may_be_harmless_difference",
         f"beside another request, the writes of `{difference.quantity.name.replace('`', '')}` differed from both "
         "serial orders, which may be intended, as for a log or a job. Make sure that it is",
+        GapKind.NOTE,
     )
 
 

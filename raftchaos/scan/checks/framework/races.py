@@ -23,12 +23,20 @@ GAVE_UP: Final = NotTested(
 )
 WAITED_IN_SERVICE: Final = NotTested(
     "waited_in_service",
-    "a call of the second copy was slow, or shared the connection of the held one. A second process may not wait",
+    "a call of the second copy was too slow for the two to overlap. If the machine was busy, scan again",
+    GapKind.UNTESTED,
+    may_be_chance=True,
+)
+SHARED_CONNECTION: Final = NotTested(
+    "shared_connection",
+    "the second copy waited behind the first on one connection, so no scan of one process can make them race",
+    GapKind.NOTE,
 )
 BOTH_SUCCEEDED: Final = NotTested(
     "both_succeeded",
     "two requests at once both made a change, although the second is refused in sequence. That is harmless for a "
     "mere change of state, but not for a voucher or a seat. Lock the row if it matters",
+    GapKind.SUSPICIOUS,
 )
 RETRY_FIX: Final = (
     "The database already keeps the two requests apart, so handle its error. Make the writes in one transaction, and "
@@ -79,6 +87,8 @@ def reason_for_wait(history: History, profile: RequestProfile, background: Backg
     is_blocked = any(call.proxy in locking and call.connection != held.connection for call in waiting)
     if is_refused or is_blocked or not polls <= usual_counts:
         return None
+    if any(call.connection == held.connection for call in waiting):
+        return SHARED_CONNECTION
     return WAITED_IN_SERVICE if waiting else Gap.ONE_AT_A_TIME
 
 

@@ -18,12 +18,14 @@ from typing import Any, Final, NamedTuple
 from raftchaos.common.errors import UsageError
 from raftchaos.scan import checks as built_in_package
 from raftchaos.scan.checks.framework.check import BaseCheck, Check, JobCheck, Judgment, Weakness
-from raftchaos.scan.model.cases import NotTested
+from raftchaos.scan.model.cases import GapKind, NotTested
 from raftchaos.scan.model.former_names import FORMER_CHECKS, FormerCheck
 
 ENTRY_POINT_GROUP: Final = "raftchaos.checks"
 _CHECK_NAME: Final = re.compile(r"[a-z][a-z0-9_]*(\.[a-z_]+)?")
-_LEFT_OUT: Final = NotTested("left_out", "the trial showed a kind of weakness that the options of the scan leave out")
+_LEFT_OUT: Final = NotTested(
+    "left_out", "the trial showed a kind of weakness that the options of the scan leave out", GapKind.NOTE
+)
 """Such a weakness may hide the others of its check. A worker that has exited, for example, cannot stall."""
 
 
@@ -33,7 +35,7 @@ class CheckSelection(NamedTuple):
     checks: tuple[BaseCheck, ...]
     skipped: tuple[str, ...] = ()
     observers: tuple[BaseCheck, ...] = ()
-    """Those of the skipped checks that explain restarts, unless the user has skipped them by name."""
+    """The skipped checks that explain restarts or observe other trials, unless `--skip-check` names them."""
 
 
 def built_in_checks() -> list[BaseCheck]:
@@ -88,7 +90,7 @@ def select_checks(
             skipped.update(left_out)
         else:
             skipped.add(check.name)
-            if check.explains_restarts and {*names, *merged}.isdisjoint(skip):
+            if (check.explains_restarts or check.observes) and {*names, *merged}.isdisjoint(skip):
                 observers.append(dataclasses.replace(check, is_observer=True))
     if not selected:
         raise UsageError("all checks are left out", hint="name fewer with --skip-check")

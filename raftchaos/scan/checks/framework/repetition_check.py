@@ -34,7 +34,17 @@ _TOLERATED_DIFFERENCE: Final = "tolerated_difference"
 UNKNOWN_RESULT: Final = NotTested(
     "unknown_result",
     "the service stopped waiting for a write, so only `--verify` can tell what that has stored",
-    GapKind.UNVERIFIED,
+    GapKind.UNTESTED,
+    needs_verification=True,
+)
+
+
+NOTHING_STORED: Final = NotTested(
+    "nothing_stored",
+    "the request succeeded, although its failed call left none of its data stored. Let it fail, unless those writes "
+    "are optional",
+    GapKind.SUSPICIOUS,
+    symptom_of="swallowed_error",
 )
 
 
@@ -97,6 +107,12 @@ def repetition_check(
     )
 
 
+def lacks_all_data(comparison: Comparison) -> bool:
+    """Return whether a trial has stored none of the request's own data, although every serial run does."""
+    is_usually_stored = all(comparison.has_stored_data(run.once) for run in comparison.baseline.runs)
+    return is_usually_stored and not comparison.has_stored_data(comparison.total)
+
+
 def note_on(comparison: Comparison, anomalies: Sequence[Anomaly]) -> NotTested | None:
     """Return the note that doubtful anomalies get in place of a finding, or None if there are none."""
     if not anomalies:
@@ -107,6 +123,7 @@ def note_on(comparison: Comparison, anomalies: Sequence[Anomaly]) -> NotTested |
         _DOUBTFUL_DIFFERENCE if undecided else _TOLERATED_DIFFERENCE,
         f"the writes of `{name.replace('`', '')}` differed from two requests in sequence, "
         "which may be intended, as for a log, a skipped number or an unfinished attempt. Make sure that it is",
+        GapKind.NOTE,
     )
 
 

@@ -13,6 +13,7 @@ import msgspec
 
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.results.scan_result import Finding, ReportWithResult, ScanResult
+from raftchaos.scan.results.verdict import Policy, decide
 from tests.support.live_scans import live_scan
 from tests.support.processes.cluster_driver import Cluster, PeerProcess
 from tests.support.services.sample_shops.catalog import PAYMENTS, SCAN_TIMEOUT_SECONDS, Weakness
@@ -82,8 +83,9 @@ def run_scan(
         result.missed_dependencies,
         log_file.read_text(),
     )
-    cannot_pass = (result.lacks_required_place or result.unconfirmed) and not result.is_replay
-    exit_code_without_findings = _EXIT_INCONCLUSIVE if cannot_pass else _EXIT_PASSED
+    exit_code_without_findings = (
+        _EXIT_INCONCLUSIVE if decide(result, Policy(min_coverage=0)).obstacles else _EXIT_PASSED
+    )
     assert exit_code == (_EXIT_FINDINGS if result.findings else exit_code_without_findings)
     return result
 

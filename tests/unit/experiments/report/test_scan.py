@@ -19,14 +19,14 @@ from raftchaos.experiments.state.statuses import Verdict
 from raftchaos.scan.checks.duplicate_write import WriteRepeated
 from raftchaos.scan.checks.timeout import StillWaiting
 from raftchaos.scan.checks.wrong_status import MisleadingStatus
+from raftchaos.scan.history.jobs import ScannedWorker
 from raftchaos.scan.model.cases import Case, Gap, GapKind, Site, kind_of_gap
 from raftchaos.scan.model.untouched import UntouchedDestination, UntouchedReason
 from raftchaos.scan.results import scan_result as results
-from raftchaos.scan.results.places import Place, PlaceKind
-from raftchaos.scan.results.scan_result import Dependency, ScanResult
-from raftchaos.scan.wording.coverage import _GAPS_OF_OPERATIONS
+from raftchaos.scan.results.places import Place, PlaceGap, PlaceKind
+from raftchaos.scan.results.scan_result import Dependency, DocumentedOperation, ScanResult
 from raftchaos.scan.wording.summary import build_scan_report, with_result
-from tests.support.report.scan_results import DUPLICATE_WRITE, FINDINGS, RESULT, TIMEOUT, finding, untested
+from tests.support.report.scan_results import DUPLICATE_WRITE, FINDINGS, RESULT, TIMEOUT, finding, flaky, untested
 
 FAILED_CASES = [
     Case(each.check, each.site, CaseStatus.FINDING, fingerprints=(each.fingerprint,))
@@ -60,23 +60,21 @@ def test_a_request_that_is_not_a_method_and_a_path_is_quoted() -> None:
     assert reported.text.startswith('"notes" was')
 
 
-@pytest.mark.parametrize("reason", sorted(_GAPS_OF_OPERATIONS))
-def test_each_operation_that_is_left_out_has_a_line(reason: Gap) -> None:
-    sites = (Site("GET /a"), Site("GET /b"))
-    cases = tuple(untested(reason, "timeout", site) for site in sites)
-    places = tuple(Place(PlaceKind.CALL, site, reason) for site in sites)
-    report = build_scan_report(replace(RESULT, cases=cases, places=places))
-    assert all(outcome.explanation for outcome in report.checks)
+def test_each_operation_that_is_left_out_has_a_line_unless_the_user_has_excluded_it() -> None:
+    gaps = {"GET /a": Gap.NO_RECORD, "GET /b": Gap.NO_RECORD, "GET /c": Gap.EXCLUDED, "GET /d": None}
+    operations = tuple(DocumentedOperation(name, writes=False, gap=gap) for name, gap in gaps.items())
+    report = build_scan_report(replace(RESULT, cases=(), operations=operations))
     assert [line.partition(": ")[0] for line in report.not_tested] == ["GET /a", "GET /b"]
+    assert "Scanned 1 of 3 operations; your options leave out 1 more." in report.summary
 
 
-@pytest.mark.parametrize("reason", [reason for reason in Gap if reason not in _GAPS_OF_OPERATIONS])
+@pytest.mark.parametrize("reason", [reason for reason in Gap if kind_of_gap(reason) is not GapKind.SUSPICIOUS])
 def test_every_reason_for_not_reaching_something_is_worded(reason: Gap) -> None:
     result = replace(RESULT, cases=tuple(untested(reason, "timeout", Site(name)) for name in ("GET /a", "GET /b")))
     report = build_scan_report(result)
     assert all(outcome.explanation for outcome in report.checks)
     assert len(report.not_tested) == 1
-    has_own_line = kind_of_gap(reason) is not GapKind.LIMIT
+    has_own_line = kind_of_gap(reason) is not GapKind.OUT_OF_SCOPE
     assert ("GET /a, GET /b" in "".join(report.not_tested)) is has_own_line
 
 
@@ -157,7 +155,7 @@ def test_the_json_form_keeps_its_documented_fields() -> None:
     document = json.loads(
         render_reports(with_result(build_scan_report(TWO_FINDINGS, "scan-1"), TWO_FINDINGS), form="json")
     )
-    assert (document["formatVersion"], document["taskId"], document["verdict"]) == (2, "scan-1", "failed")
+    assert (document["formatVersion"], document["taskId"], document["verdict"]) == (3, "scan-1", "failed")
     assert [reported["severity"] for reported in document["findings"]] == ["high", "medium"]
     assert document["findings"][0].keys() == {
         "details",
@@ -251,7 +249,10 @@ def test_findings_with_different_causes_have_different_titles() -> None:
 
 def places(kind: PlaceKind, tested: int, untested_count: int = 0, reason: str = Gap.CALL_NOT_HIT) -> list[Place]:
     reasons = [None] * tested + [reason] * untested_count
-    return [Place(kind, Site(f"POST /{number}", "db", "INSERT"), each) for number, each in enumerate(reasons)]
+    return [
+        Place(kind, Site(f"POST /{number}", "db", "INSERT"), (PlaceGap(each),) if each else ())
+        for number, each in enumerate(reasons)
+    ]
 
 
 def result_with(*groups: list[Place], **changes: Any) -> ScanResult:
@@ -261,6 +262,7 @@ def result_with(*groups: list[Place], **changes: Any) -> ScanResult:
 
 
 REQUIRED = [*places(PlaceKind.COMMIT_POINT, 6), *places(PlaceKind.DEPENDENCY, 3)]
+WORKER = ScannedWorker(jobs_per_second=1.0, baseline_jobs=1, forbids_duplicates=False, trials=())
 ONE_OF_THREE = result_with(REQUIRED, places(PlaceKind.CALL, 1, 2))
 
 
@@ -284,7 +286,7 @@ def test_every_format_counts_the_places() -> None:
         (ONE_OF_THREE, {}, Verdict.INCONCLUSIVE),
         (ONE_OF_THREE, {"min_coverage": 33}, Verdict.PASSED),
         (result_with(REQUIRED, places(PlaceKind.CALL, 1, 1)), {}, Verdict.PASSED),
-        (result_with(places(PlaceKind.EVENT, 1, 2)), {}, Verdict.INCONCLUSIVE),
+        (replace(result_with(places(PlaceKind.EVENT, 1, 2)), worker=WORKER), {}, Verdict.INCONCLUSIVE),
         (replace(ONE_OF_THREE, is_replay=True), {}, Verdict.PASSED),
         (replace(ONE_OF_THREE, selected_trials=("restart",)), {}, Verdict.PASSED),
         (replace(ONE_OF_THREE, findings=(TIMEOUT,)), {}, Verdict.FAILED),
@@ -321,7 +323,7 @@ def test_no_option_excuses_a_commit_point_a_dependency_or_a_pair(kind: PlaceKind
 def test_an_unconfirmed_weakness_prevents_a_pass_if_it_would_fail_the_scan(
     options: dict[str, Any], verdict: Verdict
 ) -> None:
-    result = result_with(REQUIRED, places(PlaceKind.CALL, 9), unconfirmed=(("timeout:db", Severity.MEDIUM),))
+    result = result_with(REQUIRED, places(PlaceKind.CALL, 9), suspicions=(flaky("timeout:db"),))
     report = build_scan_report(result, **options)
     assert report.verdict is verdict
     assert ("timeout:db" in report.summary) is (verdict is Verdict.INCONCLUSIVE)
@@ -329,7 +331,7 @@ def test_an_unconfirmed_weakness_prevents_a_pass_if_it_would_fail_the_scan(
 
 
 def test_a_request_with_unknown_calls_counts_only_if_the_checks_need_calls() -> None:
-    unknown = [Place(PlaceKind.CALL, Site(f"GET /{name}"), Gap.CANNOT_BUILD) for name in "ab"]
+    unknown = [Place(PlaceKind.CALL, Site(f"GET /{name}"), (PlaceGap(Gap.CANNOT_BUILD),)) for name in "ab"]
     assert build_scan_report(result_with(REQUIRED, unknown)).verdict is Verdict.PASSED
     assert "1 of 3 calls" in build_scan_report(result_with(REQUIRED, places(PlaceKind.CALL, 1), unknown)).summary
 

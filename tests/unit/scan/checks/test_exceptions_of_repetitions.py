@@ -11,7 +11,7 @@ from raftchaos.proxy.results.calls import Call, CallKind, Change, WriteOperation
 from raftchaos.scan.checks import redelivery, transaction_conflict, unsafe_retry
 from raftchaos.scan.history.anomalies import AnomalyKind
 from raftchaos.scan.history.baseline import Baseline
-from raftchaos.scan.model.cases import NotTested
+from raftchaos.scan.model.cases import GapKind, NotTested
 from tests.support.proxy.changes import record
 from tests.support.repeated_requests import ORDER, READ, SHIPMENT, Service, anomalies, charge, write
 from tests.support.scan_traces import REJECTED, call, knowledge_of, sql_transaction
@@ -64,9 +64,10 @@ def test_a_retry_may_be_rejected_because_its_token_was_used_up() -> None:
     assert Service(calls).retry(calls, [], status=403) is unsafe_retry.RETRY_REJECTED
 
 
-def test_a_second_delivery_that_finds_the_service_unavailable_does_not_pass() -> None:
+def test_a_second_delivery_that_finds_the_service_unavailable_is_suspicious_unless_all_do() -> None:
     service = Service([ORDER], second_status=503)
-    assert service.judge(redelivery.CHECK, service.serial) is redelivery.SECOND_DELIVERY_FAILED
+    assert service.judge(redelivery.CHECK, service.serial).kind is GapKind.NOTE
+    assert Service([ORDER]).judge(redelivery.CHECK, service.serial) is redelivery.SECOND_DELIVERY_FAILED
 
 
 def test_requests_that_differ_only_in_their_data_share_a_finding() -> None:

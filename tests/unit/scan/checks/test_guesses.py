@@ -11,7 +11,6 @@ from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.checks import duplicate_write, race_condition
 from raftchaos.scan.checks.framework.check import Judgment
-from raftchaos.scan.engine.coverage import Coverage
 from raftchaos.scan.model.cases import NotTested
 from raftchaos.scan.model.roles import NO_OVERRIDES, TableGuess, TableOverrides
 from raftchaos.scan.planning import repetitions
@@ -20,6 +19,7 @@ from raftchaos.scan.wording.sentences import describe_guess
 from raftchaos.scan.workloads.guesses import unknown_tables
 from raftchaos.scan.workloads.judging import judge_request
 from tests.support.repeated_requests import ORDER, SHIPMENT, Service, write
+from tests.support.scan_findings import confirmed_findings
 from tests.support.scan_traces import RESET, call, good, interrupted, knowledge_of, profile
 
 
@@ -89,10 +89,10 @@ def test_a_log_that_is_written_again_after_a_lost_reply_matters_little() -> None
 @pytest.mark.parametrize("has_guess", [True, False])
 def test_the_text_of_a_finding_ends_with_its_guess(has_guess: bool) -> None:
     weakness = race([ORDER])
-    coverage = Coverage()
     trial = next(repetitions.races(Service([ORDER]).profile))
-    coverage.conclude(race_condition.CHECK, trial, weakness if has_guess else replace(weakness, guess=None))
-    (finding,) = coverage.findings([])
+    (finding,) = confirmed_findings(
+        [(race_condition.CHECK, trial, weakness if has_guess else replace(weakness, guess=None))]
+    )
     guess = "The scan only guesses that the rows in orders are data. If they are a log, pass `--log-table orders`."
     assert finding.description.text.endswith(guess) is has_guess
 

@@ -13,7 +13,6 @@ from raftchaos.scan.checks import background, leak, recovery, startup, swallowed
 from raftchaos.scan.checks.framework.check import Check, JobCheck, Judgment, Weakness
 from raftchaos.scan.checks.framework.lasting_change import WORK_STOPPED, harm_of
 from raftchaos.scan.checks.framework.registry import select_checks
-from raftchaos.scan.engine.coverage import Coverage
 from raftchaos.scan.history.aftermath import CallOrigin, Deviations, MissingCall, RepeatedFailures, WrongResponse
 from raftchaos.scan.history.deployments import DeploymentTrial, StartHistory
 from raftchaos.scan.history.requests import History, Recovery
@@ -23,6 +22,7 @@ from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.planning import faults
 from raftchaos.scan.workloads.judging import judge_request
+from tests.support.scan_findings import confirmed_findings
 from tests.support.scan_traces import RESET, bad, call, good, interrupted, knowledge_of, profile
 
 ORDER = profile("POST /orders", [call("postgresql", "INSERT orders")])
@@ -129,15 +129,16 @@ def test_accepted_work_that_is_abandoned_and_never_runs_again_is_one_finding() -
     task = profile("POST /sweeps", [QUERY], 202, later=[SWEEP, CLAIM])
     history = interrupted(task, [QUERY], good(202), after_response=[SWEEP, structs.replace(CLAIM, **RESET)])
     history = replace(history, recovery=Recovery(deviations=cured(JOB)))
-    coverage = Coverage()
-    for check in (swallowed_error.CHECK, recovery.CHECK):
-        coverage.conclude(check, history.trial, judge_request(check, history, knowledge_of(task)))
-    (finding,) = coverage.findings(())
+    checks = (swallowed_error.CHECK, recovery.CHECK)
+    (finding,) = confirmed_findings(
+        (check, history.trial, judge_request(check, history, knowledge_of(task))) for check in checks
+    )
     assert (finding.check, finding.symptom_fingerprints) == ("recovery", ("swallowed_error:postgresql:POST /sweeps",))
 
 
 def test_a_check_that_was_not_selected_reports_only_what_needs_a_restart() -> None:
-    (_, observer) = select_checks(Check, only=["race_condition"]).observers
+    observers = select_checks(Check, only=["race_condition"]).observers
+    (observer,) = (check for check in observers if check.name == "recovery")
     passing_failures = replace(after(OUTAGE, Deviations()), recovery=Recovery(1.0, 5, bad()))
     assert isinstance(judge(recovery.CHECK, passing_failures), Weakness)
     assert judge(observer, passing_failures) is None
@@ -190,9 +191,7 @@ def test_a_start_during_an_outage_leaves_no_deviation(deviations: Deviations, ca
     ],
 )
 def test_a_finding_names_what_was_missing(check: Check, deviations: Deviations, symptom: str) -> None:
-    coverage = Coverage()
-    coverage.conclude(check, OUTAGE, judge(check, after(OUTAGE, deviations)))
-    (finding,) = coverage.findings(())
+    (finding,) = confirmed_findings([(check, OUTAGE, judge(check, after(OUTAGE, deviations)))])
     assert finding.description.text == (
         "After a short outage of postgresql during POST /orders, the service did not return to normal within "
         f"{format_duration(10.0)}: {symptom}"

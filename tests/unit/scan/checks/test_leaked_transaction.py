@@ -7,7 +7,7 @@ import dataclasses
 import pytest
 
 from raftchaos.scan.checks import leak
-from raftchaos.scan.engine.coverage import fingerprint
+from raftchaos.scan.engine.trial_log import fingerprint
 from raftchaos.scan.evidence.timeline import trial_timeline
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.former_names import current_fingerprint

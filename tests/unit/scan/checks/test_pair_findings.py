@@ -17,7 +17,6 @@ from raftchaos.experiments.results.finding_details import EventKind, FindingDeta
 from raftchaos.proxy.results.calls import CallProtocol
 from raftchaos.scan.checks.framework import races
 from raftchaos.scan.checks.race_condition import PAIR_CHECK
-from raftchaos.scan.engine.coverage import Coverage
 from raftchaos.scan.results.same_cause import join_same_cause
 from raftchaos.scan.results.scan_result import Dependency, Finding, Problem, ScanResult
 from raftchaos.scan.wording.summary import build_scan_report, with_result
@@ -37,6 +36,7 @@ from tests.support.request_pairs import (
     edits,
     update,
 )
+from tests.support.scan_findings import confirmed_findings
 
 DETAILS = FindingDetails(
     location=(SourceLine("approve.py", 12, text="ticket.save()"), SourceLine("views.py", 3)),
@@ -50,10 +50,8 @@ DETAILS = FindingDetails(
 
 def finding_of(pair: TwoRequests, held: str, other: str, first: str = EARLIER) -> Finding:
     history = pair.race_history(held, other, first)
-    coverage = Coverage()
-    coverage.conclude(PAIR_CHECK, history.trial, pair.judge(history))
-    (finding,) = coverage.findings([Dependency("db", "postgresql"), Dependency("payments", "http")])
-    assert not coverage.errors.failed_checks
+    dependencies = [Dependency("db", "postgresql"), Dependency("payments", "http")]
+    (finding,) = confirmed_findings([(PAIR_CHECK, history.trial, pair.judge(history))], dependencies)
     return finding
 
 

@@ -413,6 +413,25 @@ def test_a_request_that_succeeds_and_stores_nothing_may_have_told_its_user() -> 
     assert judgment == pair_check.STORED_NOTHING
 
 
+@pytest.mark.parametrize(("status", "is_weakness"), [(200, True), (303, False)])
+def test_a_usual_response_is_a_weakness_if_neither_request_has_stored_its_main_write(
+    status: int, is_weakness: bool
+) -> None:
+    payment = f"{READ}; {PAY} -> {status}"
+    pair = TwoRequests((payment, f"{READ}; {TITLE}"), (f"{READ}; {TITLE}", payment))
+    judgment = pair.race(f"{READ}; | {PAY} -- rejected -> {status}", f"{READ}; {TITLE}")
+    assert isinstance(judgment, Weakness) if is_weakness else judgment == pair_check.STORED_NOTHING
+
+
+def test_a_server_error_in_a_serial_run_is_suspicious_only_if_another_run_has_none() -> None:
+    pair = edits()
+    failed_run = pair.run_in_sequence(LATER, f"{READ}; {TITLE}", f"{READ} -> 500")
+    assert pair.judge(failed_run) == pair_check.ERROR_DID_NOT_RECUR
+
+    always_failing = TwoRequests((f"{READ}; {OPEN}", f"{READ}; {TITLE}"), (f"{READ}; {TITLE}", f"{READ} -> 500"))
+    assert always_failing.judge(always_failing.first_run) != pair_check.ERROR_DID_NOT_RECUR
+
+
 # ---- What is not tested
 
 

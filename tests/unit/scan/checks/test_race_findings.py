@@ -25,7 +25,6 @@ from raftchaos.proxy.results.calls import (
 )
 from raftchaos.scan.checks import race_condition
 from raftchaos.scan.checks.framework.check import Judgment, Weakness
-from raftchaos.scan.engine.coverage import Coverage
 from raftchaos.scan.history.classifier import Classifier
 from raftchaos.scan.model.profiles import Background
 from raftchaos.scan.model.roles import NO_OVERRIDES
@@ -33,8 +32,10 @@ from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.results.replay_id import Replay
 from raftchaos.scan.results.scan_result import Dependency, Finding, Problem, ScanResult
+from raftchaos.scan.wording.accepted import with_findings
 from raftchaos.scan.wording.summary import build_scan_report
 from tests.support.repeated_requests import ORDER, READ, SHIPMENT, Service, charge, write
+from tests.support.scan_findings import confirmed_findings
 from tests.support.scan_traces import call, profile
 
 ADDRESS = write("INSERT addresses")
@@ -46,13 +47,8 @@ TRIALS: Sequence[Trial] = list(repetitions.races(profile("POST /checkout", [ADDR
 
 
 def findings_of(*judgments: Judgment, protocol: str = "postgresql") -> tuple[Finding, ...]:
-    coverage = Coverage()
-    for trial, judgment in zip(TRIALS, judgments, strict=False):
-        assert isinstance(judgment, Weakness)
-        coverage.conclude(race_condition.CHECK, trial, judgment)
-    findings = coverage.findings([Dependency("postgresql", protocol)])
-    assert not coverage.errors.failed_checks
-    return findings
+    weaknesses = [(race_condition.CHECK, trial, judgment) for trial, judgment in zip(TRIALS, judgments, strict=False)]
+    return confirmed_findings(weaknesses, [Dependency("postgresql", protocol)])
 
 
 def race_at(calls: Sequence[Call], held: Call, checks: Sequence[Call] = (), second_status: int = 409) -> Weakness:
@@ -156,7 +152,7 @@ def test_an_accepted_unused_row_does_not_accept_the_second_order_but_the_reverse
     worse = ScanResult(findings=findings_of(unused_address, second_order))
 
     for known, found, is_accepted in [(lesser, worse, False), (worse, lesser, True), (worse, worse, True)]:
-        write_accepted(tmp_path / "accepted.yaml", known, ())
+        write_accepted(tmp_path / "accepted.yaml", with_findings((), known.findings))
         report = build_scan_report(found, accepted=read_accepted(tmp_path / "accepted.yaml"))
         assert (report.findings[0].accepted is not None) is is_accepted
     assert not report.untested_findings

@@ -17,7 +17,7 @@ from raftchaos.proxy.results.calls import Call, CallOutcome, CallProtocol, Chang
 from raftchaos.scan.checks import late_commit, race_condition, redelivery, unsafe_retry
 from raftchaos.scan.checks.framework import races
 from raftchaos.scan.checks.framework.check import Judgment, Weakness
-from raftchaos.scan.engine.coverage import fingerprint
+from raftchaos.scan.engine.trial_log import fingerprint
 from raftchaos.scan.evidence.copies_timeline import copies_timeline
 from raftchaos.scan.history.anomalies import AnomalyKind
 from raftchaos.scan.history.baseline import Baseline
@@ -238,9 +238,20 @@ def test_a_request_that_was_not_retried_does_not_pass_as_safe_to_retry() -> None
     assert judgment is unsafe_retry.NOT_RETRIED
 
 
+@pytest.mark.parametrize(("table", "is_suspicious"), [("orders", True), ("audit_log", False)])
+def test_a_success_without_any_write_is_suspicious_if_serial_runs_store_data(table: str, is_suspicious: bool) -> None:
+    insert = write(f"INSERT {table}")
+    service = Service([insert])
+    history = service.history(
+        next(repetitions.retries(service.profile)), [structs.replace(insert, **RESET)], [], (200, 200)
+    )
+    judgment = service.judge(unsafe_retry.CHECK, replace(history, copies=history.copies[:1]))
+    assert (judgment is unsafe_retry.NOTHING_STORED) is is_suspicious
+
+
 @pytest.mark.parametrize(
     ("connection", "ended_at", "expected"),
-    [(2, 1.2, None), (ORDER.connection, 1.2, races.WAITED_IN_SERVICE), (2, 0.5, Gap.ONE_AT_A_TIME)],
+    [(2, 1.2, None), (ORDER.connection, 1.2, races.SHARED_CONNECTION), (2, 0.5, Gap.ONE_AT_A_TIME)],
     ids=["at a lock", "on a shared connection", "inside the service"],
 )
 def test_a_race_with_a_waiting_copy_passes_only_if_it_waits_at_a_lock(

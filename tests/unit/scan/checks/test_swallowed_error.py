@@ -5,12 +5,16 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
+from msgspec import structs
 
+from raftchaos.scan.checks.framework.check import Check, Weakness
+from raftchaos.scan.checks.framework.registry import select_checks
 from raftchaos.scan.checks.swallowed_error import CHECK, EffectMissing
 from raftchaos.scan.model.cases import NotTested
 from raftchaos.scan.model.content import Content, StableContent
+from raftchaos.scan.workloads.judging import does_the_same, judge_request
 from tests.support.repeated_requests import write
-from tests.support.scan_traces import RESET, call, good, interrupted, judged, profile
+from tests.support.scan_traces import RESET, call, good, interrupted, judged, knowledge_of, profile
 
 SAVED = '{"saved": true, "time": "10:00"}'
 SAVED_LATER = '{"saved": true, "time": "10:01"}'
@@ -47,3 +51,27 @@ def test_the_time_of_the_last_use_is_best_effort(columns, expected):
     request = profile("POST /login", [write("UPDATE users", **dict.fromkeys(columns, "new"))])
     history = interrupted(request, [call("postgresql", "UPDATE users", **RESET)], good())
     assert isinstance(judged(CHECK, request, history), expected)
+
+
+@pytest.mark.parametrize(("failed_call", "is_reported"), [(0, True), (1, False)], ids=["main write", "skipped charge"])
+def test_with_other_checks_selected_only_a_lost_main_write_is_reported(failed_call: int, is_reported: bool) -> None:
+    calls = [call("postgresql", "INSERT orders"), call("postgresql", "SELECT users"), call("payments", "POST /charges")]
+    request = profile("POST /orders", calls)
+    history = interrupted(request, [*calls[:failed_call], structs.replace(calls[failed_call], **RESET)], good())
+    (observer,) = (check for check in select_checks(Check, only=["timeout"]).observers if check.name == CHECK.name)
+
+    assert isinstance(judge_request(CHECK, history, knowledge_of(request)), Weakness)
+    assert isinstance(judge_request(observer, history, knowledge_of(request)), Weakness) is is_reported
+
+
+@pytest.mark.parametrize(
+    ("status", "has_write", "is_same"), [(200, False, True), (200, True, False), (403, False, False)]
+)
+def test_a_control_explains_a_suspicion_only_with_the_same_status_and_the_same_loss(
+    status: int, has_write: bool, is_same: bool
+) -> None:
+    insert = call("postgresql", "INSERT notes")
+    request = profile("POST /notes", [insert])
+    history = interrupted(request, [structs.replace(insert, **RESET)], good())
+    control = replace(history, outcome=good(status), calls=request.last_calls if has_write else (), trace=())
+    assert does_the_same(control, history, request) is is_same

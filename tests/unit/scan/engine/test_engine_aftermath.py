@@ -23,7 +23,7 @@ from raftchaos.scan.results.scan_result import Finding, ScanResult
 from raftchaos.scan.wording.summary import build_scan_report
 from raftchaos.scan.workflow.phases import ServicePhases
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
-from tests.support.scanned_services import SETTINGS, Dependencies, Endpoint, fingerprints
+from tests.support.scanned_services import SETTINGS, Dependencies, Endpoint, fingerprints, obstacles
 from tests.support.simulated_shop.scans import SimulatedShop
 
 pytestmark = pytest.mark.simulation
@@ -249,10 +249,12 @@ async def test_a_poller_that_comes_to_its_own_end_is_not_reported(service: BusyS
 async def test_the_trial_of_one_step_is_blamed_for_the_stopped_work_of_another(shop: SimulatedShop) -> None:
     flow = "audit enqueue open_order"
     result = await shop.scan(flow, ["race_condition", "cache"])
-    assert fingerprints(result) == {"recovery:database:work_stopped"}
-    assert result.findings[0].requests == ("POST /audit",)
+    # An outage also loses the only write of `enqueue`, whose confirmation restarts the stopped worker.
+    assert fingerprints(result) == {"recovery:database:work_stopped", "swallowed_error:database:POST /enqueue"}
+    (finding,) = (finding for finding in result.findings if finding.check == "recovery")
+    assert finding.requests == ("POST /audit",)
     await shop.repair()
-    assert build_scan_report(await shop.scan(flow, replay=result.findings[0])).verdict is Verdict.PASSED
+    assert build_scan_report(await shop.scan(flow, replay=finding)).verdict is Verdict.PASSED
 
 
 async def test_a_worker_that_the_outage_of_a_read_has_stopped_costs_no_restart_for_another_trial(
@@ -296,7 +298,7 @@ async def test_the_calls_leave_time_for_the_stop_without_which_a_scan_does_not_p
     result = await service.scan("wrong_status", "shutdown", budget_seconds=60.0, other_requests=reads)
 
     assert result.stopped_by is Gap.OUT_OF_TIME
-    assert not result.lacks_required_place
+    assert obstacles(result) == ({Gap.OUT_OF_TIME} if is_stop_slow else set())
     assert 0 < result.coverage[PlaceKind.CALL].tested < len(reads)
     assert result.coverage[PlaceKind.EVENT].tested == (0 if is_stop_slow else 1)
     assert build_scan_report(result, min_coverage=0).verdict is verdict

@@ -149,8 +149,8 @@ async def test_a_weakness_of_low_severity_is_confirmed_after_the_first_phase_or_
 
     assert "race_condition:POST /join:duplicate members" in fingerprints(stopped)
     assert minor not in fingerprints(stopped)
-    assert minor in dict(stopped.unconfirmed)
-    assert not complete.unconfirmed
+    assert minor in {suspicion.subject for suspicion in stopped.suspicions}
+    assert not complete.suspicions
     assert ("race_condition", "POST /register", "database") not in passed(stopped)
     assert minor in fingerprints(complete)
     assert minor in fingerprints(cut_short)

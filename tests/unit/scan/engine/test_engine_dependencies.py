@@ -16,7 +16,7 @@ from raftchaos.scan.proxies import tracer
 from raftchaos.scan.results.progress import ScanEvent, TrialStarted
 from raftchaos.scan.wording.coverage import dependency_matrix
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
-from tests.support.scanned_services import SETTINGS, BreakableService, Dependencies, Endpoint
+from tests.support.scanned_services import SETTINGS, BreakableService, Dependencies, Endpoint, obstacles
 from tests.support.simulated_shop.scans import SimulatedShop
 
 FLOW = "open_order start_shift end_shift"
@@ -120,6 +120,6 @@ async def test_a_hang_that_misses_its_call_moves_to_another_request_before_the_t
     result = await Engine(workload, checks, SETTINGS.budget_seconds, note_phase).run()
 
     assert [case.site.request for case in result.passed] == ["second"]
-    assert not result.lacks_required_place
+    assert not obstacles(result)
     assert phases[-1] is Phase.CALLS
     assert phases == sorted(phases, key=list(Phase).index)

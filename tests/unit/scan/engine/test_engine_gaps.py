@@ -55,19 +55,18 @@ async def test_a_swallowed_error_whose_reproduction_misses_the_call_has_not_pass
 
 
 async def test_a_repetition_with_dropped_calls_refutes_nothing(dependencies: Dependencies) -> None:
-    has_seen_weakness = False
+    held_calls: list[History] = []
 
     async def cart() -> int:
-        if has_seen_weakness:
+        if held_calls:
             workload.tracer.dropped_calls += 1
         return 200 if await dependencies.call("a") else 503
 
     def judge(history: History, *_: object) -> Weakness | None:
-        nonlocal has_seen_weakness
-        if has_seen_weakness or not history.trial.has_fault("blackhole"):
-            return None
-        has_seen_weakness = True
-        return Weakness(Severity.LOW, Evidence(), grace_seconds=0.1)
+        if history.trial.has_fault("blackhole"):
+            held_calls.append(history)
+        weakness = Weakness(Severity.LOW, Evidence(), grace_seconds=0.1, may_end_with_time=True)
+        return weakness if history in held_calls[:1] else None
 
     check = dataclasses.replace(select_checks(Check, only=["timeout"]).checks[0], judge=judge)
     workload = RequestWorkload(dependencies, Service([Endpoint("GET /cart", cart)]), SETTINGS)

@@ -94,7 +94,8 @@ async def test_a_write_for_which_the_request_does_not_wait_is_held_only_once(dep
         return 200 if is_stored else 503
 
     def note(history: AnyHistory, occasion: Occasion) -> None:
-        dependencies_with_faults.append(history.trial.site.dependency)
+        if occasion is not Occasion.PRELIMINARY:
+            dependencies_with_faults.append(history.trial.site.dependency)
 
     dependencies_with_faults: list[str] = []
     checks = select_checks(Check, only=["race_condition", "unsafe_retry"]).checks

@@ -14,6 +14,7 @@ from raftchaos.scan.procedures.request import FlowRun
 from raftchaos.scan.results.places import PlaceKind
 from raftchaos.scan.results.scan_result import ScanResult
 from raftchaos.scan.wording.summary import build_scan_report
+from tests.support.scanned_services import obstacles
 from tests.support.simulated_shop.scans import SimulatedShop
 
 PAIRS = ["race_condition.pair"]
@@ -88,7 +89,9 @@ async def test_a_flow_that_cannot_run_twice_at_once_passes_and_is_told_what_it_n
     result = await shop.scan("start_shift bill end_shift", ["race_condition"])
 
     report = build_scan_report(result)
-    assert [case.gap_kind for case in result.not_tested if case.reason == Gap.ONE_RUN_AT_A_TIME] == [GapKind.LIMIT]
+    assert [case.gap_kind for case in result.not_tested if case.reason == Gap.ONE_RUN_AT_A_TIME] == [
+        GapKind.OUT_OF_SCOPE
+    ]
     assert not raced_pairs(result)
     assert sum("its own account" in line for line in report.not_tested) == 1
 
@@ -131,7 +134,7 @@ async def test_pairs_follow_the_commit_points_and_a_scan_that_ends_among_them_do
     commit_points, pairs = (result.coverage[kind] for kind in (PlaceKind.COMMIT_POINT, PlaceKind.PAIR))
     assert commit_points.tested == commit_points.total
     assert pairs.tested == 0 < pairs.total
-    assert result.lacks_required_place
+    assert obstacles(result)
 
 
 @pytest.mark.simulation

@@ -20,7 +20,7 @@ from raftchaos.scan.results.places import Place, PlaceKind
 from raftchaos.scan.results.scan_result import SkippedRequest
 from raftchaos.scan.wording.summary import build_scan_report
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
-from tests.support.scanned_services import SETTINGS, Dependencies, Endpoint, engine_for
+from tests.support.scanned_services import SETTINGS, Dependencies, Endpoint, engine_for, obstacles
 from tests.support.simulated_shop.scans import SimulatedShop
 
 
@@ -49,14 +49,16 @@ async def test_all_races_in_a_transaction_count_for_its_commit_point(shop: Simul
     }
 
 
-async def test_a_write_that_cannot_be_compared_has_one_line_and_prevents_no_pass(shop: SimulatedShop) -> None:
-    result = await shop.scan("rewrite", ["duplicate_write", "race_condition", "unsafe_retry", "wrong_status"])
+@pytest.mark.parametrize(("verifies", "verdict"), [(False, Verdict.INCONCLUSIVE), (True, Verdict.PASSED)])
+async def test_a_write_that_cannot_be_compared_is_untested_unless_it_is_verified(
+    shop: SimulatedShop, verifies: bool, verdict: Verdict
+) -> None:
+    checks = ["duplicate_write", "race_condition", "unsafe_retry", "wrong_status", "invariant"]
+    result = await shop.scan("rewrite", checks, verifies=verifies)
 
-    report = build_scan_report(result)
-    assert report.verdict is Verdict.PASSED
-    assert result.coverage[PlaceKind.COMMIT_POINT].tested == 1
-    (line,) = (line for line in report.not_tested if "--verify" in line)
-    assert "POST /rewrite at database (REPLACE notes) could not be compared" in line
+    assert build_scan_report(result, min_coverage=0).verdict is verdict
+    assert result.coverage[PlaceKind.COMMIT_POINT].tested == verifies
+    assert build_scan_report(result, accepts_all=True).verdict is Verdict.PASSED
 
 
 @pytest.mark.parametrize(
@@ -72,7 +74,8 @@ async def test_such_a_write_needs_a_verification_once_the_service_has_repeated_i
 ) -> None:
     result = await shop.scan("rewrite_again", ["duplicate_write", *checks], verifies=verifies)
 
-    assert [place.reason for place in result.places if place.kind is PlaceKind.COMMIT_POINT] == [reason]
+    (place,) = (place for place in result.places if place.kind is PlaceKind.COMMIT_POINT)
+    assert reason in ([gap.code for gap in place.gaps] or [None])
     assert build_scan_report(result).verdict is (Verdict.INCONCLUSIVE if reason else Verdict.PASSED)
 
 
@@ -125,7 +128,7 @@ async def test_a_weakness_at_a_call_that_does_not_show_again_prevents_a_pass(dep
     result = await engine_for(dependencies, [Endpoint("GET /cart", cart)], checks=[wrong_status.CHECK]).run()
 
     assert not result.findings
-    assert not result.lacks_required_place
+    assert obstacles(result) == {Gap.NOT_REPRODUCED}
     report = build_scan_report(result, min_coverage=0)
     assert report.verdict is Verdict.INCONCLUSIVE
     assert "wrong_status:a:404" in report.summary
@@ -155,7 +158,9 @@ async def test_a_weakness_whose_confirmation_lacks_time_prevents_a_pass(
     result = await Engine(workload, select_checks(Check, only=["wrong_status"]).checks, SETTINGS.budget_seconds).run()
 
     assert result.stopped_by is Gap.OUT_OF_TIME
-    assert result.unconfirmed == (("wrong_status:a:404", Severity.MEDIUM),)
+    assert [(each.subject, each.severity, each.code) for each in result.suspicions] == [
+        ("wrong_status:a:404", Severity.MEDIUM, Gap.OUT_OF_TIME)
+    ]
 
 
 async def test_a_commit_point_whose_trials_have_lost_calls_is_not_tested(dependencies: Dependencies) -> None:

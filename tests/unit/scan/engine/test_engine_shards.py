@@ -21,11 +21,11 @@ from raftchaos.scan.model.roles import TableOverrides
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning.shards import WHOLE_SCAN, Shard, ShardAssignment
 from raftchaos.scan.results.merge import merge_results
-from raftchaos.scan.results.places import Place, PlaceKind
+from raftchaos.scan.results.places import Place, PlaceGap, PlaceKind
 from raftchaos.scan.results.scan_result import CaseGroup, Damage, ScannedShard, ScanResult, Subject
 from raftchaos.scan.wording.summary import build_scan_report, merge_reports, with_result
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
-from tests.support.report.scan_results import TIMEOUT
+from tests.support.report.scan_results import TIMEOUT, flaky
 from tests.support.scanned_services import SETTINGS, Dependencies, Endpoint
 from tests.support.simulated_shop.scans import SimulatedShop
 
@@ -139,7 +139,7 @@ def test_only_the_shards_of_a_start_and_of_the_stop_need_the_whole_matrix(total:
             id="one lacked time and disagrees",
         ),
         pytest.param(
-            [replace(passing(2), unconfirmed=(("timeout:a", Severity.MEDIUM),))],
+            [replace(passing(2), suspicions=(flaky("timeout:a"),))],
             Verdict.INCONCLUSIVE,
             id="one could not confirm a weakness",
         ),
@@ -165,14 +165,14 @@ def test_a_dependency_needs_its_trials_in_all_shards() -> None:
     tested = Place(PlaceKind.DEPENDENCY, Site(dependency="a"))
     results = [
         replace(passing(1), places=(tested,)),
-        replace(passing(2), places=(replace(tested, reason=Gap.NO_OUTCOME),)),
+        replace(passing(2), places=(replace(tested, gaps=(PlaceGap(Gap.NO_OUTCOME),), is_partly_tested=True),)),
     ]
     assert merge_results(results).places == results[1].places
     assert verdict_of(results) is Verdict.INCONCLUSIVE
 
 
 def test_the_minimum_coverage_applies_to_all_shards_together() -> None:
-    gaps = tuple(Place(PlaceKind.CALL, Site(name, "a", "GET"), Gap.CALL_NOT_HIT) for name in "abc")
+    gaps = tuple(Place(PlaceKind.CALL, Site(name, "a", "GET"), (PlaceGap(Gap.CALL_NOT_HIT),)) for name in "abc")
     first = replace(passing(1), places=(*passing(1).places, *gaps))
     assert build_scan_report(first).verdict is Verdict.PASSED
     assert verdict_of([first, passing(2)]) is Verdict.INCONCLUSIVE

@@ -1,0 +1,157 @@
+"""Derives the findings and the suspicions of a scan from the conclusions of its log."""
+
+from __future__ import annotations
+
+import itertools
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+
+from msgspec.structs import replace
+
+from raftchaos.experiments.results.finding_details import FindingDetails
+from raftchaos.scan.advice.catalog import with_advice
+from raftchaos.scan.checks.framework.check import CheckErrors
+from raftchaos.scan.engine.trial_log import Conclusion, Conclusions, Seen, Sighting
+from raftchaos.scan.model.cases import AnyTrial, Gap, NotTested, Site
+from raftchaos.scan.model.trials import Trial
+from raftchaos.scan.results.replay_id import Replay
+from raftchaos.scan.results.same_cause import join_same_cause
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Suspicion, severity_rank
+from raftchaos.scan.wording.sentences import describe_guess, without_backticks
+
+
+def findings_of(
+    conclusions: Conclusions,
+    dependencies: Sequence[Dependency],
+    errors: CheckErrors,
+    details: Mapping[str, FindingDetails] | None = None,
+) -> tuple[Finding, ...]:
+    """Return one finding for each root cause, the most severe first. `details` is keyed by fingerprint."""
+    findings = {}
+    for key, sightings in _by_fingerprint(conclusions).items():
+        findings[key] = _finding(sightings, dependencies, (details or {}).get(key, FindingDetails()), errors)
+    for symptom_key, cause_key in root_causes(conclusions).items():
+        findings[cause_key] = _with_symptom(findings[cause_key], findings.pop(symptom_key))
+    advised = with_advice(join_same_cause(list(findings.values())), dependencies)
+    return tuple(sorted(advised, key=lambda finding: severity_rank(finding.severity)))
+
+
+def suspicions_of(
+    conclusions: Conclusions, dependencies: Sequence[Dependency], errors: CheckErrors, unfinished: Gap
+) -> tuple[Suspicion, ...]:
+    """Return the weaknesses that are neither confirmed nor cleared, and the suspicious reasons of all trials.
+
+    Args:
+        unfinished: The reason for a weakness whose confirmation has not ended. Any other is flaky.
+    """
+    suspicions = []
+    for conclusion in conclusions.values():
+        code = unfinished if conclusion.latest is None else Gap.NOT_REPRODUCED
+        weaknesses = conclusion.unconfirmed.values()
+        suspicions += [_unconfirmed_weakness(sighting, code, dependencies, errors) for sighting in weaknesses]
+        suspicions += [_suspicious_reason(conclusion, reason) for reason in conclusion.suspicions.values()]
+    return tuple(dict.fromkeys(suspicions))
+
+
+def _unconfirmed_weakness(
+    sighting: Seen, code: Gap, dependencies: Sequence[Dependency], errors: CheckErrors
+) -> Suspicion:
+    finding = _finding([sighting], dependencies, FindingDetails(), errors)
+    return Suspicion(
+        code=code,
+        check=sighting.check.name,
+        site=finding.site,
+        subject=finding.fingerprint,
+        explanation=finding.description.text,
+        severity=finding.severity,
+        replay=finding.replay,
+    )
+
+
+def _suspicious_reason(conclusion: Conclusion, reason: NotTested) -> Suspicion:
+    return Suspicion(
+        code=reason.code,
+        check=conclusion.check.name,
+        site=conclusion.trial.site,
+        subject=_subject_of(conclusion.trial),
+        explanation=reason.explanation,
+    )
+
+
+def _subject_of(trial: AnyTrial) -> str:
+    """Return what a suspicion is about. It leaves out the call, since all calls of a request may show the same."""
+    if isinstance(trial, Trial) and trial.pair is not None:
+        pair = trial.pair
+        return f"{pair.earlier} of two users" if pair.is_of_two_users else f"{pair.earlier} beside {pair.later}"
+    return trial.site.request or trial.site.dependency or trial.site.event
+
+
+def _by_fingerprint(conclusions: Conclusions) -> dict[str, list[Sighting]]:
+    by_fingerprint: defaultdict[str, list[Sighting]] = defaultdict(list)
+    for conclusion in conclusions.values():
+        for key, sighting in conclusion.confirmed.items():
+            by_fingerprint[key].append(sighting)
+    for same_cause in by_fingerprint.values():  # A finding shows its first trial, which must be its worst.
+        same_cause.sort(key=lambda sighting: sighting.rank)
+    return by_fingerprint
+
+
+def root_causes(conclusions: Conclusions) -> dict[str, str]:
+    """Return the fingerprint of the root cause for that of each symptom. A symptom never counts as a cause."""
+    causes = {}
+    for (symptom_key, symptom), (cause_key, cause) in itertools.permutations(_by_fingerprint(conclusions).items(), 2):
+        if _explains(cause, symptom):
+            causes[symptom_key] = cause_key
+    return {symptom_key: cause_key for symptom_key, cause_key in causes.items() if cause_key not in causes}
+
+
+def _explains(cause: Sequence[Sighting], symptom: Sequence[Sighting]) -> bool:
+    if all(cause[0].check.name in sighting.weakness.symptom_of for sighting in symptom):
+        return _blamed_site(symptom[0]) in map(_blamed_site, cause)
+    if symptom[0].check.name not in cause[0].check.explains:
+        return False
+    return {sighting.trial.key for sighting in symptom} <= {sighting.trial.key for sighting in cause}
+
+
+def _blamed_site(sighting: Sighting) -> Site:
+    site = sighting.trial.site
+    call = sighting.weakness.call
+    return Site(site.request, site.dependency if call is None else call.proxy)
+
+
+def _with_symptom(cause: Finding, symptom: Finding) -> Finding:
+    severity = min(cause.severity, symptom.severity, key=severity_rank)
+    return replace(
+        cause,
+        severity=severity,
+        symptoms=(*cause.symptoms, symptom.description),
+        symptom_variants=(*cause.symptom_variants, symptom.as_variant()),
+    )
+
+
+def _finding(
+    sightings: Sequence[Sighting], dependencies: Sequence[Dependency], details: FindingDetails, errors: CheckErrors
+) -> Finding:
+    check = sightings[0].check
+    trial = sightings[0].trial
+    weakness = sightings[0].weakness
+    finding = Finding(
+        fingerprint=sightings[0].fingerprint,
+        check=check.base_name,
+        cause=weakness.cause,
+        severity=weakness.severity,
+        sites=tuple(sighting.trial.site for sighting in sightings),
+        evidence=weakness.evidence,
+        further_evidence=tuple(sighting.weakness.evidence for sighting in sightings[1:]),
+        replay=str(Replay.of(check.name, trial, weakness.cause)),
+        damage=weakness.damage,
+        details=details,
+    )
+    by_name = {dependency.name: dependency for dependency in dependencies}
+    dependency = by_name.get(finding.dependency, Dependency(finding.dependency, protocol=""))
+    dependency = replace(dependency, name=without_backticks(dependency.name))  # In a fix, backticks enclose code.
+    fallback = Description(finding.fingerprint, check.summary, "Correct the check's `describe`, which has failed.")
+    description = errors.call(check, lambda: check.describe(finding, dependency), fallback)
+    if weakness.guess is not None:
+        description = replace(description, text=f"{description.text} {describe_guess(weakness.guess)}.")
+    return replace(finding, description=description)

@@ -1,0 +1,231 @@
+"""The log of a scan's trials, which only grows, and the conclusions that follow from it.
+
+The engine appends what each check has made of each run, and changes nothing afterward. A later run may decide a trial
+that an earlier one has left undecided, but it never takes back a weakness or a suspicion. Only a `Cleared` entry does,
+and that names its evidence. Hypothesis treats a failure that does not recur in the same way: as flaky, not as a pass.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from enum import Enum, auto
+from typing import assert_never
+
+from raftchaos.scan.checks.framework.check import BaseCheck, Weakness
+from raftchaos.scan.model.cases import AnyTrial, Exemption, GapKind, NotTested
+from raftchaos.scan.results.scan_result import harm_rank
+
+
+def fingerprint(check: BaseCheck, trial: AnyTrial, weakness: Weakness) -> str:
+    """Return the identifier that all weaknesses with one root cause share."""
+    dependency = None if check.spans_dependencies or weakness.spans_dependencies else trial.site.dependency
+    return ":".join(filter(None, (check.base_name, dependency, weakness.cause)))
+
+
+@dataclass(frozen=True)
+class _Entry:
+    check: BaseCheck
+    trial: AnyTrial
+
+
+@dataclass(frozen=True)
+class Judged(_Entry):
+    """A run of the trial has passed the check, or has left it undecided for a reason."""
+
+    reason: Exemption | None = None
+
+
+@dataclass(frozen=True)
+class Reopened(_Entry):
+    """The pass of the trial counts only after another run, because its aftermath is in doubt."""
+
+
+@dataclass(frozen=True)
+class Suspected(_Entry):
+    """A run of the trial has shown something suspicious."""
+
+    reason: NotTested
+
+
+@dataclass(frozen=True)
+class Sighting(_Entry):
+    """A weakness that a check has seen in a trial."""
+
+    weakness: Weakness
+
+    @property
+    def fingerprint(self) -> str:
+        """The identifier of its root cause."""
+        return fingerprint(self.check, self.trial, self.weakness)
+
+    @property
+    def rank(self) -> tuple[int, int]:
+        """A key that sorts the worst weakness first."""
+        return harm_rank(self.weakness.severity, self.weakness.damage)
+
+
+@dataclass(frozen=True)
+class Seen(Sighting):
+    """A run of the trial has shown a weakness that is not confirmed yet."""
+
+    is_noticed_later: bool = False
+    """Whether it is damage that was found after the trial, so that an earlier trial may have done it."""
+
+
+@dataclass(frozen=True)
+class Confirmed(Sighting):
+    """The trial has a finding."""
+
+
+class Refutation(Enum):
+    """The evidence that clears a weakness or a suspicion."""
+
+    DELAY = auto()
+    """The service only needed more time: a write has arrived late, or a longer deadline was met."""
+    SAME_WITHOUT_FAULTS = auto()
+    """A run without faults does the same."""
+
+
+@dataclass(frozen=True)
+class Cleared(_Entry):
+    """Evidence shows that what the check has seen in the trial is no weakness."""
+
+    name: str
+    """The fingerprint of the weakness, or the code of the suspicion."""
+    refutation: Refutation
+
+
+Entry = Judged | Reopened | Suspected | Seen | Confirmed | Cleared
+
+
+class TrialLog:
+    """The entries in the order of their occurrence."""
+
+    def __init__(self) -> None:
+        self._entries: list[Entry] = []
+        self._confirmed: list[Confirmed] = []
+        self._seen: set[tuple[bytes, str]] = set()
+        """Two indexes, because the engine asks about weaknesses for every trial."""
+
+    def append(self, entry: Entry) -> None:
+        """Add an entry. Nothing else changes the log."""
+        self._entries.append(entry)
+        if isinstance(entry, Confirmed):
+            self._confirmed.append(entry)
+        if isinstance(entry, Sighting):
+            self._seen.add((entry.trial.key, entry.fingerprint))
+
+    def __iter__(self) -> Iterator[Entry]:
+        return iter(self._entries)
+
+    def is_known(self, sighting: Sighting) -> bool:
+        """Return whether a weakness with the same fingerprint has been confirmed, and is at least as bad."""
+        return includes(self._confirmed, sighting)
+
+    def has_seen(self, sighting: Sighting) -> bool:
+        """Return whether the same trial has shown a weakness with the same fingerprint before."""
+        return (sighting.trial.key, sighting.fingerprint) in self._seen
+
+    def confirmed_in(self, check: BaseCheck, trial: AnyTrial) -> set[str]:
+        """Return the fingerprints of the weaknesses that a check has confirmed in a trial at any time."""
+        own_entries = (entry for entry in self._confirmed if entry.check is check and entry.trial.key == trial.key)
+        return {entry.fingerprint for entry in own_entries}
+
+    def has_finding(self, check: str, dependency: str) -> bool:
+        """Return whether a check has confirmed any weakness at a dependency."""
+        return any(entry.check.name == check and entry.trial.site.dependency == dependency for entry in self._confirmed)
+
+
+def includes(confirmed: Iterable[Confirmed], sighting: Sighting) -> bool:
+    """Return whether one of some confirmed weaknesses has the same fingerprint as another, and is at least as bad."""
+    name = sighting.fingerprint
+    return any(entry.fingerprint == name and entry.rank <= sighting.rank for entry in confirmed)
+
+
+@dataclass
+class Conclusion:
+    """All that the log says about one check in one trial."""
+
+    check: BaseCheck
+    trial: AnyTrial
+    latest: Judged | None = None
+    """The judgment of the latest run, or None if the trial awaits one."""
+    confirmed: dict[str, Confirmed] = field(default_factory=dict)
+    unconfirmed: dict[str, Seen] = field(default_factory=dict)
+    """The weaknesses that are neither confirmed nor cleared. Both are keyed by fingerprint."""
+    suspicions: dict[str, NotTested] = field(default_factory=dict)
+    """The suspicious reasons that are not cleared, by their codes."""
+    has_cleared_weakness: bool = False
+
+
+Conclusions = Mapping[tuple[str, bytes], Conclusion]
+"""The conclusions by the name of their check and the key of their trial."""
+
+
+def conclude(entries: Iterable[Entry]) -> Conclusions:
+    """Return what follows from the entries of a log."""
+    conclusions: dict[tuple[str, bytes], Conclusion] = {}
+    for entry in entries:
+        key = (entry.check.name, entry.trial.key)
+        if key not in conclusions:
+            conclusions[key] = Conclusion(entry.check, entry.trial)
+        _apply(entry, conclusions[key])
+    _drop_explained(list(conclusions.values()))
+    return conclusions
+
+
+def _apply(entry: Entry, conclusion: Conclusion) -> None:
+    match entry:
+        case Judged():
+            conclusion.latest = entry
+        case Reopened():
+            if conclusion.latest is not None and conclusion.latest.reason is None:
+                conclusion.latest = None
+        case Suspected():
+            conclusion.suspicions.setdefault(entry.reason.code, entry.reason)
+        case Seen():
+            conclusion.latest = None
+            earlier = conclusion.unconfirmed.get(entry.fingerprint)
+            if earlier is None or entry.rank < earlier.rank:
+                conclusion.unconfirmed[entry.fingerprint] = entry
+        case Confirmed():
+            earlier_finding = conclusion.confirmed.get(entry.fingerprint)
+            if earlier_finding is None or entry.rank <= earlier_finding.rank or entry.check.judges_latest_counts:
+                conclusion.confirmed[entry.fingerprint] = entry
+        case Cleared():
+            conclusion.has_cleared_weakness |= entry.name in conclusion.unconfirmed
+            for weaknesses in (conclusion.confirmed, conclusion.unconfirmed, conclusion.suspicions):
+                weaknesses.pop(entry.name, None)
+        case _:
+            assert_never(entry)
+
+
+def _drop_explained(conclusions: list[Conclusion]) -> None:
+    """Remove the weaknesses and the suspicions for which the result of another run stands."""
+    confirmed = [entry for conclusion in conclusions for entry in conclusion.confirmed.values()]
+    examined: defaultdict[str | None, set[tuple[str, str]]] = defaultdict(set)
+    for conclusion in conclusions:
+        if conclusion.confirmed or conclusion.has_cleared_weakness:
+            site = conclusion.trial.site
+            examined[conclusion.check.name].add((site.request, site.dependency))
+    for conclusion in conclusions:
+        site = conclusion.trial.site
+        for name, sighting in list(conclusion.unconfirmed.items()):
+            if includes(confirmed, sighting) or _is_damage_of_other_trial(sighting, confirmed):
+                del conclusion.unconfirmed[name]
+        for code, reason in list(conclusion.suspicions.items()):
+            if (site.request, site.dependency) in examined[reason.symptom_of]:
+                del conclusion.suspicions[code]
+
+
+def _is_damage_of_other_trial(sighting: Seen, confirmed: Iterable[Confirmed]) -> bool:
+    """Return whether damage was charged to a trial only because that ran last, and another has reproduced it."""
+    kind = (sighting.check.name, sighting.weakness.cause)
+    return sighting.is_noticed_later and any((entry.check.name, entry.weakness.cause) == kind for entry in confirmed)
+
+
+def is_suspicion(judgment: object) -> bool:
+    """Return whether a check has judged a history as suspicious."""
+    return isinstance(judgment, NotTested) and judgment.kind is GapKind.SUSPICIOUS

@@ -1,0 +1,99 @@
+"""The wording of the reasons for a verdict: the suspicions, the gaps, and what a pass would need."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from raftchaos.common.text import format_names
+from raftchaos.experiments.report.text import as_sentence, count_of
+from raftchaos.experiments.results.scan_report import ReasonKind, ReasonStatus, ReportedReason
+from raftchaos.experiments.state.statuses import Verdict
+from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.results.scan_result import ScanResult
+from raftchaos.scan.results.verdict import Decision, Reason, Requirement
+from raftchaos.scan.wording.coverage import explain, explain_gap
+from raftchaos.scan.wording.sentences import paragraph, without_backticks
+
+_DEMANDS: Final = {
+    Requirement.EVERY_COMMIT_POINT: "every commit point",
+    Requirement.EVERY_DEPENDENCY: "every dependency",
+    Requirement.EVERY_PAIR: "every pair",
+    Requirement.EVERY_EVENT: "every start, stop and readiness probe",
+    Requirement.EVERY_REQUEST: "every request",
+    Requirement.EVERY_WRITE: "--verify for the writes that it cannot compare",
+    Requirement.EVERY_WRITING_OPERATION: "every writing operation that --exclude does not name",
+    Requirement.LOGIN: "a login for the operations that get 401 or 403 without one, unless --exclude names them",
+}
+_SHARES: Final = {
+    Requirement.SHARE_OF_CALLS: "calls",
+    Requirement.SHARE_OF_OPERATIONS: "operations",
+    Requirement.SHARE_OF_TRIALS: "events",
+}
+
+
+def describe_reason(reason: Reason, result: ScanResult) -> str:
+    """Return what a reason is about and what to do, in full sentences. Code is enclosed in backticks."""
+    subject = without_backticks(reason.subject)
+    if reason.replay is not None:
+        if reason.code == Gap.NOT_REPRODUCED:
+            status = f"Flaky: {subject} showed in a trial, but not reliably when that was repeated."
+        else:
+            status = f"Not confirmed: {subject} showed in a trial, but {explain_gap(Gap(reason.code))}."
+        return f"{status} {reason.explanation} To try it again, add `--replay={reason.replay}`."
+    if reason.kind is ReasonKind.OUT_OF_SCOPE and not reason.explanation and reason.code not in set(Gap):
+        return as_sentence(f"some trials of {subject} are not possible with this workload")
+    explanation = explain(reason.code, reason.explanation, "" if reason.site is None else reason.site.request, result)
+    return f"{subject}: {explanation}." if subject else as_sentence(explanation)
+
+
+def report_reasons(decision: Decision, result: ScanResult) -> tuple[ReportedReason, ...]:
+    """Return the distinct reasons of a decision. The many gaps of a scan that has ended early share one."""
+    groups: dict[tuple[object, ...], list[Reason]] = {}
+    for reason in decision.reasons:
+        is_shared = reason.kind is ReasonKind.UNTESTED and reason.name is None
+        key = (reason.kind, reason.code, reason.status, None if is_shared else reason.subject)
+        groups.setdefault(key, []).append(reason)
+    reported = []
+    for first, *others in groups.values():
+        text = describe_reason(first, result)
+        if further_subjects := {reason.subject for reason in others} - {first.subject, ""}:
+            text += f" The same holds for {count_of(len(further_subjects), 'other place')}."
+        reported.append(
+            ReportedReason(kind=first.kind, code=first.code, status=first.status, name=first.name, text=text)
+        )
+    return tuple(reported)
+
+
+def describe_decision(decision: Decision, min_coverage: int) -> str:
+    """Return sentences that count the accepted reasons, and say what an inconclusive scan lacks for a pass."""
+    accepted = _count_reasons([reason for reason in decision.reasons if reason.status is ReasonStatus.ACCEPTED])
+    sentences = [f"You have accepted {accepted}." if accepted else ""]
+    obstacles = decision.obstacles
+    if suspicions := [reason for reason in obstacles if reason.requirement is Requirement.NO_SUSPICION]:
+        subjects = list(dict.fromkeys(reason.subject for reason in suspicions))
+        sentences.append(f"Suspicious: {format_names(subjects)}.")
+    if decision.verdict is not Verdict.INCONCLUSIVE:
+        return paragraph(*sentences)
+    missed = {reason.requirement for reason in obstacles}
+    if demands := [text for requirement, text in _DEMANDS.items() if requirement in missed]:
+        sentences.append(f"A pass needs {' and '.join(demands)}.")
+    for requirement, percent in decision.shortfalls.items():
+        sentences.append(
+            f"A pass needs {min_coverage}\N{NO-BREAK SPACE}% of the {_SHARES[requirement]}. Follow the advice for "
+            f"those that were not tested, or accept less with --min-coverage={percent}."
+        )
+    if any(reason.code == Gap.NOTHING_DECIDED and reason.name is not None for reason in obstacles):
+        sentences.append("No check could decide its trials.")
+    if obstacles and all(reason.name is not None for reason in obstacles):
+        sentences.append(f"To pass in spite of {_count_reasons(obstacles)}, add --accepted FILE --update-accepted.")
+    return paragraph(*sentences)
+
+
+def _count_reasons(reasons: Sequence[Reason]) -> str:
+    """Return a phrase such as "1 suspicion and 2 gaps", or an empty string if there is no reason."""
+    phrases = []
+    for kind, noun in ((ReasonKind.SUSPICIOUS, "suspicion"), (ReasonKind.UNTESTED, "gap")):
+        if names := {reason.name for reason in reasons if reason.kind is kind}:
+            phrases.append(count_of(len(names), noun))
+    return " and ".join(phrases)

@@ -1,0 +1,50 @@
+"""Works out which operations of an OpenAPI document the requests of a scan stand for, whoever has made those."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from raftchaos.scan.inputs.openapi.document import PATH_VARIABLE, Document, Operation, OperationOptions
+from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.results.scan_result import DocumentedOperation, SkippedRequest
+
+
+def scanned_operations(
+    document: Document, options: OperationOptions, request_names: Iterable[str], skipped: Iterable[SkippedRequest]
+) -> tuple[DocumentedOperation, ...]:
+    """Return all operations of a document, each with the reason why it is left out, if it is.
+
+    Args:
+        request_names: The requests and the steps that work, including those of `--url` and `--flow`.
+        skipped: The requests that were left out for a known reason.
+    """
+    sent = {_operation_of(name, document.operations) for name in request_names}
+    selected = set(document.select(options))
+    gaps = {entry.request: entry.reason for entry in skipped}
+    operations = []
+    for operation in document.operations:
+        gap = None
+        if operation not in sent:
+            gap = gaps.get(operation.name, Gap.REQUEST_FAILS) if operation in selected else Gap.EXCLUDED
+        operations.append(DocumentedOperation(operation.name, operation.writes, gap))
+    return tuple(operations)
+
+
+def _operation_of(request_name: str, operations: Sequence[Operation]) -> Operation | None:
+    """Return the operation that serves a request such as `POST /orders/*/pay (2)`, or None if none does.
+
+    As in OpenAPI, a path without a variable takes precedence over a template that matches too.
+    """
+    method, _, rest = request_name.partition(" ")
+    path = rest.partition(" ")[0].partition("?")[0]
+    matches = [each for each in operations if each.method == method and _fits_template(path, each.path)]
+    return min(matches, key=lambda each: (each.path != path, len(PATH_VARIABLE.findall(each.path))), default=None)
+
+
+def _fits_template(path: str, template: str) -> bool:
+    segments = path.strip("/").split("/")
+    patterns = template.strip("/").split("/")
+    if len(segments) != len(patterns):
+        return False
+    pairs = zip(segments, patterns, strict=True)
+    return all(segment == pattern or PATH_VARIABLE.search(pattern) for segment, pattern in pairs)

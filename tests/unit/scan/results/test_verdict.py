@@ -1,0 +1,127 @@
+"""Which reasons prevent a pass, and which of them a user can accept."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from raftchaos.experiments.results.scan_report import AcceptedFinding, CaseStatus, ReasonKind, Severity
+from raftchaos.experiments.state.statuses import Verdict
+from raftchaos.scan.model.cases import SCAN_FAILURES, Case, Gap, Site
+from raftchaos.scan.results.places import Place, PlaceGap, PlaceKind
+from raftchaos.scan.results.scan_result import DocumentedOperation, ScanResult, Suspicion, main_ending
+from raftchaos.scan.results.verdict import Policy, decide
+from raftchaos.scan.wording.accepted import updated_entries
+from raftchaos.scan.wording.summary import build_scan_report
+from tests.support.report.scan_results import flaky
+
+ORDER = Site("POST /orders", "db", "INSERT orders")
+LOOKUP = Site("GET /cart", "db", "SELECT carts")
+SOUND = ScanResult(
+    cases=(Case("timeout", ORDER, CaseStatus.PASSED),),
+    places=(Place(PlaceKind.COMMIT_POINT, ORDER), *(Place(PlaceKind.CALL, Site(name, "db", "GET")) for name in "abc")),
+    trials=4,
+)
+UPSERT = PlaceGap("unreadable_write", "it is an upsert", needs_verification=True)
+BOTH_SUCCEEDED = Suspicion(
+    code="both_succeeded", check="race_condition", site=ORDER, subject=ORDER.request, explanation="both did"
+)
+
+
+def with_place(kind: PlaceKind, site: Site, *gaps: Gap | PlaceGap, **changes: Any) -> ScanResult:
+    place = Place(kind, site, tuple(PlaceGap(gap) if isinstance(gap, Gap) else gap for gap in gaps))
+    return replace(SOUND, places=(*SOUND.places, place), **changes)
+
+
+def with_operations(**gaps: Gap) -> ScanResult:
+    """Return a result with one scanned operation. A keyword that begins with "post" names one that writes."""
+    left_out = (DocumentedOperation(name, name.startswith("post"), gap) for name, gap in gaps.items())
+    return replace(SOUND, operations=(DocumentedOperation("GET /a", writes=False), *left_out))
+
+
+@pytest.mark.parametrize(
+    ("result", "name"),
+    [
+        (replace(SOUND, suspicions=(flaky("timeout:db"),)), "flaky:timeout:db"),
+        (replace(SOUND, suspicions=(BOTH_SUCCEEDED,)), "suspicious:both_succeeded:POST /orders"),
+        (replace(SOUND, stopped_by=Gap.UNEXPLAINED_DAMAGE), "suspicious:unexplained_damage"),
+        (replace(SOUND, stopped_by=Gap.SERVICE_DOWN), "untested:service_down"),
+        (replace(SOUND, sqlite_files=("app.db",)), "untested:sqlite_file:app.db"),
+        (replace(SOUND, undisturbed_dependencies=("redis",)), "untested:no_fault:redis"),
+        (replace(SOUND, cases=()), "untested:nothing_decided"),
+        (with_place(PlaceKind.CALL, LOOKUP, UPSERT), "untested:unreadable_write:GET /cart:db:SELECT carts"),
+        (with_place(PlaceKind.CALL, Site("GET /x"), Gap.REQUEST_FAILS), "untested:request_fails:GET /x"),
+        (with_place(PlaceKind.EVENT, Site(event="stop"), Gap.REQUEST_REJECTED), "untested:request_rejected:stop"),
+        (with_place(PlaceKind.PAIR, Site("a", event="b"), Gap.RACE_RATE_LIMITED), "untested:race_rate_limited:a:b"),
+        (with_operations(post=Gap.NO_RECORD), "untested:no_record:post"),
+        (with_operations(get=Gap.NEEDS_LOGIN), "untested:needs_login:get"),
+    ],
+)
+def test_a_lasting_reason_prevents_a_pass_until_it_is_accepted_by_name(result: ScanResult, name: str) -> None:
+    assert decide(result, Policy()).verdict is Verdict.INCONCLUSIVE
+    assert "--update-accepted" in build_scan_report(result).summary
+
+    entries = updated_entries(result, Policy())
+
+    assert [entry.fingerprint for entry in entries] == [name]
+    report = build_scan_report(result, accepted=entries)
+    assert report.verdict is Verdict.PASSED
+    assert f"accepted 1 {'gap' if name.startswith('untested') else 'suspicion'}" in report.summary
+    assert not report.untested_findings
+
+
+@pytest.mark.parametrize(
+    "result",
+    [
+        ScanResult(),
+        with_place(PlaceKind.DEPENDENCY, Site(dependency="db"), Gap.OUT_OF_TIME, stopped_by=Gap.OUT_OF_TIME),
+        with_place(PlaceKind.PAIR, Site("a"), Gap.ONE_AT_A_TIME, Gap.OUT_OF_TIME, stopped_by=Gap.UNEXPLAINED_DAMAGE),
+        with_place(PlaceKind.CALL, Site("GET /x"), Gap.OUT_OF_TIME, stopped_by=Gap.OUT_OF_TIME),
+        with_place(PlaceKind.CALL, LOOKUP, Gap.CHECK_FAILED),
+        with_operations(post=Gap.OUT_OF_TIME),
+        replace(SOUND, suspicions=(flaky("timeout:db", code=Gap.OUT_OF_TIME),), stopped_by=Gap.OUT_OF_TIME),
+        replace(SOUND, undisturbed_dependencies=("redis",), stopped_by=Gap.OUT_OF_TIME),
+        replace(SOUND, missing_shards=(2,)),
+        *(replace(SOUND, stopped_by=main_ending(Gap.SERVICE_DOWN, failure)) for failure in sorted(SCAN_FAILURES)),
+    ],
+)
+def test_neither_a_lack_of_time_nor_a_failure_of_the_scan_can_be_accepted(result: ScanResult) -> None:
+    assert build_scan_report(result, accepts_all=True).verdict is Verdict.INCONCLUSIVE
+    assert "--update-accepted" not in build_scan_report(result).summary
+
+
+def test_an_accepted_gap_covers_neither_another_place_nor_another_reason() -> None:
+    policy = Policy(updated_entries(with_place(PlaceKind.COMMIT_POINT, LOOKUP, UPSERT), Policy()))
+
+    for result in (
+        with_place(PlaceKind.COMMIT_POINT, replace(LOOKUP, request="POST /new"), UPSERT),
+        with_place(PlaceKind.COMMIT_POINT, LOOKUP, UPSERT, Gap.ONE_AT_A_TIME),
+    ):
+        assert decide(result, policy).verdict is Verdict.INCONCLUSIVE
+
+
+@pytest.mark.parametrize("gap", [Gap.EXCLUDED, Gap.WRITES_NOT_ALLOWED])
+def test_what_the_user_leaves_out_is_out_of_scope(gap: Gap) -> None:
+    decision = decide(with_operations(post_a=gap, post_b=gap, post_c=gap), Policy(min_coverage=100))
+
+    assert decision.verdict is Verdict.PASSED
+    assert {reason.kind for reason in decision.reasons} == {ReasonKind.OUT_OF_SCOPE}
+
+
+def test_a_pass_needs_a_share_of_the_reading_operations_if_a_check_tests_reads() -> None:
+    result = with_operations(a=Gap.NO_RECORD, b=Gap.NO_RECORD)
+
+    assert decide(with_operations(a=Gap.NO_RECORD), Policy()).verdict is Verdict.PASSED
+    assert decide(result, Policy()).verdict is Verdict.INCONCLUSIVE
+    assert decide(result, Policy(min_coverage=33)).verdict is Verdict.PASSED
+    assert decide(replace(result, places=SOUND.places[:1]), Policy()).verdict is Verdict.PASSED
+
+
+def test_the_threshold_of_severity_applies_to_flaky_weaknesses_but_not_to_other_suspicions() -> None:
+    policy = Policy([AcceptedFinding("wrong_status:db:404")], fail_on=Severity.HIGH)
+    weaknesses = (flaky("timeout:db"), flaky("wrong_status:db:404", Severity.HIGH))
+
+    assert decide(replace(SOUND, suspicions=weaknesses), policy).verdict is Verdict.PASSED
+    assert decide(replace(SOUND, suspicions=(BOTH_SUCCEEDED,)), policy).verdict is Verdict.INCONCLUSIVE
