@@ -161,6 +161,8 @@ class Gap(StrEnum):
     """A dependency was due for faults, but none has affected a call to it."""
     SQLITE_FILE = "sqlite_file"
     """The service has written to a SQLite database, whose calls pass no proxy."""
+    SQLITE_UNKNOWN = "sqlite_unknown"
+    """The search for such databases has failed."""
     NOTHING_DECIDED = "nothing_decided"
     """No case has passed, and none has a finding."""
     REMOTE_DESTINATION = "remote_destination"

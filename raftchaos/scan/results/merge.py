@@ -60,6 +60,7 @@ def merge_results(results: Sequence[ScanResult]) -> ScanResult:
             (result.untouched_destinations for result in results), lambda each: (each.address, each.reason)
         ),
         left_out_services=_distinct((result.left_out_services for result in results), lambda service: service.name),
+        may_lack_sqlite_files=any(result.may_lack_sqlite_files for result in results),
         sqlite_files=tuple(sorted({name for result in results for name in result.sqlite_files})),
         has_unfinished_flow=any(result.has_unfinished_flow for result in results),
         changed_records=_distinct((result.changed_records for result in results), lambda change: change.operation),

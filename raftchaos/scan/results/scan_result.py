@@ -357,6 +357,8 @@ class ScanResult(Record, frozen=True):
     left_out_services: tuple[LeftOutService, ...] = ()
     sqlite_files: Texts = ()
     """The SQLite databases that the service has written, and that get no faults. Each has one name in every scan."""
+    may_lack_sqlite_files: bool = False
+    """Whether the search for those has failed."""
     restarts: tuple[NeededRestart, ...] = ()
     """The restarts that the scan needed in order to go on, whether or not a finding explains them."""
     has_unfinished_flow: bool = False

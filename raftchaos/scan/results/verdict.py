@@ -255,6 +255,8 @@ def _untested_parts(result: ScanResult) -> Iterator[Reason]:
             yield replace(reason, site=Site(operation.name))
     for file in result.sqlite_files:
         yield _untested(Gap.SQLITE_FILE, file, Requirement.EVERY_DEPENDENCY)
+    if result.may_lack_sqlite_files:
+        yield _untested(Gap.SQLITE_UNKNOWN, "", Requirement.EVERY_DEPENDENCY)
 
 
 def _requirement_of(place: Place, gap: PlaceGap, result: ScanResult) -> Requirement:

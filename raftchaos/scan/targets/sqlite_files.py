@@ -91,6 +91,7 @@ class _WatcherClient:
     def __init__(self, process: asyncio.subprocess.Process, folders: ServiceFolders) -> None:
         self.folders = folders
         self.facts: defaultdict[str, set[Fact]] = defaultdict(set)
+        self.has_failed = False
         self._process = process
         self._is_ended = False
         self._last_message = ""
@@ -115,6 +116,7 @@ class _WatcherClient:
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(self._is_counting.wait(), _REPLY_SECONDS)
         if self._reading.done() or not self._is_counting.is_set():
+            self.has_failed = True
             log.warning("Could not check whether the service writes to SQLite: %s", self._last_message or "no reply")
 
     def end(self) -> None:
@@ -149,6 +151,7 @@ class _WatcherClient:
                 self.facts[path].add(Fact(name))
         # A container's watcher is killed when the service exits, which is no failure.
         if await self._process.wait() == _EXCEPTION_EXIT_CODE and self._is_counting.is_set():
+            self.has_failed = True
             log.warning("The check whether the service writes to SQLite has ended early: %s", self._last_message)
         self._is_counting.set()
 
@@ -159,11 +162,17 @@ class SqliteWatch:
     def __init__(self) -> None:
         self._watchers: list[_WatcherClient] = []
         self._ends_with_instance = False
+        self._has_unwatched_container = False
         self._cleanup = contextlib.AsyncExitStack()
 
     async def close(self) -> None:
         """End the watchers. What they have found stays available."""
         await self._cleanup.aclose()
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether a watcher could not start or has ended early, so that it may have missed a database."""
+        return self._has_unwatched_container or any(watcher.has_failed for watcher in self._watchers)
 
     def opened_files(self) -> list[str]:
         """Return the names of the databases that the service was seen to have open, also during its start."""
@@ -241,6 +250,7 @@ class SqliteWatch:
         """Start a container that shares only the processes of a copy. It ends with that, or with this process."""
         project = service.capture.project
         if "pid" in project.services[name]:
+            self._has_unwatched_container = True
             log.warning("Could not check whether %s writes to SQLite, because it has the setting `pid`.", name)
             return
         copy = service.capture.copies[name].settings

@@ -8,7 +8,7 @@ from typing import Final
 
 from raftchaos.common.text import format_names
 from raftchaos.experiments.report.scan.findings import check_label
-from raftchaos.experiments.report.text import count_of, format_count, format_duration, format_latency
+from raftchaos.experiments.report.text import as_sentence, count_of, format_count, format_duration, format_latency
 from raftchaos.experiments.results.scan_report import (
     CaseStatus,
     CheckOutcome,
@@ -140,6 +140,7 @@ _GAPS: Final = {
     Gap.SHARD_MISSING: "its report is missing",
     Gap.NO_FAULT: "no fault has affected a call to it",
     Gap.SQLITE_FILE: "the service writes this SQLite database, which a scan cannot see. Scan it on PostgreSQL or MySQL",
+    Gap.SQLITE_UNKNOWN: "the scan could not find out whether the service writes to SQLite; its warning says why",
     Gap.NOTHING_DECIDED: "no check has decided a trial",
     Gap.REMOTE_DESTINATION: "it gets faults only with `--allow-host`",
     Gap.OTHER_PROGRAM: "it uses the same dependencies, but is not part of the scanned command",
@@ -254,6 +255,8 @@ def describe_gaps(result: ScanResult, *, is_brief: bool = False) -> tuple[str, .
                 untested[_explain_place_gap(gap, place, result)].append(place)
     sentences = _describe_left_out_services(result)
     sentences += [f"{without_backticks(file)}: {_GAPS[Gap.SQLITE_FILE]}." for file in result.sqlite_files]
+    if result.may_lack_sqlite_files:
+        sentences.append(as_sentence(_GAPS[Gap.SQLITE_UNKNOWN]))
     reasons = sorted(untested.items(), key=lambda item: (list(PlaceKind).index(item[1][0].kind), -len(item[1])))
     main_reason = max(untested, key=lambda explanation: len(untested[explanation]), default=None)
     for explanation, places in (*reasons[:1], *sorted(reasons[1:], key=lambda item: item[0] != main_reason)):

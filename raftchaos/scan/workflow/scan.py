@@ -489,6 +489,7 @@ class Scan:
             requests=(*result.requests, *self.failing_requests),
             untouched_destinations=self.untouched_destinations(),
             sqlite_files=self._public_names(self._sqlite.written_files()),
+            may_lack_sqlite_files=self._sqlite.has_failed,
             operations=self._operations(result),
             skipped_checks=self._selection.skipped,
             selected_trials=() if self._plan.worker is None else self._plan.worker.settings.selection,

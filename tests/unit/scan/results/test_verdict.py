@@ -49,6 +49,7 @@ def with_operations(**gaps: Gap) -> ScanResult:
         (replace(SOUND, stopped_by=Gap.UNEXPLAINED_DAMAGE), "suspicious:unexplained_damage"),
         (replace(SOUND, stopped_by=Gap.SERVICE_DOWN), "untested:service_down"),
         (replace(SOUND, sqlite_files=("app.db",)), "untested:sqlite_file:app.db"),
+        (replace(SOUND, may_lack_sqlite_files=True), "untested:sqlite_unknown"),
         (replace(SOUND, undisturbed_dependencies=("redis",)), "untested:no_fault:redis"),
         (replace(SOUND, cases=()), "untested:nothing_decided"),
         (with_place(PlaceKind.CALL, LOOKUP, UPSERT), "untested:unreadable_write:GET /cart:db:SELECT carts"),
