@@ -6,7 +6,7 @@ root=$(realpath -m "$1") checkout=$(realpath "$(dirname "$0")/../..")
 wheel=$(realpath "${2:-$checkout}")
 
 # Network faults need nftables and iproute2, and clock_offset needs libfaketime. busybox provides the shell and the tools for
-# `kubectl exec` and `kubectl cp`.
+# `kubectl exec` and `kubectl cp`. tests/release/inject_in_image.py checks that no fault lacks anything.
 packages=(python3 libstdc++6 ca-certificates tzdata nftables iproute2 libfaketime busybox-static)
 # These dependencies are needed only to install packages, so the image omits them.
 unused='^(coreutils|debconf|debianutils|dpkg|libdb5.3|openssl|perl.*|readline-common|tar)$'

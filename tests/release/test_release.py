@@ -15,6 +15,10 @@ from typing import Final
 import pytest
 
 from raftchaos._version import VERSION
+from raftchaos.faults.runtime import capabilities
+from raftchaos.faults.spec.registry import FAULTS
+from raftchaos.proxy.catalog import PROXY_FAULTS
+from tests.release import inject_in_image
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.services.containerd import Containerd, container
 
@@ -91,6 +95,35 @@ def test_the_image_runs_what_the_wheel_does(runtime: Containerd) -> None:
     assert run("/bin/sh", "-c", "id -u; echo eu.1 | tr . -").split() == ["65532", "eu-1"]  # as deploy/kubernetes does
     run("python3", "-c", _IMPORT_ANALYTICS)
     assert "passed" in run("raftchaos", "demo")
+
+
+def test_every_fault_is_tried_in_the_image() -> None:
+    tried = {fault_type for fault_type, _ in inject_in_image.CASES}
+    # The suite `pods` runs these from the image.
+    in_pods = {*PROXY_FAULTS, *(name for name, fault in FAULTS.items() if "kubernetes" in fault.needs)}
+    needs_only_the_kernel = {"disk_throttle"}
+    assert tried | in_pods | needs_only_the_kernel == set(FAULTS), "add the new fault to inject_in_image.CASES"
+
+
+@pytest.mark.root
+@pytest.mark.servers
+@pytest.mark.release
+def test_the_image_has_what_each_fault_needs(runtime: Containerd) -> None:
+    """A fault may be unavailable only for the reason for which it is unavailable on this machine: its kernel."""
+    mount = f"--mount=type=bind,src={Path(__file__).parents[1]},dst=/checkout/tests,options=rbind:ro"
+    options = ["--rm", "--privileged", "--user=0", _CPU_SHARES, mount, "--cwd=/checkout"]
+    program = ["python3", "-m", inject_in_image.__name__]
+    command = ["ctr", "--address", runtime.socket, "run", *options, IMAGE, "faults", *program]
+    process = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert process.returncode == 0, process.stdout + process.stderr
+
+    expected = {}
+    for fault_type, parameters in inject_in_image.CASES:
+        kernel_needs = [need for need in FAULTS[fault_type].needs if need in ("netem", "trafficControl")]
+        kernel_problem = capabilities.unsupported_reason(kernel_needs)
+        outcome = inject_in_image.UNAVAILABLE + kernel_problem if kernel_problem else inject_in_image.WORKS
+        expected[inject_in_image.case_name(fault_type, parameters)] = outcome
+    assert json.loads(process.stdout) == expected
 
 
 @contextlib.contextmanager
