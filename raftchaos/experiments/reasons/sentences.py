@@ -391,7 +391,7 @@ def _clients(reason: steady_state.ClientSummary) -> str:
         case steady_state.ClientsAllFailed(seconds, total_seconds):
             return f"in {seconds} of {total_seconds} s every request failed"
         case steady_state.ClientRequestCount(total=0):
-            return "no requests arrived"
+            return "no requests came through a proxy, and others cannot be seen"
         case steady_state.ClientRequestCount(total=1, failed=0):
             return "the only request succeeded"
         case steady_state.ClientRequestCount(total, failed):

@@ -237,7 +237,7 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     ),
     (steady_state.ClientsUnanswered(9, 10), "in 9 of 10 s no request got a response"),
     (steady_state.ClientsAllFailed(58, 60), "in 58 of 60 s every request failed"),
-    (steady_state.ClientRequestCount(0, 0), "no requests arrived"),
+    (steady_state.ClientRequestCount(0, 0), "no requests came through a proxy, and others cannot be seen"),
     (steady_state.ClientRequestCount(1, 0), "the only request succeeded"),
     (steady_state.ClientRequestCount(1200, 0), "none of 1 200 requests failed"),
     (
