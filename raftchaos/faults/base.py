@@ -248,8 +248,8 @@ class Fault(Protocol):
         This is called every half second while an injection is active, so it must be cheap.
 
         Every fault whose target can disappear must report that as `TargetGone`, also between the beats of a pulse. The
-        run then goes on, but the verdict counts only the time before the loss. For any other reason, the run fails. The
-        fault is not injected again, because an administrator may have ended it on purpose.
+        run then continues, but the verdict counts only the time before the loss. For any other reason, the run fails.
+        The fault is not injected again, because an administrator may have ended it on purpose.
         """
         ...
 

@@ -33,6 +33,20 @@ for module in pkgutil.walk_packages(analytics.__path__, "raftchaos.analytics."):
 """
 """A program that imports every module that needs the large libraries, which the image trims."""
 IMAGE: Final = f"docker.io/library/raftchaos:{VERSION}"
+IMAGE_FILES: Final = DIST.parent / "build" / "image"
+"""The folder that `make dist` has packed as the image."""
+_ENTER_IMAGE: Final = """
+root=$1 tests=$2; shift 2
+mount --bind "$root" "$root"
+mount -t proc proc "$root/proc"
+mount --rbind /dev "$root/dev"
+mount --rbind /sys "$root/sys"
+mount -t tmpfs tmpfs "$root/home"
+mkdir "$root/home/tests"
+mount --bind -o ro "$tests" "$root/home/tests"
+exec chroot "$root" env -i PATH=/usr/local/bin:/usr/sbin:/usr/bin PYTHONPATH=/home "$@"
+"""
+"""A script that runs a command among the image's files, as root like the peer on a node. ctr cannot change the user."""
 _CPU_SHARES: Final = "--cpu-shares=10240"
 """By default, the demo's twenty processes together would get as much CPU time as one busy process of the host."""
 
@@ -106,14 +120,13 @@ def test_every_fault_is_tried_in_the_image() -> None:
 
 
 @pytest.mark.root
-@pytest.mark.servers
 @pytest.mark.release
-def test_the_image_has_what_each_fault_needs(runtime: Containerd) -> None:
+def test_the_image_has_what_each_fault_needs() -> None:
     """A fault may be unavailable only for the reason for which it is unavailable on this machine: its kernel."""
-    mount = f"--mount=type=bind,src={Path(__file__).parents[1]},dst=/checkout/tests,options=rbind:ro"
-    options = ["--rm", "--privileged", "--user=0", _CPU_SHARES, mount, "--cwd=/checkout"]
+    namespaces = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child"]
+    tests_folder = Path(__file__).parents[1]
     program = ["python3", "-m", inject_in_image.__name__]
-    command = ["ctr", "--address", runtime.socket, "run", *options, IMAGE, "faults", *program]
+    command = [*namespaces, "sh", "-ec", _ENTER_IMAGE, "sh", str(IMAGE_FILES), str(tests_folder), *program]
     process = subprocess.run(command, capture_output=True, text=True, check=False)
     assert process.returncode == 0, process.stdout + process.stderr
 

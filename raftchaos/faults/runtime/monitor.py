@@ -6,7 +6,7 @@ There are three such events:
 
 - A fault ends without being reverted, for example because its load-generating process is killed or its firewall rules
   are deleted. The run then fails.
-- A target, such as a process or a pod, disappears. The run records the loss and goes on, since the fault may have
+- A target, such as a process or a pod, disappears. The run records the loss and continues, since the fault may have
   killed the target, and what happens next is a result of the experiment. With `retarget`, the run ends once there is a
   replacement, and is started again on that.
 - The targets that a one-shot fault terminated are serving again, which completes the run (`wait_for_recovery`).

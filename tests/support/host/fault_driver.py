@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections.abc import Mapping
 from pathlib import Path
@@ -10,13 +11,14 @@ from typing import Any
 from raftchaos.common.errors import RevertFailed
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.faults import build_fault
-from raftchaos.faults.base import Host, NodeContext
+from raftchaos.faults.base import Host, NodeContext, TargetGone
 from raftchaos.faults.journal.plan import UndoPass
 from raftchaos.faults.journal.records import UndoRecord
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 
 NODE = NodeContext("here", ())
 _REVERT_TIMEOUT_SECONDS = 10.0
+_END_TIMEOUT_SECONDS = 30.0
 INJECTION_KEY = "task/1/0/here/1#0"
 
 
@@ -79,6 +81,13 @@ class FaultDriver:
             except RevertFailed:
                 if boot_time() > deadline:
                     raise
+
+    async def wait_ended(self) -> list[str | TargetGone]:
+        """Wait until the fault reports that it has ended by itself, and return the reasons."""
+        async with asyncio.timeout(_END_TIMEOUT_SECONDS):
+            while not (ended := await self.fault.ended_early()):  # noqa: ASYNC110 - there is no event for it
+                await asyncio.sleep(0.05)
+        return list(ended.values())
 
     async def effects(self) -> dict[str, int]:
         """Return the fault's summed effects so far."""

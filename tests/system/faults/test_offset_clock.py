@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos.common.errors import InjectionFailed, Refused
+from raftchaos.faults.base import TargetGone
 from raftchaos.faults.runtime import capabilities
 from raftchaos.faults.stress import process_tree
 from tests.support.host.fault_driver import FaultDriver, boot_time
@@ -42,6 +43,17 @@ async def test_a_command_that_does_not_ask_for_the_time_is_not_touched(tmp_path:
     )
     await fault.inject()
     assert (await fault.revert())["affected"] == 0
+
+
+async def test_the_fault_ends_when_its_command_exits(tmp_path: Path, plugins: Path) -> None:
+    (plugins / "waiter").write_text('#!/bin/sh\nuntil [ -e "$1" ]; do sleep 0.1; done\n')
+    (plugins / "waiter").chmod(0o755)
+    fault = FaultDriver("clock_offset", {"command": ["waiter", str(tmp_path / "end")]}, tmp_path, plugins=plugins)
+    await fault.inject()
+    assert not await fault.fault.ended_early()
+    (tmp_path / "end").touch()
+    assert await fault.wait_ended() == [TargetGone("the command waiter has exited")]
+    await fault.revert()
 
 
 @pytest.mark.parametrize("offset", [86_400.0, -3600.0])

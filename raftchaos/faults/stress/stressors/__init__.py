@@ -5,6 +5,7 @@ The worker calls `start` once, `work` repeatedly, and finally `stop`. Parameters
 - `cpu` and `disk_io` keep CPUs and disks busy, using subprocesses that the `workers` module manages.
 - `memory`, `disk_space` and `descriptors` acquire a resource step by step, and always leave a reserve.
 - `full_disk` leaves none, for experiments that ask for that.
+- `target_folder` lets the stressors of disks notice that their disk is gone.
 - `faketime` runs a command with a shifted clock.
 """
 

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from raftchaos.common import limits
 from raftchaos.faults.stress import process_tree
-from raftchaos.faults.stress.stressors import StressorError
+from raftchaos.faults.stress.stressors.target_folder import TargetFolder
 from raftchaos.faults.stress.stressors.workers import SubprocessStressor
 
 _BLOCK_BYTES: Final = 1024 * 1024
@@ -29,6 +29,7 @@ class DiskIoStressor(SubprocessStressor):
     def __init__(self, parameters: Mapping[str, Any]) -> None:
         self._workers = int(parameters["workers"])
         self._folder = str(parameters["folder"])
+        self._target_folder = TargetFolder(os.path.dirname(self._folder))
 
     def start(self) -> None:
         """Create the directory and start the processes. Raises `FileExistsError` if the directory already exists.
@@ -43,12 +44,8 @@ class DiskIoStressor(SubprocessStressor):
         )
 
     def work(self) -> float:
-        """Check the subprocesses and the directory, and return the seconds until the next call.
-
-        Raises `StressorError` if one of them is gone. The processes would go on writing to a disk that was unmounted.
-        """
-        if not os.path.isdir(self._folder):
-            raise StressorError("its folder was deleted, or its file system was unmounted")
+        """Check the subprocesses and the disk, and return the seconds until the next call. Raises `StressorError`."""
+        self._target_folder.check()
         return super().work()
 
     def effect(self) -> dict[str, int]:

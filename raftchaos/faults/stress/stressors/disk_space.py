@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from raftchaos.faults.stress import filesystems
 from raftchaos.faults.stress.stressors import StressorError
+from raftchaos.faults.stress.stressors.target_folder import TargetFolder
 from raftchaos.proxy.results.effects import ROOM_LEFT_COUNTER
 
 _MAX_CHUNK_BYTES: Final = 64 * 1024 * 1024
@@ -40,6 +41,7 @@ class DiskSpaceStressor:
         self._goal_bytes = self._target_bytes
         self._chunk_bytes = _MAX_CHUNK_BYTES
         self._fd = -1
+        self._target_folder = TargetFolder(os.path.dirname(self._file))
         self._held_bytes = 0
         self._peak_bytes = 0
         self._failure_reason = f"{self._floor_bytes} bytes must stay free"
@@ -61,8 +63,13 @@ class DiskSpaceStressor:
     def work(self) -> float:
         """Grow or shrink the file by one step, and return the seconds until the next call.
 
-        The free space is measured on each call, so the file also takes space that other processes have freed.
+        The free space is measured on each call, so the file also takes space that other processes have freed. Raises
+        `StressorError` if the file no longer takes its space from the folder.
         """
+        self._target_folder.check()
+        # A file that was deleted needs no check, because it keeps its space while it is open.
+        if os.fstat(self._fd).st_size < self._held_bytes:
+            raise StressorError("another program has truncated its file")
         spare_bytes = filesystems.free_bytes(os.path.dirname(self._file)) - self._floor_bytes
         if spare_bytes < 0 and self._maintains_floor:
             self._shrink(max(self._held_bytes + spare_bytes, 0))
@@ -89,6 +96,7 @@ class DiskSpaceStressor:
     def stop(self) -> None:
         """Remove the file."""
         if self._fd >= 0:
+            self._shrink(0)  # The path no longer leads to the file if its file system was unmounted.
             os.close(self._fd)
             os.unlink(self._file)
             self._fd = -1

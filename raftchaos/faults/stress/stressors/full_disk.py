@@ -15,6 +15,7 @@ from typing import Any, Final
 
 from raftchaos.faults.stress import filesystems
 from raftchaos.faults.stress.stressors import StressorError
+from raftchaos.faults.stress.stressors.target_folder import TargetFolder
 from raftchaos.proxy.results.effects import ROOM_LEFT_COUNTER
 
 _REQUIRED_FULL_SHARE: Final = 0.9
@@ -40,6 +41,7 @@ class FullDiskStressor:
     def __init__(self, parameters: Mapping[str, Any]) -> None:
         self._file = str(parameters["file"])
         self._folder = os.path.dirname(self._file)
+        self._target_folder = TargetFolder(self._folder)
         status = os.statvfs(self._folder)
         self._block_bytes = min(status.f_frsize, _MAX_BLOCK_BYTES)
         self._capacity_bytes = status.f_blocks * status.f_frsize
@@ -67,7 +69,8 @@ class FullDiskStressor:
         self._checked_at = time.monotonic()
 
     def work(self) -> float:
-        """Take more space if there is any, and return the seconds until the next call."""
+        """Take more space if there is any, and return the seconds until the next call. Raises `StressorError`."""
+        self._target_folder.check()
         now = time.monotonic()
         self._active_seconds += now - self._checked_at
         if self._is_full:
@@ -78,6 +81,7 @@ class FullDiskStressor:
     def stop(self) -> None:
         """Remove the file."""
         if self._fd >= 0:
+            os.ftruncate(self._fd, 0)  # The path no longer leads to the file if its file system was unmounted.
             os.close(self._fd)
             os.unlink(self._file)
             self._fd = -1

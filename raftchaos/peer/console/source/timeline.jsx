@@ -80,9 +80,9 @@ export function Timeline({ task, report }) {
                     key={run.id}
                     {...track}
                     from={run.activeMs}
-                    to={run.endedMs || openRunsEndMs}
+                    to={faultsEndedMs(run) || openRunsEndMs}
                     tone={`run ${toneOf(run.status)}`}
-                    title={`${step.name} on ${node}: ${camelCaseToWords(run.status)}${hasKnownDuration(run) ? ` after ${formatDuration((run.endedMs - run.activeMs) / 1000)}` : ""}`}
+                    title={`${step.name} on ${node}: ${camelCaseToWords(run.status)}${hasKnownDuration(run) ? ` after ${formatDuration((faultsEndedMs(run) - run.activeMs) / 1000)}` : ""}`}
                   />
                 )),
             )}
@@ -237,7 +237,7 @@ function timelineData({ startMs, intervalMs, traffic, probes, task: { endedMs } 
 function faultSpans(task, openRunsEndMs) {
   const runs = task.steps.flatMap((step) => step.runs).filter((run) => run.activeMs);
   const spans = runs
-    .map((run) => [run.activeMs / 1000, (run.endedMs || openRunsEndMs) / 1000])
+    .map((run) => [run.activeMs / 1000, (faultsEndedMs(run) || openRunsEndMs) / 1000])
     .sort((a, b) => a[0] - b[0]);
   return spans.reduce((merged, [from, to]) => {
     const last = merged.at(-1);
@@ -261,4 +261,9 @@ function groupEqualStates(states) {
 /** Return whether the end of a run tells when its faults ended, which needs a confirmed revert. */
 function hasKnownDuration(run) {
   return run.endedMs > 0 && run.status !== "revertFailed" && run.reason !== "nodeFailed";
+}
+
+/** Return the time from which a run's faults were no longer active on all targets, or 0 if they still are. */
+function faultsEndedMs(run) {
+  return run.targetLostMs || run.endedMs;
 }

@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import os
 import signal
+import subprocess
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 
+from raftchaos.common import limits
 from raftchaos.common.errors import NotFound, Refused
+from raftchaos.faults.base import TargetGone
 from tests.support.disk_space import free_bytes
 from tests.support.host.disk_writer import DiskWriter
 from tests.support.host.fault_driver import FaultDriver
@@ -49,6 +53,57 @@ async def test_a_filled_disk_is_emptied_by_the_reaper(small_disk: Path, make: St
     assert await fault.seen() == [f"path:{small_disk}"]  # the file is still there
     assert fault.reap()["reached"] >= 50 * MEBIBYTE
     assert abs(free_bytes(small_disk) - before) < MEBIBYTE
+
+
+@pytest.mark.root
+async def test_a_filler_keeps_its_space_if_it_is_deleted_but_not_if_it_is_truncated(
+    small_disk: Path, make: StressorFaultFactory
+) -> None:
+    before = free_bytes(small_disk)
+    fault = make("disk_fill", path=str(small_disk), bytes=50 * MEBIBYTE)
+    await fault.inject()
+    await until(lambda: free_bytes(small_disk) <= before - 50 * MEBIBYTE)
+    (filler,) = map(Path, fault.plan[0]["files"])
+    descriptor = os.open(filler, os.O_WRONLY)
+    os.unlink(filler)
+    assert free_bytes(small_disk) <= before - 50 * MEBIBYTE
+    assert not await fault.fault.ended_early()
+    os.ftruncate(descriptor, 0)
+    os.close(descriptor)
+    assert await fault.wait_ended() == ["another program has truncated its file"]
+
+
+@pytest.fixture
+def unmount(small_disk: Path, tmp_path: Path) -> Iterator[Callable[[], object]]:
+    """A function that unmounts the small disk although it is in use. The disk is mounted again after the test."""
+    spare = tmp_path / "spare"
+    spare.mkdir()
+    subprocess.run(["mount", "--bind", small_disk, spare], check=True)
+    yield lambda: subprocess.run(["umount", "--lazy", small_disk], check=True)
+    if not os.path.ismount(small_disk):
+        subprocess.run(["mount", "--bind", spare, small_disk], check=True)
+    subprocess.run(["umount", spare], check=True)
+
+
+@pytest.mark.root
+@pytest.mark.parametrize(
+    ("kind", "parameters"),
+    [("disk_fill", {"bytes": 50 * MEBIBYTE}), ("disk_fill", {"full": True}), ("disk_io_load", {"workers": 1})],
+)
+async def test_a_fault_ends_when_its_disk_is_unmounted(
+    small_disk: Path,
+    unmount: Callable[[], object],
+    make: StressorFaultFactory,
+    monkeypatch: pytest.MonkeyPatch,
+    kind: str,
+    parameters: dict[str, int],
+) -> None:
+    monkeypatch.setattr(limits, "MIN_FREE_DISK_BYTES", MEBIBYTE)  # The usual reserve is too large for this disk.
+    fault = make(kind, path=str(small_disk), **parameters)
+    await fault.inject()
+    assert not await fault.fault.ended_early()
+    unmount()
+    assert await fault.wait_ended() == ["its folder was deleted, or its file system was unmounted"]
 
 
 @pytest.mark.root
@@ -127,6 +182,10 @@ async def test_writes_are_throttled(
     await fault.again()
     assert fault.reap()["read_bytes"] == 0
     assert (group / "io.max").read_text() == before
+    await fault.again()
+    assert not await fault.fault.ended_early()
+    process.process.kill()
+    assert await fault.wait_ended() == [TargetGone(f"the processes of the control group {group.name} have exited")]
 
 
 @pytest.mark.root

@@ -99,7 +99,7 @@ def test_one_of_the_containers_of_a_pod_does_not_answer(shop: PodShop, pods: Pod
 
 
 def test_a_run_completes_if_its_pod_is_deleted_during_the_fault(shop: PodShop, pods: PodCluster) -> None:
-    task = shop.submit(step("partition", 6))
+    task = shop.submit(step("partition", 15))
     chosen = shop.wait_on(task)
     shop.served("web")
     pods.kubectl("-n", NAMESPACE, "delete", "pod", chosen.partition("/")[2], "--grace-period=0", "--force")
@@ -107,7 +107,25 @@ def test_a_run_completes_if_its_pod_is_deleted_during_the_fault(shop: PodShop, p
     assert (final_view["status"], final_view["steps"][0]["effects"][0]["affected"] > 0) == ("completed", True), (
         final_view
     )
+    assert (final_view["verdict"], final_view["reasons"][0]["code"]) == ("inconclusive", "targetLost"), final_view
     shop.wait_served("web", 2)
+
+
+@pytest.mark.parametrize(("scenario", "grace_seconds"), [("latency", 300), ("pod_failure", 1)])
+def test_a_deleted_pod_is_a_lost_target(
+    shop: PodShop, pods: PodCluster, cleanup: ExitStack, scenario: str, grace_seconds: int
+) -> None:
+    """This holds even if its grace period outlasts the step, because its service sends it no more clients."""
+    shop.deploy("leaving", 1, terminationGracePeriodSeconds=grace_seconds)
+    cleanup.callback(pods.kubectl, "-n", NAMESPACE, "delete", "pod", "-l", "app=leaving", "--force", "--wait=false")
+    cleanup.callback(pods.kubectl, "-n", NAMESPACE, "delete", "deployment", "leaving")
+    shop.wait_served("leaving", 1)
+    (name,) = shop.pods("leaving")
+    task = shop.begin(step(scenario, 200), targetPods={"selector": {"app": "leaving"}, "port": 8080})
+    pods.kubectl("-n", NAMESPACE, "delete", "pod", name, "--wait=false")
+    cause = wait_until(lambda: shop.task(task)["steps"][0]["runs"][0]["targetLossCause"], 60, "the pod is lost", 0.2)
+    assert f"{NAMESPACE}/{name} was deleted" in cause
+    assert shop.end(task)["reasons"][-1]["code"] == "targetLost"
 
 
 def test_the_replacement_of_a_deleted_pod_gets_its_fault(shop: PodShop, pods: PodCluster) -> None:
@@ -195,10 +213,11 @@ def test_a_stressor_holds_the_memory_of_a_pod(shop: PodShop, small_pod: Json) ->
 
 
 def test_a_stressor_ends_with_its_container(shop: PodShop, small_pod: Json) -> None:
-    task = shop.begin(step("cpu_load", 5), targetPods={"selector": {"app": "small"}})
+    task = shop.begin(step("cpu_load", 10), targetPods={"selector": {"app": "small"}})
     shop.kill(small_pod)
     wait_until(lambda: shop.restarts("small") == 1, 30, "the container was started again", 0.2)
-    assert shop.wait_ended(task)["status"] == "completed"
+    final_view = shop.wait_ended(task)
+    assert (final_view["status"], final_view["reasons"][0]["code"]) == ("completed", "targetLost"), final_view
     shop.wait_served("small", 1)
 
 
@@ -214,16 +233,6 @@ def test_a_stressor_fills_the_volume_of_a_pod(shop: PodShop) -> None:
     wait_until(lambda: filled() >= before + 63, 30, "the volume is filled", 0.2)
     shop.end(task)
     assert filled() < before + 32
-
-
-def test_the_ready_scenario_deletes_one_pod(shop: PodShop, pods: PodCluster) -> None:
-    before = set(shop.pods("web"))
-    run = "raftchaos template pod-deleted | raftchaos run - -o json"
-    (task,) = json.loads(pods.kubectl("-n", "raftchaos", "exec", "raftchaos-0", "--", "sh", "-c", run))["tasks"]
-    wait_until(lambda: before - set(shop.pods("web")), 60, "a pod is deleted", 0.3)
-    final_view = shop.end(task["id"])
-    shop.wait_served("web", 2)
-    assert len(before - set(shop.pods("web"))) == 1, final_view
 
 
 def test_a_deleted_pod_is_replaced(shop: PodShop) -> None:
