@@ -142,7 +142,7 @@ class FaultPeriod(NamedTuple):
         started_runs = [run for run in runs if run.active_ms]
         return cls(
             min((run.active_ms for run in started_runs), default=MAX_INT64),
-            max((run.ended_ms or MAX_INT64 for run in started_runs), default=MAX_INT64),
+            max((run.faults_ended_ms or MAX_INT64 for run in started_runs), default=MAX_INT64),
         )
 
     def classify(self, begin_ms: int, end_ms: int) -> TaskPeriod:

@@ -116,7 +116,7 @@ class TaskOperations:
         """
         by_period = self._totals
         started_runs = [run for run in runs if 0 < run.active_ms < at_ms + 1000]
-        if any(not run.ended_ms or run.ended_ms > at_ms for run in started_runs):
+        if any(not run.faults_ended_ms or run.faults_ended_ms > at_ms for run in started_runs):
             by_period["faults"] = merge_operations(by_period["faults"], by_period["after"], operations)
             by_period["after"] = []
         else:

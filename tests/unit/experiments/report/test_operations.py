@@ -13,8 +13,8 @@ from raftchaos.probes.traffic.operations import Operation
 def test_the_time_between_two_faults_belongs_to_the_faults() -> None:
     one_second = [Operation("db", "GET", 10, 1, LogHistogram({bucket_index(5): 9}))]
     runs: list[Any] = [
-        SimpleNamespace(active_ms=2_500, ended_ms=4_000),
-        SimpleNamespace(active_ms=6_000, ended_ms=7_200),
+        SimpleNamespace(active_ms=2_500, faults_ended_ms=4_000),
+        SimpleNamespace(active_ms=6_000, faults_ended_ms=7_200),
     ]
     operations = TaskOperations([one_second] * 3)
     for second in range(9):
