@@ -27,6 +27,10 @@ for package in *.deb; do
     --exclude='./usr/share/doc/*' --exclude='./usr/share/man/*' --exclude='./usr/share/locale/*'
   dpkg-deb --field "$package" > "$root/var/lib/dpkg/status.d/${package%%_*}" # Vulnerability scanners read this.
 done
+# process_restart needs GNU's timeout. Unlike that of busybox, it also ends the processes that a command has started.
+apt-get download -qq -o APT::Sandbox::User=root coreutils
+dpkg-deb --fsys-tarfile coreutils_*.deb | tar --extract --directory "$root" ./usr/bin/timeout
+dpkg-deb --field coreutils_*.deb > "$root/var/lib/dpkg/status.d/coreutils"
 cp /etc/os-release "$root/etc/"
 for name in cat chmod cp env grep head id kill ls mkdir mv ps rm sed sh sleep tail tar tr wget; do ln -s busybox "$root/usr/bin/$name"; done
 install -D -m 755 "$checkout/deploy/image/entrypoint.sh" "$root/usr/local/bin/raftchaos-entrypoint"

@@ -46,7 +46,7 @@ CASES: Final[list[tuple[str, dict[str, Any]]]] = [
 """The fault types, each with parameters."""
 
 _PLUGINS: Final = {
-    "clock": "exec python3 -c 'import time; time.sleep(600)'",
+    "clock": "exec python3 -c 'import signal; signal.pause()'",
     "restart": "",
     "plugin/inject": "",
     "plugin/revert": "",

@@ -352,7 +352,7 @@ def _add_hosts_set(builder: NftScriptBuilder, version: int, hosts: Iterable[Netw
 def _protocol_conditions(builder: NftScriptBuilder, packet_match: PacketMatch) -> list[str]:
     if packet_match.protocol == "icmp":
         # nft knows the name `icmpv6` itself, whereas `ipv6-icmp` needs /etc/protocols, which small images lack.
-        return [f"meta l4proto {builder.add_set('icmp', 'type inet_proto', ['icmp', 'icmpv6'], shared=True)}"]
+        return [f"meta l4proto {builder.add_set('any_icmp', 'type inet_proto', ['icmp', 'icmpv6'], shared=True)}"]
     if packet_match.protocol:
         return [f"meta l4proto {packet_match.protocol}"]
     if packet_match.ports or packet_match.local_ports:

@@ -93,8 +93,8 @@ def test_hosts_have_a_rule_for_each_family_and_may_be_on_loopback() -> None:
     networks = (ipaddress.ip_network("10.0.0.0/8"), ipaddress.ip_network("fd00::/8"))
     traffic = PacketMatch(hosts=networks, protocol="icmp")
     assert chain_rules(traffic, "input") == [
-        "meta nfproto @u.live meta l4proto @icmp ip saddr @u.hosts4 counter name u.incoming drop",
-        "meta nfproto @u.live meta l4proto @icmp ip6 saddr @u.hosts6 counter name u.incoming drop",
+        "meta nfproto @u.live meta l4proto @any_icmp ip saddr @u.hosts4 counter name u.incoming drop",
+        "meta nfproto @u.live meta l4proto @any_icmp ip6 saddr @u.hosts6 counter name u.incoming drop",
     ]
     assert "add element inet t u.hosts4 { 10.0.0.0/8 }" in render_ruleset(traffic).splitlines()
     assert render_host_sets("t", "u", networks[:1]).splitlines() == [
