@@ -17,6 +17,7 @@ The main modules, in the order in which data flows:
 - `baseline`: the responses, statuses and calls to dependencies before the first fault.
 - `windows` and `probe_series`: the fault windows, and the assignment of samples to them.
 - `metric_series`, `metric_history` and `metric_resolution`: the same for a query of metrics, which describes the past.
+- `alert_series`: the wait for alerts that fire after a fault has ended.
 - `window_stats`: the observed time, errors, outages and error bursts in one window.
 - `slo`: the rules for a breach, a pass and the current health, using the tests in `sequential_test`.
 - `recovery`: whether the service recovered after the faults.

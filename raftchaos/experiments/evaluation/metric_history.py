@@ -51,7 +51,7 @@ _NEW_SAMPLE_SHARE: Final = 0.9
 _OVERDUE_INTERVALS: Final = 3
 _OVERDUE_MARGIN_MS: Final = 10_000
 """A sample is overdue after `_OVERDUE_INTERVALS` and this margin, which is the default timeout of a scrape."""
-_MAX_WAIT_MS: Final = 900_000
+MAX_WAIT_MS: Final = 900_000
 """The longest wait for a query to catch up. A window of hours must not keep a task open for that long."""
 _HEALTHY_BEFORE_MS: Final = 7_000
 _HEALTHY_AFTER_MS: Final = 10_000
@@ -149,7 +149,7 @@ class MetricHistory:
     def max_lag_ms(self) -> int:
         """The time within which readings should be complete until a given moment."""
         age_ms = self._last_advance.checked_ms - self._last_advance.complete_until_ms
-        return min(max(0, age_ms) + self._overdue_ms, _MAX_WAIT_MS)
+        return min(max(0, age_ms) + self._overdue_ms, MAX_WAIT_MS)
 
     @property
     def _overdue_ms(self) -> int:
@@ -304,7 +304,7 @@ class MetricHistory:
 
     @property
     def _health_lag_ms(self) -> int:
-        return min(self.timing.window_ms + self.max_lag_ms, _MAX_WAIT_MS)
+        return min(self.timing.window_ms + self.max_lag_ms, MAX_WAIT_MS)
 
     def baseline_status(self, since_ms: int) -> SloStatus:
         """Return whether the service is healthy before the first fault.

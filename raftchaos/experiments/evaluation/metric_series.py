@@ -175,7 +175,7 @@ class MetricSeries(PolledSeries):
             return False
         if not self._histories:
             return super().awaits_responses(now_ms, window)
-        needed_ms = _observed_until_ms(window) + TIMING_TOLERANCE_MS
+        needed_ms = observed_until_ms(window) + TIMING_TOLERANCE_MS
         return any(
             history.latest.complete_until_ms < needed_ms and now_ms - needed_ms < history.max_lag_ms
             for history in self._histories.values()
@@ -184,11 +184,9 @@ class MetricSeries(PolledSeries):
     def blind_spot(self, window: FaultWindow) -> Observation | None:
         if not self._histories:
             return NoResponseInTime(self.probe.name)
-        observed_until_ms = _observed_until_ms(window)
-        intervals: list[Interval] = [
-            (from_ms, min(until_ms, observed_until_ms)) for from_ms, until_ms in window.intervals
-        ]
-        faults_ms = window.active_duration_ms(observed_until_ms)
+        end_ms = observed_until_ms(window)
+        intervals: list[Interval] = [(from_ms, min(until_ms, end_ms)) for from_ms, until_ms in window.intervals]
+        faults_ms = window.active_duration_ms(end_ms)
         for history in self._histories.values():
             if reason := history.inconclusive_reason(intervals, faults_ms):
                 return reason
@@ -253,6 +251,6 @@ class MetricSeries(PolledSeries):
         return isinstance(failure, ScrapeIntervalUnknown)
 
 
-def _observed_until_ms(window: FaultWindow) -> int:
+def observed_until_ms(window: FaultWindow) -> int:
     """Return the time until which the service must have been observed to judge a fault window that has ended."""
     return window.end_ms + ONE_SHOT_AFTERMATH_MS if window.is_one_shot else window.end_ms

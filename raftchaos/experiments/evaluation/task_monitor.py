@@ -11,6 +11,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from raftchaos.common.records.record import MAX_INT64
+from raftchaos.experiments.evaluation.alert_series import AlertSeries
 from raftchaos.experiments.evaluation.assertions.evaluator import AssertionEvaluator
 from raftchaos.experiments.evaluation.baseline.responses import BaselineCollector
 from raftchaos.experiments.evaluation.metric_series import MetricSeries
@@ -28,7 +29,7 @@ from raftchaos.experiments.state.probe_counts import CountsDuringFaults
 from raftchaos.experiments.state.resolved import AssertionKind
 from raftchaos.experiments.state.runs import Run, Survival
 from raftchaos.experiments.state.tasks import Task
-from raftchaos.probes.catalog import prometheus, traffic
+from raftchaos.probes.catalog import alert, prometheus, traffic
 from raftchaos.probes.spec.resolved import ProbePhase, ResolvedProbe
 
 _MIN_ONE_SHOT_MEASUREMENTS: Final = 5
@@ -273,4 +274,6 @@ def _series_for(probe: ResolvedProbe, new_objectives: ObjectiveFactory) -> Probe
         return TrafficSeries(probe, new_objectives)
     if probe.type == prometheus.PROBE.type:
         return MetricSeries(probe, new_objectives)
+    if probe.type == alert.PROBE.type:
+        return AlertSeries(probe, new_objectives)
     return PolledSeries(probe, new_objectives)

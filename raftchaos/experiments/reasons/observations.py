@@ -215,6 +215,19 @@ class MetricsNotUpdated(BaseReason, frozen=True):
     interval_ms: int
 
 
+class AlertFiredAfterFault(BaseReason, frozen=True):
+    """An alert was firing so soon after the faults that, given its delay, they may be the cause."""
+
+    probe: str
+    failure: ProbeFailure | None
+
+
+class AlertMayStillFire(BaseReason, frozen=True):
+    """Since the faults, no check has shown that they have raised no alert."""
+
+    probe: str
+
+
 # ---- The service cannot be observed
 
 
@@ -288,8 +301,10 @@ MetricObservation = (
     | MetricsIncomplete
     | MetricsBehind
     | MetricsNotUpdated
+    | AlertFiredAfterFault
+    | AlertMayStillFire
 )
-"""Any observation that is particular to a query of metrics."""
+"""Any observation that is particular to a query of metrics, or to an alert."""
 
 Observation = (
     TooManyErrors

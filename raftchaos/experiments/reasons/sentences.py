@@ -196,6 +196,17 @@ def _metric_observation(reason: observations.MetricObservation) -> str:
             window = f", and a window of {window_ms / 1000:g} s" if window_ms else ""
             state = f"is out of range ({describe_failure(failure)}) and " if failure else ""
             return f"{_quoted(probe)} {state}needs newer samples: it has one every {interval_ms / 1000:g} s{window}"
+        case observations.AlertFiredAfterFault(probe, failure):
+            detail = f" ({describe_failure(failure)})" if failure else ""
+            return (
+                f"{_quoted(probe)} failed just after the faults{detail}; alerts lag, so make the step longer to see "
+                "whether the faults are the cause"
+            )
+        case observations.AlertMayStillFire(probe):
+            return (
+                f"an alert of {_quoted(probe)} may still fire: after the faults, it stayed pending or could not be "
+                "checked; see its state in Prometheus"
+            )
         case observations.MetricsNotUpdated(probe, seconds, interval_ms):
             return (
                 f"a series of {_quoted(probe)} has had no new sample for {seconds:.0f} s, expected one every "

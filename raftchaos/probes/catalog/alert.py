@@ -33,7 +33,7 @@ class AlertParameters(MonitoringServerParameters):
 
 
 class AlertExpected(PolledExpected):
-    """None of the alerts may be firing. Pending, silenced and inhibited alerts do not count.
+    """None of the alerts may be firing. Silenced and inhibited ones do not count; a pending one delays the verdict.
 
     The result is unknown once an alert has become pending three times without firing. It is also unknown if
     Alertmanager considers an alert resolved only because the updates for that alert have stopped.

@@ -27,6 +27,7 @@ from raftchaos.probes.http.response import HttpResponse
 from raftchaos.probes.http.service_client import ServiceClient, ServiceUnreachableError
 from raftchaos.probes.metrics.inspector import Inspection, QueryInspector, RecordingRule
 from raftchaos.probes.probers.base import ProbeAccess, Prober, ProbeUnavailableError, call_with_cpu_limit
+from raftchaos.probes.results.metric_timing import MetricReading, QueryTiming
 from raftchaos.probes.results.probe_failures import (
     AlertExpired,
     AlertFiring,
@@ -54,6 +55,8 @@ Labels = Mapping[str, str]
 _FLAPPING_THRESHOLD: Final = 3  # An alert that becomes pending this many times is reported as flapping.
 _MAX_TRACKED_ALERTS: Final = 1000  # This bounds the memory that the detection of flapping uses.
 _EMPTY_CAUSES: Final = (RangeTooShort, ScrapeIntervalUnknown)  # These explain an empty result.
+_DEFAULT_INTERVAL_MS: Final = 60_000
+"""Prometheus's default interval of scrapes and of rules. It is assumed where the real one cannot be determined."""
 
 
 class _MonitoringProber(Prober):
@@ -62,6 +65,7 @@ class _MonitoringProber(Prober):
     def __init__(self, parameters: WebParameters, access: ProbeAccess) -> None:
         self._parameters = parameters
         self._client = ServiceClient(access)
+        self._timeout_seconds = 0.0
 
     def pending_operation(self) -> PendingOperation:
         """Return the operation to which a timeout is attributed.
@@ -79,57 +83,6 @@ class _MonitoringProber(Prober):
         if not response.is_complete:
             raise ProbeUnavailableError(MonitoringResponseTooLarge(limits.MAX_PROBE_BODY_BYTES))
         return response
-
-
-class PrometheusProber(_MonitoringProber):
-    """The prober for `prometheus` probes, which run an instant query and report which times its value describes."""
-
-    def __init__(self, parameters: PrometheusParameters, expect: PrometheusExpected, access: ProbeAccess) -> None:
-        super().__init__(parameters, access)
-        self._query = parameters.query
-        self._expect = expect
-        self._inspector = QueryInspector(parameters.query, self)
-        self._timeout_seconds = 0.0
-        self._inspection: Inspection | None = None
-        self._inspection_failure: ProbeFailure | None = None
-        self._inspected_at = 0.0
-
-    async def prepare(self, timeout_seconds: float) -> None:
-        """Ask the server for its time, and for the age of the query's samples. The timeout applies to each request.
-
-        A failure is kept for `check`, because a value that is out of range counts even if its age is unknown.
-        """
-        self._timeout_seconds = timeout_seconds
-        self._inspection = None
-        self._inspection_failure = None
-        self._inspected_at = time.monotonic()
-        try:
-            response = await self._fetch_in_time("api/v1/query", [("query", "time()")])
-            ((_, server_seconds),) = call_with_cpu_limit(parse_query_values, response)
-            self._inspection = await self._inspector.inspect(round(1000 * server_seconds))
-            self._inspection_failure = self._inspection.problem
-        except ProbeUnavailableError as error:
-            self._inspection_failure = error.failure
-
-    async def check(self) -> ProbeFailure | None:
-        """Run the query and check its values."""
-        arguments = [("query", self._query)]
-        if self._inspection is not None:
-            reading = self._inspection.reading
-            arguments.append(_time_argument(reading.now_ms))
-            elapsed_ms = round(1000 * (time.monotonic() - self._inspected_at))
-            self.metric_reading = replace(reading, now_ms=reading.now_ms + elapsed_ms)
-        try:
-            values = call_with_cpu_limit(parse_query_values, await self._fetch("api/v1/query", arguments))
-        except ProbeUnavailableError as error:
-            if isinstance(error.failure, EmptyQueryResult) and isinstance(self._inspection_failure, _EMPTY_CAUSES):
-                raise ProbeUnavailableError(self._inspection_failure) from None
-            raise
-        _labels, self.measured_value = values[0]
-        failure = check_values(self._expect, values)
-        if failure is None and self._inspection_failure is not None:
-            raise ProbeUnavailableError(self._inspection_failure)
-        return failure
 
     async def values(self, query: str, at_ms: int) -> Mapping[str, float]:
         """Evaluate a query of the inspector (see `MetricsServer`)."""
@@ -154,6 +107,60 @@ class PrometheusProber(_MonitoringProber):
         except TimeoutError:
             raise ProbeUnavailableError(MeasurementTimeout(self._timeout_seconds, self.pending_operation())) from None
 
+    async def _inspect(self, inspector: QueryInspector) -> Inspection:
+        """Inspect a query at the server's present time. Raises `ProbeUnavailableError`."""
+        response = await self._fetch_in_time("api/v1/query", [("query", "time()")])
+        ((_, server_seconds),) = call_with_cpu_limit(parse_query_values, response)
+        return await inspector.inspect(round(1000 * server_seconds))
+
+
+class PrometheusProber(_MonitoringProber):
+    """The prober for `prometheus` probes, which run an instant query and report which times its value describes."""
+
+    def __init__(self, parameters: PrometheusParameters, expect: PrometheusExpected, access: ProbeAccess) -> None:
+        super().__init__(parameters, access)
+        self._query = parameters.query
+        self._expect = expect
+        self._inspector = QueryInspector(parameters.query, self)
+        self._inspection: Inspection | None = None
+        self._inspection_failure: ProbeFailure | None = None
+        self._inspected_at = 0.0
+
+    async def prepare(self, timeout_seconds: float) -> None:
+        """Ask the server for its time, and for the age of the query's samples. The timeout applies to each request.
+
+        A failure is kept for `check`, because a value that is out of range counts even if its age is unknown.
+        """
+        self._timeout_seconds = timeout_seconds
+        self._inspection = None
+        self._inspection_failure = None
+        self._inspected_at = time.monotonic()
+        try:
+            self._inspection = await self._inspect(self._inspector)
+            self._inspection_failure = self._inspection.problem
+        except ProbeUnavailableError as error:
+            self._inspection_failure = error.failure
+
+    async def check(self) -> ProbeFailure | None:
+        """Run the query and check its values."""
+        arguments = [("query", self._query)]
+        if self._inspection is not None:
+            reading = self._inspection.reading
+            arguments.append(_time_argument(reading.now_ms))
+            elapsed_ms = round(1000 * (time.monotonic() - self._inspected_at))
+            self.metric_reading = replace(reading, now_ms=reading.now_ms + elapsed_ms)
+        try:
+            values = call_with_cpu_limit(parse_query_values, await self._fetch("api/v1/query", arguments))
+        except ProbeUnavailableError as error:
+            if isinstance(error.failure, EmptyQueryResult) and isinstance(self._inspection_failure, _EMPTY_CAUSES):
+                raise ProbeUnavailableError(self._inspection_failure) from None
+            raise
+        _labels, self.measured_value = values[0]
+        failure = check_values(self._expect, values)
+        if failure is None and self._inspection_failure is not None:
+            raise ProbeUnavailableError(self._inspection_failure)
+        return failure
+
 
 class AlertProber(_MonitoringProber):
     """The prober for `alert` probes, which check that none of the alerts selected by name and labels is firing.
@@ -161,6 +168,9 @@ class AlertProber(_MonitoringProber):
     The prober reads a Prometheus server's alerting rules rather than only its alerts. It can thus detect a misspelled
     alert name, which matches no rule. If the server has no rules endpoint, the prober assumes that it is an
     Alertmanager and reads its alerts instead.
+
+    An event shows in an alert only after the next scrape and the next evaluation of the rule. A check that finds no
+    alert firing or pending reports this delay in `metric_reading`.
     """
 
     def __init__(self, parameters: AlertParameters, _expect: AlertExpected, access: ProbeAccess) -> None:
@@ -171,6 +181,22 @@ class AlertProber(_MonitoringProber):
         """The time at which the Alertmanager expires the firing alert, unless Prometheus sends the alert again."""
         self._pending_start_times: dict[tuple[str, str], set[str]] = {}
         """The distinct times at which each alert became pending, by the alert's name and labels."""
+        self._rule_queries: list[str] = []
+        self._rule_interval_ms = _DEFAULT_INTERVAL_MS
+        self._query_delay_ms: int | None = None
+        """The longest time from an event until the queries of the rules can show it, or None while it is unknown."""
+
+    async def prepare(self, timeout_seconds: float) -> None:
+        """Measure the delay of the rules that the previous check has found, unless it is known already."""
+        self._timeout_seconds = timeout_seconds
+        if self._query_delay_ms is not None or not self._rule_queries:
+            return
+        inspector = QueryInspector("\nor\n".join(self._rule_queries), self)
+        try:
+            inspection = await self._inspect(inspector)
+        except ProbeUnavailableError:
+            return  # The alerts can still be checked, and the default interval applies meanwhile.
+        self._query_delay_ms = inspection.reading.timing.delay_ms
 
     async def check(self) -> ProbeFailure | None:
         """Check that none of the alerts is firing."""
@@ -179,9 +205,16 @@ class AlertProber(_MonitoringProber):
         )
         if rules_response.status != 404:
             failure = call_with_cpu_limit(find_firing_alert, rules_response, self._names, self._labels)
-            if failure is None:
-                self._detect_flapping(rules_response)
-            return failure
+            if failure is not None:
+                return failure
+            self._rule_queries, self._rule_interval_ms = call_with_cpu_limit(
+                find_alerting_rules, rules_response, self._names, self._labels
+            )
+            pending_alerts = call_with_cpu_limit(list_pending_alerts, rules_response, self._names, self._labels)
+            self._detect_flapping(pending_alerts)
+            if not pending_alerts:
+                self._report_delay()
+            return None
         alerts_response = await self._fetch("api/v2/alerts", [("silenced", "false"), ("inhibited", "false")])
         failure, expires_at, updated_at = call_with_cpu_limit(
             evaluate_alertmanager_alerts, alerts_response, self._names, self._labels
@@ -191,16 +224,27 @@ class AlertProber(_MonitoringProber):
         if failure is None and updated_at < self._alert_expires_at <= time.time():
             raise ProbeUnavailableError(AlertExpired())
         self._alert_expires_at = expires_at
+        if failure is None:
+            self._report_delay()
         return failure
 
-    def _detect_flapping(self, rules: HttpResponse) -> None:
+    def _report_delay(self) -> None:
+        """Report the time up to which no event has raised an alert. Only the differences of the times matter."""
+        query_delay_ms = _DEFAULT_INTERVAL_MS if self._query_delay_ms is None else self._query_delay_ms
+        timing = QueryTiming(interval_ms=self._rule_interval_ms, delay_ms=query_delay_ms + self._rule_interval_ms)
+        now_ms = round(1000 * time.time())
+        self.metric_reading = MetricReading(
+            timing=timing, now_ms=now_ms, begin_ms=0, complete_until_ms=now_ms - timing.delay_ms, newest_ms=now_ms
+        )
+
+    def _detect_flapping(self, pending_alerts: Iterable[tuple[tuple[str, str], str]]) -> None:
         """Raise ProbeUnavailableError if an alert keeps becoming pending.
 
         An alert whose condition is only intermittently true may never fire, even though the service is unhealthy. The
         probe therefore must not pass. It must not fail either, because a failure means that an alert has fired. The
         result is thus unknown.
         """
-        for alert, pending_since in call_with_cpu_limit(list_pending_alerts, rules, self._names, self._labels):
+        for alert, pending_since in pending_alerts:
             if alert in self._pending_start_times or len(self._pending_start_times) < _MAX_TRACKED_ALERTS:
                 start_times = self._pending_start_times.setdefault(alert, set())
                 if len(start_times) < _FLAPPING_THRESHOLD:
@@ -297,6 +341,28 @@ def find_firing_alert(response: HttpResponse, names: list[str], labels: Labels) 
         if names and rule.get("health") == "err":
             raise ProbeUnavailableError(AlertRuleBroken(rule["name"], str(rule.get("lastError"))))
     return None
+
+
+def find_alerting_rules(response: HttpResponse, names: list[str], labels: Labels) -> tuple[list[str], int]:
+    """Return the queries of the rules that can raise a selected alert, and their longest interval in milliseconds."""
+    queries = []
+    intervals_ms = []
+    for group in parse_prometheus_data(response)["groups"]:
+        for rule in group["rules"]:
+            if rule["type"] == "alerting" and _can_raise_selected_alert(rule, names, labels):
+                queries.append(rule["query"])
+                intervals_ms.append(round(1000 * group["interval"]))
+    return queries, max(intervals_ms, default=_DEFAULT_INTERVAL_MS)
+
+
+def _can_raise_selected_alert(rule: Mapping[str, Any], names: list[str], labels: Labels) -> bool:
+    """Return whether a rule fits the selection. A label that it omits, or fills from a template, can have any value."""
+    if names and rule["name"] not in names:
+        return False
+    for label, rule_value in (rule.get("labels") or {}).items():
+        if label in labels and labels[label] != rule_value and "{{" not in rule_value:
+            return False
+    return True
 
 
 def list_pending_alerts(response: HttpResponse, names: list[str], labels: Labels) -> list[tuple[tuple[str, str], str]]:

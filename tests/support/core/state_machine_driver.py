@@ -26,6 +26,7 @@ from raftchaos.experiments.state.resolved import ResolvedOrchestration, SafetyLi
 from raftchaos.experiments.state.runs import ANY_NODE, Run
 from raftchaos.experiments.state.statuses import CoordinationMode
 from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
+from raftchaos.probes.results.metric_timing import MetricReading
 from raftchaos.probes.spec.resolved import ResolvedProbe
 from raftchaos.probes.traffic.traffic_bucket import NO_STATUS_COUNTS, PendingRequests, StatusCounts
 from tests.support.probe_results import RESOLVER_DOWN, STATUS_503
@@ -98,6 +99,8 @@ class StateMachineDriver:
         self.activated_runs: list[RunId] = []
         self.lines: list[str] = []
         self.services = SteadyStateEvaluator()
+        self.metric_readings: dict[str, MetricReading] = {}
+        """The reading that accompanies the results of a probe, by its name."""
         self.answers: dict[str, tuple[int, int]] = {}
         """The result of each probe, by name. The default is `PROBE_PASSED`."""
         self.arriving: dict[str, tuple[int, int]] = {}
@@ -215,6 +218,7 @@ class StateMachineDriver:
                             self.now_ms,
                             (counts,),
                             {PROBE_FAILED: STATUS_503, PROBE_UNAVAILABLE: RESOLVER_DOWN}.get(counts),
+                            metric_reading=self.metric_readings.get(probe.name),
                         )
                         self.services.on_samples(
                             self.now_ms, self.state, name, [TaskSample(task_id, ProbeSource(index), sample)]

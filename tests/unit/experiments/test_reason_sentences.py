@@ -92,6 +92,16 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         f"'shop' is out of range ({FAILURE}) and needs newer samples: it has one every 15 s, and a window of 60 s",
     ),
     (
+        observations.AlertFiredAfterFault("shop", STATUS_503),
+        f"'shop' failed just after the faults ({FAILURE}); alerts lag, so make the step longer to see whether the "
+        "faults are the cause",
+    ),
+    (
+        observations.AlertMayStillFire("shop"),
+        "an alert of 'shop' may still fire: after the faults, it stayed pending or could not be checked; see its state "
+        "in Prometheus",
+    ),
+    (
         observations.MetricsNotUpdated("shop", 56, 15_000),
         "a series of 'shop' has had no new sample for 56 s, expected one every 15 s",
     ),
