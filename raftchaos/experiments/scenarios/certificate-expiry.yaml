@@ -8,9 +8,13 @@ spec:
     prometheus: "http://prometheus:9090"
     alert: CertificateEndsSoon
     program: connect-by-tls
+    address: "127.0.0.1:443"
   description: Does an alert fire for a certificate that expires within three weeks?
   targetNodes: {count: 1}
   steadyState:
+    - name: accepts connections     # a service that is down would make the alert fire too
+      type: tcp
+      parameters: {address: "{{ address }}"}
     - name: pager                   # it must fire while the client fails
       type: alert
       parameters: {url: "{{ prometheus }}", names: ["{{ alert }}"]}

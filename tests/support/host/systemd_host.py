@@ -50,7 +50,11 @@ class SystemdHost(Shell):
     def start_service(self, name: str, *arguments: str, port: int = 8000, settings: str = "") -> None:
         """Run a service of `host_services.py` as a unit, and wait until it listens. `settings` go into `[Service]`."""
         command = shlex.join([sys.executable, str(_SAMPLE_SERVICES), str(port), *arguments])
-        unit = f"[Service]\nExecStart={command}\nType=notify\nRestart=always\n{settings}\n"
+        self.start_unit(name, command, f"Type=notify\n{settings}")
+
+    def start_unit(self, name: str, command: str, settings: str = "") -> None:
+        """Run a command as a unit. `settings` go into `[Service]`."""
+        unit = f"[Service]\nExecStart={command}\nRestart=always\n{settings}\n"
         self.write(f"/etc/systemd/system/{name}.service", unit)
         self.run("systemctl daemon-reload", f"systemctl restart {name}")
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import re
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
@@ -15,6 +16,8 @@ from typing import Final
 import pytest
 
 from tests.support.host.systemd_host import NODE, PLUGINS, REMOTE_ADDRESS, SystemdHost, systemd_host
+from tests.support.processes.cluster_driver import wait_until
+from tests.support.requirements import require_programs
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.timeout(600)]
 
@@ -28,6 +31,18 @@ while :; do
   sleep 0.1
 done
 """
+TLS_CLIENT: Final = """#!/bin/sh
+while :; do
+  curl --silent --max-time 2 --cacert /srv/certificate.pem --output /dev/null https://localhost:8443/
+  echo "tls_client_exit_code $?" > /srv/metrics.new && mv /srv/metrics.new /srv/metrics
+  sleep 0.5
+done
+"""
+PROMETHEUS_SETTINGS: Final = {
+    "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
+    "rule_files": ["rules.yml"],
+    "scrape_configs": [{"job_name": "client", "static_configs": [{"targets": ["127.0.0.1:8000"]}]}],
+}
 
 
 @pytest.fixture
@@ -40,7 +55,9 @@ def host(tmp_path: Path) -> Iterator[SystemdHost]:
 def run_command(host: SystemdHost, template: str, **variables: str) -> str:
     """Save a template with shorter steps, and return the command that runs it."""
     document = host.run(f"raftchaos template {template}")
-    host.write("experiment.yaml", re.sub(r"durationSeconds: \d+", f"durationSeconds: {STEP_SECONDS}", document))
+    host.write(
+        "experiment.yaml", re.sub(r"(duration|maxDetection)Seconds: \d+", rf"\1Seconds: {STEP_SECONDS}", document)
+    )
     settings = " ".join(f"--set {name}={value}" for name, value in variables.items())
     return f"raftchaos run experiment.yaml {settings}"
 
@@ -139,6 +156,34 @@ def test_clock_skew(host: SystemdHost, version: str) -> None:
     host.write(f"{PLUGINS}/use-the-service", SIGNING_CLIENT, 0o755)
     host.run("raftchaos proxy add service 127.0.0.1:18000 127.0.0.1:8000")
     check_verdict(host, "clock-skew", version, "the program's requests", url="http://127.0.0.1:18000/")
+
+
+@pytest.mark.parametrize(
+    ("version", "alert_condition"),
+    [
+        pytest.param("weak", "up == 0", marks=pytest.mark.template("certificate-expiry", "failed")),
+        pytest.param("sound", "tls_client_exit_code > 0", marks=pytest.mark.template("certificate-expiry", "passed")),
+    ],
+)
+def test_certificate_expiry(host: SystemdHost, version: str, alert_condition: str) -> None:
+    require_programs("openssl", "prometheus")
+    files = "-keyout /srv/key.pem -out /srv/certificate.pem"
+    host.run(f"openssl req -x509 -nodes -newkey rsa:2048 -days 10 -subj /CN=localhost {files}")
+    host.start_unit("shop", "openssl s_server -www -accept 8443 -key /srv/key.pem -cert /srv/certificate.pem")
+    host.write(f"{PLUGINS}/connect-by-tls", TLS_CLIENT, 0o755)
+    host.write("/srv/metrics", "tls_client_exit_code 0\n")
+    host.start_unit("exporter", f"{sys.executable} -m http.server --bind 127.0.0.1 --directory /srv 8000")
+    rules = {"groups": [{"name": "tls", "rules": [{"alert": "CertificateEndsSoon", "expr": alert_condition}]}]}
+    host.write("/srv/rules.yml", json.dumps(rules))
+    host.write("/srv/prometheus.yml", json.dumps(PROMETHEUS_SETTINGS))
+    host.start_unit("prometheus", "prometheus --config.file=/srv/prometheus.yml --storage.tsdb.path=/srv/prometheus")
+    is_quiet = "curl -sG 127.0.0.1:9090/api/v1/query --data-urlencode 'query=up == 1 unless on() ALERTS' | grep value"
+    wait_until(lambda: host.attempt(is_quiet).exit_code == 0, 120, "Prometheus scrapes the exporter", 1)
+    host.run("curl --fail --cacert /srv/certificate.pem --output /dev/null https://localhost:8443/")
+
+    check_verdict(
+        host, "certificate-expiry", version, "pager", prometheus="http://127.0.0.1:9090", address="127.0.0.1:8443"
+    )
 
 
 @pytest.mark.parametrize(
