@@ -17,7 +17,10 @@ _MAX_OFFSET_SECONDS: Final = 3.2e9  # About a hundred years.
 
 
 class ClockOffsetParameters(FaultParameters):
-    """Runs a command with libfaketime. Programs that do not use the C library see the real clock."""
+    """Runs a command with libfaketime. Programs that do not use the C library see the real clock.
+
+    With libfaketime 0.9.10 and a clock that is ahead, `time.sleep` of Python 3.11 raises an `OSError`.
+    """
 
     command: Annotated[
         Command,
