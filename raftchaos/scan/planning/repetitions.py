@@ -195,7 +195,8 @@ def _commits(profile: RequestProfile) -> list[tuple[Call, Transaction]]:
 
 def _is_uncounted(profile: RequestProfile, call: Call) -> bool:
     """Return whether the request makes a call whose reply does not say what it has added."""
-    is_unreadable = bool(TotalEffect([call]).uncountable) or may_manage_queue(call)
+    is_sql_routine = call.kind is CallKind.UNKNOWN and traits_of(call.protocol).is_sql
+    is_unreadable = bool(TotalEffect([call]).uncountable) or may_manage_queue(call) or is_sql_routine
     return is_unreadable and not _may_come_from_worker(profile, call)
 
 

@@ -25,6 +25,7 @@ UNIQUE_VIOLATION: Final = "23505"
 _SYNTAX_ERROR: Final = "42601"
 _IN_FAILED_TRANSACTION: Final = "25P02"
 _TABLE: Final = re.compile(r"(?:INTO|UPDATE|FROM) (\w+)")
+_ROUTINE_CALL: Final = re.compile(r"(?:SELECT|CALL) (?P<name>\w+)\((?P<argument>.*)\)")
 
 _Row = dict[str, Any]
 _Changes = dict[tuple[str, int], _Row | None]
@@ -48,6 +49,8 @@ class Database:
     """
 
     def __init__(self, tables: Mapping[str, str]) -> None:
+        self.routines: dict[str, str] = {}
+        """The statement of each stored function or procedure, with `?` for its one argument."""
         self._sqlite = sqlite3.connect(":memory:", isolation_level=None)
         self._sqlite.row_factory = sqlite3.Row
         self._sqlite.create_function("next_id", 0, itertools.count(1).__next__)
@@ -106,6 +109,9 @@ class Database:
 
     async def _execute(self, statement: str, transaction: _Transaction) -> bytes:
         verb = statement.split()[0]
+        if (call := _ROUTINE_CALL.fullmatch(statement)) and call["name"] in self.routines:
+            await self._execute(self.routines[call["name"]].replace("?", call["argument"]), transaction)
+            return _completion("CALL") if verb == "CALL" else _data_row({"result": ""}) + _completion("SELECT 1")
         if verb == "SELECT":
             query = statement.removesuffix(" FOR UPDATE")
             if query != statement:

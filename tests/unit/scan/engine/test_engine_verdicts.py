@@ -169,3 +169,24 @@ async def test_a_server_error_in_the_first_run_of_a_pair_is_suspicious_if_it_doe
     result = await shop.scan("open_ticket approve pay_fee", ["race_condition.pair"])
 
     assert obstacles(result) == {"error_did_not_recur"}
+
+
+@pytest.mark.parametrize("verb", ["SELECT", "CALL"])
+async def test_a_routine_beside_a_write_that_can_be_compared_is_untested(
+    shop: SimulatedShop, monkeypatch: pytest.MonkeyPatch, verb: str
+) -> None:
+    async def ship_by_routine(request: Request) -> int:
+        async with request.database.transaction():
+            await request.sql("INSERT INTO notes (name) VALUES (?)")
+            if not await request.sql("SELECT name FROM shipments WHERE name = ?"):
+                await request.sql(f"{verb} add_shipment(?)")
+        return 201
+
+    shop.database.routines["add_shipment"] = "INSERT INTO shipments (name) VALUES (?)"
+    monkeypatch.setitem(HANDLERS, "ship", ship_by_routine)
+
+    result = await shop.scan("ship", ["race_condition"])
+
+    assert shop.damaged_names("ship")
+    assert obstacles(result) == {"unreadable_write"}
+    assert decide(result, Policy(updated_entries(result, Policy()))).verdict is Verdict.PASSED
