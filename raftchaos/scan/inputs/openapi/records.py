@@ -127,7 +127,9 @@ def listed_records(body: str) -> list[Json]:
 
 def identifier_of(record: Json, noun: Words) -> str | None:
     """Return the ID of a record of some kind, or None if it shows none."""
-    for name, value in record.items():
+    # The shortest name comes first, because `parent_task_id` beside `id` names another task.
+    for name in sorted(record, key=lambda name: len(words_of(name))):
+        value = record[name]
         owner, attribute = split_attribute(name)
         if attribute in ID_WORDS and (not owner or shared_ending(owner, noun)) and type(value) in (str, int) and value:
             return str(value)

@@ -22,8 +22,8 @@ from raftchaos.probes.http.response import HttpResponse
 from raftchaos.probes.spec.http_requests import UNIQUE_NAME, UUID_NAME, Capture
 from raftchaos.scan.inputs.openapi import records
 from raftchaos.scan.inputs.openapi.catalog import is_same_noun, record_noun
-from raftchaos.scan.inputs.openapi.document import Json, as_mapping
-from raftchaos.scan.inputs.openapi.nouns import Words, shared_ending, words_of
+from raftchaos.scan.inputs.openapi.document import Json, Operation, as_mapping
+from raftchaos.scan.inputs.openapi.nouns import Words, shared_ending, stem, words_of
 from raftchaos.scan.workloads.openapi.row_changes import RowChanges
 from raftchaos.scan.workloads.openapi.steps import Claim, Step, render
 
@@ -132,8 +132,10 @@ class Run:
         if claim.step.operation.writes:
             if source.returns_existing_record:
                 return False
+            noun = _noun_of_capture(claim)
             # A retry or a second copy may get the record that the first one has inserted.
-            if any(send.rows.has_inserted(_noun_of_capture(claim)) for send in sends):
+            has_inserted = any(send.rows.has_inserted(noun) for send in sends)
+            if has_inserted and not _may_be_other_record(noun, claim.step.operation):
                 return True
             if all(send.has_inserted is False for send in sends):
                 return False
@@ -159,6 +161,15 @@ def _noun_of_capture(claim: Claim) -> Words:
     return words_of(outer_names[-1]) if outer_names else record_noun(claim.step.operation)
 
 
+def _may_be_other_record(noun: Words, operation: Operation) -> bool:
+    """Return whether a noun may mean another record of the kind that an operation creates, as `parent_task` does."""
+    own_noun = record_noun(operation)
+    if is_same_noun(noun, own_noun) or not shared_ending(noun, own_noun):
+        return False
+    route_stems = set(map(stem, words_of(operation.route)))
+    return any(stem(word) not in route_stems for word in noun[:-1])
+
+
 def _record_around(source: Exchange, claim: Claim) -> Json:
     """Return the record in a response that a captured value identifies. A foreign key identifies none of them."""
     capture = claim.step.captures[claim.name]
@@ -167,6 +178,8 @@ def _record_around(source: Exchange, claim: Claim) -> Json:
     names = _names_in(capture)
     owner, attribute = records.split_attribute(names[-1]) if names else ((), None)
     nouns = [record_noun(claim.step.operation), *map(words_of, names[-2:-1])]
-    if owner and attribute is not None and not any(shared_ending(owner, noun) for noun in nouns):
-        return {}
+    if owner and attribute is not None:
+        is_same_kind = any(shared_ending(owner, noun) for noun in nouns)
+        if not is_same_kind or _may_be_other_record(owner, claim.step.operation):
+            return {}
     return records.object_around(source.response.text, capture.json_path)

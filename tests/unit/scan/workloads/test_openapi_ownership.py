@@ -145,6 +145,35 @@ async def test_a_record_that_a_new_one_refers_to_is_not_own(api: DocumentedApi, 
     assert not writes_to(api, "/couriers")
 
 
+@pytest.mark.parametrize("has_link", [False, True])
+async def test_another_record_of_the_same_kind_that_a_new_one_refers_to_is_not_own(
+    api: DocumentedApi, has_link: bool
+) -> None:
+    invoices = api.add_collection("/invoices")
+    api.remove("GET /invoices/{invoice_id}")
+    previous_ids = itertools.cycle([1, 2])
+
+    def create(call: Call) -> tuple[int, Any]:
+        invoice = invoices.add(call.body)
+        return 201, {**(invoice if has_link else call.body), "previous_invoice_id": next(previous_ids)}
+
+    link = {"operationId": "delete", "parameters": {"invoice_id": "$response.body#/previous_invoice_id"}}
+    api.document["paths"]["/invoices/{invoice_id}"]["delete"]["operationId"] = "delete"
+    responses = {"201": {"links": {"previous": link} if has_link else {}}}
+    api.add("POST /invoices", create, responses=responses, **body_of({"name": TEXT}))
+    api.remove("GET /invoices")
+    generation = await api.generate()
+    assert ("DELETE /invoices/{invoice_id}" in generation.scanned) is has_link
+
+
+async def test_the_identifier_of_a_parent_is_not_taken_for_that_of_a_new_record(api: DocumentedApi) -> None:
+    tasks = api.add_collection("/tasks")
+    api.add("POST /tasks", lambda call: (201, tasks.add({"parent_task_id": 1, **call.body})), **body_of({"name": TEXT}))
+    generation = await api.generate()
+    assert not generation.service.changed_records
+    assert not generation.left_out
+
+
 @pytest.mark.parametrize("action", ["validate", "check-out", "preview", "search", "payments"])
 async def test_an_existing_record_gets_no_write_whatever_its_name(api: DocumentedApi, action: str) -> None:
     api.add("GET /invoices", lambda _: (200, [{"id": 1}]))
