@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
@@ -40,6 +41,8 @@ log = logging.getLogger(__name__)
 
 _SURVIVAL_SECONDS: Final = 3.0
 """How long a target must keep serving to count as having survived. Until then, it may still be shutting down."""
+_MAX_FAILED_QUERIES: Final = 5
+"""After this many failed queries in a row, a fault's targets count as lost. A busy machine may delay a few."""
 _MIN_POLL_SECONDS = 0.1
 _MAX_POLL_SECONDS = 1.0
 _POLL_FRACTION = 0.1
@@ -92,6 +95,8 @@ class FaultMonitor:
         self._end_run = end_run
         self._on_loss = on_loss
         self._runs: dict[str, _MonitoredRun] = {}
+        self._failed_queries: Counter[str] = Counter()
+        """How often in a row the state of each type of fault could not be queried."""
         self.losses: dict[str, TargetLoss] = {}
         """The runs that have lost a target. An entry outlasts `end`, so that it can be reported."""
 
@@ -118,7 +123,7 @@ class FaultMonitor:
     async def check(self, injections_by_run: Mapping[str, Sequence[Injection]]) -> None:
         """Ask the faults which injections have ended, and record the losses or end the runs.
 
-        A fault is skipped if querying its state fails or times out.
+        A fault is skipped if querying its state fails or times out. If that goes on, its runs cannot pass.
         """
         candidates = [
             (run, injection)
@@ -133,6 +138,13 @@ class FaultMonitor:
         own_candidates = [(run, injection) for run, injection in candidates if injection.fault is fault]
         changes_before = [injection.changes_ended for _, injection in own_candidates]
         ended = await _query_ended_injections(fault)
+        if ended is None:
+            self._failed_queries[fault.type] += 1
+            if self._failed_queries[fault.type] >= _MAX_FAILED_QUERIES:
+                for run, _ in own_candidates:
+                    self._record_loss(run, f"the node could no longer check whether {fault.type} had its targets")
+            return
+        del self._failed_queries[fault.type]
         for (run, injection), change_count in zip(own_candidates, changes_before, strict=True):
             reason = ended.get((injection.key, injection.target))
             # If the fault was injected or reverted during the query, then it may only have been dormant.
@@ -183,7 +195,8 @@ class FaultMonitor:
         return not remaining_targets.issuperset(current_targets)
 
 
-async def _query_ended_injections(fault: Fault) -> EndedInjections:
+async def _query_ended_injections(fault: Fault) -> EndedInjections | None:
+    """Return the injections of a fault that have ended, or None if that is unknown."""
     try:
         async with asyncio.timeout(limits.OBSERVE_TIMEOUT):
             with wrap_unexpected_errors(Refused, fault.type):
@@ -192,7 +205,7 @@ async def _query_ended_injections(fault: Fault) -> EndedInjections:
         log.debug(
             "could not check whether the fault %s is still active: %s", fault.type, str(error) or "it took too long"
         )
-        return {}
+        return None
 
 
 async def wait_for_recovery(injections: Sequence[Injection], clock: Clock) -> None:
