@@ -6,7 +6,6 @@ that must stay free. The fault's parameters are defined in `raftchaos.faults.cat
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Iterator
 from typing import Any, Final
 
@@ -133,9 +132,14 @@ class DiskFill(StressorFault[DiskFillParameters]):
     def _critical_contents(self, path: str) -> Iterator[str]:
         """Yield descriptions of the critical paths that share a file system with `path`."""
         for critical_path, description in {**_CRITICAL_PATHS, str(self._host.data_dir): "this peer's data"}.items():
-            with contextlib.suppress(OSError):
-                if filesystems.shares_free_space(path, critical_path):
-                    yield description
+            try:
+                is_shared = filesystems.shares_free_space(path, critical_path)
+            except FileNotFoundError:
+                is_shared = False
+            except OSError:  # The safeguard holds unless the file systems are known to differ.
+                is_shared = True
+            if is_shared:
+                yield description
 
     def _floor_bytes(self, parameters: DiskFillParameters, path: str) -> int:
         """Return the bytes to leave free. A minimum applies if the file system holds a critical path."""

@@ -152,8 +152,8 @@ def has_free_inode(path: str) -> bool:
 def shares_free_space(path: str, other_path: str) -> bool:
     """Return whether writing to either path reduces the free space of both. Raises `OSError`.
 
-    That is also the case for two subvolumes of one btrfs file system, and for a container's overlay file system and the
-    disk on which it is stored.
+    That is also the case for two subvolumes of one btrfs file system, for two datasets of one ZFS pool, and for a
+    container's overlay file system and the disk on which it is stored. Thin volumes of one LVM pool are not recognized.
     """
     if os.stat(path).st_dev == os.stat(other_path).st_dev:
         return True
@@ -161,6 +161,8 @@ def shares_free_space(path: str, other_path: str) -> bool:
     second = filesystem_of(other_path)
     if first.kind == second.kind == "btrfs":
         return first.source == second.source
+    if first.kind == second.kind == "zfs":  # The source of a dataset begins with the name of its pool.
+        return first.source.partition("/")[0] == second.source.partition("/")[0]
     if "overlay" not in (first.kind, second.kind):
         return False
     # An overlay reports the usage of its underlying disk. Compare several times, because other processes may write
