@@ -129,6 +129,8 @@ class _Requests:
                 raise
             except Refused as error:
                 LOGGER.error("SIGHUP: %s; %s", error, error.hint)
+            except OSError as error:  # The peer is unchanged, and must still hear the next signal.
+                LOGGER.error("SIGHUP: the new settings could not be checked: %s; send the signal again", error)
 
     def _begin_shutdown(self) -> None:
         if not self.stop_requested.is_set():
