@@ -4,7 +4,8 @@ Providers deliver a webhook at least once, and a client sends a key because it m
 weakness if two copies in sequence do more than one, or if the second always gets status 500.
 
 Not a finding: rows that may be a log of deliveries, and a second job, which its worker may drop. Any other server
-error is suspicious, unless the second copy of every serial run gets it too.
+error is suspicious, unless the second copy of every serial run gets it too. So is a write that a second copy repeats in
+only some runs.
 """
 
 from __future__ import annotations
@@ -30,6 +31,12 @@ SECOND_DELIVERY_FAILED: Final = NotTested(
     "a second delivery got a server error or no response. Look at the service's log",
     GapKind.SUSPICIOUS,
 )
+_SOMETIMES_APPLIED_TWICE: Final = NotTested(
+    "sometimes_applied_twice",
+    "a second delivery repeated a write in some runs, but not in others. Make sure that the service always recognizes "
+    "its ID",
+    GapKind.SUSPICIOUS,
+)
 _SECOND_DELIVERY_REFUSED: Final = NotTested(
     "second_delivery_refused",
     "every second delivery gets a server error, so its sender will keep trying. Make sure that this is intended",
@@ -53,6 +60,8 @@ def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
     second = comparison.history.copies[-1].outcome
     if baseline.second_status == second.status == HTTPStatus.INTERNAL_SERVER_ERROR:
         return weakness_of(comparison, (), harms.PASSING_ERROR)
+    if comparison.has_irregular_duplicate():
+        return _SOMETIMES_APPLIED_TWICE
     if not is_server_error(second):
         return note_on(comparison, anomalies)
     is_usual_refusal = second.status is not None and second.status == baseline.second_status

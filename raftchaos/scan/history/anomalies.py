@@ -112,6 +112,20 @@ class Comparison:
             if self._is_applied_again(column, copy_count):
                 yield Anomaly(AnomalyKind.DUPLICATE, column, is_doubtful=self.baseline.may_grow(column))
 
+    def has_irregular_duplicate(self) -> bool:
+        """Return whether a second copy adds to the request's data in some, but not all, of the serial runs and trial.
+
+        Later work does not count, since it may have come after the scan had stopped watching.
+        """
+        effects = [*(run.twice for run in self.baseline.runs), self.total]
+        for quantity, once in self.baseline.single_counts().items():
+            if self._may_repeat(quantity) or self._follows_response(quantity):
+                continue
+            totals = [effect.counts[quantity] for effect in effects]
+            if once in totals and any(abs(total) > abs(once) for total in totals):
+                return True
+        return False
+
     def has_stored_data(self, effect: TotalEffect) -> bool:
         """Return whether some writes include any of the request's own data in a database."""
         own = (each for each in (*self._usual_counts, *self._columns) if not self.baseline.is_incidental(each))

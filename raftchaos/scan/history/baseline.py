@@ -139,11 +139,20 @@ class Baseline:
     def counts(self) -> dict[Quantity, UsualCounts]:
         """Return the quantities that add up, and that have the same size in all runs."""
         counts = {}
+        for quantity, once in self.single_counts().items():
+            twice = agreed(run.twice.counts[quantity] for run in self.runs)
+            if twice is not None:
+                counts[quantity] = UsualCounts(once, twice)
+        return counts
+
+    def single_counts(self) -> dict[Quantity, int]:
+        """Return the quantities that add up, and that have the same size after the first copy of all runs."""
+        counts = {}
         for quantity in self.once.counts:
-            usual = agreed(UsualCounts(run.once.counts[quantity], run.twice.counts[quantity]) for run in self.runs)
+            once = agreed(run.once.counts[quantity] for run in self.runs)
             is_countable = not any(quantity in run.twice.uncountable for run in self.runs)
-            if usual is not None and is_countable and self._is_own(quantity):
-                counts[quantity] = usual
+            if once is not None and is_countable and self._is_own(quantity):
+                counts[quantity] = once
         return counts
 
     def columns(self) -> list[Quantity]:

@@ -152,6 +152,15 @@ async def test_a_voucher_that_is_redeemed_twice_is_suspicious(shop: SimulatedSho
     assert not obstacles(await shop.scan(flow, ["race_condition"]))
 
 
+async def test_a_second_delivery_that_is_applied_in_only_one_run_is_suspicious(shop: SimulatedShop) -> None:
+    run_weak_version_when(shop, (not shop.damaged_names("webhook") for _ in itertools.count()))
+
+    result = await shop.scan("webhook", ["redelivery"])
+
+    assert shop.damaged_names("webhook")
+    assert obstacles(result) == {"sometimes_applied_twice"}
+
+
 async def test_a_server_error_in_the_first_run_of_a_pair_is_suspicious_if_it_does_not_recur(
     shop: SimulatedShop, monkeypatch: pytest.MonkeyPatch
 ) -> None:
