@@ -160,7 +160,10 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
         case probe_failures.UnsupportedResultType():
             return f"the query returned a {failure.result_type}, expected a scalar or an instant vector"
         case probe_failures.EmptyQueryResult():
-            return "the query returned no series, expected at least one; add `or vector(0)` to treat that as 0"
+            return (
+                "the query returned no series, expected at least one; check its names and labels, or add "
+                "`or vector(0)` to treat that as 0"
+            )
         case probe_failures.NonNumericSample(sample="histogram"):
             return f"the query returned a histogram{_label_suffix(failure.labels)}, expected numbers"
         case probe_failures.NonNumericSample():
