@@ -587,6 +587,7 @@ class Engine:
         if weakness.grace_seconds not in self._repetitions and not await self._workload.passes_control(history):
             return _Reproduction.FAILED
         repetitions = self._repetitions.setdefault(weakness.grace_seconds, [])
+        is_delayed = False
         for index in range(0 if weakness.is_reproduced else 2):
             if index == len(repetitions):
                 started_at = now()
@@ -598,9 +599,16 @@ class Engine:
             repetition, seconds = repetitions[index]
             judgment = self._judge(check, repetition)
             if judgment is None and repetition.gap is None:
-                # A weakness that the first repetition has shown despite its grace is no delay.
-                is_delay = index == 0 and self._is_delay(check, history, repetition, weakness)
-                return _Reproduction.DELAYED if is_delay else _Reproduction.FAILED
+                # A weakness that any repetition shows despite its grace is no delay.
+                is_delayed = (index == 0 or is_delayed) and self._is_delay(check, history, repetition, weakness)
+                if not is_delayed:
+                    return _Reproduction.FAILED
+                # The first run is over, so late work must come twice to suggest that the service always does it.
+                if index > 0 or weakness.may_end_with_time:
+                    return _Reproduction.DELAYED
+                continue
+            if is_delayed:
+                return _Reproduction.FAILED
             if not isinstance(judgment, Weakness) or judgment.cause != weakness.cause:
                 return _Reproduction.FAILED
             if weakness.severity is Severity.HIGH and judgment.severity is not Severity.HIGH:

@@ -92,8 +92,8 @@ class Comparison:
         """Whether the trace does not show what became of a write that counts."""
         own_data = (write.key for write in baseline.profile.effect if write.has_request_data)
         is_partly_hidden = baseline.once.has_unreadable_write or not baseline.foreign_writes.isdisjoint(own_data)
-        self.is_complete = bool(tables) and not is_partly_hidden
-        """Whether the request has writes that can be compared, and no statement that cannot."""
+        self.is_complete = bool(tables) and not is_partly_hidden and not baseline.varying_quantities()
+        """Whether the request has writes that can be compared, and none that cannot."""
 
     # ---- Quantities that add up
 

@@ -17,6 +17,7 @@ from typing import Final, NamedTuple, TypeVar
 
 from raftchaos.proxy.results.calls import Call, CallProtocol, WriteOperation
 from raftchaos.scan.history.classifier import Classifier, sets_deadline
+from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect
 from raftchaos.scan.history.writes import confirmed_writes, is_job, resource_of, stored_writes, surely_writes
@@ -154,6 +155,17 @@ class Baseline:
             if once is not None and is_countable and self._is_own(quantity):
                 counts[quantity] = once
         return counts
+
+    def varying_quantities(self) -> list[Quantity]:
+        """Return the request's own data of which the runs have stored different amounts before their responses."""
+        later_writes = LaterWork.with_quick_jobs(self.profile).writes
+        comparable = self.counts()
+        return [
+            quantity
+            for quantity in self.once.counts
+            if quantity not in comparable and self._is_own(quantity) and not self.may_grow(quantity)
+            if call_key(self.first_write(quantity)) not in later_writes
+        ]
 
     def columns(self) -> list[Quantity]:
         """Return the columns of the request's own data that every run sets."""

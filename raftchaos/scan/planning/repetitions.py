@@ -44,7 +44,8 @@ LATER_WORK: Final = NotTested(
 )
 UNREADABLE_WRITE: Final = NotTested(
     "unreadable_write",
-    "the scan cannot add up these writes, as with a script, an upsert or a cache. Check your data with `--verify`",
+    "the scan cannot add up these writes, as with a script, an upsert, a cache or a varying number of rows. "
+    "Check your data with `--verify`",
     GapKind.UNTESTED,
     needs_verification=True,
 )

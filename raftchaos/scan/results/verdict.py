@@ -239,16 +239,23 @@ def _lack_of_results(result: ScanResult, reasons: Sequence[Reason]) -> list[Reas
 
 
 def _untested_parts(result: ScanResult) -> Iterator[Reason]:
-    """Yield the gaps in the coverage. A replay and selected trials answer only for what the user has named."""
-    if result.is_replay or result.selected_trials:
-        return
+    """Yield the gaps in the coverage.
+
+    A replay and selected trials answer only for what the user has named. But a fix may have moved the weakness into a
+    write that cannot be compared, as into a procedure.
+    """
+    is_selection = result.is_replay or bool(result.selected_trials)
     counted = set(result.counted_places)
     for place in result.places:
         for gap in place.gaps:
+            if is_selection and not gap.needs_verification:
+                continue
             requirement = _requirement_of(place, gap, result)
             is_irrelevant = requirement in _SHARES and place not in counted
             reason = _untested(gap.code, _subject_of(place), None if is_irrelevant else requirement)
             yield replace(reason, explanation=gap.explanation, site=place.site)
+    if is_selection:
+        return
     for operation in result.operations:
         if operation.gap is not None and kind_of_gap(operation.gap) is not GapKind.OUT_OF_SCOPE:
             reason = _untested(operation.gap, operation.name, _requirement_of_operation(operation, result))

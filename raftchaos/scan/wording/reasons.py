@@ -65,7 +65,7 @@ def report_reasons(decision: Decision, result: ScanResult) -> tuple[ReportedReas
     return tuple(reported)
 
 
-def describe_decision(decision: Decision, min_coverage: int) -> str:
+def describe_decision(decision: Decision, min_coverage: int, *, is_replay: bool) -> str:
     """Return sentences that count the accepted reasons, and say what an inconclusive scan lacks for a pass."""
     accepted = _count_reasons([reason for reason in decision.reasons if reason.status is ReasonStatus.ACCEPTED])
     sentences = [f"You have accepted {accepted}." if accepted else ""]
@@ -85,7 +85,8 @@ def describe_decision(decision: Decision, min_coverage: int) -> str:
         )
     if any(reason.code == Gap.NOTHING_DECIDED and reason.name is not None for reason in obstacles):
         sentences.append("No check could decide its trials.")
-    if obstacles and all(reason.name is not None for reason in obstacles):
+    # A replay does not read the accepted-findings file.
+    if obstacles and not is_replay and all(reason.name is not None for reason in obstacles):
         sentences.append(f"To pass in spite of {_count_reasons(obstacles)}, add --accepted FILE --update-accepted.")
     return paragraph(*sentences)
 

@@ -88,7 +88,7 @@ def build_scan_report(
         _summary(result, findings, decision),
         _describe_restarts(result.restarts),
         summarize_changes(result.changed_records),
-        describe_decision(decision, min_coverage),
+        describe_decision(decision, min_coverage, is_replay=result.is_replay),
         UNFINISHED_FLOW if result.has_unfinished_flow else "",
         f"Findings below the severity {fail_on} do not fail this scan." if has_threshold else "",
     )

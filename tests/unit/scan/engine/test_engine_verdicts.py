@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import dataclasses
 import itertools
 import random
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 
 import pytest
 
@@ -18,6 +19,7 @@ from raftchaos.scan.wording.accepted import updated_entries
 from raftchaos.scan.wording.summary import build_scan_report
 from raftchaos.scan.workloads.requests import RequestWorkload
 from tests.support.scanned_services import fingerprints, obstacles
+from tests.support.simulated_shop.clients import Connection
 from tests.support.simulated_shop.handlers import HANDLERS, Request
 from tests.support.simulated_shop.scans import SimulatedShop
 
@@ -122,6 +124,42 @@ async def test_a_write_that_arrives_late_clears_the_weakness(shop: SimulatedShop
     assert not shop.damaged_names("save_later")
     assert not result.findings
     assert not result.suspicions
+
+
+async def test_a_write_that_arrives_late_only_every_second_time_clears_nothing(
+    shop: SimulatedShop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    save_later = HANDLERS["save_later"]
+    failure_counts = itertools.count()
+
+    async def drop_every_second_retry(request: Request) -> int:
+        def run_later(work: Callable[[Connection], Awaitable[object]]) -> None:
+            if next(failure_counts) % 2:
+                request.run_later(work)
+
+        return await save_later(dataclasses.replace(request, run_later=run_later))
+
+    monkeypatch.setitem(HANDLERS, "save_later", drop_every_second_retry)
+
+    result = await shop.scan("save_later", ["swallowed_error"])
+
+    assert shop.damaged_names("save_later")
+    assert decide(result, Policy()).verdict is not Verdict.PASSED
+
+
+async def test_a_table_whose_number_of_new_rows_varies_is_untested(
+    shop: SimulatedShop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    row_counts = itertools.cycle([1, 2, 3, 4, 5])
+
+    async def add_shipments(request: Request) -> int:
+        await request.sql("INSERT INTO notes (name) VALUES (?)")
+        await request.sql("INSERT INTO shipments (name) VALUES " + ", ".join(["(?)"] * next(row_counts)))
+        return 201
+
+    monkeypatch.setitem(HANDLERS, "note", add_shipments)
+
+    assert obstacles(await shop.scan("note", ["race_condition"])) == {"unreadable_write"}
 
 
 @pytest.mark.parametrize("check", ["transaction_conflict", "unsafe_retry"])

@@ -93,6 +93,13 @@ def test_neither_a_lack_of_time_nor_a_failure_of_the_scan_can_be_accepted(result
     assert "--update-accepted" not in build_scan_report(result).summary
 
 
+def test_a_replay_needs_no_coverage_but_a_comparison_of_its_writes() -> None:
+    assert (
+        decide(with_place(PlaceKind.PAIR, ORDER, Gap.CALL_NOT_HIT, is_replay=True), Policy()).verdict is Verdict.PASSED
+    )
+    assert decide(with_place(PlaceKind.CALL, ORDER, UPSERT, is_replay=True), Policy()).verdict is Verdict.INCONCLUSIVE
+
+
 def test_an_accepted_gap_covers_neither_another_place_nor_another_reason() -> None:
     policy = Policy(updated_entries(with_place(PlaceKind.COMMIT_POINT, LOOKUP, UPSERT), Policy()))
 
