@@ -173,7 +173,8 @@ SENTENCES: Final[list[tuple[ProbeFailure, str]]] = [
     ),
     (
         probe_failures.EmptyQueryResult(),
-        "the query returned no series, expected at least one; add `or vector(0)` to treat that as 0",
+        "the query returned no series, expected at least one; check its names and labels, or add "
+        "`or vector(0)` to treat that as 0",
     ),
     (
         probe_failures.NonNumericSample("nan", '{job="shop"}'),
