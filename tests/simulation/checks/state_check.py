@@ -105,6 +105,6 @@ def _format_command(command: c.Command, result: dict[str, Any]) -> str:
         fields["reason"] = describe_explanation(fields.pop("explanation"))
     if isinstance(command, c.RecordStepEvaluation):
         fields["inconclusiveReason"] = describe(command.inconclusive_reason)
-    arguments = " ".join(f"{name}={value}" for name, value in fields.items() if value not in ("", [], {}))
+    arguments = " ".join(f"{name}={value}" for name, value in fields.items() if value not in ("", [], {}, None))
     answer = "" if result.get("ok") else f" -> REFUSED {result.get('code')}: {result.get('error')}"
     return f"{command.kind} {arguments[:160]}{answer}{' (repeated)' if result.get('repeated') else ''}"

@@ -36,6 +36,7 @@ from raftchaos.experiments.state.resolved import HookAt, OnNoTargets, ResolvedHo
 from raftchaos.experiments.state.runs import Survival
 from raftchaos.experiments.state.schedules import Freeze, Schedule
 from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES, TaskStatus
+from raftchaos.faults.results.target_loss import TargetLoss
 from raftchaos.faults.spec.resolved import Pod
 from raftchaos.probes.results.probe_failures import ProbeFailure
 from raftchaos.probes.results.response_shapes import TaskBaselines
@@ -407,6 +408,7 @@ _BY_TYPE: dict[Any, st.SearchStrategy[Any]] = {
     bytes: st.sampled_from([bytes(32), b"", b"x" * 32]),
     list[tuple[Pod, ...]]: st.just([[to_plain(Pod("shop", "web", "uid", "web", "n1"))]]),
     list[str]: st.lists(_TEXT, max_size=3),
+    TargetLoss | None: st.none() | st.tuples(_TEXT, st.integers(0, 9000), st.none() | st.integers(0, 9000)),
     BreachLocation | None: st.none() | st.tuples(*[st.integers(0, 3)] * 3),
     tuple[CountsDuringFaults, ...]: st.lists(st.tuples(*[st.integers(0, 3)] * 3), max_size=2),
     dict[str, str]: st.dictionaries(_TEXT, _TEXT, max_size=2),

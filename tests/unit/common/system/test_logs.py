@@ -84,7 +84,7 @@ def test_the_ring_buffer_is_bounded_and_drained_once() -> None:
     lines = handler.drain()
     assert len(lines) == MAX_BUFFERED_LOG_LINES
     assert lines[0] == (logging.WARNING, "6")
-    assert len(lines[-1][1]) == limits.MAX_LOG_LINE_LENGTH
+    assert len(lines[-1][1].encode()) == limits.MAX_LOG_LINE_LENGTH
     assert handler.drain() == []
 
 
