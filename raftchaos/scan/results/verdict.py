@@ -218,6 +218,8 @@ def _incomplete_parts(result: ScanResult) -> Iterator[Reason]:
     has_phases = not result.is_replay and any(place.kind is not PlaceKind.EVENT for place in result.places)
     if ending is Gap.OUT_OF_TIME and has_phases:  # Its places tell whether the time was enough for a pass.
         yield _untested(ending, "", None)
+    elif ending is Gap.REQUEST_FAILS:  # The user has named that request, and can correct or remove it.
+        yield replace(_untested(ending, "", Requirement.COMPLETE_SCAN), name=None)
     elif ending is not None:
         kind = ReasonKind.SUSPICIOUS if kind_of_gap(ending) is GapKind.SUSPICIOUS else ReasonKind.UNTESTED
         yield _untested(ending, "", Requirement.COMPLETE_SCAN, kind)

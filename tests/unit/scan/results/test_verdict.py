@@ -85,6 +85,7 @@ def test_a_lasting_reason_prevents_a_pass_until_it_is_accepted_by_name(result: S
         replace(SOUND, suspicions=(flaky("timeout:db", code=Gap.OUT_OF_TIME),), stopped_by=Gap.OUT_OF_TIME),
         replace(SOUND, undisturbed_dependencies=("redis",), stopped_by=Gap.OUT_OF_TIME),
         replace(SOUND, missing_shards=(2,)),
+        replace(SOUND, stopped_by=Gap.REQUEST_FAILS),
         *(replace(SOUND, stopped_by=main_ending(Gap.SERVICE_DOWN, failure)) for failure in sorted(SCAN_FAILURES)),
     ],
 )
