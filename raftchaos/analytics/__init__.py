@@ -17,7 +17,7 @@ time, with NaN for gaps. Each value is called a *reading*.
 - `engine` is the facade that offers all of these analyses for one recording.
 - `analyst` runs the engine in a child process of the peer, the *analyst*.
 - `health` computes the health score of a node or service.
-- `results` holds what the analyses return.
+- `spec` defines objectives, and `results` holds what the analyses return.
 
 The statistical code reads no clock, does no I/O, and draws
 random numbers only from a given seed. DESIGN.md explains the choice of methods.

@@ -1,0 +1,4 @@
+"""What users ask the analytics to watch. Nothing here performs I/O or imports numpy.
+
+- `objective` defines an objective, in the form that the cluster stores.
+"""

@@ -1,0 +1,91 @@
+"""An objective: a metric that the peers forecast, and optionally the limits within which it should stay."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from enum import StrEnum
+from typing import Any, Final
+
+from msgspec import field
+
+from raftchaos.analytics.results.recorded_metrics import EXHAUSTIBLE_RESOURCES, base_name
+from raftchaos.common.records.record import Finite, Record
+
+
+class ObjectiveKind(StrEnum):
+    """What an objective measures: one of the four golden signals (Site Reliability Engineering, chapter 6)."""
+
+    TRAFFIC = "traffic"
+    ERRORS = "errors"
+    LATENCY = "latency"
+    SATURATION = "saturation"
+
+
+class PrometheusSource(Record, frozen=True, tag="prometheus", omit_defaults=True):
+    """A PromQL query, which may return many series. It holds the names of secrets, but no credentials."""
+
+    url: str
+    query: str
+    secret_headers: dict[str, str] = field(default_factory=dict)
+    """For each request header, the name of the peer's secret that holds its value."""
+    ca_file: str | None = None
+    verify: bool = True
+    proxy_url: str | None = None
+
+    def probe_parameters(self) -> dict[str, Any]:
+        """Return the `parameters` of the `prometheus` probe that sends the same query to the same server."""
+        headers = {header: {"valueFrom": secret} for header, secret in self.secret_headers.items()}
+        parameters = {
+            "url": self.url,
+            "headers": headers or None,
+            "caFile": self.ca_file,
+            "verify": self.verify,
+            "proxyUrl": self.proxy_url,
+            "query": self.query,
+        }
+        return {key: value for key, value in parameters.items() if value is not None}
+
+
+class RecordedSource(Record, frozen=True, tag="recorded"):
+    """A metric that a peer records itself, such as `latency_p95{proxy="redis"}`."""
+
+    metric: str
+
+
+class Objective(Record, frozen=True, kw_only=True, omit_defaults=True):
+    """A metric to forecast. The limits are in the metric's own unit, and apply to each of its series."""
+
+    name: str
+    """A DNS label, or for a recorded metric the name of that metric."""
+    kind: ObjectiveKind
+    source: PrometheusSource | RecordedSource
+    below: Finite | None = None
+    """The value below which each series should stay."""
+    above: Finite | None = None
+    """The value above which each series should stay."""
+    alert_on_anomalies: bool = False
+    """Whether anomalies raise an alert. A limit always does."""
+
+    @property
+    def has_limit(self) -> bool:
+        """Whether the objective has an upper or a lower limit."""
+        return self.below is not None or self.above is not None
+
+
+RECORDED_METRIC_KINDS: Final = {
+    "requests": ObjectiveKind.TRAFFIC,
+    "error_ratio": ObjectiveKind.ERRORS,
+    "latency_p95": ObjectiveKind.LATENCY,
+    **dict.fromkeys(EXHAUSTIBLE_RESOURCES, ObjectiveKind.SATURATION),
+}
+"""The kind of each recorded metric that can have an objective."""
+
+
+def recorded_objectives(upper_limits: Mapping[str, float]) -> tuple[Objective, ...]:
+    """Return the objectives of one peer, given what `parse_objectives` has made of its `--objective` options."""
+    return tuple(
+        Objective(
+            name=metric, kind=RECORDED_METRIC_KINDS[base_name(metric)], source=RecordedSource(metric), below=limit
+        )
+        for metric, limit in upper_limits.items()
+    )
