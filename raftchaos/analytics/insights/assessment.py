@@ -216,6 +216,7 @@ def _compare(model: MetricModel, present: _Present, points: Sequence[ForecastPoi
         due_at=last.at,
         step_seconds=model.forecast.step_seconds,
         horizon_seconds=len(points) * model.forecast.step_seconds,
+        lookahead_seconds=len(points) * model.forecast.step_seconds,
         usual=model.baseline.usual,
         current=current,
         predicted=last.value,
@@ -266,4 +267,5 @@ def _crossing(points: Sequence[ForecastPoint], limit: Limit) -> Crossing | None:
 
     earliest = first_time_beyond(max(point.low80, point.high80, key=limit.excess) for point in points)
     latest = first_time_beyond(min(point.low80, point.high80, key=limit.excess) for point in points)
-    return None if earliest is None else Crossing(earliest, latest)
+    expected = first_time_beyond(point.value for point in points)
+    return None if earliest is None else Crossing(earliest=earliest, latest=latest, expected=expected)

@@ -19,7 +19,10 @@ FORECAST_METRICS: Final = (*TRAFFIC_METRICS, *EXHAUSTIBLE_RESOURCES)
 """The metrics that get insights."""
 MAX_OBJECTIVES: Final = 16
 """The number of objectives is bounded because each costs a model fit every five minutes."""
+MAX_FILE_SYSTEMS: Final = 16
+"""The number of file systems that a peer records and forecasts."""
 
+_MOUNTPOINT_LABEL: Final = re.compile(r'disk_percent\{mountpoint="(/.*)"\}', re.DOTALL)
 _ENDPOINT_LABEL: Final = re.compile(r'\w+\{endpoint="(.+)"\}', re.DOTALL)
 _PROXY_LABEL: Final = re.compile(r'\w+\{proxy="([^"]+)"\}')
 _UNITS: Final = {
@@ -75,6 +78,17 @@ def proxy_of(metric: str) -> str | None:
     return match[1] if match else None
 
 
+def with_mountpoint(mountpoint: str) -> str:
+    """Return the name of the metric with the usage of the file system at a mount point."""
+    return f'disk_percent{{mountpoint="{mountpoint}"}}'
+
+
+def mountpoint_of(metric: str) -> str | None:
+    """Return the mount point of the file system that a metric describes, if any."""
+    match = _MOUNTPOINT_LABEL.fullmatch(metric)
+    return match[1] if match else None
+
+
 def unit_of(metric: str) -> str:
     """Return the unit in which analyses report a metric."""
     return _UNITS.get(base_name(metric), PER_MINUTE)
@@ -93,7 +107,9 @@ def metric_label(metric: str) -> str:
     if match is None or match[1] not in _LABELS:
         return _LABELS.get(metric, metric)
     name, dimension, value = match.groups()
-    return f"{_LABELS[name]} of {value}" if dimension == "endpoint" else f"{_LABELS[name]} of {dimension} {value}"
+    if dimension in ("endpoint", "mountpoint"):
+        return f"{_LABELS[name]} of {value}"
+    return f"{_LABELS[name]} of {dimension} {value}"
 
 
 def format_number(value: float) -> str:
@@ -131,7 +147,7 @@ def _parse_limit(metric: str, text: str) -> float:
         "or 'error_ratio{endpoint=\"GET /cart\"}=0.01'"
     )
     has_valid_label = base_name(metric) in TRAFFIC_METRICS and (proxy_of(metric) or endpoint_of(metric))
-    if metric not in FORECAST_METRICS and not has_valid_label:
+    if metric not in FORECAST_METRICS and not has_valid_label and not mountpoint_of(metric):
         raise UsageError(
             f"found an objective for {metric!r:.100}, expected one for {', '.join(FORECAST_METRICS)}", hint=hint
         )

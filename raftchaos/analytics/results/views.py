@@ -14,6 +14,8 @@ from raftchaos.common.schema.api_body import ApiObject, ApiResponse
 
 MONTH_SECONDS: Final = 2_629_746
 """The average length of a month, which is the step of monthly readings."""
+IMMINENT_SECONDS: Final = 3600
+"""Only a warning about this much of the future is a reason not to start an experiment."""
 
 
 class AnalyticsResponse(ApiResponse, frozen=True, kw_only=True):
@@ -299,11 +301,15 @@ class Limit(ApiObject, frozen=True):
 
 
 class Crossing(ApiObject, frozen=True):
-    """The range of times in which a forecast's 80% interval crosses a limit."""
+    """The range of times in which a metric will probably cross a limit, up to 30 days ahead."""
 
     earliest: float
     latest: float | None
     """The end of the range, or null if that is beyond the horizon."""
+    expected: float | None = None
+    """The most likely time, or null if that is beyond the horizon."""
+    is_exhaustion: bool = False
+    """Whether these are the times at which a disk or the memory is full, which is after it crosses its limit."""
 
 
 class Insight(ApiObject, frozen=True):
@@ -337,7 +343,10 @@ class Insight(ApiObject, frozen=True):
     It is above 0.8 only for a warning, and capped at that value while a rise may be part of an unknown season.
     """
     crossing: Crossing | None
-    """When the limit may be crossed, or null if it already is or probably will not be."""
+    """When the limit may be crossed, or null if it already is or probably will not be.
+
+    A resource that is beyond its limit may still have the time of its exhaustion here.
+    """
     proxy: str | None = None
     """The proxy whose traffic, or whose endpoint, the metric describes. A metric of the host has none."""
     is_sudden: bool = False
@@ -357,6 +366,29 @@ class Insight(ApiObject, frozen=True):
     The error is divided by `high - predicted` if the actual value is higher than predicted, and by `predicted - low`
     otherwise. A ratio above 1 means that the actual value fell outside the prediction interval.
     """
+    lookahead_seconds: float = 0.0
+    """How far ahead a crossing was looked for. This grows with the history, up to 30 days."""
+    cleanup_level: float | None = None
+    """The level up to which the metric got before its earlier clean-ups, or null if it has had none."""
+
+    @property
+    def is_alerting(self) -> bool:
+        """Whether someone should act, even if the crossing is days away."""
+        return self.status.is_warning
+
+    @property
+    def is_imminent(self) -> bool:
+        """Whether this is a warning about the next hour, and so a reason not to start an experiment."""
+        seconds = self.seconds_to_limit(self.made_at)
+        return self.is_alerting and (seconds is None or seconds <= IMMINENT_SECONDS)
+
+    def seconds_to_limit(self, now: float) -> float | None:
+        """Return the expected time from `now` to the crossing: 0 during a breach, and None if none is expected."""
+        if self.status is InsightStatus.BREACHED:
+            return 0.0
+        if self.crossing is None or self.crossing.expected is None:
+            return None
+        return max(0.0, self.crossing.expected - now)
 
     @property
     def is_unforeseen_breach(self) -> bool:
@@ -365,7 +397,7 @@ class Insight(ApiObject, frozen=True):
 
 
 class InsightWarning(ApiObject, frozen=True):
-    """An insight on which someone should act, as the other nodes learn of it."""
+    """An insight that reports a breach or expects one, as the other nodes learn of it."""
 
     node: str
     metric: str
@@ -374,6 +406,10 @@ class InsightWarning(ApiObject, frozen=True):
     """The time since the insight was made, by the clock of its node."""
     summary: str
     recommendation: str
+    seconds_to_limit: float | None = None
+    """The expected time until the limit is crossed: 0 during a breach, and null if it is unknown."""
+    is_imminent: bool = True
+    """Whether this is a warning about the next hour, and so a reason not to start an experiment."""
 
     @classmethod
     def of(cls, insight: Insight, node: str, now: float) -> InsightWarning:
@@ -385,6 +421,8 @@ class InsightWarning(ApiObject, frozen=True):
             age_seconds=round(max(0.0, now - insight.made_at)),
             summary=insight.summary,
             recommendation=insight.recommendation,
+            seconds_to_limit=insight.seconds_to_limit(now),
+            is_imminent=insight.is_imminent,
         )
 
 
@@ -415,11 +453,17 @@ class NodeWarnings(AnalyticsResponse, frozen=True, kw_only=True):
     is_analyst_down: bool
     """Whether the process that computes the warnings is being restarted, so that they are unknown."""
     health_score: float | None
-    """The health in the last minute, from 0 to 100, or null if there was no traffic."""
+    """The health in the last minute, from 0 to 100, or null if nothing has been measured yet."""
     fault_free_health_score: float | None
-    """The same without the times at which a fault was active on the node."""
+    """The same without the times at which a fault was active on the node, or null if those had no traffic."""
     fault_free_health_proxy: str | None = None
     """The proxy that has this score, which is the lowest of the node's proxies."""
+    has_traffic: bool = True
+    """Whether `healthScore` covers requests through the node's proxies."""
+    has_forecasts: bool = True
+    """Whether the node has any insight. A new peer needs five minutes of readings."""
+    next_crossing: InsightWarning | None = None
+    """Among the insights that are no warnings, the one whose limit is expected to be crossed first."""
 
 
 class Insights(AnalyticsResponse, frozen=True, kw_only=True):
@@ -472,6 +516,8 @@ class HealthScore(ApiObject, frozen=True, omit_defaults=True):
     """The components that could not be measured."""
     proxy: str | None = None
     """The proxy with the lowest score, whose traffic the factors describe, or null if there is no traffic."""
+    covers_service: bool = False
+    """Whether the score covers requests to a service. Otherwise, the service may be dead despite a high score."""
 
 
 class HealthResponse(AnalyticsResponse, frozen=True, kw_only=True):

@@ -130,7 +130,13 @@ class ClusterStatus(ApiResponse, frozen=True):
     unchecked_nodes: tuple[UncheckedNode, ...] = ()
     """The nodes whose warnings are unknown. The field is omitted if there are none."""
     health_scores: dict[str, float] = field(default_factory=dict)
-    """The health of each node in the last minute, from 0 to 100. A node without traffic has none."""
+    """The health of each node in the last minute, from 0 to 100."""
+    nodes_without_traffic: tuple[str, ...] = ()
+    """The nodes whose health score covers no requests through proxies, and so does not show that a service works."""
+    nodes_without_forecasts: tuple[str, ...] = ()
+    """The nodes that have too few readings for a forecast, as in their first five minutes."""
+    next_crossings: tuple[InsightWarning, ...] = ()
+    """The next crossing of a limit that each node expects, apart from its warnings. The earliest comes first."""
     unconfirmed_faults: tuple[UnconfirmedFault, ...] = ()
     """The faults that may be active on any node, including removed ones. The field is omitted if there are none."""
 
