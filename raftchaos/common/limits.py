@@ -66,6 +66,8 @@ MAX_RETIRED_TASK_IDS: Final = 50_000
 MAX_DEDUP_REQUESTS: Final = 10_000
 """The maximum number of request ids whose results are kept, so that a retry gets the same result."""
 MAX_NODES: Final = 500
+MAX_CLUSTER_OBJECTIVES: Final = 200
+"""The maximum number of objectives in PromQL. Each may have many series."""
 MAX_STEP_SERVICES: Final = 16
 MAX_STEP_PODS: Final = 100
 """The maximum number of pods of one step. Each takes about 150 bytes of the state."""

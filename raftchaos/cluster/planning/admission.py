@@ -257,7 +257,8 @@ def used_bytes(state: ClusterState) -> int:
     )
     schedule_bytes = sum(max_schedule_bytes(schedule) for schedule in state.schedules.values())
     freeze_bytes = sum(len(pack(freeze)) for freeze in state.freezes.values())
-    return node_bytes + task_bytes + unreverted_run_bytes + schedule_bytes + freeze_bytes
+    objective_bytes = sum(stored.max_bytes for stored in state.objectives.values())
+    return node_bytes + task_bytes + unreverted_run_bytes + schedule_bytes + freeze_bytes + objective_bytes
 
 
 def free_bytes(state: ClusterState) -> int:

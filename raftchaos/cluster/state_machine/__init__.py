@@ -8,6 +8,7 @@ describe the change. The command handlers are in `apply`.
 - `commands` defines the commands, and `results` defines their results.
 - `version_gate` holds back a new kind of command until every node runs a release that supports it.
 - `state` defines the state. `access` defines its tokens and CAs, and `notices` its undelivered notifications.
+- `objectives` defines the stored objectives, and divides them among the nodes.
 - `invariants` lists the conditions that every state must satisfy.
 - `snapshot` and `backup` encode the state.
 - `task_summary` limits the size of a finished task's record, and `truncation` shortens the explanations in it.

@@ -70,6 +70,9 @@ def summarize_command(command: Command) -> dict[str, Any]:
             "sha256": experiment.digest,
         }
         return {"id": _truncate(command.id), "orchestration": summary}
+    if isinstance(command, commands.SaveObjectives):
+        # One more level shows the names of the secrets that each query uses.
+        return {name: _truncate(value, _MAX_DEPTH + 1) for name, value in to_plain(command).items()}
     omitted_fields = _OMITTED_FIELDS.get(type(command), ())
     return {name: _truncate(value) for name, value in to_plain(command).items() if name not in omitted_fields}
 

@@ -25,6 +25,8 @@ from typing import Any, ClassVar, Final
 
 from msgspec import Raw, Struct, field
 
+from raftchaos.analytics.spec.objective import Objective
+from raftchaos.cluster.state_machine.objectives import ObjectiveAccess
 from raftchaos.common.errors import RaftchaosError, UsageError
 from raftchaos.common.identity.callers import Caller
 from raftchaos.common.identity.roles import ASSIGNABLE_ROLES
@@ -400,6 +402,32 @@ class DropFreeze(Command, frozen=True):
     """Delete a freeze, ending it early."""
 
     id: str
+
+
+class SaveObjectives(Command, frozen=True):
+    """Save objectives, all or none. The caller becomes their owner, which resumes suspended ones."""
+
+    objectives: list[Objective]
+    may_replace: bool = True
+    """Whether an objective replaces a different one of the same name."""
+    group: str | None = None
+    """If set, the objectives become this group, and its other objectives are removed."""
+    series_counts: dict[str, Count] = field(default_factory=dict)
+    """The number of series of each objective whose query was checked, by name."""
+
+
+class DropObjective(Command, frozen=True):
+    """Remove an objective."""
+
+    name: str
+
+
+class ReportObjectiveAccess(Command, frozen=True):
+    """Report a change in which objectives a node can query, or in their number of series."""
+
+    node: str
+    incarnation: Count
+    reports: list[ObjectiveAccess]
 
 
 class Halt(Command, frozen=True):

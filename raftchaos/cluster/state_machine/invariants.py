@@ -14,6 +14,7 @@ from collections.abc import Iterable, Iterator
 from itertools import product
 
 from raftchaos.cluster.planning.blast_radius import fault_keys, nodes_of, pods_of, runs_in_blast_radius
+from raftchaos.cluster.state_machine.objectives import MAX_CANDIDATES, is_live
 from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.common import limits
 from raftchaos.common.runs import RunStatus
@@ -36,6 +37,7 @@ def check(state: ClusterState) -> list[str]:
         *_check_scans(state),
         *_check_tasks(state),
         *_check_halts(state),
+        *_check_objectives(state),
         *_check_sizes(state),
     ]
 
@@ -54,6 +56,7 @@ def _check_keys(state: ClusterState) -> Iterator[str]:
         ("halt", {key: record.id for key, record in state.halts.items()}),
         ("schedule", {key: schedule.name for key, schedule in state.schedules.items()}),
         ("freeze", {key: freeze.id for key, freeze in state.freezes.items()}),
+        ("objective", {key: stored.name for key, stored in state.objectives.items()}),
     )
     for kind, id_by_key in ids_by_kind:
         yield from (
@@ -195,12 +198,26 @@ def _check_halts(state: ClusterState) -> Iterator[str]:
             yield f"the cluster is halted and the task {key} is {state.tasks[key].status}"
 
 
+def _check_objectives(state: ClusterState) -> Iterator[str]:
+    """Check that each objective is on a live node, and on one that can run its query if there is any."""
+    live_nodes = [name for name, node in state.nodes.items() if is_live(node)]
+    for name, stored in sorted(state.objectives.items()):
+        if len(stored.candidates) > MAX_CANDIDATES or not state.nodes.keys() >= set(stored.candidates):
+            yield f"the objective {name} has too many or unknown candidates: {stored.candidates}"
+        if stored.is_revoked(state.access) or not live_nodes:
+            if stored.node is not None:
+                yield f"the objective {name} is on {stored.node}, although no node may query it"
+        elif stored.node not in (stored.live_candidates(state.nodes) or live_nodes):
+            yield f"the objective {name} is on {stored.node}, which cannot query it"
+
+
 def _check_sizes(state: ClusterState) -> Iterator[str]:
     bounds = (
         ("nodes", len(state.nodes), limits.MAX_NODES),
         ("unfinished tasks", len(state.tasks), limits.MAX_UNFINISHED_TASKS),
         ("finished tasks", len(state.finished_tasks), limits.MAX_FINISHED_TASKS),
         ("forgotten tasks", len(state.retired_task_hashes), limits.MAX_RETIRED_TASK_IDS),
+        ("objectives", len(state.objectives), limits.MAX_CLUSTER_OBJECTIVES),
         ("halts", len(state.halts), limits.MAX_ACTIVE_HALTS),
         ("lifted halts", len(state.lifted_halts), limits.MAX_LIFTED_HALTS),
         # Expired tokens are kept too, up to the same limit as unexpired ones.

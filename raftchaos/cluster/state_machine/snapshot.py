@@ -18,6 +18,7 @@ from raftchaos.cluster.state_machine.access import Access, ApiToken, JoinToken, 
 from raftchaos.cluster.state_machine.dedup import CachedResult, ResultCache
 from raftchaos.cluster.state_machine.invariants import check_integrity
 from raftchaos.cluster.state_machine.notices import Notice
+from raftchaos.cluster.state_machine.objectives import StoredObjective
 from raftchaos.cluster.state_machine.state import ClusterState, HaltRecord
 from raftchaos.common import limits
 from raftchaos.common.errors import UnsupportedFormat
@@ -112,6 +113,7 @@ class _StoredSnapshot(Record, frozen=True, array_like=True):
     wall_ms: Count = 0
     schedules: tuple[Schedule, ...] = ()
     freezes: tuple[Freeze, ...] = ()
+    objectives: tuple[StoredObjective, ...] = ()
 
 
 def pack(snapshot: Snapshot) -> bytes:
@@ -152,6 +154,7 @@ def pack(snapshot: Snapshot) -> bytes:
             wall_ms=snapshot.wall_ms,
             schedules=_values_sorted_by_key(state.schedules),
             freezes=_values_sorted_by_key(state.freezes),
+            objectives=_values_sorted_by_key(state.objectives),
         )
     )
 
@@ -228,6 +231,7 @@ def _from_stored(stored: _StoredSnapshot) -> Snapshot:
         notices_dropped=stored.notices_dropped,
         schedules=_index_by("name", stored.schedules),
         freezes=_index_by("id", stored.freezes),
+        objectives=_index_by("name", stored.objectives),
     )
     requests = ResultCache(stored.older_results, stored.younger_results)
     return Snapshot(stored.applied_index, state, requests, stored.last_audited_index, stored.wall_ms)

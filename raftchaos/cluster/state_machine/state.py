@@ -12,6 +12,7 @@ from msgspec import field
 
 from raftchaos.cluster.state_machine.access import Access
 from raftchaos.cluster.state_machine.notices import Notice
+from raftchaos.cluster.state_machine.objectives import StoredObjective
 from raftchaos.common.records.record import Count, Record
 from raftchaos.experiments.state.execution import ExecutionState
 from raftchaos.experiments.state.schedules import Freeze, Schedule
@@ -47,6 +48,7 @@ class ClusterState(ExecutionState, frozen=True):
     schedules: dict[str, Schedule] = field(default_factory=dict)
     freezes: dict[str, Freeze] = field(default_factory=dict)
     """The periods during which no task is accepted, by ID."""
+    objectives: dict[str, StoredObjective] = field(default_factory=dict)
     outcome_counts: dict[str, int] = field(default_factory=dict)
     """The number of finished tasks, for metrics. Each key has the form "<verdict or status>/<coordination mode>"."""
     access: Access = field(default_factory=Access)

@@ -11,7 +11,18 @@ from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from raftchaos.cluster.state_machine import commands, results
-from raftchaos.cluster.state_machine.apply import access, halts, nodes, outbox, reverts, runs, scans, schedules, tasks
+from raftchaos.cluster.state_machine.apply import (
+    access,
+    halts,
+    nodes,
+    objectives,
+    outbox,
+    reverts,
+    runs,
+    scans,
+    schedules,
+    tasks,
+)
 from raftchaos.cluster.state_machine.apply.transaction import EntryContext, Transaction
 from raftchaos.cluster.state_machine.commands import Command
 from raftchaos.cluster.state_machine.results import CommandResult
@@ -60,6 +71,9 @@ HANDLERS: dict[type[Command], Handler] = {
     commands.FireSchedule: schedules.fire_schedule,
     commands.AddFreeze: schedules.add_freeze,
     commands.DropFreeze: schedules.drop_freeze,
+    commands.SaveObjectives: objectives.save_objectives,
+    commands.DropObjective: objectives.drop_objective,
+    commands.ReportObjectiveAccess: objectives.report_objective_access,
     commands.Halt: halts.halt,
     commands.Resume: halts.resume,
     commands.CreateToken: access.create_token,
@@ -100,5 +114,6 @@ def apply(state: ClusterState, command: Command, context: EntryContext) -> Apply
     if refusal is not None:
         return ApplyOutcome(state, refusal, ())
     result = HANDLERS[type(command)](transaction, command)
+    objectives.reassign(transaction)
     outbox.enqueue_notices(transaction)
     return ApplyOutcome(transaction.commit(), result, tuple(transaction.events))

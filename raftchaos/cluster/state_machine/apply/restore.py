@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from raftchaos.cluster.state_machine import commands, snapshot
 from raftchaos.cluster.state_machine.access import Access
-from raftchaos.cluster.state_machine.apply import outbox, reverts
+from raftchaos.cluster.state_machine.apply import objectives, outbox, reverts
 from raftchaos.cluster.state_machine.apply.tasks import finish, wind_down
 from raftchaos.cluster.state_machine.apply.transaction import EntryContext, Transaction
 from raftchaos.cluster.state_machine.dedup import ResultCache
@@ -50,7 +50,8 @@ def prepare_restored_state(data: bytes, wall_ms: int) -> RestoredState:
     The audit trail continues from the position that the backup records.
 
     Faults whose revert the backup does not show stay listed, as those of removed nodes. Schedules are suspended,
-    because the new cluster would otherwise inject faults before anyone has looked at it.
+    because the new cluster would otherwise inject faults before anyone has looked at it. Objectives only read, so
+    they continue, except for those that were saved with a token.
 
     Raises:
         ValueError: If the snapshot is invalid.
@@ -72,6 +73,7 @@ def prepare_restored_state(data: bytes, wall_ms: int) -> RestoredState:
     # The new cluster has no term and no leader yet.
     transaction.leadership = (0, "", 0)
     transaction.access = Access()
+    objectives.reassign(transaction)
     state = transaction.commit()
     encoded_state = snapshot.pack(snapshot.Snapshot(index, state, ResultCache(), backup.last_audited_index))
     return RestoredState(

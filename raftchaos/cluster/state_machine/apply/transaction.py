@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from raftchaos.cluster.planning import admission
 from raftchaos.cluster.state_machine.apply import transitions
 from raftchaos.cluster.state_machine.notices import Notice
+from raftchaos.cluster.state_machine.objectives import StoredObjective
 from raftchaos.cluster.state_machine.state import ClusterState, HaltRecord
 from raftchaos.common import limits
 from raftchaos.common.events import Event, EventType
@@ -107,6 +108,7 @@ class Transaction:
     schedules: CopyOnWriteDict[str, Schedule]
     freezes: CopyOnWriteDict[str, Freeze]
     """The periods during which no task is accepted."""
+    objectives: CopyOnWriteDict[str, StoredObjective]
 
     def __init__(self, base: ClusterState, context: EntryContext) -> None:
         self.base = base
