@@ -14,7 +14,8 @@ The method combines STL, the seasonal-trend decomposition using LOESS, with an A
 - An *excursion* is a departure from a steady level that has ended. `excursions` finds them, and the model ignores them.
 - A *backtest* forecasts from many past moments. Its errors, measured in predicted standard deviations, are called
   *scores*. `backtest` computes them, and `calibration` derives the prediction intervals from them.
-- An *insight* is the last step of a forecast, with a recommendation and the probability of exceeding a limit.
+- A *clean-up* suddenly frees a resource that fills up. `cleanups` finds them, and a forecast assumes that none follows.
+- `long_range` forecasts as far as the history supports, and finds the time to a limit. `blocks` groups readings.
 
 `preparation`, `outliers` and `regimes` find outliers and breaks before a model is fitted. `results` converts arrays
 into the API's types, and `wording` writes the sentences that those types contain. Start reading at `model.fit_model`.

@@ -1,0 +1,163 @@
+"""Forecasts a series as far as its history supports, and finds the time at which it will cross a limit.
+
+Only `fit_long_range` needs statsmodels. Its `LongRangeForecast` is small enough to keep for hundreds of series.
+"""
+
+from __future__ import annotations
+
+import itertools
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from raftchaos.analytics.forecasts import wording
+from raftchaos.analytics.forecasts.blocks import DAY, blocks, row_medians, steps_in
+from raftchaos.analytics.forecasts.cleanups import Cleanup, find_cleanups, without_cleanups
+from raftchaos.analytics.forecasts.decomposition import DecomposedSeries, decompose
+from raftchaos.analytics.forecasts.model import MAX_HORIZON, ForecastModel, fit_model
+from raftchaos.analytics.results.views import Limit
+from raftchaos.analytics.series import Floats, Series
+
+MAX_SECONDS_AHEAD: Final = 30 * DAY
+_HORIZON_PER_HISTORY: Final = 2.2  # two weeks, which Prometheus keeps by default, give the longest forecast
+_INTERVAL_LEVEL: Final = 0.95
+_BUCKETS: Final = 300  # each ends about 3 % further ahead than the one before, which bounds the error of a time
+
+
+class ForecastRange(NamedTuple):
+    """A predicted value with its 95 % prediction interval."""
+
+    value: float
+    low: float
+    high: float
+
+
+class TimeToLimit(NamedTuple):
+    """The seconds until a forecast, and each bound of its 95 % interval, first reach a limit."""
+
+    expected: float
+    earliest: float
+    latest: float | None
+    """None if that is after the end of the forecast."""
+
+
+@dataclass(frozen=True, eq=False, kw_only=True)
+class LongRangeForecast:
+    """What a series will do unless it is cleaned up. Times are in seconds since the epoch.
+
+    `times`, `median`, `low` and `high` have the same shape. They hold each of the first steps, and of later ones only
+    the peaks and troughs. The values are not clipped to what the metric can be.
+    """
+
+    model: str
+    """The name of the model."""
+    times: Floats
+    median: Floats
+    low: Floats
+    high: Floats
+    drift_per_second: float
+    """The growth that has won a backtest, or else 0."""
+    cleanups: tuple[Cleanup, ...]
+    step: float
+    cycles: tuple[Floats, ...]
+    """One cycle of each season, in steps of `step` seconds from `cycles_start`."""
+    cycles_start: float
+
+    @property
+    def start(self) -> float:
+        """The time of the first predicted step."""
+        return float(self.times[0])
+
+    @property
+    def end(self) -> float:
+        """The time of the last predicted step."""
+        return float(self.times[-1])
+
+    def at(self, time: float) -> ForecastRange:
+        """Return the forecast for a time. Before `start` and after `end`, it is that of the nearest step."""
+        return ForecastRange(*(float(np.interp(time, self.times, path)) for path in (self.median, self.low, self.high)))
+
+    def seasonal_at(self, times: Floats) -> Floats:
+        """Return the sum of the seasons at past or future `times`."""
+        positions = np.round((times - self.cycles_start) / self.step).astype(int)
+        return sum((cycle[positions % len(cycle)] for cycle in self.cycles), np.zeros(len(times)))
+
+    def time_to_limit(self, limit: Limit, now: float) -> TimeToLimit | None:
+        """Return how long after `now` a limit will be reached, or None if that is not expected before `end`."""
+        nearer, farther = (self.high, self.low) if limit.side == "upper" else (self.low, self.high)
+        expected = self._seconds_until(self.median, limit, now)
+        earliest = self._seconds_until(nearer, limit, now)
+        if expected is None or earliest is None:
+            return None
+        return TimeToLimit(expected, earliest, self._seconds_until(farther, limit, now))
+
+    def cleanup_level(self, limit: Limit) -> float | None:
+        """Return the furthest that the series went toward a limit before a clean-up, or None if there was none."""
+        levels = [
+            cleanup.before for cleanup in self.cleanups if limit.excess(cleanup.after) < limit.excess(cleanup.before)
+        ]
+        return max(levels, key=limit.excess, default=None)
+
+    def _seconds_until(self, path: Floats, limit: Limit, now: float) -> float | None:
+        if now > self.end:
+            return None
+        times = np.append(now, self.times[self.times > now])
+        values = np.interp(times, self.times, path)
+        excess = values - limit.value if limit.side == "upper" else limit.value - values
+        if excess.max() <= 0:
+            return None
+        first = int(np.argmax(excess > 0))
+        crossing = slice(max(0, first - 1), first + 1)
+        return float(np.interp(0.0, excess[crossing], times[crossing])) - now
+
+
+@dataclass(frozen=True, eq=False, kw_only=True)
+class LongRangeFit:
+    """All results of one fit. `model` and `decomposed` are several times as large as the series."""
+
+    forecast: LongRangeForecast
+    model: ForecastModel
+    decomposed: DecomposedSeries
+
+
+def fit_long_range(series: Series) -> LongRangeFit:
+    """Decompose a series, and forecast it for up to 30 days.
+
+    Raises:
+        UsageError: See `fit_model`.
+    """
+    cleanups = find_cleanups(series)
+    seconds = len(series) * series.step
+    if seconds >= 3 * DAY:
+        seconds *= _HORIZON_PER_HISTORY
+    horizon = min(MAX_HORIZON, steps_in(min(seconds, MAX_SECONDS_AHEAD), series.step))
+    model = fit_model(without_cleanups(series, cleanups), horizon)
+    decomposed = decompose(series)
+    prediction = model.predict(horizon)
+    low, high = prediction.interval(_INTERVAL_LEVEL)
+    kept = _peaks_and_troughs(prediction.median)
+    seasonal = decomposed.components.seasonal
+    forecast = LongRangeForecast(
+        model=wording.model_name(model.periods, model.arima.order, log_scale=model.log_scale),
+        times=prediction.times[kept],
+        median=prediction.median[kept],
+        low=low[kept],
+        high=high[kept],
+        drift_per_second=0.0,
+        cleanups=cleanups,
+        step=series.step,
+        cycles=tuple(row_medians(blocks(season, period).T) for period, season in seasonal.items()),
+        cycles_start=decomposed.prepared.series.end,
+    )
+    return LongRangeFit(forecast=forecast, model=model, decomposed=decomposed)
+
+
+def _peaks_and_troughs(values: Floats) -> list[int]:
+    """Return the indices of both ends, and of the extremes in buckets of growing length (min-max downsampling)."""
+    edges = np.unique(np.geomspace(1, len(values), _BUCKETS).round().astype(int)).tolist()
+    indices = {0, len(values) - 1}
+    for begin, end in itertools.pairwise(edges):
+        indices.add(begin + int(values[begin:end].argmin()))
+        indices.add(begin + int(values[begin:end].argmax()))
+    return sorted(indices)
