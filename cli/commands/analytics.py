@@ -52,6 +52,7 @@ _FIRST_ANALYSIS_SECONDS = 130.0
 _NO_INSIGHT_EXPLANATIONS = {
     NoInsightReason.TOO_FEW_READINGS: "the first one needs about six minutes of steady traffic without faults",
     NoInsightReason.NO_RECENT_READINGS: "nothing without faults was recorded in the last ten minutes",
+    NoInsightReason.FAULT_ACTIVE: "injected faults may have affected all recent readings",
     NoInsightReason.UNKNOWN_ENDPOINT: "no request to this endpoint was recorded, so check its name in the objective",
     NoInsightReason.UNKNOWN_PROXY: "no open proxy of this name has had traffic, so check the name in the objective",
     NoInsightReason.MODEL_PENDING: "the first forecast is being computed",

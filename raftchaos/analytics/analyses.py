@@ -1,4 +1,4 @@
-"""The analyses of a recorded metric that need statsmodels.
+"""The analyses of a metric that need statsmodels.
 
 They are functions of plain data, so that the analyst can run them in another process.
 """
@@ -17,7 +17,7 @@ from raftchaos.analytics.forecasts.model import fit_model
 from raftchaos.analytics.forecasts.results import to_decomposition, to_forecast
 from raftchaos.analytics.forecasts.seasonality import by_cycle
 from raftchaos.analytics.recording.faults import TimeRange
-from raftchaos.analytics.results.recorded_metrics import unit_of, value_bounds
+from raftchaos.analytics.results.metric_descriptor import MetricDescriptor
 from raftchaos.analytics.results.views import Decomposition, Forecast, ForecastPoint
 from raftchaos.analytics.series import Floats, Series
 
@@ -29,7 +29,7 @@ _LATENCY_RESOLUTION: Final = 0.02  # Adjacent buckets of a latency histogram dif
 
 
 def forecast_metric(
-    metric: str, series: Series, start: float, seconds: float, periods: Sequence[float] = ()
+    metric: MetricDescriptor, series: Series, start: float, seconds: float, periods: Sequence[float] = ()
 ) -> Forecast:
     """Forecast a metric for `seconds`, from the step that contains `start`.
 
@@ -42,13 +42,17 @@ def forecast_metric(
     skipped_steps = max(0, int((start - series.end) // series.step))
     horizon = skipped_steps + math.ceil(seconds / series.step)
     model = fit_model(series, horizon, requested_periods(series, periods))
-    forecast = to_forecast(metric, model, model.predict(horizon), value_bounds(metric))
+    forecast = to_forecast(metric.name, model, model.predict(horizon), metric.bounds)
     points = tuple(widened_to_resolution(metric, point) for point in forecast.points[skipped_steps:])
-    return replace(forecast, points=points, unit=unit_of(metric))
+    return replace(forecast, points=points, unit=metric.unit)
 
 
 def decompose_metric(
-    metric: str, series: Series, raw: Series, periods: Sequence[float] = (), faults: Sequence[TimeRange] = ()
+    metric: MetricDescriptor,
+    series: Series,
+    raw: Series,
+    periods: Sequence[float] = (),
+    faults: Sequence[TimeRange] = (),
 ) -> Decomposition:
     """Estimate the trend and the seasons from `series`, and report them beside the `raw` values of the same steps.
 
@@ -58,7 +62,7 @@ def decompose_metric(
     Raises:
         UsageError: See `decompose`.
     """
-    result = to_decomposition(metric, decompose(series, requested_periods(series, periods)))
+    result = to_decomposition(metric.name, decompose(series, requested_periods(series, periods)))
     observed = raw.between(result.start, result.start + len(result.trend) * series.step)
     remainder = observed.values - result.trend
     for season in result.seasons:
@@ -67,7 +71,7 @@ def decompose_metric(
         result,
         observed=observed.optional_values(),
         remainder=Series(observed.times, remainder, observed.step).optional_values(),
-        unit=unit_of(metric),
+        unit=metric.unit,
         fault_periods=tuple((since, until) for since, until in faults if until > result.start),
     )
 
@@ -82,10 +86,8 @@ def seasonal_at(decomposition: Decomposition, times: Floats) -> Floats:
     return total
 
 
-def widened_to_resolution(metric: str, point: ForecastPoint) -> ForecastPoint:
+def widened_to_resolution(metric: MetricDescriptor, point: ForecastPoint) -> ForecastPoint:
     """Let the 95 % interval include the adjacent values, since rounding can make a changing metric look constant."""
-    resolution = {"%": _PERCENT_RESOLUTION, "ms": _LATENCY_RESOLUTION * point.value}.get(unit_of(metric), 0.0)
-    low, high = np.clip(
-        [point.value - 1.5 * resolution, point.value + 1.5 * resolution], *value_bounds(metric)
-    ).tolist()
+    resolution = {"%": _PERCENT_RESOLUTION, "ms": _LATENCY_RESOLUTION * point.value}.get(metric.unit, 0.0)
+    low, high = np.clip([point.value - 1.5 * resolution, point.value + 1.5 * resolution], *metric.bounds).tolist()
     return replace(point, low95=min(point.low95, low), high95=max(point.high95, high))

@@ -30,7 +30,13 @@ from raftchaos.analytics.recording.buckets import RESOLUTIONS, retention_seconds
 from raftchaos.analytics.recording.events import MAX_TIMESTAMP
 from raftchaos.analytics.recording.faults import KnownFault, TimeRange
 from raftchaos.analytics.recording.store import ChaosAnalytics
-from raftchaos.analytics.results.recorded_metrics import base_name, parse_objectives, with_proxy
+from raftchaos.analytics.results.recorded_metrics import (
+    base_name,
+    describe,
+    parse_objectives,
+    recorded_objectives,
+    with_proxy,
+)
 from raftchaos.analytics.results.views import (
     Anomaly,
     Decomposition,
@@ -106,7 +112,7 @@ class AdvancedAnalyticsEngine:
         self.control_groups = ControlGroups()
         """The last hour of request outcomes, split into requests that got a fault and those that did not."""
         self._incident_detector = IncidentDetector(analytics, node)
-        self.insight_tracker = InsightTracker(parse_objectives(objectives or {}))
+        self.insight_tracker = InsightTracker(recorded_objectives(parse_objectives(objectives or {})))
         """The current and past insights, and the reason why a metric has none."""
         self._affected_periods = self._incident_detector.affected_periods
         self._usual_latency_by_proxy: dict[str | None, float] = {}
@@ -210,7 +216,7 @@ class AdvancedAnalyticsEngine:
         metric = self._of_worst_proxy(metric, history)
         series = history.prepare(metric, self.clamp_start(start, end), end, step)
         faults = [(since, until) for since, until in history.excluded if since < end]
-        return partial(decompose_metric, metric, series, history.raw(metric, series), periods, faults)
+        return partial(decompose_metric, describe(metric), series, history.raw(metric, series), periods, faults)
 
     def forecast(
         self,
@@ -263,7 +269,7 @@ class AdvancedAnalyticsEngine:
                 "which is longer than its whole history",
                 hint="try again after five minutes of steady traffic",
             )
-        return partial(forecast_metric, metric, series, end, horizon * MINUTE, periods)
+        return partial(forecast_metric, describe(metric), series, end, horizon * MINUTE, periods)
 
     def generate_insights(self) -> list[Insight]:
         """Compare the forecasts of traffic, errors, latency and resources with their limits, most urgent first.

@@ -1,7 +1,7 @@
 """The messages between the main process and the analyst.
 
-The main process sends the analyst updates and queries. The analyst replies only to the queries, and also sends a
-periodic `AnalystReport`.
+The main process sends the analyst updates and queries. The analyst replies to queries and deliveries. It also sends a
+periodic `AnalystReport`, and an `ObjectiveReport` when the results of an objective have changed.
 """
 
 from __future__ import annotations
@@ -10,7 +10,16 @@ from typing import Any, Final
 
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.results.analyst_report import AnalystReport
+from raftchaos.analytics.results.objectives import ObjectiveAnalysis
+from raftchaos.analytics.spec.objective import Objective
 from raftchaos.common.records.record import Record
+
+HISTORY_STEP: Final = 300
+"""The seconds between two readings in the history of an objective."""
+HISTORY_SECONDS: Final = 15 * 86_400
+"""The length of that history. It shows a weekly season twice, and is what Prometheus keeps by default."""
+RECENT_STEPS: Final = 360
+"""This many of an objective's newest readings are also kept at a shorter step."""
 
 
 class TrafficUpdate(Record, frozen=True, tag=True):
@@ -38,6 +47,58 @@ class FaultUpdate(Record, frozen=True, tag=True):
     faults: tuple[KnownFault, ...]
     complete: bool = False
     """Whether `faults` includes every active fault."""
+
+
+class ObjectivesUpdate(Record, frozen=True, tag=True):
+    """All objectives that are assigned to this peer. One keeps its readings unless its source has changed."""
+
+    objectives: tuple[Objective, ...]
+
+
+class PackedSeries(Record, frozen=True):
+    """The labels of a series, and its readings as float64, with NaN for gaps."""
+
+    labels: dict[str, str]
+    values: bytes
+
+
+class ObjectiveReadings(Record, frozen=True, tag=True):
+    """The result of an objective's query for a range of time. Ranges may overlap, and come in any order."""
+
+    objective: str
+    start: int
+    """The time of the first reading, in seconds since the epoch. It is a multiple of `step`."""
+    step: int
+    """`HISTORY_STEP` or, for recent readings, a divisor of it."""
+    series: tuple[PackedSeries, ...]
+    window_seconds: float = 0.0
+    """How far the query looks back, and so for how long a fault shows in its readings after it has ended."""
+    completes_history: bool = False
+    """Whether the whole history has now been sent, so that models can be fitted."""
+
+
+class ClusterFaults(Record, frozen=True, tag=True):
+    """The active and past faults of all nodes, any of which may affect an objective."""
+
+    faults: tuple[KnownFault, ...]
+
+
+ObjectiveInput = ObjectivesUpdate | ObjectiveReadings | ClusterFaults
+
+
+class Delivery(Record, frozen=True, tag=True):
+    """Input that must not get lost. The reply is an empty `QueryResult`, or a `QueryFailure`."""
+
+    query_id: int
+    content: ObjectiveInput
+
+
+class ObjectiveReport(Record, frozen=True, tag=True):
+    """The new results of an objective."""
+
+    name: str
+    analysis: ObjectiveAnalysis | None
+    """The results, or None if the objective is no longer assigned to this peer."""
 
 
 class Query(Record, frozen=True, tag=True):
@@ -72,8 +133,8 @@ class QueryFailure(Record, frozen=True, tag=True):
     hint: str | None = None
 
 
-FromMain = TrafficUpdate | ClusterEvent | FaultUpdate | Query
-ToMain = QueryResult | QueryFailure | AnalystReport
+FromMain = TrafficUpdate | ClusterEvent | FaultUpdate | Delivery | Query
+ToMain = QueryResult | QueryFailure | AnalystReport | ObjectiveReport
 # The same unions, typed as `Any` so that they can be passed as values to a decoder.
 FROM_MAIN: Final[Any] = FromMain
 TO_MAIN: Final[Any] = ToMain

@@ -10,8 +10,18 @@ from typing import Any, Final
 from weakref import WeakValueDictionary
 
 from raftchaos.analytics.analyst.niceness import set_priority
-from raftchaos.analytics.analyst.protocol import TO_MAIN, FromMain, Query, QueryResult, ToMain
+from raftchaos.analytics.analyst.protocol import (
+    TO_MAIN,
+    Delivery,
+    FromMain,
+    ObjectiveInput,
+    ObjectiveReport,
+    Query,
+    QueryResult,
+    ToMain,
+)
 from raftchaos.analytics.results.analyst_report import AnalystReport
+from raftchaos.analytics.results.objectives import ObjectiveAnalysis
 from raftchaos.analytics.results.recorded_metrics import RECORDING_FILE_NAME
 from raftchaos.common import limits
 from raftchaos.common.errors import AnalystUnavailable, TooLarge, error_from_code
@@ -36,6 +46,7 @@ ANALYST_SILENCE_TIMEOUT: Final = 120
 
 The analyst normally reports every second, but a busy host or a backlog delays its reports.
 """
+_DELIVERY_TIMEOUT: Final = 120.0  # Unlike a query, a delivery does not raise the priority of the analyst.
 _THREAD_LIMIT_VARIABLES: Final = ("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS")
 """The environment variables that set the number of threads in numpy's math libraries."""
 
@@ -58,9 +69,12 @@ class AnalystProcess(ChildProcess):
         )
         self._clock = clock
         self._pending_queries: dict[int, asyncio.Future[bytes]] = {}
+        self._pending_deliveries: dict[int, asyncio.Future[bytes]] = {}
         self._last_query_number = 0
         self._query_slots = SlotPool()
         self._caller_locks: WeakValueDictionary[tuple[str, str], asyncio.Lock] = WeakValueDictionary()
+        self.objectives: dict[str, ObjectiveAnalysis] = {}
+        """The latest results of this peer's objectives, by name. There are none while the analyst is not running."""
         self.report = AnalystReport()
         """The analyst's latest report, or an empty one while the analyst is not running."""
         # A recording from before this peer's start may hold warnings. Without one, there can be none yet.
@@ -92,6 +106,25 @@ class AnalystProcess(ChildProcess):
         self._enqueue(encode_frame(message))
         if start:
             self._should_run.set()
+
+    async def deliver(self, content: ObjectiveInput) -> None:
+        """Send input for the objectives, and wait until the analyst has stored it, so that the sender cannot outrun it.
+
+        Raises:
+            AnalystUnavailable: The analyst has exited, or has not confirmed the input in time.
+            NotFound: The readings belong to an objective that the analyst does not know, as after its restart.
+        """
+        self._last_query_number += 1
+        query_id = self._last_query_number
+        self._pending_deliveries[query_id] = asyncio.get_running_loop().create_future()
+        try:
+            self.send(Delivery(query_id, content))
+            async with asyncio.timeout(_DELIVERY_TIMEOUT):
+                await self._pending_deliveries[query_id]
+        except TimeoutError:
+            raise AnalystUnavailable(f"the analyst process took no input for {_DELIVERY_TIMEOUT:g} s") from None
+        finally:
+            del self._pending_deliveries[query_id]
 
     async def query(self, what: str, *, timeout: float = limits.ANALYST_QUERY_TIMEOUT, **fields: Any) -> bytes:
         """Run the operation named `what` with the arguments `fields`, and return its result as JSON.
@@ -157,7 +190,13 @@ class AnalystProcess(ChildProcess):
             self.report = message
             self._is_restoring = message.is_restoring
             return
-        future = self._pending_queries.get(message.query_id)
+        if isinstance(message, ObjectiveReport):
+            if message.analysis is None:
+                self.objectives.pop(message.name, None)
+            else:
+                self.objectives[message.name] = message.analysis
+            return
+        future = self._pending_queries.get(message.query_id) or self._pending_deliveries.get(message.query_id)
         if future is None or future.done():
             return
         if isinstance(message, QueryResult):
@@ -169,6 +208,7 @@ class AnalystProcess(ChildProcess):
         """Discard the analyst's last report, and fail all pending queries."""
         self.report = AnalystReport()
         self._is_restoring = True
-        for future in self._pending_queries.values():
+        self.objectives = {}
+        for future in [*self._pending_queries.values(), *self._pending_deliveries.values()]:
             if not future.done():
                 future.set_exception(AnalystUnavailable(f"the analyst process is gone: {reason}"))

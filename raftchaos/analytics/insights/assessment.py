@@ -24,6 +24,7 @@ from raftchaos.analytics.insights.extrapolation import Extrapolation, extrapolat
 from raftchaos.analytics.insights.models import MetricModel
 from raftchaos.analytics.insights.thresholds import CURRENT_READINGS, Baseline, current_value
 from raftchaos.analytics.insights.transitions import ShortWindow, reading_noise
+from raftchaos.analytics.results.metric_descriptor import MetricDescriptor
 from raftchaos.analytics.results.views import Crossing, Forecast, ForecastPoint, Insight, InsightStatus, Limit
 from raftchaos.analytics.series import Floats, Series, closest_reading
 
@@ -83,7 +84,11 @@ def assess(
         if remaining.reading_count > MIN_READINGS:
             recent = remaining
     insight = _assess_level(model, recent, now, has_warning=previous_status is not None and previous_status.is_warning)
-    if insight.limit.excess(insight.current) > 0 and short_window.shows_recovery(insight.limit, insight.current, usual):
+    if (
+        insight.limit is not None
+        and insight.is_beyond_limit(insight.current)
+        and short_window.shows_recovery(insight.limit, insight.current, usual)
+    ):
         insight = _after_sudden_change(insight, insight.limit, short_window.newest_readings())
     else:
         for limit in model.baseline.limits:
@@ -94,6 +99,42 @@ def assess(
             if not (insight.status is InsightStatus.BREACHED and has_level_followed):
                 insight = _after_sudden_change(insight, limit, readings)
     return wording.with_wording(insight)
+
+
+def assess_without_model(
+    metric: MetricDescriptor, limits: Iterable[Limit], newest: Series, now: float
+) -> Insight | None:
+    """Return the insight of a breach if all readings of `newest`, at least one, are beyond a limit, or else None."""
+    readings = newest.readings
+    for limit in limits:
+        if min(map(limit.excess, readings.tolist())) <= 0:
+            continue
+        value = float(readings.mean())
+        insight = Insight(
+            metric=metric.name,
+            label=metric.label,
+            kind=metric.kind,
+            unit=metric.unit,
+            resource=metric.resource,
+            objective=metric.objective,
+            endpoints=(),
+            status=InsightStatus.BREACHED,
+            made_at=now,
+            due_at=now,
+            step_seconds=newest.step,
+            horizon_seconds=0.0,
+            usual=value,
+            current=value,
+            predicted=value,
+            low=float(readings.min()),
+            high=float(readings.max()),
+            limit=limit,
+            crossing_probability=1.0,
+            crossing=None,
+            is_sudden=True,
+        )
+        return wording.with_wording(insight)
+    return None
 
 
 def _after_sudden_change(insight: Insight, limit: Limit, readings: Floats) -> Insight:
@@ -134,6 +175,8 @@ def _assess_readings(model: MetricModel, recent: Series, now: float, warning_lev
         outlooks = [forecast, extrapolation.points] if extrapolation.is_moving else [forecast]
     present = _Present(at=now, recent=recent, extrapolation=extrapolation, warning_level=warning_level)
     candidates = [_compare(model, present, points, limit) for points in outlooks for limit in model.baseline.limits]
+    if not candidates:
+        return _without_limit(model, present, outlooks[-1])
     return min(candidates, key=urgency_rank)
 
 
@@ -168,10 +211,15 @@ def urgency_rank(insight: Insight) -> int:
 
 def worst_first(insights: Iterable[Insight]) -> list[Insight]:
     """Sort insights by urgency, and those of equal urgency by how close to their limit, or far beyond it, they are."""
-    return sorted(
-        insights,
-        key=lambda insight: (urgency_rank(insight), -insight.limit.excess(insight.current) / insight.limit.value),
-    )
+    return sorted(insights, key=lambda insight: (urgency_rank(insight), -_relative_excess(insight)))
+
+
+def _relative_excess(insight: Insight) -> float:
+    """Return how far a metric is beyond its limit, as a share of that limit or, if that is 0, of the usual value."""
+    if insight.limit is None:
+        return -math.inf
+    scale = abs(insight.limit.value) or abs(insight.usual) or 1.0
+    return insight.limit.excess(insight.current) / scale
 
 
 def _is_breached(present: _Present, limit: Limit) -> bool:
@@ -205,26 +253,41 @@ def _compare(model: MetricModel, present: _Present, points: Sequence[ForecastPoi
         status = InsightStatus.UNCERTAIN
     else:
         status = InsightStatus.OK
+    return replace(
+        _without_limit(model, present, points),
+        status=status,
+        limit=limit,
+        crossing_probability=probability,
+        crossing=None if status in (InsightStatus.OK, InsightStatus.BREACHED) else _crossing(points, limit),
+    )
+
+
+def _without_limit(model: MetricModel, present: _Present, points: Sequence[ForecastPoint]) -> Insight:
+    metric = model.descriptor
     last = points[-1]
     return Insight(
-        metric=model.metric,
-        unit=model.forecast.unit,
+        metric=metric.name,
+        label=metric.label,
+        kind=metric.kind,
+        unit=metric.unit,
+        resource=metric.resource,
+        objective=metric.objective,
         proxy=model.proxy,
         endpoints=model.endpoints,
-        status=status,
+        status=InsightStatus.OK,
         made_at=present.at,
         due_at=last.at,
         step_seconds=model.forecast.step_seconds,
         horizon_seconds=len(points) * model.forecast.step_seconds,
         lookahead_seconds=len(points) * model.forecast.step_seconds,
         usual=model.baseline.usual,
-        current=current,
+        current=present.value,
         predicted=last.value,
         low=last.low95,
         high=last.high95,
-        limit=limit,
-        crossing_probability=probability,
-        crossing=None if status in (InsightStatus.OK, InsightStatus.BREACHED) else _crossing(points, limit),
+        limit=None,
+        crossing_probability=0.0,
+        crossing=None,
     )
 
 
@@ -232,13 +295,15 @@ def _may_warn_ahead(baseline: Baseline, present: _Present, points: Sequence[Fore
     """Return whether a predicted crossing is enough for a warning.
 
     Until a season has been seen twice, its flanks look like trends, and the forecast overstates the probability. The
-    metric must therefore have left its usual range already. Falling traffic never qualifies, as it falls every evening.
+    metric must therefore have left its usual range already. Traffic falls every evening, so a fall qualifies only if
+    the user has set the limit.
     """
-    if limit.side == "lower":
+    if limit.side == "lower" and limit.source == "history":
         return False
     # After a recovery, the forecast may lag behind the latest readings.
-    level = min(points[0].value, float(present.recent.readings[-_DECISIVE_READINGS:].max()))
-    is_exceeded_at_usual_peaks = limit.excess(baseline.high) >= 0
+    worst_reading = max(present.recent.readings[-_DECISIVE_READINGS:].tolist(), key=limit.excess)
+    level = min(points[0].value, worst_reading, key=limit.excess)
+    is_exceeded_at_usual_peaks = max(limit.excess(baseline.low), limit.excess(baseline.high)) >= 0
     return is_exceeded_at_usual_peaks or baseline.used_headroom(level, limit) >= present.warning_level.used_headroom
 
 

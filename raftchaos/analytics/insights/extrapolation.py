@@ -15,7 +15,6 @@ import numpy as np
 from raftchaos.analytics.analyses import seasonal_at, widened_to_resolution
 from raftchaos.analytics.insights.models import MetricModel
 from raftchaos.analytics.insights.thresholds import CURRENT_READINGS, Baseline
-from raftchaos.analytics.results.recorded_metrics import value_bounds
 from raftchaos.analytics.results.views import ForecastPoint
 from raftchaos.analytics.series import Floats, Series
 from raftchaos.analytics.trends.regime import Regime, find_regime
@@ -55,7 +54,7 @@ def extrapolate(model: MetricModel, recent: Series, times: Floats) -> Extrapolat
     values = level.value + regime.slope.value * moving_steps + seasonal_at(model.decomposition, times)
     # The errors of the level and of the slope come from the same readings, so they add up.
     deviations = np.hypot(level.error + regime.slope.error * moving_steps, regime.line.noise[-1])
-    bounds = value_bounds(model.metric)
+    bounds = model.descriptor.bounds
     rows = np.clip(values[:, np.newaxis] + np.outer(deviations, [0, -_Z_80, _Z_80, -_Z_95, _Z_95]), *bounds)
     naive = float(recent.readings[-1])
     points = (
@@ -65,7 +64,7 @@ def extrapolate(model: MetricModel, recent: Series, times: Floats) -> Extrapolat
     return Extrapolation(
         level=Estimate(float(np.clip(level.value + seasonal[-1], *bounds)), level.error),
         is_moving=is_moving,
-        points=tuple(widened_to_resolution(model.metric, point) for point in points),
+        points=tuple(widened_to_resolution(model.descriptor, point) for point in points),
     )
 
 
@@ -78,4 +77,5 @@ def _remaining_steps(regime: Regime, baseline: Baseline) -> float:
         return min(longest, steps_to_usual)  # A recovery ends at the usual value.
     # A latency that falls below its usual value does not go on to 0, and has no limit on that side.
     side = "upper" if regime.slope.value > 0 else "lower"
-    return longest if any(limit.side == side for limit in baseline.limits) else 0.0
+    is_toward_limit = any(limit.side == side for limit in baseline.limits)
+    return longest if is_toward_limit or not baseline.limits else 0.0

@@ -8,32 +8,40 @@ from typing import Final
 
 from raftchaos.analytics.analyses import decompose_metric, forecast_metric, seasonal_at
 from raftchaos.analytics.insights.thresholds import Baseline
+from raftchaos.analytics.results.metric_descriptor import MetricDescriptor
 from raftchaos.analytics.results.views import Decomposition, Forecast
 from raftchaos.analytics.series import Series
 from raftchaos.common.errors import RaftchaosError, UsageError
 
 HORIZON_SECONDS: Final = 1800
 """An insight looks this far ahead, but no further than its history reaches back."""
-_RESERVE_SECONDS: Final = 600  # A forecast reaches this much further, so that it lasts until the next one is ready.
+_DEFAULT_LIFETIME_SECONDS: Final = 600.0
 
 
 @dataclass(frozen=True, kw_only=True)
 class Subject:
     """A metric to model at the time `now`, with its fault-free `series`."""
 
-    metric: str
+    descriptor: MetricDescriptor
     series: Series
     baseline: Baseline
-    proxy: str | None
-    endpoints: tuple[str, ...]
     now: float
+    proxy: str | None = None
+    endpoints: tuple[str, ...] = ()
+    lifetime_seconds: float = _DEFAULT_LIFETIME_SECONDS
+    """How long the model has to last until the next one is ready. Its forecast reaches this much further."""
+
+    @property
+    def metric(self) -> str:
+        """The name of the metric."""
+        return self.descriptor.name
 
 
 @dataclass(frozen=True, kw_only=True)
 class MetricModel:
     """The forecast, seasons and limits of a metric, which every assessment uses until the next fit."""
 
-    metric: str
+    descriptor: MetricDescriptor
     forecast: Forecast
     decomposition: Decomposition
     baseline: Baseline
@@ -59,11 +67,11 @@ def fit_all(subjects: Sequence[Subject]) -> dict[str, MetricModel | RaftchaosErr
 def _fit(subject: Subject) -> MetricModel:
     series = subject.series
     horizon_seconds = min(HORIZON_SECONDS, len(series) * series.step)
-    forecast_seconds = horizon_seconds + min(_RESERVE_SECONDS, horizon_seconds)
-    forecast = forecast_metric(subject.metric, series, subject.now, forecast_seconds)
-    decomposition = decompose_metric(subject.metric, series, series)
+    forecast_seconds = horizon_seconds + min(subject.lifetime_seconds, len(series) * series.step)
+    forecast = forecast_metric(subject.descriptor, series, subject.now, forecast_seconds)
+    decomposition = decompose_metric(subject.descriptor, series, series)
     return MetricModel(
-        metric=subject.metric,
+        descriptor=subject.descriptor,
         forecast=forecast,
         decomposition=decomposition,
         baseline=subject.baseline.allowing_for(seasonal_at(decomposition, series.times)),

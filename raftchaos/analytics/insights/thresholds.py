@@ -7,14 +7,15 @@ from typing import Final
 
 import numpy as np
 
-from raftchaos.analytics.results.recorded_metrics import base_name
+from raftchaos.analytics.results.metric_descriptor import MetricDescriptor
 from raftchaos.analytics.results.views import Limit
 from raftchaos.analytics.series import Floats, Series
+from raftchaos.analytics.spec.objective import ObjectiveKind
 
 CURRENT_READINGS: Final = 5
 """The current value is the median of this many readings, so that one or two outliers do not move it."""
 
-_CAPACITY_PERCENT: Final = {"cpu_percent": 90.0, "memory_percent": 95.0, "disk_percent": 95.0}
+_CAPACITY_PERCENT: Final = {"cpu": 90.0, "memory": 95.0, "disk": 95.0}
 _DEGRADATION_FACTOR: Final = 2.0  # Twice as bad as usual is worth a warning.
 _PEAK_FACTOR: Final = 1.5  # A limit stays this far above recurring peaks.
 _MIN_LATENCY_INCREASE_MS: Final = 20.0
@@ -38,7 +39,7 @@ class Baseline:
     high: float
     """The upper end of the usual range."""
     limits: tuple[Limit, ...]
-    """An upper limit, followed by a lower one for traffic that never pauses."""
+    """At most one limit for each side, the upper one first. A recorded metric always has an upper one."""
 
     def allowing_for(self, seasonal: Floats) -> Baseline:
         """Move the limits from history beyond the extremes of a season, which may be too brief for the usual range."""
@@ -49,7 +50,7 @@ class Baseline:
                 value = max(value, _PEAK_FACTOR * (self.usual + float(seasonal.max())))
             elif limit.source == "history":
                 value = min(value, (self.usual + float(seasonal.min())) / _TRAFFIC_DROP_FACTOR)
-            if value > 0:
+            if value > 0 or limit.source != "history":
                 limits.append(Limit(value, limit.side, limit.source))
         return Baseline(self.usual, self.low, self.high, tuple(limits))
 
@@ -75,29 +76,38 @@ def current_value(series: Series) -> float:
     return float(np.median(series.readings[-CURRENT_READINGS:]))
 
 
-def find_baseline(metric: str, series: Series, objective: float | None) -> Baseline:
-    """Return the baseline of a metric from a series with at least two readings.
+def baseline_with_limits(metric: MetricDescriptor, series: Series, limits: tuple[Limit, ...]) -> Baseline:
+    """Return the usual range of a series with at least two readings, with exactly the given limits."""
+    readings = _reference_readings(metric.kind, series)
+    low, high = np.quantile(readings, _USUAL_RANGE_QUANTILES).tolist()
+    # Most readings of a low error ratio are 0, so their median would understate it. A winsorized mean does not.
+    usual = np.mean(np.minimum(readings, high)) if metric.kind is ObjectiveKind.ERRORS else np.median(readings)
+    return Baseline(float(usual), low, high, limits)
+
+
+def find_baseline(metric: MetricDescriptor, series: Series, objective: float | None) -> Baseline:
+    """Return the baseline of a recorded metric, whose known unit allows default limits, from at least two readings.
 
     Args:
         metric: One of `FORECAST_METRICS`, with or without a label.
         series: The metric's history.
         objective: The configured upper limit, if any.
     """
-    name = base_name(metric)
-    readings = _reference_readings(name, series)
-    low, high = np.quantile(readings, _USUAL_RANGE_QUANTILES).tolist()
-    # Most readings of a low error ratio are 0, so their median would understate it. A winsorized mean does not.
-    usual = float(np.mean(np.minimum(readings, high)) if name == "error_ratio" else np.median(readings))
+    usual_range = baseline_with_limits(metric, series, ())
+    usual = usual_range.usual
+    low = usual_range.low
+    high = usual_range.high
 
     if objective is not None:
         upper = Limit(objective, "upper", "objective")
-    elif name in _CAPACITY_PERCENT:
-        upper = Limit(_CAPACITY_PERCENT[name], "upper", "default")
-    elif name == "error_ratio":
+    elif metric.resource is not None:
+        upper = Limit(_CAPACITY_PERCENT[metric.resource], "upper", "default")
+    elif metric.kind is ObjectiveKind.ERRORS:
         upper = Limit(max(_DEGRADATION_FACTOR * high, usual + _MIN_ERROR_INCREASE), "upper", "history")
         if upper.value > _MAX_ERROR_RATIO:
             upper = Limit(_MAX_ERROR_RATIO, "upper", "default")
-    elif name == "requests":
+    elif metric.kind is ObjectiveKind.TRAFFIC:
+        readings = _reference_readings(metric.kind, series)
         # Pauses say nothing about how much traffic the service is used to.
         busy_readings = readings[readings > 0] if readings.any() else series.readings.max()
         peak = float(np.quantile(busy_readings, _USUAL_RANGE_QUANTILES[1]))
@@ -106,12 +116,12 @@ def find_baseline(metric: str, series: Series, objective: float | None) -> Basel
         value = max(_DEGRADATION_FACTOR * usual, _PEAK_FACTOR * high, usual + _MIN_LATENCY_INCREASE_MS)
         upper = Limit(value, "upper", "history")
 
-    if name == "requests" and low > 0:
+    if metric.kind is ObjectiveKind.TRAFFIC and low > 0:
         return Baseline(usual, low, high, (upper, Limit(low / _TRAFFIC_DROP_FACTOR, "lower", "history")))
     return Baseline(usual, low, high, (upper,))
 
 
-def _reference_readings(name: str, series: Series) -> Floats:
+def _reference_readings(kind: ObjectiveKind, series: Series) -> Floats:
     """Return the readings that define what is usual.
 
     They are the older half, or only the first ones if the metric has stayed above those for all of the newer half. A
@@ -120,13 +130,14 @@ def _reference_readings(name: str, series: Series) -> Floats:
     """
     readings = series.readings
     half = len(readings) // 2
-    if name == "requests":
+    if kind is ObjectiveKind.TRAFFIC:
         older = readings[: max(half, len(readings) - int(_TRAFFIC_CHANGE_SECONDS // series.step))]
         return older[: len(np.trim_zeros(readings, "b"))] if readings.any() else older
     low_quantile, high_quantile = _USUAL_RANGE_QUANTILES
     newer_low = np.quantile(readings[half:], low_quantile)
     for count, factor in _FIRST_READINGS:
         first = readings[: min(half, count)]
-        if newer_low > factor * np.quantile(first, high_quantile):
+        first_high = np.quantile(first, high_quantile)
+        if newer_low > max(first_high, factor * first_high):
             return first
     return readings[:half]

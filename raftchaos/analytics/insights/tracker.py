@@ -12,7 +12,7 @@ from __future__ import annotations
 import functools
 import math
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 import numpy as np
@@ -32,6 +32,7 @@ from raftchaos.analytics.results.recorded_metrics import (
     FORECAST_METRICS,
     TRAFFIC_METRICS,
     base_name,
+    describe,
     endpoint_of,
     proxy_of,
     with_endpoint,
@@ -39,6 +40,7 @@ from raftchaos.analytics.results.recorded_metrics import (
 )
 from raftchaos.analytics.results.views import Insight, InsightStatus, NoInsightReason
 from raftchaos.analytics.series import Series
+from raftchaos.analytics.spec.objective import Objective
 from raftchaos.common import limits
 from raftchaos.common.errors import AnalystUnavailable, NotFound, RaftchaosError
 
@@ -57,14 +59,14 @@ _ROUNDING_ERROR: Final = 1e-9
 class InsightTracker:
     """The insights of one recording."""
 
-    def __init__(self, objectives: Mapping[str, float]) -> None:
-        """Start without insights. `objectives` has the configured upper limits, by metric.
+    def __init__(self, objectives: Iterable[Objective]) -> None:
+        """Start without insights. `objectives` are those for recorded metrics, which have only upper limits.
 
         An objective without a label holds for each proxy that has none of its own.
         """
-        self._objectives = objectives
+        self._objectives = {objective.name: objective.below for objective in objectives}
         # The metrics that always have an insight or a reason for its absence. They change with the proxies.
-        self._metrics = list(dict.fromkeys([*FORECAST_METRICS, *objectives]))
+        self._metrics = list(dict.fromkeys([*FORECAST_METRICS, *self._objectives]))
         self._pending: deque[Insight] = deque(maxlen=_MAX_STORED_INSIGHTS)
         self._models: dict[str, MetricModel] = {}
         self.outdated_metrics: set[str] = set()
@@ -223,11 +225,11 @@ class InsightTracker:
         proxy = _proxy_behind(history.recording, metric)
         objective_of_proxy = self._objective_of_proxy(metric, proxy)
         if endpoint_of(metric) and metric not in self._objectives:
-            baseline = find_baseline(metric, whole, None).tolerating(objective_of_proxy)
+            baseline = find_baseline(describe(metric), whole, None).tolerating(objective_of_proxy)
         else:
-            baseline = find_baseline(metric, whole, self._objectives.get(metric, objective_of_proxy))
+            baseline = find_baseline(describe(metric), whole, self._objectives.get(metric, objective_of_proxy))
         return Subject(
-            metric=metric,
+            descriptor=describe(metric),
             series=series,
             baseline=baseline,
             proxy=proxy,
@@ -260,7 +262,9 @@ class InsightTracker:
             oldest = read_all(start, max(_MAX_RECENT_STEP, history.recording.finest_step(start)))
         used_headroom = {}
         for endpoint, series in latest.items():
-            baselines = [find_baseline(metric, reference, None) for reference in (series, oldest.get(endpoint, series))]
+            baselines = [
+                find_baseline(describe(metric), reference, None) for reference in (series, oldest.get(endpoint, series))
+            ]
             used_headroom[endpoint] = max(
                 baseline.used_headroom(current_value(series), limit)
                 for baseline in baselines
@@ -307,7 +311,7 @@ def _short_window(history: History, metric: str) -> ShortWindow:
         series = _read_steps(history, metric, max(0, end - seconds), SHORT_STEP, seconds // SHORT_STEP)
         return series.between(history.recording.seconds_known_since, end)
 
-    return ShortWindow(metric, read)
+    return ShortWindow(describe(metric), read)
 
 
 def _lookback_start(history: History, seconds: float) -> float:
@@ -344,7 +348,7 @@ def _recent_readings(history: History, model: MetricModel) -> Series | None:
     for step in sorted({min(model_step, _MAX_RECENT_STEP), model_step}):
         end = history.recording.complete_until(step)
         count = min(_RECENT_STEPS, math.ceil((end - history.recording.start_time) / step))
-        series = _read_steps(history, model.metric, end - count * step, step, max(1, count))
+        series = _read_steps(history, model.descriptor.name, end - count * step, step, max(1, count))
         latest = series.between(end - step - _MAX_READING_AGE_SECONDS, end)
         if series.reading_count > MIN_READINGS and latest.reading_count:
             return series
@@ -361,5 +365,8 @@ def _read_steps(history: History, metric: str, start: float, step: int, count: i
 
 def _is_separate_warning(of_endpoint: Insight, of_proxy: Insight | None) -> bool:
     """Return whether an endpoint has a warning that the insight of its proxy does not already give."""
-    is_covered = of_proxy is not None and of_proxy.status.is_warning and of_proxy.limit.side == of_endpoint.limit.side
-    return of_endpoint.status.is_warning and not is_covered
+    if not of_endpoint.status.is_warning:
+        return False
+    if of_proxy is None or of_proxy.limit is None or of_endpoint.limit is None:
+        return True
+    return not (of_proxy.status.is_warning and of_proxy.limit.side == of_endpoint.limit.side)

@@ -16,17 +16,18 @@ from typing import Final
 
 import numpy as np
 
+from raftchaos.analytics.results.metric_descriptor import MetricDescriptor
 from raftchaos.analytics.results.views import Limit
 from raftchaos.analytics.series import Floats, Mask, Series
 
 SHORT_STEP: Final = 10
-"""The seconds per reading of the short window."""
+"""The seconds per reading of a recorded metric's short window."""
 DECISIVE_SHORT_READINGS: Final = 3
 """This many short readings give the present value after a sudden change."""
 
 _BREACH_SECONDS: Final = 60  # A briefer breach is left to the anomaly detectors.
 _CPU_BREACH_SECONDS: Final = 120  # Any build or backup keeps the processors busy for a minute.
-_CONTEXT_SECONDS: Final = 300  # A run is compared with the other readings of this period.
+_CONTEXT_STEPS: Final = 30  # A run is compared with the other readings of this many steps.
 _MAX_RUN_PROBABILITY: Final = 0.001
 _MIN_KNOWN_SHARE: Final = 2 / 3  # Sparse traffic and faults leave gaps, in which nothing is known about a breach.
 _CLEAR_CHANGE_DEVIATIONS: Final = 5.0  # A sudden change exceeds the noise of the long readings by this factor.
@@ -47,15 +48,20 @@ def reading_noise(readings: Floats) -> float:
 
 @dataclass(frozen=True)
 class ShortWindow:
-    """The newest fault-free readings of a metric, in steps of `SHORT_STEP`."""
+    """The newest fault-free readings of a metric, in the shortest steps that it has."""
 
-    metric: str
+    metric: MetricDescriptor
     read: Callable[[int], Series]
     """Returns the given number of the newest seconds. Latencies are slow to read, so no more is read than needed."""
+    step: int = SHORT_STEP
+    """The seconds per reading."""
+
+    def _context(self) -> Floats:
+        return self.read(_CONTEXT_STEPS * self.step).readings
 
     def newest_readings(self) -> Floats:
         """Return the readings that give the present value, of which there may be none."""
-        return self.read(_CONTEXT_SECONDS).readings[-DECISIVE_SHORT_READINGS:]
+        return self._context()[-DECISIVE_SHORT_READINGS:]
 
     def shows_breach(self, limit: Limit, recent: Series, *, was_breached: bool) -> bool:
         """Return whether the metric has jumped beyond a limit, and is still there.
@@ -66,9 +72,10 @@ class ShortWindow:
             was_breached: Whether the breach has been announced. It then lasts although single readings are within the
                 limit.
         """
-        seconds = _CPU_BREACH_SECONDS if self.metric == "cpu_percent" else _BREACH_SECONDS
+        seconds = _CPU_BREACH_SECONDS if self.metric.resource == "cpu" else _BREACH_SECONDS
+        seconds = max(seconds, DECISIVE_SHORT_READINGS * self.step)
         readings = self.read(seconds).readings
-        if len(readings) < _MIN_KNOWN_SHARE * seconds / SHORT_STEP:
+        if len(readings) < _MIN_KNOWN_SHARE * seconds / self.step:
             return False
         excess = limit.excess(float(readings.mean()))
         earlier_excess = limit.excess(float(np.median(recent.readings[-_EARLIER_LEVEL_READINGS:])))
@@ -78,11 +85,11 @@ class ShortWindow:
             return limit.excess(float(readings[-DECISIVE_SHORT_READINGS:].mean())) > 0
         if (_excesses(limit, readings) <= 0).any():
             return False
-        return _ends_with_unlikely_run(_excesses(limit, self.read(_CONTEXT_SECONDS).readings) > 0)
+        return _ends_with_unlikely_run(_excesses(limit, self._context()) > 0)
 
     def shows_recovery(self, limit: Limit, breach_value: float, usual: float) -> bool:
         """Return whether the metric is back within a limit, after it was at `breach_value`."""
-        excesses = _excesses(limit, self.read(_CONTEXT_SECONDS).readings)
+        excesses = _excesses(limit, self._context())
         # The noise of a healthy service may cross the limit, but rarely comes halfway to a large breach.
         is_better = excesses <= max(0.0, limit.excess((usual + breach_value) / 2))
         since_breach = is_better[np.argmin(is_better) :] if len(is_better) else is_better

@@ -8,8 +8,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftchaos.analytics.results.recorded_metrics import base_name, endpoint_of, format_quantity, metric_label
-from raftchaos.analytics.results.views import Insight, InsightStatus
+from raftchaos.analytics.results.recorded_metrics import endpoint_of, format_quantity
+from raftchaos.analytics.results.views import Insight, InsightStatus, Limit
+from raftchaos.analytics.spec.objective import ObjectiveKind
 
 _HEADLINES: Final = {
     InsightStatus.BREACHED: "Act now",
@@ -22,26 +23,32 @@ _LIMIT_NAMES: Final = {
     "history": "its history-based limit",
     "default": "the default limit",
 }
-_NEXT_STEPS: Final = {
-    ("requests", "upper"): "Look for a client that retries in a loop; if the demand is real, add capacity.",
-    ("requests", "lower"): "Check that the clients are running and can reach the proxy, and that no requests hang.",
-    (
-        "error_ratio",
-        "upper",
-    ): "Read the upstream's log for the failed requests, and roll back what changed as they began.",
-    ("latency_p95", "upper"): (
+_PROXY_ADVICE: Final = {
+    (ObjectiveKind.TRAFFIC, "upper"): "Look for a client that retries in a loop; if the demand is real, add capacity.",
+    (ObjectiveKind.TRAFFIC, "lower"): (
+        "Check that the clients are running and can reach the proxy, and that no requests hang."
+    ),
+    (ObjectiveKind.ERRORS, "upper"): (
+        "Read the upstream's log for the failed requests, and roll back what changed as they began."
+    ),
+    (ObjectiveKind.LATENCY, "upper"): (
         "If traffic rose too, add capacity to the upstream; otherwise check its last deployment and its slow queries."
     ),
-    ("cpu_percent", "upper"): "Find the busiest process with `top`, and start no experiments on this host meanwhile.",
-    (
-        "memory_percent",
-        "upper",
-    ): "Find the largest process with `ps -eo rss,pid,comm | sort -n`, and restart or limit it.",
-    (
-        "disk_percent",
-        "upper",
-    ): "Free space on the file system of the data directory; `du -xh -d1 DIR` shows what fills it.",
 }
+_RESOURCE_ADVICE: Final = {
+    "cpu": "Find the busiest process with `top`, and start no experiments on this host meanwhile.",
+    "memory": "Find the largest process with `ps -eo rss,pid,comm | sort -n`, and restart or limit it.",
+    "disk": "Free space on the file system of the data directory; `du -xh -d1 DIR` shows what fills it.",
+}
+_OBJECTIVE_ADVICE: Final = {
+    ObjectiveKind.TRAFFIC: "Find out which clients have changed their rate, and whether they can reach the service.",
+    ObjectiveKind.ERRORS: "Read the service's log for the failed requests, and roll back what changed as they began.",
+    ObjectiveKind.LATENCY: (
+        "If traffic rose too, add capacity to the service; otherwise check its last deployment and its slow queries."
+    ),
+    ObjectiveKind.SATURATION: "Find out what uses up the resource, and free some of it or add capacity.",
+}
+"""The advice holds for either side, since a query may return the successes or the free space."""
 
 
 def with_wording(insight: Insight) -> Insight:
@@ -51,14 +58,16 @@ def with_wording(insight: Insight) -> Insight:
 
 def _summary(insight: Insight) -> str:
     current = format_quantity(insight.current, insight.unit)
-    label = metric_label(insight.metric)
+    label = insight.label if insight.objective else f"the {insight.label}"
     if endpoint_of(insight.metric) and insight.proxy:
         label += f" at proxy {insight.proxy}"
-    return f"{_HEADLINES[insight.status]}: the {label} is {current}, {_outlook(insight)}."
+    return f"{_HEADLINES[insight.status]}: {label} is {current}, {_outlook(insight)}."
 
 
 def _outlook(insight: Insight) -> str:
     limit = insight.limit
+    if limit is None:
+        return "and has no limit"
     limit_text = f"{_LIMIT_NAMES[limit.source]} of {format_quantity(limit.value, insight.unit)}"
     beyond = "above" if limit.side == "upper" else "below"
     cross = "exceed" if limit.side == "upper" else "fall below"
@@ -81,7 +90,7 @@ def _details(insight: Insight) -> Iterator[str]:
 
     if insight.status is not InsightStatus.APPROACHING and (crossing_time := _crossing_time(insight)):
         yield f"That may happen {crossing_time}."
-    if insight.status.is_warning and insight.limit.source == "history":
+    if insight.status.is_warning and insight.limit is not None and insight.limit.source == "history":
         yield f"The usual value is {quantity(insight.usual)}, and raftchaos derived the limit from it."
     if insight.status is not InsightStatus.OK and insight.endpoints and not endpoint_of(insight.metric):
         yield f"It mainly concerns {', '.join(insight.endpoints)}."
@@ -90,13 +99,21 @@ def _details(insight: Insight) -> Iterator[str]:
             f"Expect {quantity(insight.predicted)} in {insight.horizon_seconds / 60:.0f} min "
             f"(single readings: {quantity(insight.low)} to {quantity(insight.high)})."
         )
-    if insight.status.is_warning:
-        yield _NEXT_STEPS[base_name(insight.metric), insight.limit.side]
+    if insight.status.is_warning and insight.limit is not None:
+        yield _advice(insight, insight.limit)
+
+
+def _advice(insight: Insight, limit: Limit) -> str:
+    if insight.objective is not None:
+        return _OBJECTIVE_ADVICE[insight.kind]
+    if insight.resource is not None:
+        return _RESOURCE_ADVICE[insight.resource]
+    return _PROXY_ADVICE[insight.kind, limit.side]
 
 
 def _crossing_time(insight: Insight) -> str | None:
     """Say when the limit may be crossed, counted from `made_at`, or return None if no crossing lies ahead."""
-    if insight.crossing is None or insight.limit.excess(insight.current) > 0:
+    if insight.crossing is None or insight.is_beyond_limit(insight.current):
         return None
     earliest_minutes = max(0, math.floor((insight.crossing.earliest - insight.made_at) / 60))
     if insight.crossing.latest is None:

@@ -1,6 +1,7 @@
 """The results of the analyses, as data. Nothing here performs I/O or imports numpy.
 
 - `views` has the API's responses, and `recorded_metrics` the names, units and objectives of the metrics.
+- `metric_descriptor` holds the properties of any metric, and `objectives` the results for the series of an objective.
 - `analyst_report` is what the analyst sends to the main process every second.
 - `anomaly_merge` merges the anomalies that several nodes detected.
 """

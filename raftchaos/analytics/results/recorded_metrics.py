@@ -7,6 +7,8 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from raftchaos.analytics.results.metric_descriptor import MetricDescriptor, Resource
+from raftchaos.analytics.spec.objective import Objective, ObjectiveKind, RecordedSource
 from raftchaos.common.errors import UsageError
 
 RECORDING_FILE_NAME: Final = "recording"
@@ -46,6 +48,13 @@ _LABELS: Final = {
     "open_files": "number of open files",
     "oldest_request_seconds": "age of the oldest request",
 }
+_KINDS: Final = {
+    **dict.fromkeys(("errors", "error_ratio"), ObjectiveKind.ERRORS),
+    **dict.fromkeys(("latency_p50", "latency_p95", "latency_p99", "oldest_request_seconds"), ObjectiveKind.LATENCY),
+    **dict.fromkeys((*EXHAUSTIBLE_RESOURCES, "open_files"), ObjectiveKind.SATURATION),
+}
+"""The kind of each metric that is not a count of requests or events."""
+_RESOURCES: Final[dict[str, Resource]] = {"cpu_percent": "cpu", "memory_percent": "memory", "disk_percent": "disk"}
 _FILTERED_METRIC: Final = re.compile(r'(\w+)\{(\w+)="(.*)"\}', re.DOTALL)
 PER_MINUTE: Final = "per minute"
 """The unit in which analyses report counts, whatever their step."""
@@ -112,6 +121,23 @@ def metric_label(metric: str) -> str:
     return f"{_LABELS[name]} of {dimension} {value}"
 
 
+def is_recorded(metric: str) -> bool:
+    """Return whether a name, with or without a label, is that of a metric that the peers record themselves."""
+    return base_name(metric) in _LABELS or metric.startswith("events.")
+
+
+def describe(metric: str) -> MetricDescriptor:
+    """Return the properties of a recorded metric."""
+    return MetricDescriptor(
+        name=metric,
+        label=metric_label(metric),
+        kind=_KINDS.get(base_name(metric), ObjectiveKind.TRAFFIC),
+        unit=unit_of(metric),
+        bounds=value_bounds(metric),
+        resource=_RESOURCES.get(base_name(metric)),
+    )
+
+
 def format_number(value: float) -> str:
     """Format a measurement with no more digits than a reader can use: `2,840`, `34.3`, `1.7` or `0.021`."""
     if abs(value) >= 100:
@@ -139,6 +165,14 @@ def parse_objectives(objectives: Mapping[str, object] | Sequence[str]) -> dict[s
     if len(objectives) > MAX_OBJECTIVES:
         raise UsageError(f"found {len(objectives)} objectives, expected at most {MAX_OBJECTIVES}")
     return {metric: _parse_limit(str(metric), str(limit)) for metric, limit in objectives.items()}
+
+
+def recorded_objectives(upper_limits: Mapping[str, float]) -> tuple[Objective, ...]:
+    """Return the objectives of one peer, given what `parse_objectives` has made of its `--objective` options."""
+    return tuple(
+        Objective(name=metric, kind=describe(metric).kind, source=RecordedSource(metric), below=limit)
+        for metric, limit in upper_limits.items()
+    )
 
 
 def _parse_limit(metric: str, text: str) -> float:

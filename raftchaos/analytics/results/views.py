@@ -10,6 +10,8 @@ from typing import Final, Literal
 
 from msgspec import field
 
+from raftchaos.analytics.results.metric_descriptor import Resource
+from raftchaos.analytics.spec.objective import ObjectiveKind
 from raftchaos.common.schema.api_body import ApiObject, ApiResponse
 
 MONTH_SECONDS: Final = 2_629_746
@@ -265,7 +267,7 @@ class InsightStatus(StrEnum):
     UNCERTAIN = "uncertain"
     """The forecast neither stays within the limit nor clearly crosses it."""
     OK = "ok"
-    """The forecast stays within the limit."""
+    """The forecast stays within the limit, or there is no limit."""
 
     @property
     def is_warning(self) -> bool:
@@ -278,7 +280,9 @@ class NoInsightReason(StrEnum):
 
     TOO_FEW_READINGS = "tooFewReadings"
     NO_RECENT_READINGS = "noRecentReadings"
-    """The traffic has stopped, or a fault has been active for a long time."""
+    """The traffic has stopped, a fault has been active for a long time, or an objective's series is stale."""
+    FAULT_ACTIVE = "faultActive"
+    """An objective's series is within its limit, but injected faults may have affected all of its recent readings."""
     UNKNOWN_ENDPOINT = "unknownEndpoint"
     """An objective names an endpoint that has not been recorded."""
     UNKNOWN_PROXY = "unknownProxy"
@@ -316,6 +320,9 @@ class Insight(ApiObject, frozen=True):
     """A metric's forecast, compared with a limit, and a recommendation. Injected faults are left out of all values."""
 
     metric: str
+    label: str
+    """The name of the metric for readers."""
+    kind: ObjectiveKind
     unit: str
     """The unit of all values, as in `Decomposition`."""
     endpoints: tuple[str, ...]
@@ -336,7 +343,8 @@ class Insight(ApiObject, frozen=True):
     """The lower bound of the 95% prediction interval."""
     high: float
     """The upper bound of the 95% prediction interval."""
-    limit: Limit
+    limit: Limit | None
+    """The limit that is most at risk, or null for an objective without one."""
     crossing_probability: float
     """The probability that the metric is beyond its limit, at the worst step of the forecast.
 
@@ -349,10 +357,14 @@ class Insight(ApiObject, frozen=True):
     """
     proxy: str | None = None
     """The proxy whose traffic, or whose endpoint, the metric describes. A metric of the host has none."""
+    resource: Resource | None = None
+    """The resource of the node's host whose usage the metric is, if any."""
+    objective: str | None = None
+    """The objective whose query returns the metric. A metric that the node records itself has none."""
     is_sudden: bool = False
-    """Whether the metric has just crossed its limit, in either direction.
+    """Whether the metric has just crossed its limit, in either direction, or is beyond it and has no model.
 
-    `current` and `predicted` are then the mean of its newest readings of ten seconds, and `low` and `high` their range.
+    `current` and `predicted` are then the mean of its newest readings, and `low` and `high` their range.
     """
     summary: str = ""
     """One line with the urgency, the current value and the limit."""
@@ -393,7 +405,11 @@ class Insight(ApiObject, frozen=True):
     @property
     def is_unforeseen_breach(self) -> bool:
         """Whether the metric is beyond its limit while the forecast ends within it, which nobody should rely on."""
-        return self.status is InsightStatus.BREACHED and self.limit.excess(self.predicted) <= 0
+        return self.status is InsightStatus.BREACHED and not self.is_beyond_limit(self.predicted)
+
+    def is_beyond_limit(self, value: float) -> bool:
+        """Return whether the metric has a limit, and `value` is beyond it."""
+        return self.limit is not None and self.limit.excess(value) > 0
 
 
 class InsightWarning(ApiObject, frozen=True):
@@ -424,6 +440,28 @@ class InsightWarning(ApiObject, frozen=True):
             seconds_to_limit=insight.seconds_to_limit(now),
             is_imminent=insight.is_imminent,
         )
+
+
+class ObjectiveSummary(ApiObject, frozen=True, kw_only=True):
+    """The state of an objective, in a size that does not depend on the number of its series."""
+
+    name: str
+    node: str | None
+    """The node that analyzes the objective, or null if none does."""
+    series_count: int = 0
+    warning_count: int = 0
+    """The number of series on which someone should act."""
+    unknown_counts: dict[NoInsightReason, int] = field(default_factory=dict)
+    """The number of series without an insight, by reason."""
+    worst: Insight | None = None
+    """The most urgent insight, or null if no series has one."""
+    problem: str | None = None
+    """Why the state of the whole objective is unknown, in plain words, or null if its readings are being analyzed."""
+
+    @property
+    def is_unknown(self) -> bool:
+        """Whether a part of the objective could be at risk without a warning."""
+        return self.problem is not None or bool(self.unknown_counts)
 
 
 class UncheckedCause(StrEnum):
@@ -479,6 +517,8 @@ class Insights(AnalyticsResponse, frozen=True, kw_only=True):
     """The warnings of all nodes, most urgent first. If the request names a node, they are only those of that node."""
     unchecked_nodes: tuple[UncheckedNode, ...] = ()
     """The nodes whose warnings are unknown."""
+    objectives: tuple[ObjectiveSummary, ...] = ()
+    """The cluster's objectives, most urgent first. If the request names a node, they are only those of that node."""
 
 
 # ---- health

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from enum import StrEnum
-from typing import Any, Final
+from typing import Any
 
 from msgspec import field
 
-from raftchaos.analytics.results.recorded_metrics import EXHAUSTIBLE_RESOURCES, base_name
 from raftchaos.common.records.record import Finite, Record
 
 
@@ -70,22 +68,3 @@ class Objective(Record, frozen=True, kw_only=True, omit_defaults=True):
     def has_limit(self) -> bool:
         """Whether the objective has an upper or a lower limit."""
         return self.below is not None or self.above is not None
-
-
-RECORDED_METRIC_KINDS: Final = {
-    "requests": ObjectiveKind.TRAFFIC,
-    "error_ratio": ObjectiveKind.ERRORS,
-    "latency_p95": ObjectiveKind.LATENCY,
-    **dict.fromkeys(EXHAUSTIBLE_RESOURCES, ObjectiveKind.SATURATION),
-}
-"""The kind of each recorded metric that can have an objective."""
-
-
-def recorded_objectives(upper_limits: Mapping[str, float]) -> tuple[Objective, ...]:
-    """Return the objectives of one peer, given what `parse_objectives` has made of its `--objective` options."""
-    return tuple(
-        Objective(
-            name=metric, kind=RECORDED_METRIC_KINDS[base_name(metric)], source=RecordedSource(metric), below=limit
-        )
-        for metric, limit in upper_limits.items()
-    )

@@ -85,7 +85,7 @@ def _insight_family(report: AnalystReport) -> Family:
         values[metric, "predicted"] = insight.predicted
         values[metric, "lower"] = insight.low
         values[metric, "upper"] = insight.high
-        values[metric, "limit"] = insight.limit.value
+        values[metric, "limit"] = math.nan if insight.limit is None else insight.limit.value
     label_sets = product(FORECAST_METRICS, INSIGHT_VALUES)
     return family("raftchaos_insight", [(labels, values.get(labels, math.nan)) for labels in label_sets])
 

@@ -1,9 +1,12 @@
 """An example of an insight, for tests of the code that displays or exports one."""
 
 from raftchaos.analytics.results.views import Crossing, Insight, InsightStatus, Limit
+from raftchaos.analytics.spec.objective import ObjectiveKind
 
 WARNING = Insight(
     metric="error_ratio",
+    label="error rate",
+    kind=ObjectiveKind.ERRORS,
     unit="ratio",
     endpoints=("GET /cart",),
     status=InsightStatus.APPROACHING,

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from raftchaos.analytics.insights.wording import with_wording
 from raftchaos.analytics.results.recorded_metrics import format_quantity, metric_label
 from raftchaos.analytics.results.views import InsightStatus, Limit
+from raftchaos.analytics.spec.objective import ObjectiveKind
 from tests.support.analytics.insights import WARNING
 
 
@@ -20,6 +21,10 @@ from tests.support.analytics.insights import WARNING
         (
             {"status": InsightStatus.BREACHED, "current": 0.06123, "crossing": None},
             "Act now: the error rate is 6.1 %, above its objective of 5 %.",
+        ),
+        (
+            {"status": InsightStatus.OK, "crossing": None, "limit": None, "objective": "failures", "label": "failures"},
+            "No action needed: failures is 3 %, and has no limit.",
         ),
         ({"status": InsightStatus.UNCERTAIN}, "Watch: the error rate is 3 %, and may exceed its objective of 5 %."),
         (
@@ -33,6 +38,8 @@ from tests.support.analytics.insights import WARNING
         (
             {
                 "metric": 'requests{endpoint="GET /cart"}',
+                "label": "request rate of GET /cart",
+                "kind": ObjectiveKind.TRAFFIC,
                 "unit": "per minute",
                 "status": InsightStatus.BREACHED,
                 "current": 2.0,
