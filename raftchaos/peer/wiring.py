@@ -141,6 +141,7 @@ class Peer:
             analyst=monitoring.analyst,
             probes=monitoring.probes,
             load=monitoring.load,
+            queries=monitoring.queries,
         )
         self.registration = Registration(
             peer_context,

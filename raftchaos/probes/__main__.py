@@ -1,4 +1,4 @@
-"""The entry point of the child process that runs probes or sends loads. Only raftchaos's main process starts it.
+"""The entry point of the child process for probes, loads or queries of metrics. Only the main process starts it.
 
 The child process handles untrusted input, so it runs in a sandbox (`raftchaos.common.subprocesses.sandbox`).
 
@@ -35,19 +35,32 @@ from raftchaos.probes.probers.base import ProbeAccess, ProbePolicy
 from raftchaos.probes.runtime.access import AssignedOperations, SandboxedAccess, UnsandboxedAccess
 from raftchaos.probes.runtime.broker import Broker, BrokeredEventLoop
 from raftchaos.probes.runtime.broker_helpers import run_privileged_helper, run_unprivileged_helper
-from raftchaos.probes.runtime.ipc import LoadAssignment, MainProcessChannel, ProbeAssignment
+from raftchaos.probes.runtime.ipc import (
+    AnyAssignment,
+    LoadAssignment,
+    MainProcessChannel,
+    ProbeAssignment,
+    QueryAssignment,
+)
+from raftchaos.probes.runtime.query_runner import run_queries
 from raftchaos.probes.runtime.runner import run_probes
 
 _STDERR_FD: Final = 2
+_ASSIGNMENT_TYPES: Final[dict[str, type[AnyAssignment]]] = {
+    "probes": ProbeAssignment,
+    "load": LoadAssignment,
+    "queries": QueryAssignment,
+}
 
 log = logging.getLogger(__name__)
 
 
 def main() -> None:
-    """Run probes or send loads until the main process disconnects."""
+    """Run probes, loads or queries until the main process disconnects."""
     parser = argparse.ArgumentParser(prog="raftchaos.probes", description="runs the probes of a raftchaos peer")
     parser.add_argument("--socket", required=True, type=int, help="file descriptor of a connected socket")
-    parser.add_argument("--load", action="store_true", help="send loads instead of running probes")
+    parser.add_argument("--load", dest="role", action="store_const", const="load", help="send loads instead")
+    parser.add_argument("--queries", dest="role", action="store_const", const="queries", help="query metrics instead")
     parser.add_argument("--plugins", type=Path, help="folder of the commands that probes may run")
     parser.add_argument("--secrets", type=Path, help="folder of the secrets that probes and loads may send")
     parser.add_argument("--link-local", action="store_true", help="allow link-local and metadata addresses")
@@ -55,18 +68,18 @@ def main() -> None:
         "--blocked-port", type=int, action="append", default=[], help="local port that probes may not connect to"
     )
     arguments = parser.parse_args()
-    process_name = "load" if arguments.load else "probes"
+    process_name = arguments.role or "probes"
     for signal_number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(signal_number, signal.SIG_IGN)  # Only the main process decides when this process exits.
     policy = ProbePolicy(arguments.plugins, arguments.link_local, arguments.secrets, frozenset(arguments.blocked_port))
     if not portability.IS_LINUX:
         logs.set_up_child(process_name)
         portability.raise_open_file_limit()  # A load generator needs thousands of connections.
-        asyncio.run(_serve_unsandboxed(socket.socket(fileno=arguments.socket), policy, arguments.load))
+        asyncio.run(_serve_unsandboxed(socket.socket(fileno=arguments.socket), policy, process_name))
         return
     main_socket, access = _enter_sandbox(socket.socket(fileno=arguments.socket), policy, process_name)
     with asyncio.Runner(loop_factory=BrokeredEventLoop) as runner:
-        runner.run(_serve(main_socket, access, arguments.load))
+        runner.run(_serve(main_socket, access, process_name))
 
 
 def _enter_sandbox(
@@ -82,7 +95,7 @@ def _enter_sandbox(
     # The main process's messages pass through the privileged helper, so that it knows which probes or loads exist.
     sandbox_end, helper_end = socket.socketpair()
     inherited_fds = main_socket.fileno(), helper_end.fileno()
-    assignment_type = LoadAssignment if process_name == "load" else ProbeAssignment
+    assignment_type = _ASSIGNMENT_TYPES[process_name]
     privileged_channel = sandbox.fork_helper(
         partial(run_privileged_helper, main_socket, helper_end, policy=policy, assignment_type=assignment_type),
         inherited_fds,
@@ -121,20 +134,22 @@ def _preload_lazy_resources() -> None:
     gc.freeze()
 
 
-async def _serve(main_socket: socket.socket, access: SandboxedAccess, sends_loads: bool) -> None:
-    await _run(await MainProcessChannel.from_socket(main_socket), access, sends_loads)
+async def _serve(main_socket: socket.socket, access: SandboxedAccess, process_name: str) -> None:
+    await _run(await MainProcessChannel.from_socket(main_socket), access, process_name)
 
 
-async def _serve_unsandboxed(main_socket: socket.socket, policy: ProbePolicy, sends_loads: bool) -> None:
+async def _serve_unsandboxed(main_socket: socket.socket, policy: ProbePolicy, process_name: str) -> None:
     operations = AssignedOperations(policy)
     channel = await MainProcessChannel.from_socket(main_socket)
     channel.observer = operations.assign
-    await _run(channel, UnsandboxedAccess(policy, operations), sends_loads)
+    await _run(channel, UnsandboxedAccess(policy, operations), process_name)
 
 
-async def _run(channel: MainProcessChannel, access: ProbeAccess, sends_loads: bool) -> None:
-    if sends_loads:
+async def _run(channel: MainProcessChannel, access: ProbeAccess, process_name: str) -> None:
+    if process_name == "load":
         await send_loads(channel, access)
+    elif process_name == "queries":
+        await run_queries(channel, access)
     else:
         await run_probes(channel, access)
 

@@ -38,6 +38,7 @@ from raftchaos.peer.observation.report_store import ReportStore
 from raftchaos.probes.probers.base import ProbePolicy
 from raftchaos.probes.results.probe_failures import ProbeFailure, ProbeProcessUnresponsive
 from raftchaos.probes.runtime.ipc import LoadResult, ProbeResult
+from raftchaos.probes.runtime.query_process import QueryProcess
 from raftchaos.probes.runtime.supervisor import LoadProcess, ProbeProcess
 from raftchaos.probes.spec.resolved import ResolvedProbe
 from raftchaos.proxy.control.supervisor import ProxySupervisor
@@ -133,6 +134,7 @@ class Monitoring:
         self._hooks = HookRunner(peer, partial(self.probe_multiplexer.set_probes, "hooks"))
         self.analytics_feed = AnalyticsFeed(self.analyst, self.health, proxy, settings.name)
         self.load = LoadProcess(clock, policy, self._on_load_result)
+        self.queries = QueryProcess(clock, policy)
         self._sample_reporter = SampleReporter(
             peer,
             set_probes=partial(self.probe_multiplexer.set_probes, "steady states"),
@@ -159,6 +161,7 @@ class Monitoring:
             self._hooks,
             self.probes,
             self.load,
+            self.queries,
             self.report_store,
         )
         return tuple(component.run() for component in components)

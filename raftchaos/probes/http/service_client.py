@@ -299,7 +299,9 @@ class ServiceClient:
                 raise ProbeUnavailableError(failure) from None
             raise ServiceUnreachableError(request_failure(error)) from None
 
-    async def fetch(self, parameters: WebParameters, url: str, *, key: str = "") -> HttpResponse:
+    async def fetch(
+        self, parameters: WebParameters, url: str, *, key: str = "", read: ResponseReader = read_response
+    ) -> HttpResponse:
         """Send a GET request with the headers of a probe, and read the beginning of the response. Raises like `send`.
 
         Args:
@@ -311,7 +313,7 @@ class ServiceClient:
         headers = CIMultiDict(PROBE_HEADERS)
         for name, value in (parameters.headers or {}).items():
             headers[name] = value if isinstance(value, str) else secrets[value.value_from]
-        response = await self.send(parameters, HttpRequest("GET", url, headers, None))
+        response = await self.send(parameters, HttpRequest("GET", url, headers, None), read=read)
         return redact_response(response, secrets.values())
 
     async def tls_context(self, settings: WebParameters | LoadParameters | RequestPlan) -> ssl.SSLContext:

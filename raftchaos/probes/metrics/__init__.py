@@ -1,5 +1,7 @@
-"""Finds out which period of time the value of a PromQL query describes.
+"""Reads metrics, and finds out which period of time the value of a PromQL query describes.
 
 `promql` finds the selectors in a query, and `inspector` asks the server about their samples and recording rules. The
 result is a `raftchaos.probes.results.metric_timing.MetricReading`. Nothing here knows about probes or experiments.
+
+`queries` defines the requests for whole series and their results, and `query_client` answers them in the sandbox.
 """

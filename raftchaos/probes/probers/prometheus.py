@@ -14,6 +14,7 @@ import math
 import time
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime
+from functools import partial
 from typing import Any, Final, Literal
 from urllib.parse import quote, urlencode
 
@@ -23,7 +24,7 @@ from raftchaos.common import limits
 from raftchaos.probes.catalog.alert import AlertExpected, AlertParameters
 from raftchaos.probes.catalog.base import WebParameters
 from raftchaos.probes.catalog.prometheus import PrometheusExpected, PrometheusParameters
-from raftchaos.probes.http.response import HttpResponse
+from raftchaos.probes.http.response import HttpResponse, read_response
 from raftchaos.probes.http.service_client import ServiceClient, ServiceUnreachableError
 from raftchaos.probes.metrics.inspector import Inspection, QueryInspector, RecordingRule
 from raftchaos.probes.probers.base import ProbeAccess, Prober, ProbeUnavailableError, call_with_cpu_limit
@@ -59,8 +60,11 @@ _DEFAULT_INTERVAL_MS: Final = 60_000
 """Prometheus's default interval of scrapes and of rules. It is assumed where the real one cannot be determined."""
 
 
-class _MonitoringProber(Prober):
-    """The base class of the probers that query a monitoring server."""
+class MonitoringClient:
+    """The base class of everything that queries a monitoring server."""
+
+    key: str
+    """The ID under which the secrets for the requests are obtained."""
 
     def __init__(self, parameters: WebParameters, access: ProbeAccess) -> None:
         self._parameters = parameters
@@ -74,14 +78,18 @@ class _MonitoringProber(Prober):
         """
         return self._client.pending_operation or "monitoring"
 
-    async def _fetch(self, path: str, query: Iterable[tuple[str, str]]) -> HttpResponse:
+    async def _fetch(
+        self, path: str, query: Iterable[tuple[str, str]], max_bytes: int = limits.MAX_PROBE_BODY_BYTES
+    ) -> HttpResponse:
         url = f"{self._parameters.url.rstrip('/')}/{path}?{urlencode(list(query), quote_via=quote)}"
         try:
-            response = await self._client.fetch(self._parameters, url, key=self.key)
+            response = await self._client.fetch(
+                self._parameters, url, key=self.key, read=partial(read_response, max_bytes=max_bytes)
+            )
         except ServiceUnreachableError as error:
             raise ProbeUnavailableError(MonitoringUnreachable(error.failure)) from None
         if not response.is_complete:
-            raise ProbeUnavailableError(MonitoringResponseTooLarge(limits.MAX_PROBE_BODY_BYTES))
+            raise ProbeUnavailableError(MonitoringResponseTooLarge(max_bytes))
         return response
 
     async def values(self, query: str, at_ms: int) -> Mapping[str, float]:
@@ -109,12 +117,15 @@ class _MonitoringProber(Prober):
 
     async def _inspect(self, inspector: QueryInspector) -> Inspection:
         """Inspect a query at the server's present time. Raises `ProbeUnavailableError`."""
+        return await inspector.inspect(await self._server_time_ms())
+
+    async def _server_time_ms(self) -> int:
         response = await self._fetch_in_time("api/v1/query", [("query", "time()")])
         ((_, server_seconds),) = call_with_cpu_limit(parse_query_values, response)
-        return await inspector.inspect(round(1000 * server_seconds))
+        return round(1000 * server_seconds)
 
 
-class PrometheusProber(_MonitoringProber):
+class PrometheusProber(MonitoringClient, Prober):
     """The prober for `prometheus` probes, which run an instant query and report which times its value describes."""
 
     def __init__(self, parameters: PrometheusParameters, expect: PrometheusExpected, access: ProbeAccess) -> None:
@@ -162,7 +173,7 @@ class PrometheusProber(_MonitoringProber):
         return failure
 
 
-class AlertProber(_MonitoringProber):
+class AlertProber(MonitoringClient, Prober):
     """The prober for `alert` probes, which check that none of the alerts selected by name and labels is firing.
 
     The prober reads a Prometheus server's alerting rules rather than only its alerts. It can thus detect a misspelled

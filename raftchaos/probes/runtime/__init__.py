@@ -1,7 +1,8 @@
-"""The sandboxed processes that run probes and loads, and their helpers.
+"""The sandboxed processes that run probes, loads and queries of metrics, and their helpers.
 
 - `supervisor` runs in the main process, and `ipc` connects it to the children.
 - `runner` runs each prober at its interval.
+- `query_process` supervises the process for queries and limits their rate, and `query_runner` is its main loop.
 - `access` implements `ProbeAccess`, `broker` sends requests to the helpers, and `broker_helpers` serves the requests.
 - `unprivileged_ops`, `privileged_ops` and `secret_files` contain the operations that the helpers perform.
 """

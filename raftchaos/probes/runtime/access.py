@@ -16,17 +16,15 @@ from raftchaos.common.system.threads import DedicatedThread
 from raftchaos.probes.probers.base import ProbePolicy, ProbeUnavailableError
 from raftchaos.probes.results.probe_failures import HelperFailed
 from raftchaos.probes.runtime.broker import Broker, BrokeredWorker
-from raftchaos.probes.runtime.ipc import AnyAssignment, ProbeAssignment
-from raftchaos.probes.runtime.privileged_ops import PrivilegedOperation
+from raftchaos.probes.runtime.ipc import AnyAssignment, ProbeAssignment, QueryAssignment
+from raftchaos.probes.runtime.privileged_ops import OperationOwner, PrivilegedOperation
 from raftchaos.probes.runtime.unprivileged_ops import ConnectingSocket, start_connect
-from raftchaos.probes.spec.load_parameters import LoadParameters
-from raftchaos.probes.spec.resolved import ResolvedProbe
 
 
 class DirectAccess:
     """A `ProbeAccess` that performs all operations in this process, for one probe or one load."""
 
-    def __init__(self, policy: ProbePolicy, owner: ResolvedProbe | LoadParameters | None = None) -> None:
+    def __init__(self, policy: ProbePolicy, owner: OperationOwner | None = None) -> None:
         self._policy = policy
         self._privileged_operation = None if owner is None else PrivilegedOperation(owner, policy)
 
@@ -45,10 +43,12 @@ class DirectAccess:
         return await self._privileged_operation.run(key)
 
 
-def _owners_by_key(assignment: AnyAssignment) -> dict[str, ResolvedProbe | LoadParameters]:
-    """Return the probes or loads of an assignment. A paused load is included if its writes are still to be verified."""
+def _owners_by_key(assignment: AnyAssignment) -> dict[str, OperationOwner]:
+    """Return what an assignment lists. A paused load is included if its writes are still to be verified."""
     if isinstance(assignment, ProbeAssignment):
         return dict(assignment.probes)
+    if isinstance(assignment, QueryAssignment):
+        return {key: query.parameters for key, query in assignment.queries.items()}
     audited_loads = {key: audit.load_parameters for key, audit in assignment.audits.items()}
     # An audit's parameters take precedence, because those of its load change with the number of sending nodes.
     return {**{key: load.parameters for key, load in assignment.loads.items()}, **audited_loads}
@@ -59,7 +59,7 @@ class AssignedOperations:
 
     def __init__(self, policy: ProbePolicy) -> None:
         self._policy = policy
-        self._owners: dict[str, ResolvedProbe | LoadParameters] = {}
+        self._owners: dict[str, OperationOwner] = {}
         self._operations: dict[str, PrivilegedOperation] = {}
 
     def assign(self, assignment: AnyAssignment) -> None:

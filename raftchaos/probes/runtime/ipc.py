@@ -1,4 +1,4 @@
-"""The messages and the channel between the main process and its child processes for probes and loads.
+"""The messages and the channel between the main process and its child processes for probes, loads and queries.
 
 A load may have a *write audit*, which checks that the writes confirmed by the service can be read back.
 
@@ -20,6 +20,7 @@ from raftchaos.common import limits
 from raftchaos.common.records.frames import encode_frame, frame_receiver
 from raftchaos.common.records.record import Finite, Record
 from raftchaos.common.records.wire import FrameError
+from raftchaos.probes.metrics.queries import MetricQuery, QueryOutcome
 from raftchaos.probes.results.metric_timing import MetricReading
 from raftchaos.probes.results.probe_failures import MeasurementFailure, ProbeFailure
 from raftchaos.probes.results.response_shapes import ResponseBaseline
@@ -144,7 +145,19 @@ class LoadAssignment(Record, frozen=True):
     """The response baselines, by load key. A load that has none reports the shapes of its responses instead."""
 
 
-AnyAssignment = ProbeAssignment | LoadAssignment
+class QueryAssignment(Record, frozen=True):
+    """A message from the main process with all queries of metrics whose outcomes it awaits, by key."""
+
+    queries: Mapping[str, MetricQuery]
+
+
+class QueryReport(Record, frozen=True):
+    """A message to the main process with the outcomes of queries, by key. An empty one is a heartbeat."""
+
+    outcomes: Mapping[str, QueryOutcome] = {}
+
+
+AnyAssignment = ProbeAssignment | LoadAssignment | QueryAssignment
 
 
 class LoadResult(Record, frozen=True):

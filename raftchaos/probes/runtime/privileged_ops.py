@@ -39,11 +39,14 @@ from raftchaos.probes.spec.resolved import ResolvedProbe
 
 _MAX_OUTPUT_BYTES: Final = 64 * 1024
 
+OperationOwner = ResolvedProbe | LoadParameters | WebParameters
+"""A probe, a load, or the server of a query of metrics."""
+
 
 class PrivilegedOperation:
     """The privileged operation of one probe or load. Only one call runs at a time."""
 
-    def __init__(self, owner: ResolvedProbe | LoadParameters, policy: ProbePolicy) -> None:
+    def __init__(self, owner: OperationOwner, policy: ProbePolicy) -> None:
         self._policy = policy
         self._parameters: SpecModel
         if isinstance(owner, ResolvedProbe):

@@ -38,7 +38,7 @@ PROBES_IDLE_TIMEOUT: Final = 60
 _EXIT_GRACE_SECONDS: Final = 1.0
 
 
-class _OnDemandProcess(ChildProcess):
+class OnDemandProcess(ChildProcess):
     """A child process that works on its latest assignment, and is stopped after a minute without work."""
 
     def __init__(self, name: str, clock: Clock, options: Sequence[str], policy: ProbePolicy) -> None:
@@ -68,6 +68,7 @@ class _OnDemandProcess(ChildProcess):
         """Queue a new assignment, and start the child process if there is work."""
         self._enqueue(encode_frame(assignment))
         if self._current_assignment() is not None:
+            self._last_needed_at = self._clock.boot()  # The work may be done before the next tick.
             self._should_run.set()
 
     # ---- Lifecycle
@@ -91,7 +92,7 @@ class _OnDemandProcess(ChildProcess):
             self._should_run.clear()
 
 
-class ProbeProcess(_OnDemandProcess):
+class ProbeProcess(OnDemandProcess):
     """The supervisor of the probe process, which runs each probe immediately and then at its interval.
 
     No method blocks on the probe process. While that process is dead or frozen, no results arrive. Such a gap does not
@@ -131,7 +132,7 @@ class ProbeProcess(_OnDemandProcess):
                 self._on_result(result)
 
 
-class LoadProcess(_OnDemandProcess):
+class LoadProcess(OnDemandProcess):
     """The supervisor of the load process, which sends loads while this node holds its lease.
 
     Every lease renewal is forwarded to the load process. That process can therefore stop sending by itself when the

@@ -7,7 +7,7 @@ from typing import Final
 from raftchaos.monitoring.metrics.catalog.metric import DynamicLabel, Metric
 from raftchaos.monitoring.metrics.catalog.raft import LATE_BUCKETS
 
-COMPONENTS: Final = ("main", "proxy", "reaper", "analyst", "probes", "load")
+COMPONENTS: Final = ("main", "proxy", "reaper", "analyst", "probes", "load", "queries")
 """The values of the `component` label, which name the peer's main process and its children.
 
 - `proxy` runs the proxies.
