@@ -92,9 +92,11 @@ def anomalies(source: SeriesSource, hours: float | None, peers: str, output: str
 
 def _show_series_anomalies(source: SeriesSource, peers: str, output: str) -> None:
     from raftchaos.analytics.anomalies.retrospective import find_anomalies
+    from raftchaos.analytics.series import Series
 
     _, decomposition = _decompose(source, peers)
-    series_anomalies = find_anomalies(decomposition)
+    series = Series.regular(decomposition.start, decomposition.step_seconds, decomposition.observed)
+    series_anomalies = find_anomalies(series, decomposition.fault_periods)
     rows = table("since", "until", "type", "value", "usual", right=("value", "usual"))
     number = series_format(decomposition.observed)
     largest = sorted(series_anomalies, key=lambda anomaly: -abs(anomaly.value - anomaly.usual))[:_MAX_ANOMALY_ROWS]

@@ -12,7 +12,8 @@ the API calls an anomaly. An incident is *expected* if an injected fault explain
 - `exhaustion` predicts that a resource will run out, with the Theil-Sen estimator or a test for drift.
 - `cascade` detects failures that spread between services, from the order of their onsets.
 - `detector` is a general-purpose detector that scores the readings of any metric.
-- `retrospective` finds the outliers and level shifts of a complete series.
+- `deviations` scores all readings of a series at once, and `retrospective` merges them into ranked incidents.
+- `monitor` applies those two and `exhaustion` to the growing series of an objective.
 - `tail_score` computes the *surprise* of a value: -log10 of the probability of a value at least as large.
 - `windows` has the sliding windows in which detectors keep their history.
 - `signal` defines `Signal`, and `incidents` turns signals into incidents.

@@ -137,21 +137,35 @@ def _variance_inflation(values: Floats, slope: float) -> float:
 
 
 class ExhaustionDetector:
-    """Monitors the usage of a resource against its limit, minute by minute. It needs 20 minutes of history."""
+    """Monitors the usage of a resource against its limit, in steps of `step` seconds. It needs 20 steps of history."""
 
-    def __init__(self, metric: str, limit: float = 100.0) -> None:
+    def __init__(
+        self, metric: str, limit: float = 100.0, *, step: float = MINUTE, exhausted_fraction: float = EXHAUSTED_FRACTION
+    ) -> None:
         self.metric = metric
         self._limit = limit
-        self._buffer = np.zeros(2 * DAY_MINUTES)
+        self._step = step
+        self._exhausted_level = exhausted_fraction * limit
+        self._window_steps = sorted(
+            {max(WINDOW_MINUTES[0], round(minutes * MINUTE / step)) for minutes in WINDOW_MINUTES}
+        )
+        self._history_steps = max(round(DAY_MINUTES * MINUTE / step), self._window_steps[-1])
+        self._buffer = np.zeros(2 * self._history_steps)
         self._count = 0  # The number of values in the buffer.
         self._consecutive_crossings = 0
 
+    def set_history(self, usages: Floats) -> None:
+        """Replace the history by these finite values, oldest first, without testing them."""
+        recent = usages[-self._history_steps :]
+        self._count = len(recent)
+        self._buffer[: self._count] = recent
+
     def update(self, time: float, usage: float) -> Signal | None:
-        """Process the minute that begins at `time`. `usage` is its mean, in the unit of the limit. NaN is ignored."""
+        """Process the step that begins at `time`. `usage` is its mean, in the unit of the limit. NaN is ignored."""
         if not math.isfinite(usage):
             return None
         self._remember(usage)
-        if usage >= EXHAUSTED_FRACTION * self._limit and self._count >= WINDOW_MINUTES[0]:
+        if usage >= self._exhausted_level and self._count >= WINDOW_MINUTES[0]:
             return self._signal(time, usage, Crossing(0.0, 0.0, 0.0), 0)
         prediction = self._find_crossing()
         self._consecutive_crossings = self._consecutive_crossings + 1 if prediction is not None else 0
@@ -161,19 +175,18 @@ class ExhaustionDetector:
 
     def _remember(self, usage: float) -> None:
         if self._count == len(self._buffer):
-            self._buffer[:DAY_MINUTES] = self._buffer[DAY_MINUTES:]
-            self._count = DAY_MINUTES
+            self.set_history(self._buffer)
         self._buffer[self._count] = usage
         self._count += 1
 
     def _find_crossing(self) -> tuple[Crossing, int] | None:
         """Return the predicted crossing from the shortest window that has one, and that window's length in minutes."""
-        values = self._buffer[max(0, self._count - DAY_MINUTES) : self._count]
-        for window_minutes in WINDOW_MINUTES:
-            if len(values) < window_minutes:
+        values = self._buffer[max(0, self._count - self._history_steps) : self._count]
+        for steps in self._window_steps:
+            if len(values) < steps:
                 break
-            window = values[-window_minutes:]
-            earlier_values = values[:-window_minutes]
+            window = values[-steps:]
+            earlier_values = values[:-steps]
             end_level = median(window[-5:].tolist())
             start_level = median(window[:5].tolist())
             rise = max(0.0, end_level - start_level)
@@ -182,9 +195,9 @@ class ExhaustionDetector:
             is_far_from_limit = end_level + 2 * rise < self._limit
             if is_far_from_limit or end_level <= float(earlier_values.max(initial=-math.inf)):
                 continue
-            crossing = trend_crossing(Series.regular(0.0, MINUTE, window), self._limit)
+            crossing = trend_crossing(Series.regular(0.0, self._step, window), self._limit)
             if crossing is not None:
-                return crossing, window_minutes
+                return crossing, math.ceil(steps * self._step / MINUTE)
         return None
 
     def _signal(self, time: float, usage: float, crossing: Crossing, window_minutes: int) -> Signal:
@@ -202,7 +215,7 @@ class ExhaustionDetector:
         return Signal(
             type=AnomalyType.RESOURCE_EXHAUSTION,
             metric=self.metric,
-            time=time + MINUTE,
+            time=time + self._step,
             severity=severity,
             evidence=evidence,
         )

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from raftchaos.analytics.anomalies.signal import Signal
 from raftchaos.analytics.recording.faults import KnownFault
+from raftchaos.analytics.results.objective_cascades import CASCADE_ACTIONS
 from raftchaos.analytics.results.recorded_metrics import base_name, proxy_of
 from raftchaos.analytics.results.views import Anomaly, AnomalyType
 
@@ -47,10 +48,7 @@ SUGGESTED_ACTIONS: Final[dict[AnomalyType, tuple[str, ...]]] = {
         "free or add capacity before the resource runs out",
         "check which process uses the resource; `raftchaos node show` describes the node",
     ),
-    AnomalyType.CASCADING_FAILURE: (
-        "start with the first service of the path",
-        "shed load or open circuit breakers between the first two services of the path",
-    ),
+    AnomalyType.CASCADING_FAILURE: CASCADE_ACTIONS,
 }
 
 
@@ -88,7 +86,7 @@ class IncidentTracker:
         if existing is None:
             while len(self._open) >= MAX_OPEN_INCIDENTS:
                 changed.append(self._close(next(iter(self._open))))
-            incident = _new_incident(signal, causes, node, service)
+            incident = new_incident(signal, causes, node, service)
         else:
             incident = _updated_incident(existing, signal, causes)
         self._open[key] = incident
@@ -158,7 +156,8 @@ def _total_of(metric: str) -> str:
     return "total_events" if metric.startswith(("events.", "requests")) else base_name(metric)
 
 
-def _new_incident(signal: Signal, causes: tuple[str, ...], node: str, service: str) -> Anomaly:
+def new_incident(signal: Signal, causes: tuple[str, ...], node: str, service: str) -> Anomaly:
+    """Return the incident that a signal opens. `causes` are the IDs of the faults that explain it."""
     opened_at = signal.time if signal.since is None else min(signal.since, signal.time)
     identity = "\0".join((signal.type, signal.metric, node, service, repr(signal.time)))
     return Anomaly(

@@ -3,5 +3,5 @@
 - `views` has the API's responses, and `recorded_metrics` the names, units and objectives of the metrics.
 - `metric_descriptor` holds the properties of any metric, and `objectives` the results for the series of an objective.
 - `analyst_report` is what the analyst sends to the main process every second.
-- `anomaly_merge` merges the anomalies that several nodes detected.
+- `anomaly_merge` merges the anomalies that several nodes detected, and `objective_cascades` finds chains among them.
 """

@@ -197,7 +197,7 @@ class Decomposition(ApiObject, frozen=True):
 
 
 class SeriesAnomaly(ApiObject, frozen=True):
-    """A run of outliers, or a lasting jump, in a decomposed series."""
+    """An incident in a series: unusual readings that are close in time, or a lasting jump."""
 
     type: Literal["outlier", "levelShift"]
     start: float
@@ -208,7 +208,13 @@ class SeriesAnomaly(ApiObject, frozen=True):
     usual: float
     """What `value` would have been without the anomaly."""
     expected: bool
-    """Whether it coincides with an injected fault."""
+    """Whether injected faults explain it."""
+    score: float
+    """The largest deviation, as a multiple of the peaks that are usual in this series."""
+    important: bool
+    """Whether the score is high enough for the incident to be listed by default."""
+    ongoing: bool
+    """Whether it lasts until the latest reading. That is false for a level shift, which has become the usual level."""
 
 
 class DecompositionResponse(AnalyticsResponse, frozen=True, kw_only=True):

@@ -155,8 +155,8 @@ def test_the_anomalies_of_a_file_are_its_outliers_and_level_shifts(raftchaos, tm
     file.write_text(HEADER + "".join(f"{3600 * hour},{value}\n" for hour, value in enumerate(values)))
     anomalies = json.loads(raftchaos("analytics", "anomalies", str(file), "-o", "json").out)["anomalies"]
     assert [(anomaly["type"], anomaly["start"] / 3600) for anomaly in anomalies] == [
-        ("outlier", 114),
         ("levelShift", 300),
+        ("outlier", 114),
     ]
     assert "of 1h: none" in raftchaos("analytics", "anomalies", str(file), "--until", str(3600 * 110)).out
 
