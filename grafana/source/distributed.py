@@ -19,10 +19,10 @@ from grafana.source.panels import (
 )
 from grafana.source.queries import (
     Query,
-    by_name,
     cluster,
     cluster_growth,
     cluster_increase,
+    per_node,
     quantile,
     rate,
     rise,
@@ -58,7 +58,7 @@ _HEALTH_ROW: Final = Row(
         number(
             "Leader",
             "Which peer is the leader?",
-            Query(f"{by_name('raftchaos_is_leader')} == 1", "{{node}}"),
+            per_node(f"{selector('raftchaos_is_leader')} == 1"),
             thresholds=((None, GREEN),),
             texts={"1": ("leads", GREEN)},
             empty="Waiting for a leader",
@@ -89,7 +89,7 @@ _HEALTH_ROW: Final = Row(
         states(
             "Who leads",
             "When did the leader change, and to whom?",
-            Query(by_name("raftchaos_is_leader"), "{{node}}"),
+            per_node(selector("raftchaos_is_leader")),
             texts=LEADS,
         ),
     ),
@@ -169,7 +169,7 @@ _RAFT: Final = Row(
         lines(
             "Apply lag",
             "Does a peer lag in applying committed entries?",
-            Query(f"max by (instance) ({selector('raftchaos_raft_apply_lag_entries')})", "{{instance}}"),
+            per_node(f"max by (instance) ({selector('raftchaos_raft_apply_lag_entries')})"),
         ),
         lines(
             "Members behind the leader",
@@ -179,7 +179,7 @@ _RAFT: Final = Row(
         lines(
             "Raft timer lag and election timeout",
             "Is a peer's timer so late that it may cause a needless election?",
-            Query(quantile(0.99, "raftchaos_raft_tick_lag_seconds", "instance"), "{{instance}} p99"),
+            per_node(quantile(0.99, "raftchaos_raft_tick_lag_seconds", "instance"), "p99"),
             Query(f"min({selector('raftchaos_raft_election_timeout_seconds')})", "election timeout"),
             unit="s",
             colors={"election timeout": RED},
@@ -187,7 +187,7 @@ _RAFT: Final = Row(
         lines(
             "Event loop lag",
             "Does anything block a peer's main process?",
-            Query(quantile(0.99, "raftchaos_event_loop_lag_seconds", "instance"), "{{instance}} p99"),
+            per_node(quantile(0.99, "raftchaos_event_loop_lag_seconds", "instance"), "p99"),
             unit="s",
         ),
         lines(
@@ -220,12 +220,12 @@ _AGREEMENT: Final = Row(
         lines(
             "Log entries",
             "Is the log of a peer compacted?",
-            Query(f"max by (instance) ({selector('raftchaos_raft_log_entries')})", "{{instance}}"),
+            per_node(f"max by (instance) ({selector('raftchaos_raft_log_entries')})"),
         ),
         lines(
             "Snapshots",
             "When did a peer write its state to disk, and how long did it take?",
-            Query(f"sum by (instance) ({rise('raftchaos_raft_snapshot_seconds_sum')})", "{{instance}}"),
+            per_node(f"sum by (instance) ({rise('raftchaos_raft_snapshot_seconds_sum')})"),
             unit="s",
         ),
     ),

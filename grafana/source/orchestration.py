@@ -14,6 +14,7 @@ from grafana.source.queries import (
     increase,
     increase_by_fault,
     or_none,
+    per_node,
     quantile,
     rate,
     selector,
@@ -189,7 +190,7 @@ _FAULTS: Final = Row(
         lines(
             "Lease age of each peer",
             "Which peer is about to lose its lease, and with it its faults?",
-            Query(f"max by (instance) ({selector('raftchaos_lease_age_seconds')} >= 0)", "{{instance}}"),
+            per_node(f"max by (instance) ({selector('raftchaos_lease_age_seconds')} >= 0)"),
             unit="s",
         ),
         lines(

@@ -18,7 +18,7 @@ from grafana.source.panels import (
     states,
     table_panel,
 )
-from grafana.source.queries import Query, cluster, cluster_increase, growth, increase, rate, selector
+from grafana.source.queries import Query, cluster, cluster_increase, growth, increase, per_node, rate, selector
 from grafana.source.words import NODE, RESULTS, STATUSES, YES_IS_BAD, YES_IS_GOOD, node_states
 from raftchaos.analytics.health import MIN_HEALTHY_SCORE
 
@@ -123,9 +123,7 @@ ROWS: Final = (
             lines(
                 "Health of each peer",
                 "Which peer's traffic or machine has problems?",
-                Query(
-                    f"min by (instance) ({selector('raftchaos_health_score', component='total')} >= 0)", "{{instance}}"
-                ),
+                per_node(f"min by (instance) ({selector('raftchaos_health_score', component='total')} >= 0)"),
                 thresholds=((None, RED), (MIN_HEALTHY_SCORE, YELLOW), (80, GREEN)),
                 width=16,
             ),
@@ -178,7 +176,7 @@ ROWS: Final = (
             states(
                 "Ready",
                 "Has each peer caught up, and does it know a leader?",
-                Query(f"min by (instance) ({selector('raftchaos_ready')})", "{{instance}}"),
+                per_node(f"min by (instance) ({selector('raftchaos_ready')})"),
                 texts=YES_IS_GOOD,
             ),
             number(
@@ -218,51 +216,46 @@ ROWS: Final = (
             lines(
                 "Log and commit index",
                 "Do the peers' logs grow at the same rate?",
-                Query(f"max by (instance) ({selector('raftchaos_raft_log_index')})", "{{instance}} log"),
-                Query(f"max by (instance) ({selector('raftchaos_raft_commit_index')})", "{{instance}} committed"),
-                Query(f"max by (instance) ({selector('raftchaos_raft_applied_index')})", "{{instance}} applied"),
+                per_node(f"max by (instance) ({selector('raftchaos_raft_log_index')})", "log"),
+                per_node(f"max by (instance) ({selector('raftchaos_raft_commit_index')})", "committed"),
+                per_node(f"max by (instance) ({selector('raftchaos_raft_applied_index')})", "applied"),
             ),
             lines(
                 "CPU of each process",
                 "Which process of a peer is busy?",
-                Query(
-                    f"sum by (instance, component) ({rate('raftchaos_process_cpu_seconds_total')})",
-                    "{{instance}} {{component}}",
+                per_node(
+                    f"sum by (instance, component) ({rate('raftchaos_process_cpu_seconds_total')})", "{{component}}"
                 ),
                 unit="percentunit",
             ),
             lines(
                 "Memory of each process",
                 "Does a peer's process use more and more memory?",
-                Query(
+                per_node(
                     f"sum by (instance, component) ({selector('raftchaos_process_resident_memory_bytes')})",
-                    "{{instance}} {{component}}",
+                    "{{component}}",
                 ),
                 unit="bytes",
             ),
             lines(
                 "Open descriptors",
                 "Does a peer's process leak file descriptors?",
-                Query(
-                    f"sum by (instance, component) ({selector('raftchaos_process_open_fds')})",
-                    "{{instance}} {{component}}",
-                ),
+                per_node(f"sum by (instance, component) ({selector('raftchaos_process_open_fds')})", "{{component}}"),
             ),
             lines(
                 "Restarted processes",
                 "Did a peer have to restart one of its processes?",
-                Query(
-                    f"sum by (instance, component) ({growth('raftchaos_process_restarts_total')})",
-                    "{{instance}} {{component}}",
+                per_node(
+                    f"sum by (instance, component) ({growth('raftchaos_process_restarts_total')})", "{{component}}"
                 ),
                 height=11,
             ),
             bars(
                 "Uptime of each process",
                 "How long has each process been running?",
-                Query(
+                per_node(
                     f"time() - min by (instance, component) ({selector('raftchaos_process_start_time_seconds')} > 0)",
-                    "{{instance}} {{component}}",
+                    "{{component}}",
                     instant=True,
                 ),
                 unit="s",

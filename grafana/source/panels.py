@@ -107,12 +107,14 @@ def lines(
     legend = common.VizLegendOptions().show_legend(True).display_mode(kinds.LegendDisplayMode.LIST)
     builder.legend(legend.placement(kinds.LegendPlacement.BOTTOM)).line_width(1)
     builder.tooltip(common.VizTooltipOptions().mode(kinds.TooltipDisplayMode.MULTI))
-    builder.fill_opacity(30 if stacked else 0).color_scheme(_palette()).axis_soft_min(0)
+    builder.fill_opacity(60 if stacked else 0).color_scheme(_palette()).axis_soft_min(0)
     builder.axis_soft_max(soft_max or SOFT_MAX_BY_UNIT.get(unit, 2))
     if empty:
         builder.no_value(empty)
     _set_colors(builder, colors)
     if stacked:
+        # The line of a series that is zero would outline the series below it, such as healthy traffic in red.
+        builder.line_width(0)
         builder.stacking(common.StackingConfig().mode(kinds.StackingMode.NORMAL).group("A"))
     if len(thresholds) > 1:
         builder.thresholds_style(common.GraphThresholdsStyleConfig().mode(kinds.GraphThresholdsStyleMode.DASHED))

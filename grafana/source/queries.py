@@ -92,9 +92,15 @@ def quantile(share: float, histogram: str, by: str = "", **labels: str) -> str:
     return without_nan(f"histogram_quantile({share}, sum by ({split}) ({rate(f'{histogram}_bucket', **labels)}))")
 
 
-def by_name(metric: str) -> str:
-    """Select a per-peer metric, and add the peer's name as the label `node`."""
-    return f"{selector(metric)} * on (job, instance) group_left (node) {selector('raftchaos_build_info')}"
+def with_node(expression: str) -> str:
+    """Add the peer's name as the label `node` to series that have the label `instance`."""
+    names = f"topk by (instance) (1, {selector('raftchaos_build_info')})"
+    return f"({expression}) * on (instance) group_left (node) {names}"
+
+
+def per_node(expression: str, legend: str = "") -> Query:
+    """Return a query whose legends begin with the name of the peer, rather than with its address."""
+    return Query(with_node(expression), f"{{{{node}}}} {legend}".rstrip())
 
 
 def increase_by_fault(counter: str) -> str:
