@@ -70,7 +70,10 @@ def traffic_families(traffic: TrafficTotals) -> Iterator[Family]:
     """
     yield by_label("raftchaos_requests_total", traffic.requests)
     yield unlabeled("raftchaos_oldest_request_age_seconds", traffic.oldest_pending_seconds)
-    yield histogram_from_ms("raftchaos_latency_observed_seconds", traffic.request_latencies)
+    yield histograms_from_ms(
+        "raftchaos_latency_observed_seconds",
+        {(proxy,): latencies for proxy, latencies in traffic.request_latencies.items()},
+    )
     yield histogram_from_ms("raftchaos_latency_injected_seconds", traffic.injected_delays)
     yield unlabeled("raftchaos_rate_limit_violations_total", traffic.rate_limited)
     yield by_label("raftchaos_endpoint_affected_total", {OTHER: 0, **traffic.affected_by_endpoint})

@@ -116,7 +116,7 @@ def merge_totals(first: TrafficTotals, second: TrafficTotals) -> TrafficTotals:
         affected_by_endpoint=_merge_by_name(first.affected_by_endpoint, second.affected_by_endpoint, int.__add__),
         rate_limited=first.rate_limited + second.rate_limited,
         oldest_pending_seconds=max(first.oldest_pending_seconds, second.oldest_pending_seconds),
-        request_latencies=_add_histograms(first.request_latencies, second.request_latencies),
+        request_latencies=_merge_by_name(first.request_latencies, second.request_latencies, _add_histograms),
         injected_delays=_add_histograms(first.injected_delays, second.injected_delays),
         operations=merge_operations(first.operations, second.operations),
     )

@@ -39,8 +39,8 @@ class TrafficTotals(Struct):
     """The number of times that a rate-limiting fault's limit was hit."""
     oldest_pending_seconds: float = 0.0
     """The age of the oldest unanswered request, measured once per second, or 0 if there is none."""
-    request_latencies: LogHistogram = field(default_factory=LogHistogram)
-    """The latencies of requests."""
+    request_latencies: dict[str, LogHistogram] = field(default_factory=dict)
+    """The latencies of requests, by open proxy. Proxies beyond `limits.MAX_EVENT_PROXIES` count as "other"."""
     injected_delays: LogHistogram = field(default_factory=LogHistogram)
     """The delays that faults added."""
     operations: Operations = field(default_factory=list)

@@ -109,6 +109,7 @@ class TrafficAggregator:
             counts.clear()
         for name in self._removed_proxies:
             self._counters_by_proxy.pop(name, None)
+            self.traffic.request_latencies.pop(name, None)
         self._removed_proxies.clear()
         _add_endpoints(bucket, endpoints)
         bucket.endpoints_by_proxy = {name: [] for name in list(self._counters_by_proxy)[: limits.MAX_PROXIES]}
@@ -156,6 +157,7 @@ class TrafficAggregator:
         for protocol, count in counts.upgrades.items():
             _add_count(bucket, "type", CONNECTION_EVENT_TYPE, count)
             _add_count(bucket, "protocol", protocol, count)
+        self._update_latency_totals(name, latencies)
         if requests or pending_ages:
             pending = PendingRequests.from_ages(pending_ages)
             totals = RequestTotals(requests, errors, latencies, pending, _count_statuses(http_outcomes))
@@ -175,8 +177,12 @@ class TrafficAggregator:
             traffic.protocols[protocol] = traffic.protocols.get(protocol, 0) + count
         rate_limited_count, _ = bucket.counts.get("type", {}).get(RATE_LIMITED, (0, 0))
         traffic.rate_limited += rate_limited_count
-        if ALL_ENDPOINTS in bucket.latencies:
-            traffic.request_latencies.merge(bucket.latencies[ALL_ENDPOINTS])
+
+    def _update_latency_totals(self, proxy: str, latencies: LogHistogram) -> None:
+        """Add to a proxy's latencies. An idle proxy gets a histogram too, since a rate needs an earlier sample."""
+        totals = self.traffic.request_latencies
+        has_own_total = proxy in totals or len(totals) < limits.MAX_EVENT_PROXIES
+        totals.setdefault(proxy if has_own_total else OTHER, LogHistogram()).merge(latencies)
 
     def _update_affected_totals(self, endpoint: str, count: int, at: int) -> None:
         """Add `count` to an endpoint's total of requests that faults have affected.

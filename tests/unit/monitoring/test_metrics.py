@@ -279,17 +279,17 @@ def test_traffic_is_in_seconds(source: FakeMetricsSource, metrics: MetricsExport
     source.traffic = TrafficTotals(
         affected_by_endpoint={"GET /a": 3},
         rate_limited=2,
-        request_latencies=LogHistogram(),
+        request_latencies={"web": LogHistogram()},
         injected_delays=LogHistogram(),
     )
     for latency_ms in (3.0, 300.0, 300.0):
-        source.traffic.request_latencies.add(latency_ms)
+        source.traffic.request_latencies["web"].add(latency_ms)
     source.traffic.injected_delays.add(299.0)
     source.traffic.protocols["tls"] = 4
     samples = scrape(metrics)
-    assert samples[key("raftchaos_latency_observed_seconds_bucket", le="0.005")] == 1
-    assert samples[key("raftchaos_latency_observed_seconds_bucket", le="0.5")] == 3
-    assert samples[key("raftchaos_latency_observed_seconds_sum")] == pytest.approx(0.603, rel=0.01)
+    assert samples[key("raftchaos_latency_observed_seconds_bucket", proxy="web", le="0.005")] == 1
+    assert samples[key("raftchaos_latency_observed_seconds_bucket", proxy="web", le="0.5")] == 3
+    assert samples[key("raftchaos_latency_observed_seconds_sum", proxy="web")] == pytest.approx(0.603, rel=0.01)
     assert samples[key("raftchaos_latency_injected_seconds_count")] == 1
     assert samples[key("raftchaos_rate_limit_violations_total")] == 2
     assert samples[key("raftchaos_endpoint_affected_total", endpoint="GET /a")] == 3
@@ -406,6 +406,7 @@ def test_a_large_cluster_stays_below_the_bound_that_is_stated(counts: PeerCounte
         Operation("db", f"select t{n}", 1, 0, LogHistogram()) for n in range(limits.MAX_OPERATION_NAMES)
     ]
     proxies = [None, "other", *(f"proxy-{number}" for number in range(limits.MAX_EVENT_PROXIES))]
+    source.traffic.request_latencies = {proxy or "": LogHistogram() for proxy in proxies}
     insights = (replace(WARNING, metric=metric, proxy=proxy) for metric in FORECAST_METRICS for proxy in proxies)
     source.analytics = AnalystReport(insights=tuple(insights))
     text = MetricsExporter(source, FixedClock(), counts).capture()()

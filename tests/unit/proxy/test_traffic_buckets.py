@@ -281,6 +281,16 @@ def test_a_bucket_names_no_more_proxies_than_the_main_process_can_decode() -> No
     assert (len(decoded.proxies), len(decoded.arrivals)) == (limits.MAX_PROXIES, limits.MAX_PROXIES)
 
 
+def test_a_bounded_number_of_proxies_have_latency_totals_until_they_are_removed() -> None:
+    aggregator = TrafficAggregator()
+    for number in range(limits.MAX_EVENT_PROXIES + 2):
+        aggregator.counters_for(f"p{number}").record_opaque_exchange("tcp", 0.1, failed=False)
+    aggregator.remove_proxy("p0")
+    aggregator.close_second(1, {})
+    counts = {proxy: latencies.count for proxy, latencies in aggregator.traffic.request_latencies.items()}
+    assert counts == {f"p{number}": 1 for number in range(1, limits.MAX_EVENT_PROXIES)} | {"other": 2}
+
+
 def test_affected_requests_are_counted_by_endpoint() -> None:
     slow = fault("latency", latencyMs=300, match={"path": "/slow"})
     driver = EngineDriver([slow])
@@ -291,7 +301,8 @@ def test_affected_requests_are_counted_by_endpoint() -> None:
     close_bucket(driver)
     traffic = driver.folding.traffic
     assert traffic.affected_by_endpoint == {"GET /slow": 1}
-    assert traffic.requests["2xx"] == traffic.protocols["http"] == traffic.request_latencies.count == 2
+    (latencies,) = traffic.request_latencies.values()
+    assert traffic.requests["2xx"] == traffic.protocols["http"] == latencies.count == 2
     assert slow.effect.delays.count == slow.effect.report()["requests"] == 1
     assert slow.effect.delays.quantile(0.5) == pytest.approx(300, rel=2 * RELATIVE_ERROR)
     changed = EngineDriver([fault("http_error", probability=1.0), fault("bandwidth")])

@@ -34,6 +34,7 @@ METRICS: Final = (
         "seconds",
         "Time from the arrival of a request's head until the last byte of the response was sent to the client, within "
         "1 %; for protocols that are not parsed, from the client's data to the first bytes of the response",
+        labels={"proxy": DynamicLabel.RECORDED_PROXIES},
         buckets=LATENCY_BUCKETS,
     ),
     Metric(
