@@ -59,6 +59,7 @@ OTHER_COMMANDS: dict[str, str] = {
     "exec": "Run a program whose connections go through the proxies of the peer.",
     "node": "List, show, drain, uncordon, promote and remove nodes; create a cluster from a survivor.",
     "reload": "Restart or upgrade a peer while its proxies keep relaying.",
+    "objective": "Add, list, remove and apply the queries in PromQL that the peers forecast.",
     "schedule": "List, show, suspend, resume, trigger and remove scheduled experiments.",
     "freeze": "Add, list and remove periods in which no experiment starts.",
     "template": "Print a ready-made experiment, to run or to adapt.",

@@ -65,6 +65,12 @@ class Objective(Record, frozen=True, kw_only=True, omit_defaults=True):
     """Whether anomalies raise an alert. A limit always does."""
 
     @property
+    def limits(self) -> dict[str, float]:
+        """The limits that are set, under the keys `above` and `below`, as in the `expect` of a `prometheus` probe."""
+        limits = {"above": self.above, "below": self.below}
+        return {side: limit for side, limit in limits.items() if limit is not None}
+
+    @property
     def has_limit(self) -> bool:
         """Whether the objective has an upper or a lower limit."""
         return self.below is not None or self.above is not None

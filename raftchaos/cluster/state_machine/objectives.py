@@ -9,9 +9,12 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence, Set
 from typing import Final
 
+from msgspec.structs import replace
+
 from raftchaos.analytics.spec.objective import Objective, PrometheusSource
 from raftchaos.cluster.state_machine.access import Access
 from raftchaos.common import limits
+from raftchaos.common.identity.callers import Caller
 from raftchaos.common.records.record import Count, Record, pack
 from raftchaos.experiments.state.nodes import Node, NodeStatus
 
@@ -76,6 +79,12 @@ class StoredObjective(Record, frozen=True, kw_only=True):
         """The worst-case size in a snapshot, whichever nodes report their access."""
         node_name_bytes = (MAX_CANDIDATES + 1) * (limits.MAX_NAME_LENGTH + 2)
         return _OVERHEAD_BYTES + len(pack((self.objective, self.group, self.saved_by))) + node_name_bytes
+
+    def owned_by(self, caller: Caller | None) -> StoredObjective:
+        """Return a copy whose owner is this caller."""
+        if caller is None:
+            return replace(self, saved_by=None, token_id=None)
+        return replace(self, saved_by=caller.name, token_id=caller.token or None)
 
     def is_revoked(self, access: Access) -> bool:
         """Return whether the owner's token no longer exists."""

@@ -14,6 +14,7 @@ from aiohttp import web
 from raftchaos.analytics.results import views as analytics_types
 from raftchaos.cluster.messages import access as access_types
 from raftchaos.cluster.messages import cluster, faults
+from raftchaos.cluster.messages import objectives as objective_types
 from raftchaos.cluster.messages import scans as scan_types
 from raftchaos.cluster.messages import scenarios as scenario_types
 from raftchaos.cluster.messages import schedules as schedule_types
@@ -33,6 +34,7 @@ from raftchaos.peer.api.handlers import (
     console,
     documents,
     mutations,
+    objectives,
     queries,
     reports,
     scans,
@@ -179,6 +181,18 @@ ROUTES: Final[tuple[Route, ...]] = (
         body=schedule_types.FreezeBody,
     ),
     _api("DELETE", "/freezes/{id}", Role.OPERATOR, schedules.remove_freeze, cluster.RemovalResponse),
+    _api(
+        "GET", "/objectives", Role.VIEWER, objectives.objectives, objective_types.Objectives, query=_CONSISTENCY_QUERY
+    ),
+    _api(
+        "POST",
+        "/objectives",
+        Role.OPERATOR,
+        objectives.save_objectives,
+        objective_types.SavedObjectives,
+        body=objective_types.ObjectivesBody,
+    ),
+    _api("DELETE", "/objectives/{name}", Role.OPERATOR, objectives.remove_objective, cluster.RemovalResponse),
     _api("GET", "/events", Role.VIEWER, events.events, query=_EVENTS_QUERY, media_type="text/event-stream"),
     _api("GET", "/audit", Role.ADMIN, queries.audit, access_types.AuditTrail, query=_AUDIT_QUERY),
     _api("POST", "/halt", Role.OPERATOR, mutations.halt, cluster.HaltResponse, body=cluster.HaltBody),

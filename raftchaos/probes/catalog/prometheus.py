@@ -9,7 +9,7 @@ from msgspec import Meta
 from raftchaos.common.schema.violations import FieldConflict, MissingField, Violation
 from raftchaos.probes.catalog.base import MonitoringServerParameters, PolledExpected, ProbeType, Text
 
-_Value = Annotated[float, Meta(ge=-1e300, le=1e300)]
+QueryValue = Annotated[float, Meta(ge=-1e300, le=1e300)]
 
 
 class PrometheusParameters(MonitoringServerParameters):
@@ -26,9 +26,9 @@ class PrometheusParameters(MonitoringServerParameters):
 class PrometheusExpected(PolledExpected):
     """The range in which every value of the query must lie. At least one field is required."""
 
-    above: Annotated[_Value | None, "Every value must be above this number."] = None
-    below: Annotated[_Value | None, "Every value must be below this number."] = None
-    equals: Annotated[_Value | None, "Every value must equal this number."] = None
+    above: Annotated[QueryValue | None, "Every value must be above this number."] = None
+    below: Annotated[QueryValue | None, "Every value must be below this number."] = None
+    equals: Annotated[QueryValue | None, "Every value must equal this number."] = None
 
     def validate(self) -> Violation | None:
         if self.above is None and self.below is None and self.equals is None:

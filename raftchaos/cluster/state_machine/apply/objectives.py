@@ -75,13 +75,8 @@ def _to_stored(transaction: Transaction, command: commands.SaveObjectives, objec
             revision=transaction.context.index,
             series_count=command.series_counts.get(objective.name),
         )
-    caller = transaction.context.caller
-    return replace(
-        stored,
-        group=command.group or (existing.group if existing else None),
-        saved_by=caller.name if caller else None,
-        token_id=caller.token if caller and caller.token else None,
-    )
+    group = command.group or (existing.group if existing else None)
+    return replace(stored, group=group).owned_by(transaction.context.caller)
 
 
 def drop_objective(transaction: Transaction, command: commands.DropObjective) -> CommandResult:

@@ -8,6 +8,7 @@ before the handler runs. The first paragraph of a handler's docstring is publish
 - `queries` reads the status, nodes, tasks, proxies, faults, audit trail, metrics and health.
 - `mutations` submits and controls tasks, changes the membership and the proxies, and handles emergency stops.
 - `scans` starts, drives and finishes scans.
+- `objectives` lists, saves and removes objectives.
 - `schedules` manages schedules and freezes (periods in which no task is accepted).
 - `access` manages tokens, client certificates and certificate authorities.
 - `analytics` passes queries to the analyst, the child process that records and analyzes metrics.

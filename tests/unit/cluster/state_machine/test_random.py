@@ -22,6 +22,7 @@ from raftchaos.cluster.replicated_log import CommittedEntry
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine.invariants import check
 from raftchaos.cluster.state_machine.machine import ReplicatedState
+from raftchaos.cluster.state_machine.objectives import ObjectiveAccess
 from raftchaos.common.identity.callers import Caller
 from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.records.record import to_plain
@@ -43,9 +44,11 @@ from raftchaos.probes.results.response_shapes import TaskBaselines
 from raftchaos.proxy.results.scan_obstacles import ScanObstacle
 from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration, probe, step
 from tests.support.probe_results import STATUS_503
+from tests.support.sample_objectives import objective
 from tests.support.sweeps import sweep
 
 NODES = ("n1", "n2", "n3", "n4")
+OBJECTIVES = ("a", "b", "c")
 MODES = ("parallel", "sequential", "leaderAssigned", "peerToPeer")
 
 names = st.sampled_from(NODES)
@@ -100,6 +103,7 @@ class ClusterHistory(RuleBasedStateMachine):
         self.grants: Counter[str] = Counter()
         self.accepted: list[str] = []
         self.count = 0
+        self.driver.must(c.SaveObjectives([objective(name) for name in OBJECTIVES]))
 
     @initialize(first=documents, second=documents)
     def two_tasks(self, first: Any, second: Any) -> None:
@@ -174,6 +178,12 @@ class ClusterHistory(RuleBasedStateMachine):
         node.stuck = stuck
         node.fails = {step_number}
         node.affected = affected
+
+    @rule(name=names, choice=st.integers(0, 99), can_query=st.booleans())
+    def reports_access(self, name: str, choice: int, can_query: bool) -> None:
+        stored = self.driver.state.objectives[OBJECTIVES[choice % len(OBJECTIVES)]]
+        report = ObjectiveAccess(stored.name, stored.revision, can_query, series_count=choice)
+        self.driver.do(c.ReportObjectiveAccess(name, self.driver.nodes[name].incarnation, [report]))
 
     @rule(name=names, asks=st.booleans())
     def is_silent(self, name: str, asks: bool) -> None:
@@ -308,6 +318,7 @@ def apply_random_action(history: ClusterHistory, rng: random.Random) -> None:
         (5, lambda: history.a_stray_request(choice, name)),
         (1, lambda: history.a_snapshot_is_taken_and_restored()),
     ]
+    history.reports_access(name, choice, can_query=choice % 4 > 0)
     weights = [weight for weight, _ in actions]
     rng.choices(actions, weights)[0][1]()
 
@@ -359,6 +370,10 @@ _DOCUMENTS = st.one_of(
 )
 _BY_NAME = {
     "run": _RUNS,
+    "objectives": st.lists(st.builds(objective, _TEXT, query=_TEXT).map(to_plain), max_size=3),
+    "group": st.none() | _TEXT,
+    "series_counts": st.dictionaries(_TEXT, st.integers(0, 2**62), max_size=2),
+    "reports": st.lists(st.builds(ObjectiveAccess, _TEXT, st.integers(0, 60), st.booleans()).map(to_plain), max_size=3),
     "orchestration": _DOCUMENTS,
     "incarnation": st.integers(0, 3),
     "term": st.integers(0, 3),

@@ -15,6 +15,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from raftchaos.cluster.state_machine import commands
+from raftchaos.common.records.record import to_plain
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.faults.results.observed_faults import TOXIPROXY_RUN_PREFIX, ObservedFault
 from raftchaos.peer.api.routes import PREFIX, ROUTES
@@ -22,6 +23,7 @@ from raftchaos.scan.results.scan_result import ScanResult
 from raftchaos.scan.wording.summary import build_scan_report
 from tests.support.fakes.fake_analyst import FakeAnalyst
 from tests.support.fakes.fake_peer import ServedPeers, TaskDriver
+from tests.support.sample_objectives import objective
 
 JOIN_REQUEST = {"name": "node-4", "directoryId": "e" * 32, "raftAddress": "h:1", "apiAddress": "h:2"}
 TRIAL_FAULT = {"id": "reset", "proxy": "payments", "type": "reset_peer"}
@@ -80,6 +82,9 @@ def example_requests(document: dict[str, Any]) -> dict[tuple[str, str], tuple[st
         ("POST", "/freezes"): ("", {"fromMs": 0, "toMs": 4_000_000_000_000, "id": "sale"}),
         ("GET", "/freezes"): ("", None),
         ("DELETE", "/freezes/{id}"): ("sale", None),
+        ("POST", "/objectives"): ("", {"objectives": [to_plain(objective("disks"))], "check": False}),
+        ("GET", "/objectives"): ("", None),
+        ("DELETE", "/objectives/{name}"): ("disks", None),
         ("GET", "/status"): ("", None),
         ("POST", "/tasks/{id}/cancel"): ("new", {"reason": "enough"}),
         ("GET", "/reverts"): ("", None),

@@ -1,0 +1,160 @@
+"""`raftchaos objective`: manage the queries in PromQL that the peers forecast."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from raftchaos.analytics.spec.objective import Objective, ObjectiveKind, PrometheusSource
+from raftchaos.cli.connection import call_peer
+from raftchaos.cli.options import CommandGroup, client_options
+from raftchaos.cli.views.output import escape, show, table
+from raftchaos.common.errors import UsageError
+
+if TYPE_CHECKING:
+    from raftchaos.cluster.messages.objectives import SavedObjectives
+
+
+@click.group("objective", cls=CommandGroup)
+def command() -> None:
+    """Add, list, remove and apply objectives: queries in PromQL that the peers forecast.
+
+    `raftchaos peer --objective` sets an objective for a metric that the peer records itself.
+    """
+
+
+@command.command("add")
+@click.argument("name")
+@click.option("--prometheus", "url", required=True, metavar="URL", help="Address at which peers reach Prometheus.")
+@click.option("--query", required=True, metavar="PROMQL", help="An instant query, which may return many series.")
+@click.option(
+    "--kind",
+    required=True,
+    type=click.Choice([kind.value for kind in ObjectiveKind]),
+    help="What the query measures. This selects the types of anomaly and the share in the health score.",
+)
+@click.option("--below", type=float, metavar="LIMIT", help="Each series should stay below this number.")
+@click.option("--above", type=float, metavar="LIMIT", help="Each series should stay above this number.")
+@click.option("--alert-on-anomalies", is_flag=True, help="Raise an alert for anomalies too, not only for the limit.")
+@click.option(
+    "--secret-header",
+    "secret_headers",
+    multiple=True,
+    metavar="HEADER=SECRET",
+    help="Send a header whose value is the peer's secret of this name, such as Authorization=token; repeatable.",
+)
+@click.option("--ca-file", metavar="PATH", help="PEM file on the peers, with the CA certificates of Prometheus.")
+@client_options
+def add(
+    name: str,
+    url: str,
+    query: str,
+    kind: str,
+    below: float | None,
+    above: float | None,
+    alert_on_anomalies: bool,
+    secret_headers: tuple[str, ...],
+    ca_file: str | None,
+    peers: str,
+    output: str,
+) -> None:
+    """Add the objective NAME, after checking its query. Adding a suspended objective again resumes it.
+
+    \b
+    Example:
+      raftchaos objective add load --prometheus http://prometheus:9090 --kind saturation --below 8 --query node_load5
+    """
+    from raftchaos.analytics.spec.objective_file import validate_objectives
+
+    objective = Objective(
+        name=name,
+        kind=ObjectiveKind(kind),
+        source=PrometheusSource(url, query, dict(map(_parse_secret_header, secret_headers)), ca_file),
+        below=below,
+        above=above,
+        alert_on_anomalies=alert_on_anomalies,
+    )
+    validate_objectives([objective], "the options")
+    saved = call_peer(peers, lambda client: client.save_objectives([objective], may_replace=False))
+    show(output, saved, *_describe_changes(saved))
+
+
+@command.command("apply")
+@click.argument("file", type=click.Path(path_type=Path))
+@click.option(
+    "--group",
+    metavar="NAME",
+    help="Also remove the objectives that were applied with this group before, and are no longer in the file.",
+)
+@click.option("--no-check", is_flag=True, help="Accept queries that do not work yet. They are unknown until they do.")
+@client_options
+def apply(file: Path, group: str | None, no_check: bool, peers: str, output: str) -> None:
+    """Add or replace the objectives in FILE. If one is refused, nothing changes.
+
+    The file has a list `objectives`. Each entry has a name, kind, prometheus and query, and optionally below or above.
+
+    \b
+    Example:
+      raftchaos objective apply objectives.yaml --group shop
+    """
+    from raftchaos.analytics.spec.objective_file import read_objectives
+    from raftchaos.common.system.files import read_text
+
+    objectives = read_objectives(read_text(file), str(file))
+    saved = call_peer(peers, lambda client: client.save_objectives(objectives, group=group, check=not no_check))
+    show(output, saved, *_describe_changes(saved))
+
+
+@command.command("list")
+@client_options
+def list_(peers: str, output: str) -> None:
+    """List the objectives, each with its node, its number of series and the state of its data.
+
+    \b
+    Example:
+      raftchaos objective list
+    """
+    views = call_peer(peers, lambda client: client.objectives())
+    rows = table("objective", "kind", "limit", "node", "series", "state", no_wrap=["objective"])
+    for view in views:
+        rows.add_row(
+            escape(view.objective.name),
+            view.objective.kind,
+            ", ".join(f"{side} {limit:g}" for side, limit in view.objective.limits.items()) or "-",
+            escape(view.node or "-"),
+            "-" if view.series_count is None else str(view.series_count),
+            "suspended" if view.suspended else "-",
+        )
+    show(output, {"objectives": views}, rows)
+
+
+@command.command("remove")
+@click.argument("name")
+@client_options
+def remove(name: str, peers: str, output: str) -> None:
+    """Remove the objective NAME. Running experiments that name it continue.
+
+    \b
+    Example:
+      raftchaos objective remove load
+    """
+    call_peer(peers, lambda client: client.remove_objective(name))
+    show(output, {"removed": name}, f"removed {escape(name)}")
+
+
+def _parse_secret_header(text: str) -> tuple[str, str]:
+    header, separator, secret = text.partition("=")
+    if not separator:
+        raise UsageError(
+            "found a --secret-header without =, expected HEADER=SECRET",
+            hint="Authorization=token sends the content of HOST/token in the peer's folder of secrets",
+        )
+    return header, secret
+
+
+def _describe_changes(saved: SavedObjectives) -> list[str]:
+    lines = [f"{change} {escape(name)}" for change, name in saved.changes()]
+    lines += [f"{escape(name)} is unchanged" for name in saved.unchanged]
+    return lines or ["nothing has changed"]

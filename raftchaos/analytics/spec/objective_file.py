@@ -1,0 +1,147 @@
+"""Objectives as users write them, in a file or in Helm's values, and their validation."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from functools import partial
+from typing import Annotated, Any, Final, Literal
+
+from msgspec import Meta
+
+from raftchaos.analytics.results.recorded_metrics import is_recorded
+from raftchaos.analytics.spec.objective import Objective, ObjectiveKind, PrometheusSource
+from raftchaos.common import limits
+from raftchaos.common.errors import UsageError
+from raftchaos.common.schema.base import Constraint, SpecModel
+from raftchaos.common.schema.errors import Origin, Problems
+from raftchaos.common.schema.validator import parse_model
+from raftchaos.common.schema.values import Name
+from raftchaos.common.schema.violations import InvalidValue, Violation
+from raftchaos.common.schema.yaml_loader import read_yaml
+from raftchaos.probes.catalog.base import FilePath, ProbeHeaders, SecretReference, Text, Url
+from raftchaos.probes.catalog.prometheus import PrometheusExpected, PrometheusParameters, QueryValue
+
+_NOT_RECORDED: Final = Constraint(
+    lambda name: not is_recorded(name), "another name, since each peer records a metric of this one"
+)
+_SECRET_EXAMPLE: Final = "`Authorization: {valueFrom: NAME}`"
+
+
+class ObjectiveEntry(SpecModel):
+    """A query in PromQL whose series the peers forecast, and optionally the limits within which they should stay."""
+
+    name: Annotated[Name, _NOT_RECORDED, "Name of the objective, unique within the cluster."]
+    kind: Annotated[
+        Literal["traffic", "errors", "latency", "saturation"],
+        "What the query measures: traffic, errors, latency or saturation.",
+    ]
+    prometheus: Annotated[Url, "Address of Prometheus, such as http://prometheus:9090."]
+    query: Annotated[Text, "An instant query in PromQL, which may return many series."]
+    below: Annotated[QueryValue | None, "Each series should stay below this number."] = None
+    above: Annotated[QueryValue | None, "Each series should stay above this number."] = None
+    alert_on_anomalies: Annotated[bool, "Whether anomalies raise an alert; default false. A limit always does."] = False
+    headers: Annotated[
+        ProbeHeaders | None, "Request headers, by name. Each value is `{valueFrom: NAME}`, a secret of the peer."
+    ] = None
+    ca_file: Annotated[FilePath | None, "PEM file on the peer, with the CA certificates to trust."] = None
+    verify: Annotated[bool, "Whether the server's certificate is verified; default true."] = True
+    proxy_url: Annotated[Url | None, "HTTP proxy through which to reach the server."] = None
+
+    def validate(self) -> Violation | None:
+        # Credentials are refused here, because an error about a single field would quote its value.
+        if any(isinstance(value, str) for value in (self.headers or {}).values()):
+            return InvalidValue(
+                f"headers that name a secret, as in {_SECRET_EXAMPLE}, since the cluster stores no credentials"
+            )
+        if "@" in self.prometheus or any(sign in (self.proxy_url or "") for sign in "@?#"):
+            return InvalidValue(f"an address without credentials; use a header such as {_SECRET_EXAMPLE}")
+        if self.above is not None and (violation := PrometheusExpected(above=self.above, below=self.below).validate()):
+            return violation
+        parameters = PrometheusParameters(
+            url=self.prometheus,
+            query=self.query,
+            headers=self.headers,
+            ca_file=self.ca_file,
+            verify=self.verify,
+            proxy_url=self.proxy_url,
+        )
+        return parameters.validate()
+
+    def resolve(self) -> Objective:
+        """Return the objective in the form that the cluster stores."""
+        secret_headers = {
+            header: value.value_from
+            for header, value in (self.headers or {}).items()
+            if isinstance(value, SecretReference)
+        }
+        return Objective(
+            name=self.name,
+            kind=ObjectiveKind(self.kind),
+            source=PrometheusSource(
+                url=self.prometheus,
+                query=self.query,
+                secret_headers=secret_headers,
+                ca_file=self.ca_file,
+                verify=self.verify,
+                proxy_url=self.proxy_url,
+            ),
+            below=self.below,
+            above=self.above,
+            alert_on_anomalies=self.alert_on_anomalies,
+        )
+
+
+class ObjectiveFile(SpecModel):
+    """A list of objectives."""
+
+    objectives: Annotated[list[ObjectiveEntry], Meta(max_length=limits.MAX_CLUSTER_OBJECTIVES), "The objectives."]
+
+    def validate(self) -> Violation | None:
+        for name, count in Counter(entry.name for entry in self.objectives).items():
+            if count > 1:
+                return InvalidValue(f"each name once, but {count} objectives are named {name}")
+        return None
+
+
+def read_objectives(text: str, file: str) -> list[Objective]:
+    """Return the objectives in YAML text. `file` names the text in errors.
+
+    Raises:
+        InvalidDocument: The text is invalid. The error lists all problems with their lines.
+    """
+    problems = Problems()
+    documents = read_yaml(text, file, problems)
+    if len(documents) != 1 and not problems.recorded:
+        problems.add(Origin(file), (), f"{len(documents)} documents", InvalidValue("one, with the list `objectives`"))
+    problems.raise_if_any()
+    return _parse(documents[0].data, documents[0].origin)
+
+
+def validate_objectives(objectives: Sequence[Objective], source: str) -> None:
+    """Apply the rules for a file to objectives that were built otherwise. `source` names them in errors.
+
+    Raises:
+        InvalidDocument: An objective is invalid.
+        UsageError: An objective has no query.
+    """
+    _parse({"objectives": [_to_entry(objective) for objective in objectives]}, Origin(source))
+
+
+def _parse(data: object, origin: Origin) -> list[Objective]:
+    problems = Problems()
+    model = parse_model(ObjectiveFile, data, partial(problems.add, origin))
+    problems.raise_if_any()
+    assert model is not None, "data without problems yields a model"
+    return [entry.resolve() for entry in model.objectives]
+
+
+def _to_entry(objective: Objective) -> dict[str, Any]:
+    if not isinstance(objective.source, PrometheusSource):
+        raise UsageError(
+            f"found a recorded metric in the objective {objective.name!r:.100}, expected a query",
+            hint="set the limit of a peer's own metric with `raftchaos peer --objective METRIC=LIMIT`",
+        )
+    parameters = objective.source.probe_parameters()
+    url = parameters.pop("url")
+    return {"name": objective.name, "kind": objective.kind.value, "prometheus": url, **parameters, **objective.limits}

@@ -1,0 +1,52 @@
+"""The client's methods for objectives."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final
+
+from raftchaos.cluster.client.base import ClientBase, path_segment
+from raftchaos.cluster.messages.cluster import RemovalResponse
+
+# The methods import these when they are called, because `status` and `halt` need none of them and must start quickly.
+if TYPE_CHECKING:
+    from raftchaos.analytics.spec.objective import Objective
+    from raftchaos.cluster.messages.objectives import ObjectiveView, SavedObjectives
+
+_CHECK_TIMEOUT_SECONDS: Final = 90.0
+"""The time for a slow query, at the peer and then at the other peers."""
+_CHECK_SECONDS_PER_OBJECTIVE: Final = 3.0
+"""The additional time for each objective, since a peer limits the rate of its queries."""
+_LIST_TIMEOUT_SECONDS: Final = 10.0
+"""The peer asks the other nodes, and may have to wait for a silent one."""
+
+
+class ObjectiveCalls(ClientBase):
+    """The methods of `Client` for objectives."""
+
+    async def save_objectives(
+        self, objectives: Sequence[Objective], *, may_replace: bool = True, group: str | None = None, check: bool = True
+    ) -> SavedObjectives:
+        """Save objectives, all or none, and return what has changed. This also resumes suspended ones.
+
+        Args:
+            may_replace: Whether an objective replaces a different one of the same name, instead of raising Conflict.
+            group: A name for this set of objectives. Those that were in the group, and are missing now, are removed.
+            check: Whether each new query must work now.
+        """
+        from raftchaos.cluster.messages.objectives import ObjectivesBody, SavedObjectives
+
+        body = ObjectivesBody(objectives=list(objectives), may_replace=may_replace, group=group, check=check)
+        timeout = _CHECK_TIMEOUT_SECONDS + _CHECK_SECONDS_PER_OBJECTIVE * len(objectives) if check else None
+        return await self._post("/objectives", SavedObjectives, body, attempt_timeout=timeout)
+
+    async def objectives(self) -> tuple[ObjectiveView, ...]:
+        """Return all objectives with their node and their state, sorted by name."""
+        from raftchaos.cluster.messages.objectives import Objectives
+
+        response = await self._get("/objectives", Objectives, fresh=True, attempt_timeout=_LIST_TIMEOUT_SECONDS)
+        return response.objectives
+
+    async def remove_objective(self, name: str) -> None:
+        """Remove an objective. Raises NotFound if there is none of this name."""
+        await self._delete(f"/objectives/{path_segment(name)}", RemovalResponse)

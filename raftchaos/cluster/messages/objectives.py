@@ -1,0 +1,62 @@
+"""The API's requests and responses for objectives."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec import Meta
+
+from raftchaos.analytics.spec.objective import Objective
+from raftchaos.common import limits
+from raftchaos.common.schema.api_body import ApiObject, ApiRequestBody, ApiResponse, Flag, Name
+
+
+class ObjectivesBody(ApiRequestBody, frozen=True, kw_only=True):
+    """A request to save objectives, all or none."""
+
+    objectives: Annotated[
+        list[Objective],
+        Meta(
+            max_length=limits.MAX_CLUSTER_OBJECTIVES,
+            description=f"a list of at most {limits.MAX_CLUSTER_OBJECTIVES} objectives",
+        ),
+    ]
+    may_replace: Flag = True
+    """Whether an objective replaces a different one of the same name."""
+    group: Name | None = None
+    """If set, the objectives become this group, and its other objectives are removed."""
+    check: Flag = True
+    """Whether each new query must work now. Otherwise, one that does not work is saved, and is unknown."""
+
+
+class SavedObjectives(ApiResponse, frozen=True, kw_only=True):
+    """The names of the objectives that a request concerned, by what has happened to them."""
+
+    added: tuple[str, ...]
+    changed: tuple[str, ...]
+    """Those whose definition, group or owner has changed."""
+    unchanged: tuple[str, ...]
+    removed: tuple[str, ...]
+
+    def changes(self) -> list[tuple[str, str]]:
+        """Return a pair such as `("added", NAME)` for each objective that was added, changed or removed."""
+        names_by_change = {"added": self.added, "changed": self.changed, "removed": self.removed}
+        return [(change, name) for change, names in names_by_change.items() for name in names]
+
+
+class ObjectiveView(ApiObject, frozen=True, kw_only=True):
+    """An objective, and who analyzes it."""
+
+    objective: Objective
+    node: str | None
+    series_count: int | None
+    suspended: bool
+    """Whether the token with which the objective was saved is revoked or has expired."""
+    group: str | None
+    saved_by: str | None
+
+
+class Objectives(ApiResponse, frozen=True, kw_only=True):
+    """All objectives, sorted by name."""
+
+    objectives: tuple[ObjectiveView, ...]
