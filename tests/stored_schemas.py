@@ -21,6 +21,7 @@ import msgpack
 import msgspec
 from msgspec import inspect
 
+from raftchaos.analytics.recording.gauges import RecordedFileSystem
 from raftchaos.analytics.recording.store import ChaosAnalytics, KnownFault
 from raftchaos.cluster.consensus.entries import Call, MemberChange
 from raftchaos.cluster.consensus.storage.hard_state import HardState
@@ -221,7 +222,8 @@ def _undo_journal() -> dict[str, str]:
 def _recording() -> dict[str, str]:
     sample = ChaosAnalytics().snapshot()
     steps = {"ring steps": str([ring["step"] for ring in sample["rings"]])}
-    return _describe_sample("recording", sample) | describe("recording.faults[]", KnownFault) | steps
+    items = describe("recording.faults[]", KnownFault) | describe("recording.fileSystems[]", RecordedFileSystem)
+    return _describe_sample("recording", sample) | items | steps
 
 
 def current_schemas() -> dict[str, Schema]:
@@ -244,6 +246,7 @@ def current_schemas() -> dict[str, Schema]:
         formats.CLUSTER_SERVERS: describe("servers", AnnouncedServers),
         formats.TASK_REPORT: describe("report", TaskRecord) | contains_snapshot,  # for the names of faults
         formats.RECORDING: _recording(),
+        formats.WARNINGS: describe("warnings", bytes),
         formats.UNDO_JOURNAL: _undo_journal(),
         formats.BACKUP: describe("backup", Backup) | contains_snapshot,
     }

@@ -236,8 +236,8 @@ def health(node: str | None, peers: str, output: str) -> None:
 
 def format_health(health_score: HealthScore) -> str:
     """Format a health score. If requests arrive but get no response, add how long they have been waiting."""
-    if health_score.score is None:
-        return "unknown, because no request came through its proxies"
+    if not health_score.covers_service:
+        return f"{health_score.score:.0f} of 100, but no request came through its proxies"
     value_by_component = {factor.component: factor.value for factor in health_score.factors}
     if value_by_component.get("availability") == 0:
         return f"{health_score.score:.0f} of 100, no responses for {value_by_component['waiting']:.0f} s"

@@ -19,8 +19,9 @@ from raftchaos.cli.options import client_options
 from raftchaos.cli.views.nodes import nodes_summary
 from raftchaos.cli.views.output import escape, show, table, to_builtins
 from raftchaos.cli.views.reverts import unconfirmed_parts
-from raftchaos.cli.views.warnings import group_warnings, unchecked_lines
+from raftchaos.cli.views.warnings import group_warnings, next_limit_text, unchecked_lines
 from raftchaos.common.errors import Unreachable
+from raftchaos.common.text import format_names
 
 if TYPE_CHECKING:
     from raftchaos.cluster.client import Client
@@ -36,7 +37,7 @@ _POLL_INTERVAL_SECONDS: Final = 0.2
 @click.option("--node", metavar="NAME", shell_complete=complete_node, help="List only this node and its warnings.")
 @client_options
 def command(strong: bool, wait: bool, node: str | None, peers: str, output: str) -> None:
-    """Show the leader, the quorum, the nodes, halts, and the warnings of all nodes.
+    """Show the leader, the quorum, halts, the health and warnings of all nodes, and what will cross a limit next.
 
     \b
     Examples:
@@ -64,7 +65,9 @@ def command(strong: bool, wait: bool, node: str | None, peers: str, output: str)
             if time.monotonic() > deadline:
                 raise
         time.sleep(_POLL_INTERVAL_SECONDS)
-    node_parts = nodes_summary(nodes, {warning.node for warning in status.warnings})
+    node_parts = nodes_summary(nodes, {warning.node for warning in status.warnings}, status.health_scores)
+    if idle_nodes := [name for name in status.nodes_without_traffic if name in status.health_scores]:
+        node_parts.append(f"The health of {escape(format_names(idle_nodes))} covers no requests through proxies.")
     show(output, {**to_builtins(status), "nodeList": nodes}, *status_parts(status), *node_parts)
     if wait and not status.ready:
         reasons = "; ".join(status.reasons)
@@ -80,6 +83,9 @@ def _with_warnings_of(node: str, status: ClusterStatus) -> ClusterStatus:
         status,
         warnings=tuple(warning for warning in status.warnings if warning.node == node),
         unchecked_nodes=tuple(unchecked for unchecked in status.unchecked_nodes if unchecked.node == node),
+        next_crossings=tuple(crossing for crossing in status.next_crossings if crossing.node == node),
+        nodes_without_traffic=tuple(name for name in status.nodes_without_traffic if name == node),
+        nodes_without_forecasts=tuple(name for name in status.nodes_without_forecasts if name == node),
     )
 
 
@@ -117,6 +123,7 @@ def status_parts(status: ClusterStatus) -> list[Any]:
     rows.add_row("index", f"{status.index}{_staleness_suffix(status)}")
     start_blockers = "; ".join(status.unsafe_reasons)
     rows.add_row("safe to start", f"[red]no[/]: {escape(start_blockers)}" if status.unsafe_reasons else "[green]yes[/]")
+    rows.add_row("next limit", next_limit_text(status))
     rows.add_row("halted", "[red]yes[/]" if status.halted else "no")
     return [rows, *status_notes(status)]
 

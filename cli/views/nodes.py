@@ -6,7 +6,7 @@ A run is *live* while its faults may be active. A *drained* node accepts no new 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
 from raftchaos.cli.views.output import colorize, escape, table
@@ -19,10 +19,12 @@ _MAX_SUMMARY_ROWS: Final = 8
 """With this many rows, the whole status fits on a screen."""
 
 
-def nodes_summary(nodes: Sequence[NodeView], with_warnings: Collection[str]) -> list[TableContent | str]:
+def nodes_summary(
+    nodes: Sequence[NodeView], with_warnings: Collection[str], health_scores: Mapping[str, float]
+) -> list[TableContent | str]:
     """Return the table of nodes. For a large cluster, it has only the leader and the nodes that need attention."""
     if len(nodes) <= _MAX_SUMMARY_ROWS:
-        return [nodes_table(nodes)]
+        return [nodes_table(nodes, health_scores)]
     notable = [
         node
         for node in nodes
@@ -32,15 +34,18 @@ def nodes_summary(nodes: Sequence[NodeView], with_warnings: Collection[str]) -> 
     shown = notable[:_MAX_SUMMARY_ROWS]
     others = Counter(node.status_label for node in nodes if node not in shown)
     counts = ", ".join(f"{count} {colorize(label)}" for label, count in others.most_common())
+    if other_scores := [health_scores[node.name] for node in nodes if node not in shown and node.name in health_scores]:
+        counts += f"; lowest health {min(other_scores):.0f}"
     note = f"Other nodes: {counts}. `raftchaos node list` shows all {len(nodes)}."
-    return [nodes_table(shown), note] if shown else [note]
+    return [nodes_table(shown, health_scores), note] if shown else [note]
 
 
-def nodes_table(nodes: Sequence[NodeView]) -> TableContent:
-    """Return a table with one row for each node."""
-    rows = table(
-        "node", "status", "role", "API", "labels", "proxies", "live runs", right=["live runs"], no_wrap=["node", "API"]
-    )
+def nodes_table(nodes: Sequence[NodeView], health_scores: Mapping[str, float] | None = None) -> TableContent:
+    """Return a table with one row for each node, and a column for the `health_scores` if they are given."""
+    columns = ["node", "status", "role", "API", "labels", "proxies", "live runs"]
+    if health_scores is not None:
+        columns.append("health")
+    rows = table(*columns, right=["live runs", "health"], no_wrap=["node", "API"])
     for node in nodes:
         role = "leader" if node.leader else (node.role or "-")
         entry_noun = "entry" if node.lag_entries == 1 else "entries"
@@ -51,7 +56,7 @@ def nodes_table(nodes: Sequence[NodeView]) -> TableContent:
         if node.reasons:
             status += f" ({escape('; '.join(node.reasons))})"
         labels = ", ".join(f"{key}={value}" for key, value in sorted(node.labels.items()))
-        rows.add_row(
+        cells = [
             escape(node.name),
             status,
             colorize(role) + lag_suffix,
@@ -59,5 +64,8 @@ def nodes_table(nodes: Sequence[NodeView]) -> TableContent:
             escape(labels),
             escape(", ".join(node.proxies)),
             str(len(node.live_runs)),
-        )
+        ]
+        if health_scores is not None:
+            cells.append(f"{health_scores[node.name]:.0f}" if node.name in health_scores else "-")
+        rows.add_row(*cells)
     return rows

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from raftchaos.analytics.results.recorded_metrics import base_name
 from raftchaos.analytics.results.views import InsightStatus, InsightWarning, UncheckedCause, UncheckedNode
 from raftchaos.cli.views.output import escape, format_duration
 from raftchaos.common.text import format_names
+
+if TYPE_CHECKING:
+    from raftchaos.cluster.messages.cluster import ClusterStatus
 
 _MAX_SEPARATE_WARNINGS: Final = 6
 """If there are more warnings than this, those with the same metric and urgency are shown as one."""
@@ -16,7 +19,7 @@ _STYLES: Final = {InsightStatus.BREACHED: "red", InsightStatus.APPROACHING: "yel
 _CAUSE_TEXTS: Final = {
     UncheckedCause.FAILED: "declared failed",
     UncheckedCause.UNREACHABLE: "no answer",
-    UncheckedCause.ANALYST_DOWN: "the analyst process is restarting",
+    UncheckedCause.ANALYST_DOWN: "the analyst process is restarting or stuck",
 }
 
 
@@ -49,6 +52,23 @@ def insight_line(node: str, age_seconds: float, status: InsightStatus, summary: 
     """Return the markup of an insight's summary, after its node and age."""
     text = f"[{_STYLES[status]}]{escape(summary)}[/]" if status in _STYLES else escape(summary)
     return f"[bold]{escape(node)}[/] ({format_duration(age_seconds)} ago) {text}"
+
+
+def next_limit_text(status: ClusterStatus) -> str:
+    """Return the markup that says which metric is expected to cross a limit next, and where that is unknown."""
+    upcoming = [
+        crossing
+        for crossing in (*status.warnings, *status.next_crossings)
+        if crossing.status is not InsightStatus.BREACHED
+    ]
+    parts = []
+    if first := min(upcoming, key=lambda crossing: crossing.seconds_to_limit or 0.0, default=None):
+        parts.append(f"{first.node}: {first.outlook or first.summary}")
+    if status.nodes_without_forecasts:
+        parts.append(f"no forecast yet at {format_names(status.nodes_without_forecasts)}")
+    if status.unchecked_nodes:
+        parts.append(f"unknown at {format_names([unchecked.node for unchecked in status.unchecked_nodes])}")
+    return escape("; ".join(parts)) or "no new crossing is forecast"
 
 
 def unchecked_lines(unchecked_nodes: Sequence[UncheckedNode]) -> Iterator[str]:

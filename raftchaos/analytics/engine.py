@@ -23,7 +23,7 @@ from raftchaos.analytics.history import History
 from raftchaos.analytics.impact.baseline import baseline_start, find_disturbances, mask_disturbances
 from raftchaos.analytics.impact.control_groups import ControlGroups
 from raftchaos.analytics.impact.estimate import impact_by_control, impact_by_time
-from raftchaos.analytics.incident_detector import RESOURCE_LIMITS, IncidentDetector
+from raftchaos.analytics.incident_detector import IncidentDetector
 from raftchaos.analytics.insights.models import fit_all
 from raftchaos.analytics.insights.tracker import InsightTracker
 from raftchaos.analytics.recording.buckets import RESOLUTIONS, retention_seconds
@@ -31,6 +31,7 @@ from raftchaos.analytics.recording.events import MAX_TIMESTAMP
 from raftchaos.analytics.recording.faults import KnownFault, TimeRange
 from raftchaos.analytics.recording.store import ChaosAnalytics
 from raftchaos.analytics.results.recorded_metrics import (
+    FULL_PERCENT,
     base_name,
     describe,
     parse_objectives,
@@ -355,8 +356,8 @@ class AdvancedAnalyticsEngine:
             "waiting": self._mean("oldest_request_seconds", present - HEALTH_WINDOW_SECONDS, present),
             "saturation": max(
                 (
-                    self._mean(name, present - HEALTH_WINDOW_SECONDS, present) / limit
-                    for name, limit in RESOURCE_LIMITS.items()
+                    self._mean(name, present - HEALTH_WINDOW_SECONDS, present) / FULL_PERCENT
+                    for name in self.analytics.resources()
                 ),
                 key=_nan_as_lowest,
             ),

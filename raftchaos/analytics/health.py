@@ -20,6 +20,9 @@ instead of a weight, so that its absence does not raise the score.
 Each proxy is scored by itself, and the node has the lowest of these scores. In a sum, the many calls to a cache would
 hide the failures of the service in front of it.
 
+A node without traffic gets the score of its host. Its service may be dead, so that score is only shown, and never
+reported to probes or to the leader.
+
 `HealthTracker` computes a node's own score from its recent traffic, aggregated into *spans* of
 `limits.HEALTH_SAMPLE_SECONDS` seconds. The node reports the score of its newest span to the cluster's leader, which may
 abort experiments if that score is low. Users and metrics see the score of all retained spans, which cover one minute.
@@ -53,7 +56,7 @@ MAX_SCORE_HUNDREDTHS: Final = 100 * 100
 
 
 SERVICE_COMPONENTS: Final = ("availability", "errors", "latency")
-"""The components that show whether a service answers. If all of them are unknown, the score is unknown too."""
+"""The components that show whether a service answers. A score without them is no evidence about a service."""
 TOTAL: Final = "total"
 """The pseudo-component that stands for the overall score."""
 
@@ -107,7 +110,7 @@ COMPONENT_SCALES: Final[Mapping[str, ComponentScale]] = {
         0, 1.5, 5.0, "factor of a rise in latency that has lasted for minutes and that no fault explains", penalty=80.0
     ),
     "waiting": ComponentScale(10, 5.0, 30.0, "age in seconds of the oldest open request, or time without any response"),
-    "saturation": ComponentScale(10, 0.70, 1.0, "highest utilization among CPU, memory and disk, as a share"),
+    "saturation": ComponentScale(10, 0.70, 1.0, "highest utilization among CPU, memory and disks, as a share"),
     "anomalies": ComponentScale(5, 0.0, 1.0, "severity of the worst open anomaly that no fault explains"),
     "revert": ComponentScale(
         5, 0.0, 1.0, "share of the faults that ended in the last hour whose first revert attempt failed"
@@ -127,9 +130,9 @@ def latency_factor(latency_ms: float, usual_ms: float) -> float:
 
 
 def lowest_health(scores: Iterable[HealthScore | None]) -> HealthScore | None:
-    """Return the health with the lowest score. One without a score is returned only if none has a score."""
+    """Return the health with the lowest score. One that covers no service is returned only if none does."""
     known = (health for health in scores if health is not None)
-    return min(known, key=lambda health: math.inf if health.score is None else health.score, default=None)
+    return min(known, key=lambda health: (not health.covers_service, health.score), default=None)
 
 
 def compute_health(target: str, measurements: Mapping[str, float], proxy: str | None = None) -> HealthScore | None:
@@ -164,14 +167,13 @@ def compute_health(target: str, measurements: Mapping[str, float], proxy: str | 
         )
         for name in values
     ]
-    has_service_component = any(name in values for name in SERVICE_COMPONENTS)
-    score = (MAX_SCORE_HUNDREDTHS - sum(loss_hundredths.values())) / 100 if has_service_component else None
     return HealthScore(
         target=target,
-        score=score,
+        score=(MAX_SCORE_HUNDREDTHS - sum(loss_hundredths.values())) / 100,
         factors=tuple(sorted(factors, key=lambda factor: (factor.impact, factor.component))),
         unmeasured_components=tuple(name for name in COMPONENT_SCALES if name not in values),
         proxy=proxy,
+        covers_service=any(name in values for name in SERVICE_COMPONENTS),
     )
 
 
@@ -253,7 +255,7 @@ class HealthTracker:
         self._closed.append(self._current)
         self._current = _Span()
         health = self._lowest(lambda history: history[-1:], latencies, other_components)
-        if health is None or health.score is None:
+        if health is None or not health.covers_service:
             self.reading = HealthReading(self.reading.number + 1, None, "no request came through its proxies")
         else:
             self.reading = HealthReading(self.reading.number + 1, health.score, _explain_score(health))

@@ -28,7 +28,7 @@ from raftchaos.analytics.recording.faults import TimeRange
 from raftchaos.analytics.recording.metrics import CLUSTER_EVENT_METRICS
 from raftchaos.analytics.recording.recovery import AffectedPeriods
 from raftchaos.analytics.recording.store import ChaosAnalytics
-from raftchaos.analytics.results.recorded_metrics import EXHAUSTIBLE_RESOURCES, with_endpoint, with_proxy
+from raftchaos.analytics.results.recorded_metrics import FULL_PERCENT, with_endpoint, with_proxy
 from raftchaos.analytics.results.views import Anomaly, AnomalyType
 from raftchaos.analytics.series import Floats
 from raftchaos.common import limits
@@ -39,8 +39,6 @@ HOUR: Final = 3600
 MAX_BACKLOG_SECONDS: Final = 2 * 86_400
 """The recording keeps per-minute data for only this long, so older minutes cannot be analyzed."""
 REQUEST_EVENTS_METRIC: Final = "events.request"
-RESOURCE_LIMITS: Final = dict.fromkeys(EXHAUSTIBLE_RESOURCES, 100.0)
-"""The limit, in percent, of each resource that can run out."""
 _LATENCY_METRIC: Final = "latency_p95"
 _DRIFT_MEASURES: Final[Mapping[str, Measure]] = {_LATENCY_METRIC: Latency(), "error_ratio": ErrorRatio()}
 
@@ -87,9 +85,7 @@ class IncidentDetector:
         self._drift_detectors: dict[tuple[str, _Scope], DriftDetector] = {}
         self.affected_periods = AffectedPeriods(analytics)
         """The periods that injected faults affected. The search for gradual rises leaves them out."""
-        self._resource_detectors = {
-            metric: ExhaustionDetector(metric, limit) for metric, limit in RESOURCE_LIMITS.items()
-        }
+        self._resource_detectors: dict[str, ExhaustionDetector] = {}
         self._cascade_detector = CascadeDetector("error_ratio", CASCADE_STEP_SECONDS)
         self.incidents = IncidentTracker()
 
@@ -226,6 +222,10 @@ class IncidentDetector:
             (metric, scope): self._drift_detectors.get((metric, scope)) or DriftDetector(scope.metric(metric), measure)
             for metric, measure in _DRIFT_MEASURES.items()
             for scope in scopes
+        }
+        self._resource_detectors = {
+            metric: self._resource_detectors.get(metric) or ExhaustionDetector(metric, FULL_PERCENT)
+            for metric in self._analytics.resources()
         }
         endpoint_by_metric = {name: scope.endpoint for name, scope in latency_metrics.items()}
         detectors = self._count_detectors | self._latency_detectors | self._resource_detectors

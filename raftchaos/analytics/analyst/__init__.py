@@ -7,8 +7,8 @@ runs in the main process. The two processes exchange framed messages over a sock
 - The main process sends a *query* for each analytics request to the API. The analyst replies with finished JSON.
 - The analyst sends a *report* every second, from which the main process takes metrics and health components.
 
-`protocol` defines these messages. `supervisor` is the main process's side: it starts the analyst on first use and
-restarts it when it exits. Neither module imports numpy.
+`protocol` defines these messages. `supervisor` is the main process's side: it starts the analyst, and replaces one
+that exits or makes no `progress`. `saved_warnings` carries the warnings over a restart. None of them imports numpy.
 
 In the analyst, `__main__` lowers the priority of the process, `loop` reads the socket and runs the timers, and
 `service` handles the messages. `insight_updater` schedules the forecasts, and `statistics_process` runs statsmodels in

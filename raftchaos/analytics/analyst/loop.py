@@ -16,7 +16,6 @@ from typing import Final
 
 from raftchaos.analytics.analyst.protocol import FROM_MAIN, FromMain, QueryFailure, QueryResult
 from raftchaos.analytics.analyst.service import AnalystService
-from raftchaos.analytics.recording.host_metrics import HostSampler
 from raftchaos.common import limits
 from raftchaos.common.errors import RaftchaosError, UsageError
 from raftchaos.common.records.frames import encode_frame, frame_receiver
@@ -42,7 +41,7 @@ def run(socket_number: int, data_dir: Path, node: str, objectives: Mapping[str, 
         service = AnalystService(data_dir, node, clock, objectives)
         with socket.socket(fileno=socket_number) as sock, contextlib.closing(service):
             try:
-                serve(service, sock, clock, HostSampler(data_dir))
+                serve(service, sock, clock)
             except FrameError as error:
                 log.error("the analyst is exiting and will be restarted: %s", error)
         service.save()
@@ -52,7 +51,7 @@ def run(socket_number: int, data_dir: Path, node: str, objectives: Mapping[str, 
     return 0
 
 
-def serve(service: AnalystService, sock: socket.socket, clock: Clock, sampler: HostSampler) -> None:
+def serve(service: AnalystService, sock: socket.socket, clock: Clock) -> None:
     """Handle messages and run the periodic work until the connection ends."""
 
     def on_message(message: FromMain) -> None:
@@ -75,7 +74,7 @@ def serve(service: AnalystService, sock: socket.socket, clock: Clock, sampler: H
                 sock.sendall(encode_reply(reply))
             if clock.boot() >= last_sample + HOST_SAMPLE_INTERVAL_SECONDS:
                 last_sample = clock.boot()
-                service.sample_host(sampler)
+                service.sample_host()
             if clock.boot() >= last_tick + TICK_INTERVAL_SECONDS:
                 sock.sendall(encode_frame(service.tick()))
                 last_tick = clock.boot()

@@ -32,6 +32,7 @@ from raftchaos.analytics.analyst.protocol import (
 from raftchaos.analytics.analyst.statistics_process import Job, StatisticsPool, StatisticsProcess
 from raftchaos.analytics.engine import AdvancedAnalyticsEngine
 from raftchaos.analytics.recording import storage
+from raftchaos.analytics.recording.file_systems import FileSystemSampler
 from raftchaos.analytics.recording.host_metrics import HostSampler
 from raftchaos.analytics.results.analyst_report import AnalystReport, ProxyLatency
 from raftchaos.analytics.results.recorded_metrics import metric_label
@@ -89,6 +90,9 @@ class AnalystService:
         self._engine = AdvancedAnalyticsEngine(self._recording, node, objectives=objectives)
         self._insight_updater = InsightUpdater(self._engine)
         self._node = node
+        self._host_sampler = HostSampler(folder)
+        self._file_system_sampler = FileSystemSampler(folder)
+        self._max_disk_percent = math.nan
         self._started_at = self._last_wall_time = clock.wall()
         self._saved_at = clock.boot()
         self._counted_ids: set[str] = set()  # The IDs of the engine's incidents that have been counted.
@@ -166,9 +170,13 @@ class AnalystService:
         """The processes that work on queries. Call `advance_queries` when one of them becomes readable."""
         return self._statistics.busy_processes
 
-    def sample_host(self, sampler: HostSampler) -> None:
+    def sample_host(self) -> None:
         """Record the host's current resource usage."""
-        self._recording.record_reading(self._clock.wall(), **sampler.read())
+        now = self._clock.wall()
+        self._recording.record_reading(now, **self._host_sampler.read())
+        usage = self._file_system_sampler.read()
+        self._recording.record_file_systems(now, usage)
+        self._max_disk_percent = max((percent for percent in usage.values() if percent is not None), default=math.nan)
 
     def tick(self) -> AnalystReport:
         """Analyze completed minutes and return the current report. Also save the recording and forecast when due."""
@@ -251,6 +259,7 @@ class AnalystService:
                 proxy: ProxyLatency(usual_ms=self._engine.usual_latency(proxy), slowdown=self._engine.slowdown(proxy))
                 for proxy in self._recording.proxies()
             },
+            max_disk_percent=self._max_disk_percent,
             predictions=self._insight_updater.insight_count,
             forecast_error=median(error_ratios[:_FORECAST_ERROR_WINDOW] or [math.nan]),
             forecast_coverage=sum(error_ratio <= 1 for error_ratio in error_ratios) / len(error_ratios)

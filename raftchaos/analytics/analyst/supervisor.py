@@ -1,4 +1,4 @@
-"""Supervises the analyst from the main process: starts the analyst on first use and restarts it if it exits."""
+"""Supervises the analyst from the main process: starts it, and replaces it if it exits or is stuck."""
 
 from __future__ import annotations
 
@@ -9,7 +9,10 @@ from pathlib import Path
 from typing import Any, Final
 from weakref import WeakValueDictionary
 
+from msgspec.structs import replace
+
 from raftchaos.analytics.analyst.niceness import set_priority
+from raftchaos.analytics.analyst.progress import CpuProgress
 from raftchaos.analytics.analyst.protocol import (
     TO_MAIN,
     Delivery,
@@ -20,6 +23,7 @@ from raftchaos.analytics.analyst.protocol import (
     QueryResult,
     ToMain,
 )
+from raftchaos.analytics.analyst.saved_warnings import load_warnings
 from raftchaos.analytics.results.analyst_report import AnalystReport
 from raftchaos.analytics.results.objectives import ObjectiveAnalysis
 from raftchaos.analytics.results.recorded_metrics import RECORDING_FILE_NAME
@@ -42,10 +46,13 @@ MAX_ANALYST_QUERIES: Final = 32
 ANALYST_EXIT_TIMEOUT: Final = 5.0
 """The analyst has this long to save its recording when the main process stops it."""
 ANALYST_SILENCE_TIMEOUT: Final = 120
-"""A silent analyst is replaced after this time.
+"""An analyst is replaced if it neither reports nor makes progress for this many seconds.
 
 The analyst normally reports every second, but a busy host or a backlog delays its reports.
 """
+MAX_SILENT_CPU_SECONDS: Final = 300.0
+"""Using more CPU time than this between two reports is no progress, but an endless loop."""
+_MAX_REPORT_AGE_SECONDS: Final = 120.0  # An older report does not describe the present.
 _DELIVERY_TIMEOUT: Final = 120.0  # Unlike a query, a delivery does not raise the priority of the analyst.
 _THREAD_LIMIT_VARIABLES: Final = ("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS")
 """The environment variables that set the number of threads in numpy's math libraries."""
@@ -75,17 +82,33 @@ class AnalystProcess(ChildProcess):
         self._caller_locks: WeakValueDictionary[tuple[str, str], asyncio.Lock] = WeakValueDictionary()
         self.objectives: dict[str, ObjectiveAnalysis] = {}
         """The latest results of this peer's objectives, by name. There are none while the analyst is not running."""
-        self.report = AnalystReport()
-        """The analyst's latest report, or an empty one while the analyst is not running."""
+        self._data_dir = data_dir
+        self._report = AnalystReport()
+        self._reported_at = clock.boot()
+        self._progress: CpuProgress | None = None  # This is measured only while a report is late.
         # A recording from before this peer's start may hold warnings. Without one, there can be none yet.
         self._is_restoring = os.path.exists(data_dir / RECORDING_FILE_NAME)
 
     # ---- Interface for other components
 
+    def start(self) -> None:
+        """Start the analyst if it is not running, and report its saved warnings in the meantime."""
+        if not self.is_started:
+            self._report = AnalystReport(insights=load_warnings(self._data_dir, self._clock.wall()))
+            self._reported_at = self._clock.boot()
+            self._should_run.set()
+
+    @property
+    def report(self) -> AnalystReport:
+        """The analyst's latest report. While the analyst is being restarted, it has only the earlier warnings."""
+        if self.is_started and self._clock.boot() - self._reported_at > _MAX_REPORT_AGE_SECONDS:
+            return replace(self._report, is_stuck=True)
+        return self._report
+
     @property
     def is_down(self) -> bool:
-        """Whether the warnings are unknown, because the analyst is being restarted and has no insights yet."""
-        return self.is_started and self._is_restoring
+        """Whether the current warnings are unknown, because the analyst is stuck or is being restarted."""
+        return self.is_started and (self._is_restoring or self.report.is_stuck)
 
     @property
     def is_started(self) -> bool:
@@ -94,7 +117,7 @@ class AnalystProcess(ChildProcess):
 
     def request_report(self) -> AnalystReport:
         """Return the latest report without waiting for a new one, and start the analyst if it is not running."""
-        self._should_run.set()
+        self.start()
         return self.report
 
     def send(self, message: FromMain, *, start: bool = True) -> None:
@@ -105,7 +128,7 @@ class AnalystProcess(ChildProcess):
         """
         self._enqueue(encode_frame(message))
         if start:
-            self._should_run.set()
+            self.start()
 
     async def deliver(self, content: ObjectiveInput) -> None:
         """Send input for the objectives, and wait until the analyst has stored it, so that the sender cannot outrun it.
@@ -155,7 +178,7 @@ class AnalystProcess(ChildProcess):
             async with asyncio.timeout(timeout), caller_lock:
                 self._pending_queries[query_id] = future
                 self._enqueue(frame)
-                self._should_run.set()
+                self.start()
                 self._update_priority()
                 return await future
         except TimeoutError:
@@ -184,10 +207,17 @@ class AnalystProcess(ChildProcess):
         if self._pending_queries:
             # A newly started analyst lowers its own priority, so restore normal priority.
             self._update_priority()
+        if self._progress is None:
+            if self._silent_seconds > 1 and self.pid is not None:
+                self._progress = CpuProgress(self.pid, MAX_SILENT_CPU_SECONDS)
+        elif self._progress.has_advanced():
+            self._silent_seconds = 0
 
     def _on_message(self, message: ToMain) -> None:
         if isinstance(message, AnalystReport):
-            self.report = message
+            self._report = message
+            self._reported_at = self._clock.boot()
+            self._progress = None
             self._is_restoring = message.is_restoring
             return
         if isinstance(message, ObjectiveReport):
@@ -205,8 +235,10 @@ class AnalystProcess(ChildProcess):
             future.set_exception(error_from_code(message.code, message.message, hint=message.hint))
 
     def _on_process_lost(self, reason: str) -> None:
-        """Discard the analyst's last report, and fail all pending queries."""
-        self.report = AnalystReport()
+        """Discard the analyst's last report except for its warnings, and fail all pending queries."""
+        warnings = tuple(insight for insight in self._report.insights if insight.is_alerting)
+        self._report = AnalystReport(insights=warnings, is_stuck=self._report.is_stuck)
+        self._progress = None
         self._is_restoring = True
         self.objectives = {}
         for future in [*self._pending_queries.values(), *self._pending_deliveries.values()]:

@@ -17,5 +17,6 @@ particular endpoint. Each name has two counters, called *columns*: one for its e
 - `uptime` tracks when recording was active, so that a count of zero can be distinguished from missing data.
 - `faults` records when faults were active, and `recovery` measures how long they affected the traffic.
 - `host_metrics` samples CPU, memory, disk and open files.
+- `file_systems` finds and samples the local file systems, and `gauges` gives each of them a place in the rings.
 - `storage` saves and loads the recorded data, and `packing` compresses its arrays.
 """

@@ -16,6 +16,7 @@ import numpy.typing as npt
 from raftchaos.analytics.recording.histogram import Ints
 from raftchaos.analytics.recording.latencies import FIRST_PROXY_OWNER, LatencyStore
 from raftchaos.analytics.recording.packing import compress_array, decompress_into
+from raftchaos.analytics.results.recorded_metrics import MAX_FILE_SYSTEMS
 from raftchaos.analytics.series import Floats
 from raftchaos.common import limits
 from raftchaos.common.counters.histogram import MAX_COUNT, LogHistogram
@@ -43,6 +44,9 @@ RESOLUTIONS: Final = (
     Resolution(3600, 720, 0.12),  # thirty days
     Resolution(86_400, 366, 0.06),  # a year
 )
+GAUGE_ARCHIVE: Final = Resolution(300, 4032, 0.0)
+"""A further ring keeps only the gauges, for the two weeks that a forecast of thirty days needs."""
+_GAUGE_ROWS: Final = len(GAUGES) + MAX_FILE_SYSTEMS
 # Buckets this long or longer need 64-bit counters, as counts can exceed 2^32.
 _MIN_UINT64_STEP_SECONDS: Final = 3600
 _EMPTY: Final = -1
@@ -59,7 +63,7 @@ class Ring:
     A bucket's *number* is its start time divided by the step. Its *slot* is its position in the ring: the number modulo
     `size`. `numbers`, of shape (size,), holds the number of the bucket in each slot. `counts` has the shape (columns,
     size), so that a series is contiguous in memory and an unused column takes no physical memory. The gauge arrays have
-    the shape (len(GAUGES), size).
+    one row of `size` values for each gauge; see the module `gauges`.
     """
 
     def __init__(self, resolution: Resolution, columns: int) -> None:
@@ -69,8 +73,8 @@ class Ring:
         self.counts = np.zeros(
             (columns, self.size), dtype=np.uint64 if self.step >= _MIN_UINT64_STEP_SECONDS else np.uint32
         )
-        self.gauge_sums = np.zeros((len(GAUGES), self.size))
-        self.gauge_counts = np.zeros((len(GAUGES), self.size), dtype=np.uint32)
+        self.gauge_sums = np.zeros((_GAUGE_ROWS, self.size))
+        self.gauge_counts = np.zeros((_GAUGE_ROWS, self.size), dtype=np.uint32)
         self.latencies = LatencyStore()
         self.memory_share = resolution.memory_share
         self._max_count = min(int(np.iinfo(self.counts.dtype).max), MAX_COUNT)  # Counts saturate at this value.
@@ -102,8 +106,9 @@ class Ring:
             if stored_number != _EMPTY:
                 # Clear only the nonzero counts, because writing to an unused column would allocate its memory.
                 self.counts[np.flatnonzero(self.counts[:, slot]), slot] = 0
-                self.gauge_sums[:, slot] = 0
-                self.gauge_counts[:, slot] = 0
+                sampled_rows = np.flatnonzero(self.gauge_counts[:, slot])
+                self.gauge_sums[sampled_rows, slot] = 0
+                self.gauge_counts[sampled_rows, slot] = 0
                 self.latencies.drop(stored_number)
             self.numbers[slot] = number
         return slot
@@ -116,10 +121,15 @@ class Ring:
             self.latencies.add(int(self.numbers[slot]), histogram_indices, histogram_counts)
 
     def add_gauges(self, slot: int, values: Floats) -> None:
-        """Add one sample per gauge. `values` has the shape (len(GAUGES),), with NaN for a missing sample."""
-        is_sampled = ~np.isnan(values)
-        self.gauge_sums[is_sampled, slot] += values[is_sampled]
-        self.gauge_counts[is_sampled, slot] += 1
+        """Add one sample per gauge. `values` has a value for each row in use, with NaN for a missing sample."""
+        sampled_rows = np.flatnonzero(~np.isnan(values))
+        self.gauge_sums[sampled_rows, slot] += values[sampled_rows]
+        self.gauge_counts[sampled_rows, slot] += 1
+
+    def clear_gauge(self, row: int) -> None:
+        """Discard all samples of a gauge."""
+        self.gauge_sums[row] = 0
+        self.gauge_counts[row] = 0
 
     @property
     def column_bytes(self) -> int:
@@ -165,8 +175,8 @@ class Ring:
         }
         return traffic
 
-    def snapshot(self) -> dict[str, Any]:
-        """Return the ring as plain data, without its empty columns."""
+    def snapshot(self, gauge_count: int) -> dict[str, Any]:
+        """Return the ring as plain data, with its first `gauge_count` gauges and without its empty columns."""
         self.latencies.pack_open_buckets()
         used_columns = np.flatnonzero(self.counts.any(axis=1))
         return {
@@ -174,12 +184,12 @@ class Ring:
             "numbers": compress_array(self.numbers),
             "used": used_columns.tolist(),
             "counts": compress_array(self.counts[used_columns]),
-            "gaugeSums": compress_array(self.gauge_sums),
-            "gaugeCounts": compress_array(self.gauge_counts),
+            "gaugeSums": compress_array(self.gauge_sums[:gauge_count]),
+            "gaugeCounts": compress_array(self.gauge_counts[:gauge_count]),
             "latencies": dict(self.latencies.packed),
         }
 
-    def restore(self, data: Any) -> None:
+    def restore(self, data: Any, gauge_count: int) -> None:
         """Restore a snapshot. Raises ValueError, KeyError, TypeError or DataCorrupt if it is invalid."""
         if data["step"] != self.step:
             raise ValueError(f"found buckets of {data['step']!r} s, expected {self.step} s")
@@ -190,6 +200,6 @@ class Ring:
         counts = np.zeros((len(used_columns), self.size), dtype=self.counts.dtype)
         decompress_into(counts, data["counts"])
         self.counts[used_columns] = counts
-        decompress_into(self.gauge_sums, data["gaugeSums"])
-        decompress_into(self.gauge_counts, data["gaugeCounts"])
+        decompress_into(self.gauge_sums[:gauge_count], data["gaugeSums"])
+        decompress_into(self.gauge_counts[:gauge_count], data["gaugeCounts"])
         self.latencies.restore({int(number): bytes(blob) for number, blob in data["latencies"].items()})

@@ -10,6 +10,7 @@ A *ring* is a circular buffer of time buckets, and a *slot* is a position in it.
 | `error_ratio` | failed requests divided by requests; with a label, errors divided by events |
 | `latency_p50`, `latency_p95`, `latency_p99` | a quantile of the latencies in milliseconds, within 1% |
 | `cpu_percent`, `memory_percent`, `disk_percent`, `open_files` | the mean of the gauge's samples |
+| `disk_percent{mountpoint="/var"}` | the same for one file system |
 | `oldest_request_seconds` | the mean age of the oldest unanswered request, sampled every second |
 
 A label restricts a metric to one value of an event attribute (a *dimension*), as in `errors{node="n1"}`.
@@ -18,13 +19,13 @@ A label restricts a metric to one value of an event attribute (a *dimension*), a
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
 import numpy as np
 
-from raftchaos.analytics.recording.buckets import GAUGES, Ring
+from raftchaos.analytics.recording.buckets import Ring
 from raftchaos.analytics.recording.columns import ERRORS, EVENTS, Columns
 from raftchaos.analytics.recording.histogram import Ints, quantile
 from raftchaos.analytics.recording.latencies import FIRST_PROXY_OWNER
@@ -107,14 +108,14 @@ The array has the shape (n, buckets per value). A slot of -1 stands for a bucket
 """
 
 
-def metric_reader(name: str, columns: Columns) -> MetricReader:
+def metric_reader(name: str, columns: Columns, gauges: Sequence[str]) -> MetricReader:
     """Return the reader for a metric. An unknown metric raises NotFound, which lists the known ones."""
-    if name in GAUGES:
-        return _gauge_reader(GAUGES.index(name))
+    if name in gauges:
+        return _gauge_reader(gauges.index(name))
     source = _parse_source(name)
     location = None if source is None else locate_source(source.key, columns)
     if source is None or location is None:
-        names = metric_names(columns)
+        names = metric_names(columns, gauges)
         raise NotFound(
             f"there is no metric {name!r:.100}; expected one of {', '.join(names[:40])}",
             hint='a label narrows a metric, as in errors{node="n1"}; labels are ' + ", ".join(DIMENSIONS),
@@ -128,11 +129,11 @@ def metric_reader(name: str, columns: Columns) -> MetricReader:
     return _count_reader(location + (ERRORS if source.statistic == "errors" else 0))
 
 
-def metric_names(columns: Columns) -> list[str]:
+def metric_names(columns: Columns, gauges: Sequence[str]) -> list[str]:
     """Return the names of all available metrics: first those without a label, then those for each label value."""
     labels = [(dimension, label_value) for dimension, label_value, _ in columns.named_columns() if dimension != "type"]
     event_type_metrics = [f"events.{event_type}" for event_type in columns.dimensions["type"].names.names]
-    unlabeled = [*_COUNT_METRICS, *_QUANTILE_METRICS, *GAUGES, *event_type_metrics]
+    unlabeled = [*_COUNT_METRICS, *_QUANTILE_METRICS, *gauges, *event_type_metrics]
     return unlabeled + [
         f'{metric}{{{dimension}="{label_value}"}}'
         for dimension, label_value in labels

@@ -19,17 +19,18 @@ import numpy as np
 import numpy.typing as npt
 
 from raftchaos.analytics.recording import metrics
-from raftchaos.analytics.recording.buckets import GAUGES, RESOLUTIONS, Ring
+from raftchaos.analytics.recording.buckets import GAUGE_ARCHIVE, RESOLUTIONS, Ring
 from raftchaos.analytics.recording.cardinality import BusiestEndpoints
 from raftchaos.analytics.recording.columns import EVENTS, Columns
 from raftchaos.analytics.recording.events import Batch, ChaosEvent, NameColumn
 from raftchaos.analytics.recording.faults import FaultHistory, KnownFault, TimeRange
+from raftchaos.analytics.recording.gauges import GaugeRows, RecordedFileSystem
 from raftchaos.analytics.recording.histogram import Ints
 from raftchaos.analytics.recording.ingest import Increment, batch_increments, traffic_bucket_increment
 from raftchaos.analytics.recording.latencies import FIRST_PROXY_OWNER
 from raftchaos.analytics.recording.proxies import ProxyDirectory
 from raftchaos.analytics.recording.uptime import Uptime
-from raftchaos.analytics.results.recorded_metrics import PER_MINUTE, unit_of
+from raftchaos.analytics.results.recorded_metrics import PER_MINUTE, unit_of, with_mountpoint
 from raftchaos.analytics.series import Floats, Series
 from raftchaos.common import limits
 from raftchaos.common.errors import DataCorrupt, UsageError
@@ -61,7 +62,7 @@ class ChaosAnalytics:
 
     There are five resolutions: a second (kept for an hour), a minute (two days), five minutes (seven days), an hour
     (thirty days) and a day (a year). Events may arrive late and in any order. An event is added to every resolution
-    whose retention period still includes the event's timestamp.
+    whose retention period still includes the event's timestamp. Gauges keep their five-minute steps for two weeks.
 
     The *present* is the time that the store treats as now. With a `clock`, the present is the clock's time. Events more
     than five minutes ahead of the clock are dropped, so temporarily wrong timestamps do no lasting damage.
@@ -81,6 +82,8 @@ class ChaosAnalytics:
         self._directory = ProxyDirectory()
         self._busiest = BusiestEndpoints(limits.MAX_EVENT_ENDPOINTS + 1, self._update_histogram_owners, self._present)
         self._rings = [Ring(resolution, self._columns.count) for resolution in RESOLUTIONS]
+        self._gauges = GaugeRows()
+        self._gauge_archive = Ring(GAUGE_ARCHIVE, columns=0)
         self._columns_used = 0
         self._rebalance_memory()
         self._pending: list[ChaosEvent] = []
@@ -178,26 +181,42 @@ class ChaosAnalytics:
         Raises:
             UsageError: A gauge is unknown, or a number is not finite.
         """
-        unknown_gauges = set(values) - set(GAUGES)
+        unknown_gauges = set(values) - set(self._gauges.names)
         if unknown_gauges or not all(math.isfinite(value) for value in (at, *values.values())):
             raise UsageError(
                 f"invalid reading {values} at {at}: all numbers must be finite, "
-                f"and the valid gauges are {', '.join(GAUGES)}"
+                f"and the valid gauges are {', '.join(self._gauges.names)}"
             )
-        gauge_values = np.array([values.get(name, math.nan) for name in GAUGES])
+        gauge_values = np.array([values.get(name, math.nan) for name in self._gauges.names])
         if not self._is_in_future(at):
             present = self._note_arrival(at)
-            for ring in self._rings:
+            for ring in (*self._rings, self._gauge_archive):
                 slot = ring.claim_slot(at, present)
                 if slot is not None:
                     ring.add_gauges(slot, gauge_values)
 
+    def record_file_systems(self, at: float, usage: Mapping[str, float | None]) -> None:
+        """Record the usage of all mounted file systems in percent, by mount point. None is a missing reading.
+
+        Raises:
+            UsageError: There are more than `MAX_FILE_SYSTEMS`, or a number is not finite.
+        """
+        for row in self._gauges.set_mounted(usage, at):
+            for ring in (*self._rings, self._gauge_archive):
+                ring.clear_gauge(row)
+        readings = {with_mountpoint(path): percent for path, percent in usage.items() if percent is not None}
+        self.record_reading(at, **readings)
+
     # ---- Queries
+
+    def resources(self) -> list[str]:
+        """Return the metrics of what can run out: CPU, memory, and each mounted file system or else `disk_percent`."""
+        return ["cpu_percent", "memory_percent", *(self._gauges.mounted or ["disk_percent"])]
 
     def metrics(self) -> list[str]:
         """Return the names of all available metrics."""
         self._count_pending()
-        return metrics.metric_names(self._columns)
+        return metrics.metric_names(self._columns, self._gauges.names)
 
     def counts(self, start: float, end: float, step: int = 60) -> dict[str, dict[str, int]]:
         """Return the event counts by dimension and name, over the buckets of `step` seconds from `start` to `end`."""
@@ -237,7 +256,7 @@ class ChaosAnalytics:
             UsageError: The range or the step is invalid.
         """
         self._count_pending()
-        read_values = metrics.metric_reader(metric, self._columns)
+        read_values = metrics.metric_reader(metric, self._columns, self._gauges.names)
         ring, bucket_numbers, present = self._resolve_query(start, end, step)
         slots = ring.find_slots(bucket_numbers, present)
         was_recorded = self._uptime.covers(bucket_numbers * ring.step, ring.step, present)
@@ -251,11 +270,15 @@ class ChaosAnalytics:
         if is_affected.any():
             event_counts = metrics.column_sums(ring, EVENTS, step_slots[is_affected])
             values[is_affected] = self._read_outside(metric, step_starts[is_affected], step, event_counts, excluded)
-        if metric not in GAUGES:
+        if metric not in self._gauges.names:
             has_events = metrics.column_sums(ring, EVENTS, step_slots) > 0
             values[~(was_recorded.reshape(-1, buckets_per_step).any(axis=1) | has_events)] = np.nan
             if complete_steps_only:
                 values[~self._uptime.covers_completely(step_starts, step, present)] = np.nan
+        elif ring.step == GAUGE_ARCHIVE.step:
+            is_archived = ~ring.retains(step_starts // ring.step, present) & ~is_affected
+            archive_slots = self._gauge_archive.find_slots(bucket_numbers, present).reshape(-1, buckets_per_step)
+            values[is_archived] = read_values(self._gauge_archive, archive_slots[is_archived])
         return Series.regular(float(bucket_numbers[0] * ring.step) if len(bucket_numbers) else start, step, values)
 
     def traffic_buckets(self, start: float, end: float, step: int = 60) -> list[TrafficBucket]:
@@ -289,7 +312,9 @@ class ChaosAnalytics:
                 for dimension_key, dimension in self._columns.dimensions.items()
             },
             "weights": self._busiest.weights.tolist(),
-            "rings": [ring.snapshot() for ring in self._rings],
+            "rings": [ring.snapshot(len(self._gauges.names)) for ring in self._rings],
+            "gaugeArchive": self._gauge_archive.snapshot(len(self._gauges.names)),
+            "fileSystems": to_plain(self._gauges.file_systems),
             "spans": self._uptime.snapshot(self._present()),
             "faults": to_plain(self.faults.snapshot(self._present())),
             "dropped": dict(self.dropped),
@@ -309,8 +334,11 @@ class ChaosAnalytics:
             for dimension_key, dimension in self._columns.dimensions.items():
                 dimension.names.restore(data["names"][dimension_key])
             self._rebalance_memory()
+            self._gauges = GaugeRows(from_plain(data["fileSystems"], list[RecordedFileSystem]))
             for ring, ring_data in zip(self._rings, data["rings"], strict=True):
-                ring.restore(ring_data)
+                ring.restore(ring_data, len(self._gauges.names))
+            if data["gaugeArchive"] is not None:
+                self._gauge_archive.restore(data["gaugeArchive"], len(self._gauges.names))
             self._uptime.restore(data["spans"])
             self._busiest.restore(data["weights"], self._uptime.newest)
             self.faults.update(from_plain(data["faults"], list[KnownFault]))
@@ -390,7 +418,7 @@ class ChaosAnalytics:
         merged in at a coarser resolution.
         """
         present = self._present()
-        read_values = metrics.metric_reader(metric, self._columns)
+        read_values = metrics.metric_reader(metric, self._columns, self._gauges.names)
         values = np.full(len(starts), np.nan)
         is_unread = np.ones(len(starts), dtype=np.bool_)
         for ring in (ring for ring in self._rings if step % ring.step == 0):

@@ -57,6 +57,8 @@ class AnalystReport(Record, frozen=True, tag=True):
     """The most severe incidents that no fault explains, each as (start time, description)."""
     latencies: dict[str, ProxyLatency] = field(default_factory=dict)
     """The usual latency and the slowdown of each proxy."""
+    max_disk_percent: float = math.nan
+    """The usage of the fullest file system."""
     predictions: int = 0
     """The number of insights generated since the analyst started."""
     forecast_error: float = math.nan
@@ -71,7 +73,9 @@ class AnalystReport(Record, frozen=True, tag=True):
     insights: tuple[Insight, ...] = ()
     """The current insights, worst first."""
     is_restoring: bool = False
-    """Whether `insights` is empty only because a restarted analyst has not fitted its models again yet."""
+    """Whether a restarted analyst has not fitted its models again yet. `insights` then has its earlier warnings."""
+    is_stuck: bool = False
+    """Whether the analyses or fits keep failing. The main process also sets this if the reports stop coming."""
     components: dict[str, LatestComponents] = field(default_factory=dict)
     """The latest decomposition of each metric. A metric that cannot be decomposed is omitted."""
     forecast_failures: dict[str, int] = field(default_factory=dict)

@@ -17,6 +17,8 @@ TRAFFIC_METRICS: Final = ("requests", "error_ratio", "latency_p95")
 """The metrics of the proxies' traffic that get insights."""
 EXHAUSTIBLE_RESOURCES: Final = ("cpu_percent", "memory_percent", "disk_percent")
 """The gauges of the resources that can run out."""
+FULL_PERCENT: Final = 100.0
+"""The usage at which a resource has run out."""
 FORECAST_METRICS: Final = (*TRAFFIC_METRICS, *EXHAUSTIBLE_RESOURCES)
 """The metrics that get insights."""
 MAX_OBJECTIVES: Final = 16

@@ -322,6 +322,15 @@ class Crossing(ApiObject, frozen=True):
     """Whether these are the times at which a disk or the memory is full, which is after it crosses its limit."""
 
 
+class Prediction(ApiObject, frozen=True):
+    """The predicted value of a metric at one time, with its 95% prediction interval."""
+
+    at: float
+    value: float
+    low: float
+    high: float
+
+
 class Insight(ApiObject, frozen=True):
     """A metric's forecast, compared with a limit, and a recommendation. Injected faults are left out of all values."""
 
@@ -384,8 +393,12 @@ class Insight(ApiObject, frozen=True):
     The error is divided by `high - predicted` if the actual value is higher than predicted, and by `predicted - low`
     otherwise. A ratio above 1 means that the actual value fell outside the prediction interval.
     """
+    outlook: str = ""
+    """The summary as a clause, without its urgency."""
     lookahead_seconds: float = 0.0
     """How far ahead a crossing was looked for. This grows with the history, up to 30 days."""
+    long_range: Prediction | None = None
+    """The prediction for the end of that time, or null if the insight looks no further than `dueAt`."""
     cleanup_level: float | None = None
     """The level up to which the metric got before its earlier clean-ups, or null if it has had none."""
 
@@ -428,6 +441,8 @@ class InsightWarning(ApiObject, frozen=True):
     """The time since the insight was made, by the clock of its node."""
     summary: str
     recommendation: str
+    outlook: str = ""
+    """The summary as a clause, without its urgency."""
     seconds_to_limit: float | None = None
     """The expected time until the limit is crossed: 0 during a breach, and null if it is unknown."""
     is_imminent: bool = True
@@ -443,6 +458,7 @@ class InsightWarning(ApiObject, frozen=True):
             age_seconds=round(max(0.0, now - insight.made_at)),
             summary=insight.summary,
             recommendation=insight.recommendation,
+            outlook=insight.outlook,
             seconds_to_limit=insight.seconds_to_limit(now),
             is_imminent=insight.is_imminent,
         )
@@ -478,7 +494,7 @@ class UncheckedCause(StrEnum):
     UNREACHABLE = "unreachable"
     """The node has not been declared failed, but the responding peer gets no valid answer from it."""
     ANALYST_DOWN = "analystDown"
-    """The node answers, but the process that computes its analytics is being restarted, and has no insights yet."""
+    """The node answers, but the process that computes its analytics is stuck, or is being restarted."""
 
 
 class UncheckedNode(ApiObject, frozen=True):
@@ -495,7 +511,7 @@ class NodeWarnings(AnalyticsResponse, frozen=True, kw_only=True):
 
     warnings: tuple[InsightWarning, ...]
     is_analyst_down: bool
-    """Whether the process that computes the warnings is being restarted, so that they are unknown."""
+    """Whether the process that computes the warnings is stuck or being restarted, so that they are unknown."""
     health_score: float | None
     """The health in the last minute, from 0 to 100, or null if nothing has been measured yet."""
     fault_free_health_score: float | None
@@ -548,14 +564,11 @@ class HealthFactor(ApiObject, frozen=True):
 
 
 class HealthScore(ApiObject, frozen=True, omit_defaults=True):
-    """The health of a target, from 0 to 100. A known score is exactly 100 plus the impacts of its factors."""
+    """The health of a target, from 0 to 100. The score is exactly 100 plus the impacts of its factors."""
 
     target: str
-    score: float | None
-    """The score, or null if there is no data on how well the target serves requests.
-
-    Without that data, components such as resource usage are not enough for a score.
-    """
+    score: float
+    """The score. See `coversService` for what it says."""
     factors: tuple[HealthFactor, ...]
     """The factors, with the most harmful first."""
     unmeasured_components: tuple[str, ...]

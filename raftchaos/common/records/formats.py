@@ -134,8 +134,10 @@ CLUSTER_SERVERS: Final = Format("cluster-servers", 1, "move the file away; the s
 TASK_REPORT: Final = Format(
     "task-report", 17, "do without this node's observations in the report", header_checksum_since=14
 )
-RECORDING: Final = Format("recording", 2, "start a new recording", header_checksum_since=2)
+RECORDING: Final = Format("recording", 3, "start a new recording", header_checksum_since=2)
 """The metrics that this peer has recorded."""
+WARNINGS: Final = Format("warnings", 1, "delete the file; the peer computes its warnings again")
+"""The current warnings of this peer's analyst, as insights in the JSON of the API."""
 UNDO_JOURNAL: Final = Format("undo", 1, "revert its faults with that build and then move the file away")
 """The journal that records how to revert each fault.
 
@@ -161,5 +163,5 @@ DATA_DIRECTORY_FILES: Final = {
 }
 """The formats of a data directory's files by glob pattern, in the order in which a starting peer checks them.
 
-Reports, the recording and the address book are left out, because a peer can run without them.
+Reports, the recording, the warnings and the address book are left out, because a peer can run without them.
 """

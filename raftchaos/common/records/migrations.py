@@ -84,6 +84,10 @@ def _snapshot_from_15(snapshot: list[Any]) -> list[Any]:
     return [magic, 16, *content]
 
 
+def _recording_from_2(recording: dict[str, Any]) -> dict[str, Any]:
+    return {**recording, "version": 3, "fileSystems": [], "gaugeArchive": None}
+
+
 MIGRATIONS: Final[dict[tuple[str, int], Migration]] = {
     ("backup", 14): _unchanged,
     ("backup", 15): _unchanged,
@@ -92,6 +96,7 @@ MIGRATIONS: Final[dict[tuple[str, int], Migration]] = {
     ("data-directory", 13): _unchanged,
     ("data-directory", 14): _unchanged,
     ("recording", 1): lambda data: _rewrite(data, _recording_from_1),
+    ("recording", 2): lambda data: _rewrite(data, _recording_from_2),
     ("snapshot", 14): lambda data: _rewrite(data, _snapshot_from_14),
     ("snapshot", 15): lambda data: _rewrite(data, _snapshot_from_15),
     ("task-report", 15): lambda data: _rewrite(data, _task_report_from_15),

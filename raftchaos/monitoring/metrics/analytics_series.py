@@ -34,7 +34,7 @@ def analytics_families(report: AnalystReport, health: HealthScore | None, counts
     yield histogram_from_ms("raftchaos_detection_seconds", LogHistogram.unpack(report.detection_delays))
     yield unlabeled("raftchaos_chaos_impact_severity", report.max_severity)
     scores_by_component = {factor.component: factor.points for factor in health.factors} if health else {}
-    if health and health.score is not None:
+    if health:
         scores_by_component[TOTAL] = health.score
     yield by_label(
         "raftchaos_health_score",

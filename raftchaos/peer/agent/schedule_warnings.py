@@ -65,7 +65,11 @@ def describe_obstacle(obstacle: Obstacle) -> str:
     """Return the reason that is recorded for a skipped firing."""
     remedy = "To run regardless, set schedule.runDespiteWarnings."
     if isinstance(obstacle, UncheckedNode):
-        cause = "its analyst is restarting" if obstacle.cause is UncheckedCause.ANALYST_DOWN else "it does not answer"
+        cause = (
+            "its analyst is restarting or stuck"
+            if obstacle.cause is UncheckedCause.ANALYST_DOWN
+            else "it does not answer"
+        )
         return f"the warnings of {obstacle.node} are unknown, because {cause}. {remedy}"
     age = f" from {obstacle.age_seconds:.0f} s ago" if obstacle.age_seconds > _MAX_WARNING_AGE_SECONDS else ""
     return f'{obstacle.node} has a warning{age}: "{obstacle.summary}" {remedy}'

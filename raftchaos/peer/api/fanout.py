@@ -11,7 +11,7 @@ from typing import Final
 
 from raftchaos.cluster.client import Client, Credentials
 from raftchaos.common import limits
-from raftchaos.common.errors import RaftchaosError
+from raftchaos.common.errors import RaftchaosError, Unreachable
 from raftchaos.common.http_server.fair_queue import SlotPool
 from raftchaos.common.identity.callers import caller_queue_class
 from raftchaos.common.text import shorten_message
@@ -64,7 +64,16 @@ class PeerFanout:
         """Forward a request to one node and return the body of its response. `target` is the path and query string."""
         address = self._peer.state.nodes[node].api_address
         async with Client([address], credentials=self._credentials(), timeout=limits.FANOUT_TIMEOUT) as client:
-            return (await client.relay(method, target, body or None)).body
+            try:
+                return (await client.relay(method, target, body or None)).body
+            except Unreachable as error:
+                if "peers" not in error.details:
+                    raise  # This error is the node's own answer.
+                raise Unreachable(
+                    f"the node {node} does not answer at {address}, and no other peer can answer for it",
+                    hint=f"`raftchaos status` shows its state; start its peer, or check the network from "
+                    f"{self._peer.name}",
+                ) from error
 
     def _credentials(self) -> Credentials:
         if self._identity is None:

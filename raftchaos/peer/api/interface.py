@@ -233,12 +233,14 @@ class TemporaryProxyServices(Protocol):
 class AnalystServices(Protocol):
     """The peer's analyst: the child process that records metrics and answers analytics queries."""
 
-    report: AnalystReport
-    """The latest report, which is empty while the analyst is not running. Reading it does not start the analyst."""
+    @property
+    def report(self) -> AnalystReport:
+        """The latest report. Reading it does not start the analyst."""
+        ...
 
     @property
     def is_down(self) -> bool:
-        """Whether the warnings are unknown, because the analyst is being restarted and has no insights yet."""
+        """Whether the current warnings are unknown, because the analyst is stuck or is being restarted."""
         ...
 
     async def query(self, what: str, **fields: Any) -> bytes:

@@ -43,7 +43,13 @@ class Survey:
             for answer in self.answers
             for warning in answer.warnings[:_MAX_WARNINGS_PER_NODE]
         )
-        return tuple(sorted(warnings, key=lambda warning: (list(InsightStatus).index(warning.status), warning.node)))
+        return tuple(sorted(warnings, key=lambda warning: (_urgency(warning), warning.node)))
+
+    @property
+    def next_crossings(self) -> tuple[InsightWarning, ...]:
+        """The next crossing that each node expects apart from its warnings, earliest first."""
+        crossings = (replace(answer.next_crossing, node=answer.node) for answer in self.answers if answer.next_crossing)
+        return tuple(sorted(crossings, key=lambda crossing: (_urgency(crossing), crossing.node)))
 
     @property
     def unchecked_nodes(self) -> tuple[UncheckedNode, ...]:
@@ -54,6 +60,10 @@ class Survey:
         return tuple(sorted([*self.unanswered, *without_analyst], key=lambda unchecked: unchecked.node))
 
 
+def _urgency(warning: InsightWarning) -> tuple[int, float]:
+    return list(InsightStatus).index(warning.status), warning.seconds_to_limit or 0.0
+
+
 def own_warnings(services: PeerServices, now_ms: int, insights: Iterable[Insight] | None = None) -> NodeWarnings:
     """Return this node's warnings and health, without starting its analyst or waiting for it.
 
@@ -62,14 +72,23 @@ def own_warnings(services: PeerServices, now_ms: int, insights: Iterable[Insight
     """
     health = services.health_score()
     fault_free_health = services.health_score(exclude_faults=True)
+    if fault_free_health is not None and not fault_free_health.covers_service:
+        fault_free_health = None  # A busy moment of the host is no reason to wait. A lasting one causes a warning.
+    now = now_ms / 1000
+    current = list(services.analyst.report.insights if insights is None else insights)
+    notable = [
+        InsightWarning.of(insight, services.name, now)
+        for insight in current
+        if insight.is_alerting or insight.seconds_to_limit(now) is not None
+    ]
+    crossings = [crossing for crossing in notable if not crossing.status.is_warning]
     return NodeWarnings(
         node=services.name,
         now_ms=now_ms,
-        warnings=tuple(
-            InsightWarning.of(insight, services.name, now_ms / 1000)
-            for insight in (services.analyst.report.insights if insights is None else insights)
-            if insight.status.is_warning
-        ),
+        warnings=tuple(sorted((warning for warning in notable if warning.status.is_warning), key=_urgency)),
+        next_crossing=min(crossings, key=_urgency, default=None),
+        has_forecasts=bool(current),
+        has_traffic=health is not None and health.covers_service,
         is_analyst_down=insights is None and services.analyst.is_down,
         health_score=None if health is None else health.score,
         fault_free_health_score=None if fault_free_health is None else fault_free_health.score,

@@ -94,6 +94,11 @@ def status_view(services: PeerServices, survey: Survey, envelope_fields: Envelop
         state_hash=services.state_hash(),
         warnings=survey.warnings,
         unchecked_nodes=survey.unchecked_nodes,
+        next_crossings=survey.next_crossings,
+        nodes_without_traffic=tuple(sorted(answer.node for answer in survey.answers if not answer.has_traffic)),
+        nodes_without_forecasts=tuple(
+            sorted(answer.node for answer in survey.answers if not (answer.has_forecasts or answer.is_analyst_down))
+        ),
         health_scores={
             answer.node: answer.health_score for answer in survey.answers if answer.health_score is not None
         },
@@ -132,8 +137,8 @@ def _unsafe_reasons(
 
 
 def _service_problems(survey: Survey) -> Iterator[str]:
-    """Yield descriptions of the nodes that have warnings or a low health score."""
-    warnings = survey.warnings
+    """Yield descriptions of the nodes that have warnings about the next hour, or a low health score."""
+    warnings = [warning for warning in survey.warnings if warning.is_imminent]
     if warnings:
         nodes = format_names(sorted({warning.node for warning in warnings}))
         yield f"there is a warning at {nodes}" if len(warnings) == 1 else f"there are warnings at {nodes}"

@@ -13,9 +13,10 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from raftchaos.analytics.analyst.supervisor import AnalystProcess
-from raftchaos.analytics.health import HealthReading, HealthTracker
+from raftchaos.analytics.health import MAX_HEALTH_SAMPLES, HealthReading, HealthTracker
 from raftchaos.analytics.recording.host_metrics import HostSampler
 from raftchaos.analytics.results.analyst_report import ProxyLatency
+from raftchaos.analytics.results.recorded_metrics import FULL_PERCENT
 from raftchaos.analytics.results.views import HealthScore
 from raftchaos.common import limits
 from raftchaos.common.events import Event, EventType
@@ -63,6 +64,7 @@ class NodeHealth:
         self._reverting = reverting
         self._host_sampler = HostSampler(folder)
         self._saturation = math.nan
+        self._recent_saturations: deque[float] = deque(maxlen=MAX_HEALTH_SAMPLES)
         self._latencies: dict[str, ProxyLatency] = {}
         self._spans = HealthTracker(node)
         self._span_ends_at = clock.boot() + limits.HEALTH_SAMPLE_SECONDS
@@ -77,15 +79,19 @@ class NodeHealth:
         return self._spans.reading
 
     def score(self, *, exclude_faults: bool = False) -> HealthScore | None:
-        """Return the score of the worst proxy in the last minute, or None without data.
+        """Return the score of the worst proxy in the last minute, or else that of the host, or None without data.
 
         Args:
             exclude_faults: Whether to count only spans without active faults, so that the score shows only problems
             that
                 no fault explains.
         """
+        if not self._recent_saturations:
+            return None
         spans = self._spans.without_faults() if exclude_faults else self._spans
-        return spans.score(self._latencies, self._non_traffic_inputs())
+        inputs = self._non_traffic_inputs()
+        inputs["saturation"] = self._host_saturation()
+        return spans.score(self._latencies, inputs)
 
     def forget(self, run: str) -> None:
         """Forget a run that has ended with an unknown outcome."""
@@ -104,6 +110,7 @@ class NodeHealth:
             return
         self._span_ends_at = now + limits.HEALTH_SAMPLE_SECONDS
         self._saturation = self._read_saturation()
+        self._recent_saturations.append(self._saturation)
         self._latencies = self._analyst.report.latencies or {
             proxy: ProxyLatency(usual_ms=latency.usual_ms) for proxy, latency in self._latencies.items()
         }
@@ -125,6 +132,12 @@ class NodeHealth:
             has_failed = status == RunStatus.REVERT_FAILED or event.run in self._retried_reverts
             self._retried_reverts.discard(event.run)
             self._reverts.append(_Revert(self._clock.boot(), has_failed))
+
+    def _host_saturation(self) -> float:
+        """Return the mean saturation in the last minute or, if that is higher, the usage of the fullest file system."""
+        mean = sum(self._recent_saturations) / len(self._recent_saturations)
+        fullest = self._analyst.report.max_disk_percent / FULL_PERCENT
+        return fullest if fullest > mean else mean
 
     def _read_saturation(self) -> float:
         """Return the highest of CPU, memory and disk utilization, from 0 to 1, or NaN if it cannot be read."""

@@ -32,8 +32,8 @@ _ENDED_STATUSES = frozenset(map(str, ENDED_RUN_STATUSES))
 class AnalyticsFeed:
     """Forwards this node's data to the analyst, without ever waiting for the analyst.
 
-    The analyst is started on demand, by the first traffic. Messages sent with `start=False` do not start it, and stay
-    queued until it runs.
+    A temporary peer starts its analyst only on demand, as for the first traffic. Messages sent with `start=False` do
+    not start it, and stay queued until it runs.
     """
 
     def __init__(self, analyst: AnalystProcess, health: NodeHealth, proxy: ProxyControl, node: str) -> None:
@@ -68,7 +68,6 @@ class AnalyticsFeed:
                 self._analyst.send(FaultUpdate(tuple(self._active_faults.values()), complete=True), start=False)
             for bucket in self._proxy.take_buckets():
                 try:
-                    # Do not start the analyst until there is traffic, because it doubles this node's memory usage.
                     if self._analyst.is_started or (self.wants_recording() and _has_traffic(bucket)):
                         self._analyst.send(TrafficUpdate(bucket))
                     self._health.on_bucket(bucket)

@@ -97,10 +97,10 @@ def test_unknown_components_are_omitted_and_the_others_weigh_more() -> None:
     assert compute_health("x", {"errors": math.nan}) is None
 
 
-def test_a_machine_without_traffic_has_no_score() -> None:
+def test_the_score_of_a_machine_without_traffic_covers_no_service() -> None:
     health = compute_health("x", {"saturation": 0.2, "anomalies": 0.0})
     assert health is not None
-    assert health.score is None
+    assert (health.score, health.covers_service) == (100, False)
     assert [factor.points for factor in health.factors] == [100.0, 100.0]
 
 

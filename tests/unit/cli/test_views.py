@@ -475,7 +475,7 @@ def test_a_health_score_names_the_period_that_it_covers(availability: float, err
     """A service that recovered seconds ago still has a low score."""
     measured = {"availability": availability, "errors": errors, "waiting": 9.0}
     factors = tuple(HealthFactor(name, value, 0.0, 0.3, 0.0) for name, value in measured.items())
-    assert format_health(HealthScore("n1", 20.0, factors, ())) == expected
+    assert format_health(HealthScore("n1", 20.0, factors, (), covers_service=True)) == expected
 
 
 def test_a_task_that_lost_a_step_is_not_called_failed_beside_its_verdict(capsys: pytest.CaptureFixture[str]) -> None:

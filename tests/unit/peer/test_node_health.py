@@ -46,7 +46,7 @@ async def test_a_lasting_slowdown_that_the_analyst_reports_makes_the_node_unheal
     clock = FakeClock()
     analyst = AnalystProcess(tmp_path, "n", clock)
     health = NodeHealth("n", tmp_path, clock=clock, analyst=analyst, reverting=list)
-    analyst.report = AnalystReport(latencies={"web": ProxyLatency(slowdown=4.0)})
+    analyst._on_message(AnalystReport(latencies={"web": ProxyLatency(slowdown=4.0)}))
     health.on_bucket(ten_requests(errors=0))
     clock.now += limits.HEALTH_SAMPLE_SECONDS
     health.tick()
@@ -65,7 +65,7 @@ async def test_errors_during_a_fault_are_explained_by_it(tmp_path: Path) -> None
 
     def scores() -> list[float | None]:
         results = health.score(), health.score(exclude_faults=True)
-        return [None if health_score is None else health_score.score for health_score in results]
+        return [result.score if result and result.covers_service else None for result in results]
 
     for status in (RunStatus.ACTIVE, RunStatus.SUCCEEDED):
         health.on_event(Event(1, 0, EventType.RUN_STATUS, 5_000, node="n", run="run", data={"to": status}))
@@ -77,3 +77,17 @@ async def test_errors_during_a_fault_are_explained_by_it(tmp_path: Path) -> None
     record_sample(errors=10)
     record_sample(errors=10)
     assert scores()[1] == scores()[0], "the service has not recovered"
+
+
+async def test_the_score_of_the_host_covers_all_file_systems_but_never_reaches_a_probe(tmp_path: Path) -> None:
+    clock = FakeClock()
+    analyst = AnalystProcess(tmp_path, "n", clock)
+    health = NodeHealth("n", tmp_path, clock=clock, analyst=analyst, reverting=list)
+    analyst._on_message(AnalystReport(max_disk_percent=100.0, max_unexpected_severity=0.0))
+    clock.now += limits.HEALTH_SAMPLE_SECONDS
+    health.tick()
+    shown = health.score()
+    assert shown is not None
+    assert shown.score < MIN_HEALTHY_SCORE
+    assert not shown.covers_service
+    assert (health.sample.number, health.sample.score) == (1, None)

@@ -76,9 +76,13 @@ def test_no_stored_type_changes_without_a_new_version() -> None:
 def test_every_format_has_a_pinned_schema_and_is_checked_at_the_start() -> None:
     declared = {value for value in vars(formats).values() if isinstance(value, Format)}
     assert {file_format.name for file_format in declared} <= current_schemas().keys()
-    assert declared - {formats.BACKUP, formats.TASK_REPORT, formats.RECORDING, formats.ADDRESS_BOOK} == set(
-        formats.DATA_DIRECTORY_FILES.values()
-    )
+    assert declared - {
+        formats.BACKUP,
+        formats.TASK_REPORT,
+        formats.RECORDING,
+        formats.WARNINGS,
+        formats.ADDRESS_BOOK,
+    } == set(formats.DATA_DIRECTORY_FILES.values())
 
 
 def test_renaming_a_fault_needs_a_new_version(monkeypatch: pytest.MonkeyPatch) -> None:
