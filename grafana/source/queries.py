@@ -98,9 +98,9 @@ def with_node(expression: str) -> str:
     return f"({expression}) * on (instance) group_left (node) {names}"
 
 
-def per_node(expression: str, legend: str = "") -> Query:
+def per_node(expression: str, legend: str = "", *, instant: bool = False) -> Query:
     """Return a query whose legends begin with the name of the peer, rather than with its address."""
-    return Query(with_node(expression), f"{{{{node}}}} {legend}".rstrip())
+    return Query(with_node(expression), f"{{{{node}}}} {legend}".rstrip(), instant)
 
 
 def increase_by_fault(counter: str) -> str:
