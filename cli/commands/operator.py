@@ -61,6 +61,12 @@ def crds_command() -> None:
 @click.option("--max-nodes", type=click.IntRange(1), help="Maximum number of nodes that an experiment affects at once.")
 @click.option("--max-pods", type=click.IntRange(1), help="Maximum number of pods that an experiment affects at once.")
 @click.option(
+    "--objectives",
+    type=click.Path(path_type=Path, dir_okay=False),
+    metavar="FILE",
+    help="Keep the objectives in this file applied, and remove those that leave it. A missing file has none.",
+)
+@click.option(
     "--kubernetes", "url", default="", metavar="URL", help="Kubernetes API server; default: the in-cluster address."
 )
 @click.option(
@@ -79,6 +85,7 @@ def run_command(
     protected: tuple[str, ...],
     max_nodes: int | None,
     max_pods: int | None,
+    objectives: Path | None,
     url: str,
     account: Path | None,
     log_format: str,
@@ -115,6 +122,7 @@ def run_command(
         listen=listen,
         certificate=certificate,
         policy=policy,
+        objectives=objectives,
     )
     peer_addresses, credentials = credentials_for(peers)
 

@@ -11,6 +11,7 @@ from docs.pages.checks import checks_page
 from docs.pages.cli import cli_page
 from docs.pages.experiments import experiments_page
 from docs.pages.faults import faults_page
+from docs.pages.helm_values import helm_values_schema
 from docs.pages.metrics import metrics_page
 from docs.pages.probes import probes_page
 from docs.pages.statuses import statuses_page
@@ -31,6 +32,7 @@ def generated() -> dict[str, str]:
         "docs/reference/metrics.md": metrics_page(),
         "docs/reference/probes.md": probes_page(),
         "docs/reference/statuses.md": statuses_page(),
+        "deploy/helm/raftchaos/values.schema.json": helm_values_schema(),
         "deploy/kubernetes/crds/raftchaos.yaml": as_yaml(build_crds()),
     }
 

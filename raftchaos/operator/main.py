@@ -22,6 +22,7 @@ from raftchaos.operator.informer import ExperimentInformer
 from raftchaos.operator.leader_election import LeaderElection
 from raftchaos.operator.log_dedup import DeduplicatingErrorLog
 from raftchaos.operator.metrics import OperatorMetrics
+from raftchaos.operator.objectives import ObjectiveReconciler
 from raftchaos.operator.policy import OperatorPolicy
 from raftchaos.operator.server import serve_https
 from raftchaos.operator.validation import check_policy
@@ -55,6 +56,8 @@ class OperatorSettings:
     If it is None, the operator generates a certificate and adds it to the webhook configuration.
     """
     policy: OperatorPolicy = field(default_factory=OperatorPolicy)
+    objectives: Path | None = None
+    """The file of objectives to keep applied, if any."""
 
 
 async def run_operator(settings: OperatorSettings, client: Client) -> None:
@@ -106,6 +109,8 @@ async def _run_components(
         server, client, clock, informer, metrics, is_leader=is_leader, policy=settings.policy, authorizer=authorizer
     )
     coroutines.append(controller.run())
+    if settings.objectives is not None:
+        coroutines.append(ObjectiveReconciler(settings.objectives, client).run(is_leader))
     async with asyncio.TaskGroup() as group:
         for coroutine in coroutines:
             group.create_task(coroutine)

@@ -9,3 +9,18 @@ operators: 2
 
 # A privileged peer on every node, which injects faults into pods.
 nodes: true
+
+# Queries in PromQL that the peers forecast; see docs/guides/objectives.md.
+objectives: []
+#  - name: volumes
+#    kind: saturation
+#    prometheus: http://prometheus.monitoring:9090
+#    query: kubelet_volume_stats_used_bytes / kubelet_volume_stats_capacity_bytes
+#    below: 0.9
+
+# For each host, a Secret in the namespace raftchaos. The voters may send its keys to that host, as {valueFrom: KEY}.
+secrets: {}
+#  prometheus.example: prometheus-credentials
+
+# A ConfigMap in the namespace raftchaos with CA certificates. The voters see each key as caFile: /etc/raftchaos/ca/KEY.
+caConfigMap: ""

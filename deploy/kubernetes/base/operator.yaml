@@ -29,7 +29,7 @@ spec:
       containers:
         - name: operator
           image: raftchaos:0.2.0
-          command: [raftchaos, operator, run, --listen, "0.0.0.0:9443"]
+          command: [raftchaos, operator, run, --listen, "0.0.0.0:9443", --objectives, /etc/raftchaos/objectives.yaml]
           env:
             - name: RAFTCHAOS_PEER
               value: raftchaos-0.raftchaos.raftchaos.svc:7480,raftchaos-1.raftchaos.raftchaos.svc:7480,raftchaos-2.raftchaos.raftchaos.svc:7480
@@ -40,3 +40,5 @@ spec:
           readinessProbe: {httpGet: {path: /readyz, port: https, scheme: HTTPS}, timeoutSeconds: 5, periodSeconds: 2}
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
           resources: {requests: {cpu: 20m, memory: 96Mi}, limits: {memory: 1Gi}} # to read one document may take half of it
+          volumeMounts: [{name: objectives, mountPath: /etc/raftchaos}]
+      volumes: [{name: objectives, configMap: {name: raftchaos-objectives, optional: true}}] # see docs/guides/objectives.md

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import json
 import subprocess
 from typing import Any
 
 import pytest
 import yaml
 
+from raftchaos.analytics.spec.objective import PrometheusSource
+from raftchaos.analytics.spec.objective_file import read_objectives
 from tests.support.real_kubernetes.api_server import DEPLOY, render_manifests
 from tests.support.real_kubernetes.control_plane import missing_program_requirement, program
 from tests.support.requirements import require
@@ -52,3 +55,24 @@ def test_its_values() -> None:
     assert (peers["replicas"], operators["replicas"]) == (1, 1)
     assert peers["template"]["spec"]["containers"][0]["image"] == "registry.example/chaos:2"
     assert ("DaemonSet", "raftchaos-node") not in resources
+
+
+OBJECTIVE = {"name": "disks", "kind": "saturation", "prometheus": "https://prometheus", "query": 'a{b="c"}\n/ d'}
+
+
+def test_the_operator_reads_objectives_as_they_are_in_the_values() -> None:
+    entries = [{**OBJECTIVE, "above": 1e-7, "below": 5e12}]
+    resources = objects(helm("template", "--set-json", f"objectives={json.dumps(entries)}").stdout)
+    (objective,) = read_objectives(resources["ConfigMap", "raftchaos-objectives"]["data"]["objectives.yaml"], "values")
+    assert objective.source == PrometheusSource(OBJECTIVE["prometheus"], OBJECTIVE["query"])
+    assert objective.limits == {"above": 1e-7, "below": 5e12}
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [{"name": "Disk space"}, {"belov": 1}, {"headers": {"Authorization": "Bearer 1"}}, {"prometheus": "https://a:b@c"}],
+)
+def test_helm_refuses_a_malformed_objective_and_credentials(fields: dict[str, Any]) -> None:
+    result = helm("template", "--set-json", f"objectives={json.dumps([{**OBJECTIVE, **fields}])}")
+    assert result.returncode != 0
+    assert next(iter(fields)) in result.stderr
