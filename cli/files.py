@@ -120,7 +120,7 @@ def _warn_about_weak_probes(documents: Iterable[Document]) -> None:
     """Warn on stderr about command probes (health checks that run a program) that would miss a broken service."""
     for document in documents:
         for probe in document.data.get("spec", {}).get("steadyState") or ():
-            if probe["type"] == "command":
+            if probe.get("type") == "command":
                 from raftchaos.probes.catalog.command import weak_check_warning
 
                 if warning := weak_check_warning(

@@ -35,6 +35,7 @@ _CROSS_FIELD_RULES: Final[CelRules] = {
         "else only together with `when`": "!has(self.__else__) || has(self.when)",
         **_PODS_OR_SERVICES_RULE,
     },
+    "Probe": {"name and type, or objective": "has(self.objective) || (has(self.name) && has(self.type))"},
     "OrchestrationSpec": _PODS_OR_SERVICES_RULE,
     "TargetPods": {
         **_COUNT_OR_PERCENT_RULE,
@@ -90,6 +91,8 @@ def build_crds() -> list[Json]:
     orchestration = _build_crd(ChaosOrchestration, ["chaos"], [_VALID_NAME_RULE, _IMMUTABLE_SPEC_RULE])
     version = orchestration["spec"]["versions"][0]
     version["schema"]["openAPIV3Schema"]["properties"]["status"] = to_structural_schema(schema_of(ResourceStatus), {})
+    # An objective supplies the required fields of its probe, so a rule checks them instead.
+    del version["schema"]["openAPIV3Schema"]["properties"]["spec"]["properties"]["steadyState"]["items"]["required"]
     version["subresources"] = {"status": {}}
     version["additionalPrinterColumns"] = [
         {"name": name, "type": type_, "jsonPath": path, "priority": priority}

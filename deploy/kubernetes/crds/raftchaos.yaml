@@ -126,9 +126,6 @@ spec:
                   description: A repeated check of the service. The probe's type determines the fields of `parameters` and
                     `expect`.
                   type: object
-                  required:
-                  - name
-                  - type
                   properties:
                     name:
                       description: Name of the probe, unique within the experiment.
@@ -155,6 +152,13 @@ spec:
                         It supplies the name, the type, and defaults for parameters and expect. A null in expect removes such
                         a default.
                       type: string
+                    objective:
+                      description: Name of an objective of the cluster, all of whose series must stay within its limits. It
+                        supplies the name, the type prometheus, the parameters and the limits.
+                      type: string
+                      pattern: ^[a-z0-9](?:[-a-z0-9]*[a-z0-9])?$
+                      minLength: 1
+                      maxLength: 63
                     parameters:
                       description: Parameters of this type of probe.
                       type: object
@@ -215,6 +219,9 @@ spec:
                       default: 1
                       minimum: 1
                       maximum: 100
+                  x-kubernetes-validations:
+                  - rule: has(self.objective) || (has(self.name) && has(self.type))
+                    message: name and type, or objective
               recoveryTimeoutSeconds:
                 description: Time that the service has to return to its steady state after the last fault, in seconds, above
                   0, at most a day; default 60.

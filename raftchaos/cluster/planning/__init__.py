@@ -7,6 +7,7 @@ test. The planner keeps no state of its own, so a new leader continues where the
 
 At submission:
 
+- `objective_probes` completes the probes that name an objective.
 - `admission` accepts or refuses an experiment, and reserves space for it in the replicated state.
 - `capability` checks that the experiment's nodes can run its steps.
 - `dry_run` shows what a submission would do.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Annotated, Any, Literal
 
 from msgspec import Meta, field
@@ -59,6 +60,11 @@ class Probe(SpecModel):
         'Name of a request of the experiment\'s `application`, or "*" for one probe of each request. It supplies the '
         "name, the type, and defaults for parameters and expect. A null in expect removes such a default.",
     ] = None
+    objective: Annotated[
+        Name | None,
+        "Name of an objective of the cluster, all of whose series must stay within its limits. It supplies the name, "
+        "the type prometheus, the parameters and the limits.",
+    ] = None
     parameters: Annotated[dict[str, Any], "Parameters of this type of probe."] = {}
     expect: Annotated[dict[str, Any], "The expected result. Its fields depend on the type of the probe."] = {}
     during: Annotated[
@@ -101,3 +107,14 @@ class Probe(SpecModel):
         "Number of consecutive good results that are required for the service to count as healthy, 1 to 100; default "
         "1.",
     ] = 1
+
+    @classmethod
+    def normalize(cls, data: Mapping[str, Any]) -> Mapping[str, Any]:
+        if data.get("objective") is None:
+            return data
+        return {"name": data["objective"], "type": "prometheus", **data}
+
+    def validate(self) -> Violation | None:
+        if self.objective is not None and (self.type != "prometheus" or self.parameters):
+            return FieldConflict("either objective, or type and parameters")
+        return None

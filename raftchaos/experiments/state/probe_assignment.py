@@ -7,7 +7,7 @@ agree on it without exchanging messages.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 from raftchaos.common import limits
 from raftchaos.common.node_selection import TargetRule
@@ -33,12 +33,17 @@ class ProbeAssignmentCache:
             cached_targets, assignments = self._by_task[task.id]
             if cached_targets is task.targets:
                 return assignments
-        assignments = [assigned_nodes(probe.source_nodes, task, nodes) for probe in task.orchestration.steady_state]
+        assignments = [
+            assigned_nodes(probe.source_nodes, task, nodes, probe.preferred_nodes)
+            for probe in task.orchestration.steady_state
+        ]
         self._by_task[task.id] = (task.targets, assignments)
         return assignments
 
 
-def assigned_nodes(placement: SourcePolicy | TargetRule, task: Task, nodes: Mapping[str, Node]) -> list[str]:
+def assigned_nodes(
+    placement: SourcePolicy | TargetRule, task: Task, nodes: Mapping[str, Node], preferred_nodes: Collection[str] = ()
+) -> list[str]:
     """Return the sorted names of the nodes that currently run a probe or send a load.
 
     Failed nodes are never assigned, so another node takes over when one fails. Nodes that are restricted to a different
@@ -50,6 +55,7 @@ def assigned_nodes(placement: SourcePolicy | TargetRule, task: Task, nodes: Mapp
 
     Args:
         placement: Where the probe or load is configured to run.
+        preferred_nodes: The nodes that are known to have access. A single node is chosen among them if possible.
     """
     eligible_nodes = sorted(
         name
@@ -61,5 +67,6 @@ def assigned_nodes(placement: SourcePolicy | TargetRule, task: Task, nodes: Mapp
     if isinstance(placement, SourcePolicy):
         if placement is SourcePolicy.TARGETS:
             return [name for name in eligible_nodes if name in task.targets]
-        return sorted(eligible_nodes, key=lambda name: (name in task.targets, name == task.leader_at_submission))[:1]
+        choices = [name for name in eligible_nodes if name in preferred_nodes] or eligible_nodes
+        return sorted(choices, key=lambda name: (name in task.targets, name == task.leader_at_submission))[:1]
     return [name for name in eligible_nodes if matches(nodes[name], placement)]

@@ -192,11 +192,18 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
 
     @cached_property
     def digest(self) -> str:
-        """The hexadecimal SHA-256 of the experiment, excluding the pods that were looked up at submission."""
-        without_pods = (
-            replace(self, steps=tuple(replace(step, pods=()) for step in self.steps)) if self.targets_pods else self
-        )
-        return hashlib.sha256(without_pods.packed).hexdigest()
+        """The hexadecimal SHA-256 of the experiment, without the pods and objectives looked up at submission."""
+        written = self
+        if self.targets_pods:
+            written = replace(written, steps=tuple(replace(step, pods=()) for step in self.steps))
+        if self.names_objectives:
+            written = replace(written, steady_state=tuple(probe.as_written() for probe in self.steady_state))
+        return hashlib.sha256(written.packed).hexdigest()
+
+    @property
+    def names_objectives(self) -> bool:
+        """Whether a probe of the steady state refers to an objective."""
+        return any(probe.objective is not None for probe in self.steady_state)
 
 
 def seed_of_name(name: str) -> int:

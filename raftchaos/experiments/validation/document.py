@@ -324,7 +324,7 @@ def _uniquely_named_entries(
     for entry_path, entry in iter_spec_entries(_mapping_at(document.data, "spec"), field):
         path = (*document.prefix, "spec", *entry_path)
         yield ValidationContext(document.origin, path, problems), entry
-        name = entry.get("name")
+        name = entry.get("name", entry.get("objective"))
         if isinstance(name, str) and first_paths.setdefault(name, entry_path) != entry_path:
             actual = f"{format_value(name)} again (as in {format_path(first_paths[name])})"
             problems.add(document.origin, (*path, "name"), actual, DuplicateName(f"{entry_noun} with a unique name"))

@@ -31,7 +31,7 @@ from raftchaos.experiments.state.resolved import (
 from raftchaos.experiments.validation.faults import ValidationContext, check_serializable, reject_nulls_and_references
 from raftchaos.faults.spec.resolved import ResolvedStep
 from raftchaos.probes.catalog import PROBES, probe_type
-from raftchaos.probes.catalog.base import DEFAULT_ERROR_SHARE
+from raftchaos.probes.catalog.base import DEFAULT_ERROR_SHARE, PolledExpected
 from raftchaos.probes.spec.http_requests import FIELDS_WITH_SECRETS
 from raftchaos.probes.spec.resolved import ProbePhase, ResolvedProbe
 
@@ -56,6 +56,10 @@ def parse_probe_arguments(context: ValidationContext, probe: Mapping[str, Any]) 
     Return None if either section is invalid. Also return None if the probe's type is unknown or a section is not a
     mapping. Those two errors are reported when the document is validated against its model class.
     """
+    if probe.get("objective") is not None:
+        # The rest comes from the objective, when the task is submitted.
+        expect = parse_model(PolledExpected, probe.get("expect", {}), context.report, (*context.path, "expect"))
+        return None if expect is None else {"parameters": {}, "expect": expect.to_document()}
     type_ = probe.get("type")
     if not isinstance(type_, str) or type_ not in PROBES:
         return None
@@ -112,6 +116,7 @@ def resolve_probe(
         max_outage_seconds=model.max_outage_seconds,
         failure_threshold=model.failure_threshold,
         success_threshold=model.success_threshold,
+        objective=model.objective,
     )
 
 

@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from raftchaos.cluster.log_clock import MAX_DRIFT_SECONDS
+from raftchaos.cluster.planning.objective_probes import resolve_objectives
 from raftchaos.cluster.state_machine.commands import FireSchedule
 from raftchaos.common.errors import ApiServerFailed, RaftchaosError
 from raftchaos.experiments.spec.cron import latest_due_ms, next_due_ms
@@ -109,7 +110,8 @@ class Scheduler:
         orchestration = None
         try:
             if not skip_reason:
-                orchestration = await self._resolve_pods(schedule.orchestration)
+                with_objectives = resolve_objectives(schedule.orchestration, self._peer.state, now_ms)
+                orchestration = await self._resolve_pods(with_objectives)
         # The Kubernetes API server may be restarting, so retry until the deadline.
         except ApiServerFailed as error:
             if self._logged_pod_failures.get(name) != schedule.next_due_ms:

@@ -7,6 +7,7 @@ from enum import StrEnum
 from typing import Annotated, Any, Final
 
 from msgspec import Meta
+from msgspec.structs import replace
 
 from raftchaos.common import limits
 from raftchaos.common.node_selection import TargetRule
@@ -68,14 +69,25 @@ class ResolvedProbe(Record, frozen=True, omit_defaults=True):
     is_recovery_check: bool = False
     """Whether raftchaos added this probe to check that a load works again after the faults.
 
-    Such a probe can fail a task. It cannot make a task pass, because the document states no objective for it.
+    Such a probe can fail a task. It cannot make a task pass, because the document states no expectation for it.
     """
+    objective: BoundedName | None = None
+    """The objective from which a `prometheus` probe gets its parameters and its limits when the task is submitted."""
+    preferred_nodes: tuple[BoundedName, ...] = ()
+    """The nodes that could query that objective then."""
 
     def __post_init__(self) -> None:
         if not (
             is_plain(self.parameters, limits.MAX_DOCUMENT_DEPTH) and is_plain(self.expect, limits.MAX_DOCUMENT_DEPTH)
         ):
             raise ValueError("the parameters are not plain data, or are nested too deeply")
+
+    def as_written(self) -> ResolvedProbe:
+        """Return the probe without what it has got from its objective."""
+        if self.objective is None:
+            return self
+        expect = {key: value for key, value in self.expect.items() if key not in ("above", "below")}
+        return replace(self, parameters={}, expect=expect, preferred_nodes=())
 
     @property
     def http_request_count(self) -> int:

@@ -29,6 +29,7 @@ from raftchaos.cluster.messages.cluster import (
 from raftchaos.cluster.messages.faults import ProxyBody
 from raftchaos.cluster.messages.reverts import DismissalBody, DismissalResponse
 from raftchaos.cluster.planning.dry_run import dry_run_from_plain, pack_dry_run_state
+from raftchaos.cluster.planning.objective_probes import resolve_objectives
 from raftchaos.cluster.state_machine.commands import (
     ApproveTask,
     CancelTask,
@@ -92,10 +93,20 @@ async def submit_and_respond(context: Context, task: str, orchestration: Resolve
     state = context.services.state
     already_exists = task in state.tasks or task in state.finished_tasks
     if not already_exists:
+        orchestration = await look_up_objectives(context, orchestration)
         orchestration = await context.services.resolve_pods(orchestration)
     await context.services.check_targets(task, orchestration)
     await await_write(context, context.services.submit(task, orchestration))
     return await task_response(context, task, status=200 if already_exists else 201)
+
+
+async def look_up_objectives(context: Context, orchestration: ResolvedOrchestration) -> ResolvedOrchestration:
+    """Return the experiment with the objectives that it names. Raises Refused if one cannot serve as a probe."""
+    if not orchestration.names_objectives:
+        return orchestration
+    # The objective may just have been saved through another peer.
+    await await_write(context, context.services.read_barrier())
+    return resolve_objectives(orchestration, context.services.state, context.now_ms())
 
 
 async def preview(context: Context, request: web.Request) -> web.StreamResponse:
@@ -104,22 +115,23 @@ async def preview(context: Context, request: web.Request) -> web.StreamResponse:
     """
     orchestration, _ = await resolve_submission(context, await parse_body(request, PreviewBody))
     caller = CALLER.get()
-    pod_lookup_error = None
+    lookup_error = None
     # A node's checks of an experiment might run as root, so a read-only viewer must not be able to trigger them.
     is_operator = caller is not None and caller.allows(Role.OPERATOR)
     try:
+        orchestration = await look_up_objectives(context, orchestration)
         if is_operator:
             orchestration = await context.services.resolve_pods(orchestration)
         elif orchestration.targets_pods:
             raise Refused("only an operator can look up pods", hint="use a token with the role operator")
     except Refused as error:
-        pod_lookup_error = error
+        lookup_error = error
     packed_state = pack_dry_run_state(context.services.state)
     view = await context.validator_pool.run_in_worker(
         caller_key(), PreviewResponse, dry_run_from_plain, packed_state, orchestration, context.now_ms()
     )
-    if pod_lookup_error is not None:
-        view = replace(view, accepted=False, refusals=(_refusal(pod_lookup_error),))
+    if lookup_error is not None:
+        view = replace(view, accepted=False, refusals=(_refusal(lookup_error),))
     if view.accepted and is_operator:
         try:
             actions_by_step = await context.services.check_targets("", orchestration)

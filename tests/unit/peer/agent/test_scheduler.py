@@ -9,14 +9,16 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.analytics.results.views import InsightStatus, InsightWarning, UncheckedCause, UncheckedNode
-from raftchaos.cluster.state_machine.commands import CancelTask, FinishTask, SaveSchedule
+from raftchaos.cluster.state_machine.commands import CancelTask, FinishTask, SaveObjectives, SaveSchedule
 from raftchaos.common.errors import ApiServerFailed, Refused
 from raftchaos.experiments.spec.cron import next_due_ms
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.experiments.state.schedules import Schedule, ScheduleTiming
 from raftchaos.peer.agent.scheduler import Scheduler
+from raftchaos.probes.spec.resolved import ResolvedProbe
 from tests.support.agent.lease_cluster import LeaseCluster, LeasePeer
 from tests.support.core.state_machine_driver import orchestration
+from tests.support.sample_objectives import objective
 from tests.support.virtual_time import run_virtually
 from tests.support.waiting import until
 
@@ -94,6 +96,22 @@ def test_each_due_time_fires_once() -> None:
         assert len(_firings(peers["b"])) == 2
         assert len(peers["b"].state().tasks) == 1  # Nothing finishes the first task here.
         assert "is unfinished" in _firings(peers["b"])[1][1]
+
+    run_scenario(scenario)
+
+
+def test_each_firing_looks_up_the_objectives_and_is_skipped_without_them() -> None:
+    async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer], resolver: FakePodResolver) -> None:
+        leader = peers["a"]
+        experiment = orchestration(steady_state=(ResolvedProbe("disks", "prometheus", {}, {}, objective="disks"),))
+        due_ms = leader.state().schedules["test"].next_due_ms
+        await leader.this.write(SaveSchedule(Schedule("test", experiment, EVERY_FIVE_MINUTES, next_due_ms=due_ms)))
+        await asyncio.sleep(301)
+        await leader.this.write(SaveObjectives([objective("disks", below=0.5)]))
+        await asyncio.sleep(300)
+        (_, reason), (task, _) = _firings(leader)
+        assert "the objective disks" in reason
+        assert leader.state().tasks[task].orchestration.steady_state[0].expect == {"below": 0.5}
 
     run_scenario(scenario)
 
