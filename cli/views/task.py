@@ -247,9 +247,9 @@ def latency_part(probes: Sequence[ProbeOutcome]) -> list[RenderableType]:
         latencies = {"before": probe.latency_before, "faults": probe.latency_during, "after": probe.latency_after}
         for phase, label in _PHASE_LABELS.items():
             if latency := latencies[phase]:
-                objective = f"< {probe.max_latency_ms} ms" if probe.max_latency_ms else ""
+                expectation = f"< {probe.max_latency_ms} ms" if probe.max_latency_ms else ""
                 percentiles = (f"{milliseconds} ms" for milliseconds in (latency.p50, latency.p95, latency.p99))
-                rows.add_row(escape(probe.name), label, *percentiles, objective)
+                rows.add_row(escape(probe.name), label, *percentiles, expectation)
     return [rows] if rows.row_count else []
 
 

@@ -169,6 +169,13 @@ MUTANTS = (
         "unit/cluster/state_machine/test_access.py",
         "revoked: dict[str, int] = {}",
     ),
+    Mutant(
+        "an objective is suspended without its token",
+        "cluster.state_machine.objectives:StoredObjective.is_suspended",
+        "",
+        "unit/cluster/state_machine/test_objectives.py",
+        "return False",
+    ),
     # ---- replicated decisions
     Mutant(
         "repeated requests are deduplicated",

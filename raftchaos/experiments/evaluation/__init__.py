@@ -2,7 +2,8 @@
 
 Nodes run *probes*, which are repeated checks of the service, and send the results (*samples*) to the leader. The
 leader assigns the samples to *fault windows*, the periods in which each step's faults were active. It then checks the
-samples against the probe's *objectives* (SLOs).
+samples against the probe's expectations, each of which it treats as a service level objective (SLO). In this package,
+*objective* means such an SLO. An objective of the analytics arrives here as a `prometheus` probe.
 
 A *breach* (a violated objective) must be statistically significant. A pass requires that the service was observed for
 long enough. Any other result is inconclusive. A breach is also inconclusive if a *confounder*, an event other than the

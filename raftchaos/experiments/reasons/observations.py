@@ -58,7 +58,7 @@ ErrorCount = FailedChecks | FailedRequests | SlowRequests | LowThroughput
 """Any measurement that supports a conclusion about a probe."""
 
 
-# ---- Violated objectives and inconclusive results
+# ---- Violated expectations and inconclusive results
 
 
 class TooManyErrors(BaseReason, frozen=True):
@@ -93,7 +93,7 @@ class NoResponseInTime(BaseReason, frozen=True):
 
 
 class NoSuccessfulCheck(BaseReason, frozen=True):
-    """All answers were bad, but there were too few of them to prove that the probe's objective was violated."""
+    """All answers were bad, but there were too few of them to prove that the probe's expectation was violated."""
 
     errors: ErrorCount
 

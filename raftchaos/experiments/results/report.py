@@ -4,7 +4,7 @@ Time series in a report have one value for each *interval* of `intervalMs` milli
 are given for each *phase* of the task: before, during and after the faults. In type names, *period* is a synonym for
 phase.
 
-A *traffic probe* sends no requests of its own; it compares the observed requests with its *objectives*, such as a limit
+A *traffic probe* sends no requests of its own; it compares observed requests with its *expectations*, such as a limit
 on errors or latency.
 """
 
@@ -68,7 +68,7 @@ class ReportedProbe(ApiObject, frozen=True):
     failed: int
     """The number of failed checks.
 
-    A traffic probe counts, for each of its objectives, the requests that violated it. This is the highest such count.
+    A traffic probe counts, for each of its expectations, the requests that violated it. This is the highest such count.
     """
     not_run: int
     """The number of times that the probe could not be run."""

@@ -41,8 +41,8 @@ class TrafficParameters(SpecModel):
         return FieldConflict("only one of proxy, endpoint and load") if len(selectors) > 1 else None
 
 
-class LatencyObjective(SpecModel):
-    """A latency objective: the share of requests that must be answered within a time limit."""
+class LatencyExpected(SpecModel):
+    """A latency expectation: the share of requests that must be answered within a time limit."""
 
     max_latency_ms: Annotated[Latency, "Time limit for receiving the whole response, in milliseconds."]
     quantile: Annotated[
@@ -51,7 +51,7 @@ class LatencyObjective(SpecModel):
 
 
 class TrafficExpected(SpecModel):
-    """The objectives that the traffic must meet. At least one is required."""
+    """The expectations that the traffic must meet. At least one is required."""
 
     max_error_rate: Annotated[
         Share | None,
@@ -62,15 +62,15 @@ class TrafficExpected(SpecModel):
         "errors that mean the server cannot serve requests, such as READONLY, are failures too. One burst of failures "
         "of up to `maxOutageSeconds` is not counted.",
     ] = None
-    latency: Annotated[LatencyObjective | None, "Latency objective: {maxLatencyMs, quantile}."] = None
+    latency: Annotated[LatencyExpected | None, "Latency expectation: {maxLatencyMs, quantile}."] = None
     min_requests_per_second: Annotated[
         Annotated[float, Meta(gt=0, le=1e9)] | None,
         "The number of successful requests per second must exceed this value.",
     ] = None
 
     def validate(self) -> Violation | None:
-        objectives = (self.max_error_rate, self.latency, self.min_requests_per_second)
-        if all(objective is None for objective in objectives):
+        expectations = (self.max_error_rate, self.latency, self.min_requests_per_second)
+        if all(expectation is None for expectation in expectations):
             return MissingField("at least one expectation, such as maxErrorRate: 0.01")
         return None
 
@@ -79,6 +79,6 @@ PROBE = ProbeType(
     type="traffic",
     parameters=TrafficParameters,
     expect=TrafficExpected,
-    summary="the traffic through the proxies meets objectives for errors, latency or throughput",
+    summary="the traffic through the proxies meets expectations for errors, latency or throughput",
     example={"expect": {"maxErrorRate": 0.01}},
 )

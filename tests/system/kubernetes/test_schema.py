@@ -87,6 +87,11 @@ def test_the_server_refuses_in_the_words_of_the_command_line(operator: OperatorD
     assert words in _server_error(operator, spec)
 
 
+def test_only_a_probe_of_an_objective_needs_no_name_and_type(operator: OperatorDriver) -> None:
+    assert not _server_error(operator, {"steps": [STEP], "steadyState": [{"objective": "disks"}]})
+    assert "name and type" in _server_error(operator, {"steps": [STEP], "steadyState": [{"name": "disks"}]})
+
+
 def test_steps_are_required(operator: OperatorDriver) -> None:
     assert "steps" in _model_error({})
     assert "steps" in _server_error(operator, {})
