@@ -54,6 +54,7 @@ _NO_INSIGHT_EXPLANATIONS = {
     NoInsightReason.NO_RECENT_READINGS: "nothing without faults was recorded in the last ten minutes",
     NoInsightReason.FAULT_ACTIVE: "injected faults may have affected all recent readings",
     NoInsightReason.UNKNOWN_ENDPOINT: "no request to this endpoint was recorded, so check its name in the objective",
+    NoInsightReason.UNKNOWN_FILE_SYSTEM: "an objective names it, but it is not among the recorded mount points",
     NoInsightReason.UNKNOWN_PROXY: "no open proxy of this name has had traffic, so check the name in the objective",
     NoInsightReason.MODEL_PENDING: "the first forecast is being computed",
     NoInsightReason.MODEL_FAILED: "the forecast failed, and the peer's log says why",

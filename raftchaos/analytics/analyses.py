@@ -13,13 +13,12 @@ import numpy as np
 from msgspec.structs import replace
 
 from raftchaos.analytics.forecasts.decomposition import decompose, requested_periods
-from raftchaos.analytics.forecasts.model import fit_model
+from raftchaos.analytics.forecasts.model import ForecastModel, fit_model
 from raftchaos.analytics.forecasts.results import to_decomposition, to_forecast
-from raftchaos.analytics.forecasts.seasonality import by_cycle
 from raftchaos.analytics.recording.faults import TimeRange
 from raftchaos.analytics.results.metric_descriptor import MetricDescriptor
 from raftchaos.analytics.results.views import Decomposition, Forecast, ForecastPoint
-from raftchaos.analytics.series import Floats, Series
+from raftchaos.analytics.series import Series
 
 MIN_FORECAST_READINGS: Final = 30
 MIN_FORECAST_STEP: Final = 10
@@ -39,12 +38,23 @@ def forecast_metric(
     Raises:
         UsageError: See `fit_model`.
     """
-    skipped_steps = max(0, int((start - series.end) // series.step))
-    horizon = skipped_steps + math.ceil(seconds / series.step)
-    model = fit_model(series, horizon, requested_periods(series, periods))
+    model = fit_model(series, _steps_ahead(series, start, seconds), requested_periods(series, periods))
+    return predict_metric(metric, model, series, start, seconds)
+
+
+def predict_metric(
+    metric: MetricDescriptor, model: ForecastModel, series: Series, start: float, seconds: float
+) -> Forecast:
+    """Return the result of `forecast_metric` from a model that has already been fitted to `series`."""
+    skipped_steps = _steps_ahead(series, start, 0)
+    horizon = _steps_ahead(series, start, seconds)
     forecast = to_forecast(metric.name, model, model.predict(horizon), metric.bounds)
     points = tuple(widened_to_resolution(metric, point) for point in forecast.points[skipped_steps:])
     return replace(forecast, points=points, unit=metric.unit)
+
+
+def _steps_ahead(series: Series, start: float, seconds: float) -> int:
+    return max(0, int((start - series.end) // series.step)) + math.ceil(seconds / series.step)
 
 
 def decompose_metric(
@@ -74,16 +84,6 @@ def decompose_metric(
         unit=metric.unit,
         fault_periods=tuple((since, until) for since, until in faults if until > result.start),
     )
-
-
-def seasonal_at(decomposition: Decomposition, times: Floats) -> Floats:
-    """Return the sum of the seasons at past or future `times`, by repeating the median cycle of each."""
-    positions = np.round((times - decomposition.start) / decomposition.step_seconds).astype(int)
-    total = np.zeros(len(times))
-    for season in decomposition.seasons:
-        period = round(season.period_seconds / decomposition.step_seconds)
-        total += np.nanmedian(by_cycle(np.array(season.values), period), axis=0)[positions % period]
-    return total
 
 
 def widened_to_resolution(metric: MetricDescriptor, point: ForecastPoint) -> ForecastPoint:

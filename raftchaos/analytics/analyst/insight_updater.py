@@ -13,7 +13,7 @@ from raftchaos.analytics.engine import AdvancedAnalyticsEngine
 from raftchaos.analytics.history import History
 from raftchaos.analytics.insights.models import MetricModel, fit_all
 from raftchaos.analytics.results.analyst_report import LatestComponents
-from raftchaos.common.errors import AnalystUnavailable, RaftchaosError
+from raftchaos.common.errors import AnalystUnavailable, RaftchaosError, UsageError
 
 log = logging.getLogger("raftchaos.analytics")
 
@@ -25,7 +25,6 @@ REFRESH_INTERVAL_SECONDS: Final = 30.0
 """The insights are renewed with the latest readings this often, also while models are being fitted."""
 PROMPT_REFRESH_INTERVAL_SECONDS: Final = 10.0
 """They are renewed this often while a breach may be about to begin or end."""
-_UPDATE_TIMEOUT_SECONDS: Final = 600.0  # On a busy host, the analyst gets only a tenth of a core.
 
 
 def is_fit_due(seconds_since_fit: float, *, is_outdated: bool) -> bool:
@@ -49,7 +48,9 @@ class InsightUpdater:
         self._checked_at = -math.inf
         self._refreshed_at = -math.inf
         self.is_restoring = True
-        """Whether the models of the recording from before this process are still missing, and so are its warnings."""
+        """Whether the models of the recording from before this process are still missing."""
+        self.is_stuck = False
+        """Whether the last update got stuck or failed as a whole, for a reason other than its data."""
         self.components: dict[str, LatestComponents] = {}
         """The components of each metric's latest reading, renewed often enough to show a season of minutes."""
         self.insight_count = 0
@@ -60,7 +61,7 @@ class InsightUpdater:
     def tick(self, now: float) -> None:
         """Collect or start an update, and refresh the insights when due. `now` is in seconds on a monotonic clock."""
         running = self._running
-        if running is not None and (running.process.is_done or now - self._started_at > _UPDATE_TIMEOUT_SECONDS):
+        if running is not None and (running.process.is_done or running.process.is_stuck(now)):
             self._finish(running)
         elif now - self._checked_at >= PROMPT_REFRESH_INTERVAL_SECONDS:
             self._checked_at = now
@@ -70,7 +71,7 @@ class InsightUpdater:
             self._refreshed_at = now
             self._tracker.check_due(history)
             self._tracker.refresh(history)
-            is_outdated = bool(self._tracker.outdated_metrics)
+            is_outdated = self.is_stuck or bool(self._tracker.outdated_metrics)
             if running is None and is_fit_due(now - self._started_at, is_outdated=is_outdated):
                 self._start(history, now)
             self.components = self._tracker.latest_components(self._engine.analytics)
@@ -111,6 +112,7 @@ class InsightUpdater:
             if isinstance(result, RaftchaosError):
                 log.warning("could not forecast %s: %s", metric, result)
         self.is_restoring = False
+        self.is_stuck = not any(isinstance(result, MetricModel | UsageError) for result in results.values())
         self._tracker.update(results, self._engine.history())
         self.components = self._tracker.latest_components(self._engine.analytics)
         self.insight_count += len(self._tracker.current)

@@ -7,6 +7,7 @@ until the models have been fitted again. This module does not import numpy.
 from __future__ import annotations
 
 import logging
+import os
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
@@ -25,7 +26,9 @@ WARNINGS_FILE_NAME: Final = "warnings"
 
 def save_warnings(folder: Path, warnings: Sequence[Insight]) -> None:
     """Replace the saved warnings atomically. Raises HostEnvironmentError if writing fails."""
-    write_record(folder / WARNINGS_FILE_NAME, formats.WARNINGS, msgspec.json.encode(warnings))
+    path = folder / WARNINGS_FILE_NAME
+    if warnings or os.path.exists(path):
+        write_record(path, formats.WARNINGS, msgspec.json.encode(warnings))
 
 
 def load_warnings(folder: Path, now: float) -> tuple[Insight, ...]:

@@ -2,7 +2,7 @@
 
 This module has the analyst's logic, and the module `loop` connects that logic to the peer's main process.
 
-The *recording* is the stored history of all metrics. An *insight* is a forecast for half an hour ahead. An *incident*
+The *recording* is the stored history of all metrics. An *insight* is a forecast compared with a limit. An *incident*
 is a period of anomalous values, and is represented by an `Anomaly`. An anomaly is *expected* if active faults explain
 it.
 """
@@ -12,7 +12,7 @@ from __future__ import annotations
 import logging
 import math
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from statistics import median
 from typing import Any, Final, NamedTuple
@@ -29,6 +29,7 @@ from raftchaos.analytics.analyst.protocol import (
     QueryResult,
     TrafficUpdate,
 )
+from raftchaos.analytics.analyst.saved_warnings import load_warnings, save_warnings
 from raftchaos.analytics.analyst.statistics_process import Job, StatisticsPool, StatisticsProcess
 from raftchaos.analytics.engine import AdvancedAnalyticsEngine
 from raftchaos.analytics.recording import storage
@@ -43,6 +44,7 @@ from raftchaos.analytics.results.views import (
     DecompositionResponse,
     ForecastResponse,
     ImpactResponse,
+    Insight,
     Insights,
     Metrics,
     SeriesResponse,
@@ -62,6 +64,7 @@ CLOCK_JUMP_SECONDS: Final = 60.0
 
 The clock is normally read at least once per second.
 """
+_MAX_FAILING_SECONDS: Final = 120.0  # An analyst whose analyses fail for longer than this reports that it is stuck.
 _MAX_REPORTED_ANOMALIES: Final = 20
 _FORECAST_ERROR_WINDOW: Final = 20
 """The reported forecast error is the median over this many of the newest insights."""
@@ -98,7 +101,10 @@ class AnalystService:
         self._counted_ids: set[str] = set()  # The IDs of the engine's incidents that have been counted.
         # The number of incidents for each (type, severity label, whether the anomaly is expected).
         self._anomaly_counts: Counter[tuple[str, str, bool]] = Counter()
-        self._report = AnalystReport()
+        self._saved_warnings = load_warnings(folder, clock.wall())
+        self._engine.insight_tracker.restore(self._saved_warnings, clock.wall())
+        self._report = AnalystReport(insights=self._saved_warnings, is_restoring=True)
+        self._analyzed_at = clock.boot()
         # A histogram of the delays, in milliseconds, from the start of a fault to the detection of its anomaly.
         self._detection_delays = LogHistogram()
         engine = self._engine
@@ -186,14 +192,22 @@ class AnalystService:
             self.save()
         try:
             self._report = self._analyze(now)
+            self._analyzed_at = now
         except Exception:  # A bug in one analysis must not stop the recording.
             log.exception("could not analyze the completed minutes")
+            if now - self._analyzed_at > _MAX_FAILING_SECONDS:
+                self._report = msgspec.structs.replace(self._report, is_stuck=True)
+        # A warning is on disk before anyone sees it, so that it survives even SIGKILL.
+        if _warning_states(self._report.insights) != _warning_states(self._saved_warnings):
+            self.save()
         return self._report
 
     def save(self) -> None:
-        """Write the recording. A failure, such as a full disk, is logged, and the next save tries again."""
+        """Write the warnings and the recording. A failure, such as a full disk, is logged and tried again later."""
         self._saved_at = self._clock.boot()
+        self._saved_warnings = tuple(insight for insight in self._report.insights if insight.is_alerting)
         try:
+            save_warnings(self._folder, self._saved_warnings)
             storage.save(self._recording, self._folder)
         except RaftchaosError as error:
             log.error("could not save the recording: %s", error)
@@ -268,6 +282,7 @@ class AnalystService:
             due_insights={insight.metric: insight for insight in reversed(tracker.past)},
             insights=tuple(tracker.current),
             is_restoring=self._insight_updater.is_restoring,
+            is_stuck=self._insight_updater.is_stuck,
             components=self._insight_updater.components,
             forecast_failures=dict(self._insight_updater.failure_counts),
             dropped_events=self._recording.dropped,
@@ -300,6 +315,10 @@ class AnalystService:
             fault_start_times = [fault.start for fault in self._recording.faults if fault.id in anomaly.explained_by]
             if fault_start_times:
                 self._detection_delays.add(1000 * max(0.0, self._clock.wall() - max(fault_start_times)))
+
+
+def _warning_states(insights: Iterable[Insight]) -> set[tuple[str, str, bool]]:
+    return {(insight.metric, insight.status, insight.is_imminent) for insight in insights if insight.is_alerting}
 
 
 def _failure(query: Query, error: RaftchaosError) -> QueryFailure:

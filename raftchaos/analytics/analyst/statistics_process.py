@@ -6,14 +6,17 @@ not used because its helper processes stay resident, and its workers outlive a p
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import socket
+import subprocess
 import sys
 from collections.abc import Callable
 from dataclasses import dataclass
 from multiprocessing.connection import Connection  # noqa: TID251 - it only frames messages, and starts nothing
 from typing import Any, Final, Generic, TypeVar
 
+from raftchaos.analytics.analyst.progress import CpuProgress
 from raftchaos.common.errors import AnalystUnavailable, RaftchaosError
 from raftchaos.common.subprocesses import spawn
 from raftchaos.common.system import logs
@@ -25,6 +28,9 @@ IDLE_SECONDS: Final = 20.0
 """A process that answers queries is kept for this long, because queries come in groups and a start takes seconds."""
 _MAX_PROCESSES: Final = 2  # One slow analysis leaves a process for the others. A third would cost another 100 MiB.
 _EXIT_TIMEOUT_SECONDS: Final = 5.0
+STALL_SECONDS: Final = 120.0
+"""A call is stuck if its process has made no progress for this long."""
+_MAX_CALL_CPU_SECONDS: Final = 600.0  # This is many times what the largest batch of fits needs.
 
 Key = TypeVar("Key")
 
@@ -42,9 +48,12 @@ class StatisticsProcess:
             except OSError as error:
                 raise AnalystUnavailable(f"cannot start the process that fits the models: {error}") from error
             self._connection = Connection(own_end.detach())
+        self._progress: CpuProgress | None = None
+        self._advanced_at = 0.0
 
     def submit(self, function: Callable[..., Any], *arguments: Any) -> None:
         """Start a call, whose outcome `result` returns. Raises AnalystUnavailable if the process has exited."""
+        self._progress = None
         try:
             self._connection.send((function, arguments))
         except OSError as error:
@@ -54,6 +63,15 @@ class StatisticsProcess:
     def is_done(self) -> bool:
         """Whether `result` would return or raise at once."""
         return self._connection.poll()
+
+    def is_stuck(self, now: float) -> bool:
+        """Return whether the call has stopped making progress. Ask regularly, with the time of a monotonic clock."""
+        if self._progress is None:
+            self._progress = CpuProgress(self._process.pid, _MAX_CALL_CPU_SECONDS)
+            self._advanced_at = now
+        elif self._progress.has_advanced():
+            self._advanced_at = now
+        return now - self._advanced_at > STALL_SECONDS
 
     def fileno(self) -> int:
         """Return a file descriptor that becomes readable when the call is done."""
@@ -79,7 +97,9 @@ class StatisticsProcess:
         """End the process, even in the middle of a call."""
         self._connection.close()
         self._process.kill()
-        self._process.wait(_EXIT_TIMEOUT_SECONDS)
+        # On a busy host, even exiting can take longer. `subprocess` then collects the process later.
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            self._process.wait(_EXIT_TIMEOUT_SECONDS)
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)

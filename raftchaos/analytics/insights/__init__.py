@@ -5,6 +5,7 @@
 - `extrapolation` continues the current regime of the latest readings, which takes milliseconds.
 - `transitions` recognizes the start and the end of a sudden breach, from readings of ten seconds.
 - `assessment` decides from all three whether a metric is or will be beyond a limit.
+- `long_range` adds the time to a limit that is hours or days away.
 - `wording` turns that decision into a summary and a recommendation.
 - `tracker` chooses the proxies and endpoints to assess, keeps the current insights, and checks the past ones.
 """

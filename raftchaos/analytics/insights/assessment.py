@@ -1,4 +1,4 @@
-"""Decides whether a metric is beyond a limit, or will be within the next half hour.
+"""Decides whether a metric is beyond a limit, or will be within the next half hour. `long_range` looks further.
 
 A warning is about the level of a metric. Single readings beyond a limit are left to the anomaly detectors. The level
 follows a sudden change only after minutes, so until then the short window of the module `transitions` overrides it.
@@ -21,6 +21,7 @@ from msgspec.structs import replace
 from raftchaos.analytics.forecasts.preparation import MIN_READINGS
 from raftchaos.analytics.insights import wording
 from raftchaos.analytics.insights.extrapolation import Extrapolation, extrapolate
+from raftchaos.analytics.insights.long_range import with_long_range
 from raftchaos.analytics.insights.models import MetricModel
 from raftchaos.analytics.insights.thresholds import CURRENT_READINGS, Baseline, current_value
 from raftchaos.analytics.insights.transitions import ShortWindow, reading_noise
@@ -83,7 +84,8 @@ def assess(
         remaining = short_window.without_ended_breaches(limit, recent, usual)
         if remaining.reading_count > MIN_READINGS:
             recent = remaining
-    insight = _assess_level(model, recent, now, has_warning=previous_status is not None and previous_status.is_warning)
+    has_warning = previous_status is not None and previous_status.is_warning
+    insight = _assess_level(model, recent, now, has_warning=has_warning)
     if (
         insight.limit is not None
         and insight.is_beyond_limit(insight.current)
@@ -98,7 +100,7 @@ def assess(
             has_level_followed = limit.excess(insight.current) >= min(map(limit.excess, readings.tolist()))
             if not (insight.status is InsightStatus.BREACHED and has_level_followed):
                 insight = _after_sudden_change(insight, limit, readings)
-    return wording.with_wording(insight)
+    return wording.with_wording(with_long_range(insight, model, recent, has_warning=has_warning))
 
 
 def assess_without_model(
@@ -210,8 +212,13 @@ def urgency_rank(insight: Insight) -> int:
 
 
 def worst_first(insights: Iterable[Insight]) -> list[Insight]:
-    """Sort insights by urgency, and those of equal urgency by how close to their limit, or far beyond it, they are."""
-    return sorted(insights, key=lambda insight: (urgency_rank(insight), -_relative_excess(insight)))
+    """Sort insights by urgency, then by the time to their limit, then by how close to it, or far beyond, they are."""
+
+    def sort_key(insight: Insight) -> tuple[int, float, float]:
+        seconds = insight.seconds_to_limit(insight.made_at)
+        return urgency_rank(insight), math.inf if seconds is None else seconds, -_relative_excess(insight)
+
+    return sorted(insights, key=sort_key)
 
 
 def _relative_excess(insight: Insight) -> float:

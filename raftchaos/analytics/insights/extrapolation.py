@@ -6,16 +6,17 @@ regime is found as for a trend, so an insight agrees with `raftchaos analytics t
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+import math
+from dataclasses import dataclass, replace
 from statistics import NormalDist
 from typing import Final
 
 import numpy as np
 
-from raftchaos.analytics.analyses import seasonal_at, widened_to_resolution
+from raftchaos.analytics.analyses import widened_to_resolution
 from raftchaos.analytics.insights.models import MetricModel
 from raftchaos.analytics.insights.thresholds import CURRENT_READINGS, Baseline
-from raftchaos.analytics.results.views import ForecastPoint
+from raftchaos.analytics.results.views import Crossing, ForecastPoint
 from raftchaos.analytics.series import Floats, Series
 from raftchaos.analytics.trends.regime import Regime, find_regime
 from raftchaos.analytics.trends.segmentation import Estimate
@@ -40,7 +41,7 @@ class Extrapolation:
 def extrapolate(model: MetricModel, recent: Series, times: Floats) -> Extrapolation:
     """Continue the current regime of `recent`, which has at least ten readings, to the future `times`."""
     reading_times = recent.times[np.isfinite(recent.values)]
-    seasonal = seasonal_at(model.decomposition, reading_times)
+    seasonal = model.long_range.seasonal_at(reading_times)
     steps = np.round((reading_times - reading_times[0]) / recent.step)
     regime = find_regime(steps, recent.readings - seasonal)
     level = regime.line.level(steps[-1])
@@ -51,7 +52,7 @@ def extrapolate(model: MetricModel, recent: Series, times: Floats) -> Extrapolat
 
     # A long first step may have begun before the latest reading, but an earlier level is no prediction.
     moving_steps = np.clip((times - reading_times[-1]) / recent.step, 0, remaining_steps)
-    values = level.value + regime.slope.value * moving_steps + seasonal_at(model.decomposition, times)
+    values = level.value + regime.slope.value * moving_steps + model.long_range.seasonal_at(times)
     # The errors of the level and of the slope come from the same readings, so they add up.
     deviations = np.hypot(level.error + regime.slope.error * moving_steps, regime.line.noise[-1])
     bounds = model.descriptor.bounds
@@ -66,6 +67,24 @@ def extrapolate(model: MetricModel, recent: Series, times: Floats) -> Extrapolat
         is_moving=is_moving,
         points=tuple(widened_to_resolution(model.descriptor, point) for point in points),
     )
+
+
+def time_to_level(model: MetricModel, recent: Series, level: float) -> Crossing | None:
+    """Return when the current regime and its 95 % interval rise to `level`, or None if it is not expected to."""
+    readings = recent.readings
+    is_out_of_reach = readings[-1] + _MAX_CONTINUATION_RATIO * np.ptp(readings) < level
+    if is_out_of_reach:
+        return None
+    times = recent.end + recent.step * np.arange(_MAX_CONTINUATION_RATIO * len(recent), dtype=np.float64)
+    # An interval that is clipped to the metric's bounds would never pass a level at one of them.
+    unbounded = replace(model, descriptor=replace(model.descriptor, bounds=(-math.inf, math.inf)))
+    extrapolation = extrapolate(unbounded, recent, times)
+    earliest = next((point.at for point in extrapolation.points if point.high95 >= level), None)
+    expected = next((point.at for point in extrapolation.points if point.value >= level), None)
+    latest = next((point.at for point in extrapolation.points if point.low95 >= level), None)
+    if not extrapolation.is_moving or earliest is None or expected is None:
+        return None
+    return Crossing(earliest=earliest, expected=expected, latest=latest)
 
 
 def _remaining_steps(regime: Regime, baseline: Baseline) -> float:

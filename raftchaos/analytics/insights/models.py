@@ -6,15 +6,16 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from raftchaos.analytics.analyses import decompose_metric, forecast_metric, seasonal_at
+from raftchaos.analytics.analyses import predict_metric
+from raftchaos.analytics.forecasts.long_range import LongRangeForecast, fit_long_range
 from raftchaos.analytics.insights.thresholds import Baseline
 from raftchaos.analytics.results.metric_descriptor import MetricDescriptor
-from raftchaos.analytics.results.views import Decomposition, Forecast
+from raftchaos.analytics.results.views import Forecast
 from raftchaos.analytics.series import Series
 from raftchaos.common.errors import RaftchaosError, UsageError
 
 HORIZON_SECONDS: Final = 1800
-"""An insight looks this far ahead, but no further than its history reaches back."""
+"""The short forecast of an insight looks this far ahead, but no further than its history reaches back."""
 _DEFAULT_LIFETIME_SECONDS: Final = 600.0
 
 
@@ -43,12 +44,16 @@ class MetricModel:
 
     descriptor: MetricDescriptor
     forecast: Forecast
-    decomposition: Decomposition
+    """Each step of the near future."""
+    long_range: LongRangeForecast
+    trend: float
+    """The trend component of the last reading."""
+    history_seconds: float
     baseline: Baseline
     proxy: str | None
     endpoints: tuple[str, ...]
     horizon_seconds: float
-    """How far the insights look ahead."""
+    """How far the short forecasts of the insights look ahead."""
 
 
 def fit_all(subjects: Sequence[Subject]) -> dict[str, MetricModel | RaftchaosError]:
@@ -68,13 +73,14 @@ def _fit(subject: Subject) -> MetricModel:
     series = subject.series
     horizon_seconds = min(HORIZON_SECONDS, len(series) * series.step)
     forecast_seconds = horizon_seconds + min(subject.lifetime_seconds, len(series) * series.step)
-    forecast = forecast_metric(subject.descriptor, series, subject.now, forecast_seconds)
-    decomposition = decompose_metric(subject.descriptor, series, series)
+    fit = fit_long_range(series)
     return MetricModel(
         descriptor=subject.descriptor,
-        forecast=forecast,
-        decomposition=decomposition,
-        baseline=subject.baseline.allowing_for(seasonal_at(decomposition, series.times)),
+        forecast=predict_metric(subject.descriptor, fit.model, series, subject.now, forecast_seconds),
+        long_range=fit.forecast,
+        trend=float(fit.decomposed.components.trend[-1]),
+        history_seconds=len(series) * series.step,
+        baseline=subject.baseline.allowing_for(fit.forecast.seasonal_at(series.times)),
         proxy=subject.proxy,
         endpoints=subject.endpoints,
         horizon_seconds=horizon_seconds,

@@ -18,13 +18,14 @@ from typing import Final
 import numpy as np
 from msgspec.structs import replace
 
-from raftchaos.analytics.analyses import MIN_FORECAST_READINGS, MIN_FORECAST_STEP, seasonal_at
+from raftchaos.analytics.analyses import MIN_FORECAST_READINGS, MIN_FORECAST_STEP
 from raftchaos.analytics.forecasts.preparation import MIN_READINGS
 from raftchaos.analytics.history import History
 from raftchaos.analytics.insights.assessment import assess, has_left_interval, worst_first
 from raftchaos.analytics.insights.models import MetricModel, Subject
 from raftchaos.analytics.insights.thresholds import CURRENT_READINGS, current_value, find_baseline
 from raftchaos.analytics.insights.transitions import SHORT_STEP, ShortWindow
+from raftchaos.analytics.recording.buckets import GAUGE_ARCHIVE
 from raftchaos.analytics.recording.store import ChaosAnalytics
 from raftchaos.analytics.results.analyst_report import LatestComponents
 from raftchaos.analytics.results.recorded_metrics import (
@@ -34,6 +35,7 @@ from raftchaos.analytics.results.recorded_metrics import (
     base_name,
     describe,
     endpoint_of,
+    mountpoint_of,
     proxy_of,
     with_endpoint,
     with_proxy,
@@ -46,6 +48,7 @@ from raftchaos.common.errors import AnalystUnavailable, NotFound, RaftchaosError
 
 _MAX_STORED_INSIGHTS: Final = 500
 _MAX_READING_AGE_SECONDS: Final = 600  # Older readings do not describe the present.
+_MAX_RESTORED_SECONDS: Final = 1200  # After a long downtime, a resource needs up to this long for a new insight.
 _RECENT_STEPS: Final = 90  # The current regime is looked for in this many steps.
 _MAX_RECENT_STEP: Final = 60  # The current value comes from steps of at most this many seconds.
 _RECENT_SECONDS: Final = _RECENT_STEPS * _MAX_RECENT_STEP
@@ -62,13 +65,15 @@ class InsightTracker:
     def __init__(self, objectives: Iterable[Objective]) -> None:
         """Start without insights. `objectives` are those for recorded metrics, which have only upper limits.
 
-        An objective without a label holds for each proxy that has none of its own.
+        An objective without a label holds for each proxy or file system that has none of its own.
         """
         self._objectives = {objective.name: objective.below for objective in objectives}
-        # The metrics that always have an insight or a reason for its absence. They change with the proxies.
+        # The metrics that always have an insight or a reason for its absence. They change with proxies and mounts.
         self._metrics = list(dict.fromkeys([*FORECAST_METRICS, *self._objectives]))
         self._pending: deque[Insight] = deque(maxlen=_MAX_STORED_INSIGHTS)
         self._models: dict[str, MetricModel] = {}
+        self._restored: dict[str, Insight] = {}
+        self._restored_at = -math.inf
         self.outdated_metrics: set[str] = set()
         """The metrics whose readings have left their forecast, or have become enough for a first model."""
         self.current: list[Insight] = []
@@ -78,10 +83,16 @@ class InsightTracker:
         self.missing = dict.fromkeys(self._metrics, NoInsightReason.TOO_FEW_READINGS)
         """The metrics that have no insight, each with the reason."""
 
+    def restore(self, warnings: Iterable[Insight], now: float) -> None:
+        """Take over the warnings from before a restart. Each stays current until its metric can be assessed again."""
+        self.current = list(warnings)
+        self._restored = {warning.metric: warning for warning in self.current}
+        self._restored_at = now
+
     def subjects(self, history: History) -> list[Subject]:
         """Return the metrics that can be modeled now, including those of endpoints that look degraded."""
         recording = history.recording
-        self._follow_proxies(recording)
+        self._follow_sources(recording)
         suspects = {metric: self._suspect_endpoints(history, metric) for metric in TRAFFIC_METRICS}
         suspect_metrics = [
             with_endpoint(metric, endpoint) for metric in suspects for endpoint in suspects[metric][:_MAX_ENDPOINTS]
@@ -97,7 +108,7 @@ class InsightTracker:
                 endpoints = _endpoints_of(recording, proxy_of(metric), suspects[base_name(metric)])
                 endpoints = endpoints or _endpoints_of(recording, proxy_of(metric), recording.busiest_endpoints())
             subject = self._subject(history, metric, endpoints)
-            if isinstance(subject, NoInsightReason) and metric in EXHAUSTIBLE_RESOURCES:
+            if isinstance(subject, NoInsightReason) and _is_resource(metric):
                 # A long fault must not hide that the host is running out of a resource.
                 subject = self._subject(History(history.recording), metric, endpoints)
             if isinstance(subject, Subject):
@@ -122,12 +133,18 @@ class InsightTracker:
                 self._models[metric] = previous_models[metric]
             elif metric in self._metrics:
                 self.missing[metric] = NoInsightReason.MODEL_FAILED
+        # Traffic that has stopped may never be assessed again, but the readings of a resource will come.
+        self._restored = {
+            metric: warning for metric, warning in self._restored.items() if metric in results or _is_resource(metric)
+        }
         self.refresh(history)
-        self._pending.extend(insight for insight in self.current if insight not in self._pending)
+        self._pending.extend(
+            insight for insight in self.current if insight not in self._pending and insight.metric not in self._restored
+        )
 
     def refresh(self, history: History) -> None:
         """Assess each metric with its latest readings. This fits no model, and takes milliseconds for each."""
-        self._follow_proxies(history.recording)
+        self._follow_sources(history.recording)
         now = history.recording.complete_until(MIN_FORECAST_STEP)
         previous_statuses = {insight.metric: insight.status for insight in self.current}
         insights = {}
@@ -135,7 +152,7 @@ class InsightTracker:
         for metric, model in self._models.items():
             source = history
             recent = _recent_readings(source, model)
-            if recent is None and metric in EXHAUSTIBLE_RESOURCES:
+            if recent is None and _is_resource(metric):
                 source = History(history.recording)
                 recent = _recent_readings(source, model)
             if recent is not None:
@@ -157,7 +174,14 @@ class InsightTracker:
             if metric in self._metrics
             or _is_separate_warning(insight, insights.get(with_proxy(base_name(metric), insight.proxy)))
         ]
-        self.current = worst_first(listed)
+        self._restored = {
+            metric: warning
+            for metric, warning in self._restored.items()
+            if metric not in insights
+            and not _is_gone(history.recording, metric)
+            and now - self._restored_at < _MAX_RESTORED_SECONDS
+        }
+        self.current = worst_first([*listed, *self._restored.values()])
 
     def may_change_suddenly(self, history: History) -> bool:
         """Return whether a breach could begin or end with the next short reading. This is faster than `refresh`."""
@@ -172,14 +196,14 @@ class InsightTracker:
         """Split each metric's latest raw reading by the trend and the seasons of the last update."""
         components = {}
         for metric in self._models.keys() & self._metrics:
-            decomposition = self._models[metric].decomposition
-            step = int(decomposition.step_seconds)
+            model = self._models[metric]
+            step = int(model.forecast.step_seconds)
             end = recording.complete_until(step)
             latest = _read_steps(History(recording), metric, end - CURRENT_READINGS * step, step, CURRENT_READINGS)
             if latest.reading_count:
                 observed = float(latest.readings[-1])
-                trend = decomposition.trend[-1]
-                seasonal = float(seasonal_at(decomposition, latest.times[np.isfinite(latest.values)])[-1])
+                trend = model.trend
+                seasonal = float(model.long_range.seasonal_at(latest.times[np.isfinite(latest.values)])[-1])
                 components[metric] = LatestComponents(observed, trend, seasonal, observed - trend - seasonal)
         return components
 
@@ -194,15 +218,15 @@ class InsightTracker:
             if series.reading_count:
                 self.past.appendleft(with_outcome(insight, float(series.readings[0])))
 
-    def _follow_proxies(self, recording: ChaosAnalytics) -> None:
-        """Add the metrics of new proxies, and forget those of removed ones, whose traffic is expected to stop."""
+    def _follow_sources(self, recording: ChaosAnalytics) -> None:
+        """Add the metrics of new proxies and file systems, and forget those of removed ones."""
         sources = recording.traffic_sources()
         traffic_metrics = [with_proxy(metric, proxy) for proxy in sources for metric in TRAFFIC_METRICS]
         labeled_objectives = [metric for metric in self._objectives if metric not in FORECAST_METRICS]
-        self._metrics = list(dict.fromkeys([*traffic_metrics, *EXHAUSTIBLE_RESOURCES, *labeled_objectives]))
+        self._metrics = list(dict.fromkeys([*traffic_metrics, *recording.resources(), *labeled_objectives]))
         self._models = {metric: model for metric, model in self._models.items() if not _is_gone(recording, metric)}
         self.missing = {
-            metric: NoInsightReason.UNKNOWN_PROXY
+            metric: _reason_if_gone(metric)
             if _is_gone(recording, metric)
             else self.missing.get(metric, NoInsightReason.TOO_FEW_READINGS)
             for metric in self._metrics
@@ -222,6 +246,9 @@ class InsightTracker:
         whole = series
         if series.times[0] - start > _MAX_READING_AGE_SECONDS:
             whole = history.prepare(metric, start, series.end, min_step=MIN_FORECAST_STEP, max_missing_share=1.0)
+        if _is_resource(metric) and series.step >= GAUGE_ARCHIVE.step:
+            archive_start = _lookback_start(history, GAUGE_ARCHIVE.step * GAUGE_ARCHIVE.size)
+            series = history.prepare(metric, archive_start, history.recording.present, GAUGE_ARCHIVE.step)
         proxy = _proxy_behind(history.recording, metric)
         objective_of_proxy = self._objective_of_proxy(metric, proxy)
         if endpoint_of(metric) and metric not in self._objectives:
@@ -293,9 +320,19 @@ def _proxy_behind(recording: ChaosAnalytics, metric: str) -> str | None:
 
 
 def _is_gone(recording: ChaosAnalytics, metric: str) -> bool:
-    """Return whether a metric describes traffic that is not among that of the open proxies."""
+    """Return whether a metric describes an unmounted file system, or traffic that belongs to no open proxy."""
+    if _is_resource(metric):
+        return metric not in recording.resources()
     proxy = _proxy_behind(recording, metric)
     return (proxy is not None or metric in TRAFFIC_METRICS) and proxy not in recording.traffic_sources()
+
+
+def _reason_if_gone(metric: str) -> NoInsightReason:
+    return NoInsightReason.UNKNOWN_FILE_SYSTEM if mountpoint_of(metric) else NoInsightReason.UNKNOWN_PROXY
+
+
+def _is_resource(metric: str) -> bool:
+    return base_name(metric) in EXHAUSTIBLE_RESOURCES
 
 
 def _endpoints_of(recording: ChaosAnalytics, proxy: str | None, endpoints: list[str]) -> list[str]:
@@ -323,7 +360,7 @@ def _lookback_start(history: History, seconds: float) -> float:
 def _read(history: History, metric: str, seconds: float) -> Series | NoInsightReason:
     """Return the last `seconds` of a metric, or the reason why they are not enough for an insight."""
     if _is_gone(history.recording, metric):
-        return NoInsightReason.UNKNOWN_PROXY
+        return _reason_if_gone(metric)
     present = history.recording.present
     # If the clock was set back before the recording's start, the lookback starts at a later reading of the clock.
     start = min(present, _lookback_start(history, seconds))

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import math
+import shlex
 from collections.abc import Iterator
 from typing import Final
 
 from msgspec.structs import replace
 
-from raftchaos.analytics.results.recorded_metrics import endpoint_of, format_quantity
-from raftchaos.analytics.results.views import Insight, InsightStatus, Limit
+from raftchaos.analytics.results.recorded_metrics import endpoint_of, format_quantity, mountpoint_of
+from raftchaos.analytics.results.views import Crossing, Insight, InsightStatus, Limit
 from raftchaos.analytics.spec.objective import ObjectiveKind
 
 _HEADLINES: Final = {
@@ -49,22 +50,42 @@ _OBJECTIVE_ADVICE: Final = {
     ObjectiveKind.SATURATION: "Find out what uses up the resource, and free some of it or add capacity.",
 }
 """The advice holds for either side, since a query may return the successes or the free space."""
+_TIME_UNITS: Final = (("days", 86_400), ("hours", 3600), ("min", 60))
 
 
 def with_wording(insight: Insight) -> Insight:
-    """Return the insight with the `summary` and the `recommendation` that describe its other fields."""
-    return replace(insight, summary=_summary(insight), recommendation=" ".join(_details(insight)))
+    """Return the insight with the `outlook`, `summary` and `recommendation` that describe its other fields."""
+    outlook = _outlook(insight)
+    return replace(
+        insight,
+        outlook=outlook,
+        summary=f"{_HEADLINES[insight.status]}: {outlook}.",
+        recommendation=" ".join(_details(insight)),
+    )
 
 
-def _summary(insight: Insight) -> str:
+def _outlook(insight: Insight) -> str:
+    if _is_running_out(insight):
+        name = mountpoint_of(insight.metric) or f"the {insight.resource}"
+        return f"{name} will be full {_distant_time(insight)}"
     current = format_quantity(insight.current, insight.unit)
     label = insight.label if insight.objective else f"the {insight.label}"
     if endpoint_of(insight.metric) and insight.proxy:
         label += f" at proxy {insight.proxy}"
-    return f"{_HEADLINES[insight.status]}: {label} is {current}, {_outlook(insight)}."
+    return f"{label} is {current}, {_comparison(insight)}"
 
 
-def _outlook(insight: Insight) -> str:
+def _is_running_out(insight: Insight) -> bool:
+    """Return whether an insight is about the exhaustion of a resource that is still within its limit."""
+    is_exhaustion = insight.crossing is not None and insight.crossing.is_exhaustion
+    return is_exhaustion and insight.status is not InsightStatus.BREACHED
+
+
+def _awaits_cleanup(insight: Insight) -> bool:
+    return insight.cleanup_level is not None and not insight.status.is_warning
+
+
+def _comparison(insight: Insight) -> str:
     limit = insight.limit
     if limit is None:
         return "and has no limit"
@@ -73,12 +94,16 @@ def _outlook(insight: Insight) -> str:
     cross = "exceed" if limit.side == "upper" else "fall below"
     if insight.status is InsightStatus.OK:
         return f"within {limit_text}"
+    distant_time = _distant_time(insight)
     if insight.status is InsightStatus.BREACHED:
-        return f"{beyond} {limit_text}"
+        breach = f"{beyond} {limit_text}"
+        return f"{breach}, and it will be full {distant_time}" if distant_time else breach
     if insight.is_sudden:
         return f"and has just returned to within {limit_text}"
     if limit.excess(insight.current) > 0:
         return f"and may already be {beyond} {limit_text}"
+    if distant_time:
+        return f"and will {cross} {limit_text} {distant_time}"
     if insight.status is InsightStatus.APPROACHING:
         return f"and will probably {cross} {limit_text} {_crossing_time(insight) or 'soon'}"
     return f"and may {cross} {limit_text}"
@@ -88,24 +113,34 @@ def _details(insight: Insight) -> Iterator[str]:
     def quantity(value: float) -> str:
         return format_quantity(value, insight.unit)
 
-    if insight.status is not InsightStatus.APPROACHING and (crossing_time := _crossing_time(insight)):
+    is_distant = _distant_time(insight) is not None
+    if is_distant:
+        if _is_running_out(insight):
+            yield f"It is {quantity(insight.current)} full now."
+        if insight.cleanup_level is not None:
+            yield f"Earlier clean-ups came at {quantity(insight.cleanup_level)} at the latest."
+    elif insight.status is not InsightStatus.APPROACHING and (crossing_time := _crossing_time(insight)):
         yield f"That may happen {crossing_time}."
     if insight.status.is_warning and insight.limit is not None and insight.limit.source == "history":
         yield f"The usual value is {quantity(insight.usual)}, and raftchaos derived the limit from it."
     if insight.status is not InsightStatus.OK and insight.endpoints and not endpoint_of(insight.metric):
         yield f"It mainly concerns {', '.join(insight.endpoints)}."
-    if not (insight.is_unforeseen_breach or insight.is_sudden):
+    if not (is_distant or insight.is_unforeseen_breach or insight.is_sudden):
         yield (
             f"Expect {quantity(insight.predicted)} in {insight.horizon_seconds / 60:.0f} min "
             f"(single readings: {quantity(insight.low)} to {quantity(insight.high)})."
         )
-    if insight.status.is_warning and insight.limit is not None:
+    if _awaits_cleanup(insight):
+        yield "Check that the next clean-up will run."
+    elif (insight.status.is_warning or is_distant) and insight.limit is not None:
         yield _advice(insight, insight.limit)
 
 
 def _advice(insight: Insight, limit: Limit) -> str:
     if insight.objective is not None:
         return _OBJECTIVE_ADVICE[insight.kind]
+    if mountpoint := mountpoint_of(insight.metric):
+        return f"Free space or enlarge the file system; `du -xh -d1 {shlex.quote(mountpoint)}` shows what fills it."
     if insight.resource is not None:
         return _RESOURCE_ADVICE[insight.resource]
     return _PROXY_ADVICE[insight.kind, limit.side]
@@ -120,3 +155,26 @@ def _crossing_time(insight: Insight) -> str | None:
         return f"in {earliest_minutes} min at the earliest" if earliest_minutes else "at any time"
     latest_minutes = math.ceil((insight.crossing.latest + insight.step_seconds - insight.made_at) / 60)
     return f"in {earliest_minutes} to {latest_minutes} min" if earliest_minutes else f"within {latest_minutes} min"
+
+
+def _distant_time(insight: Insight) -> str | None:
+    """Say when an exhaustion or a crossing after the short forecast is expected, or return None if neither is."""
+    crossing = insight.crossing
+    if crossing is None or crossing.expected is None:
+        return None
+    if crossing.expected <= insight.due_at and not crossing.is_exhaustion:
+        return None
+    time = _time_with_range(crossing.expected, crossing, insight.made_at)
+    return f"{time}, unless it is cleaned, as before" if _awaits_cleanup(insight) else time
+
+
+def _time_with_range(expected: float, crossing: Crossing, now: float) -> str:
+    """Return a phrase such as `in 3 days (2 to 5)`. The range is rounded outward."""
+    seconds = max(0.0, expected - now)
+    unit, unit_seconds = next(((name, size) for name, size in _TIME_UNITS if seconds >= 2 * size), _TIME_UNITS[-1])
+    time = f"in {round(seconds / unit_seconds)} {unit}"
+    earliest = math.floor(max(0.0, crossing.earliest - now) / unit_seconds)
+    if crossing.latest is None:
+        return f"{time} ({earliest} at the earliest)" if earliest else f"{time} (perhaps much sooner or later)"
+    latest = max(earliest + 1, math.ceil((crossing.latest - now) / unit_seconds))
+    return f"{time} ({earliest} to {latest})" if earliest else f"{time} ({latest} at the latest)"

@@ -269,9 +269,9 @@ class InsightStatus(StrEnum):
     BREACHED = "breached"
     """The metric is beyond its limit."""
     APPROACHING = "approaching"
-    """The metric will probably cross its limit within the horizon."""
+    """The metric will probably cross its limit within a week."""
     UNCERTAIN = "uncertain"
-    """The forecast neither stays within the limit nor clearly crosses it."""
+    """The forecast neither stays within the limit nor clearly crosses it, or the crossing needs no action yet."""
     OK = "ok"
     """The forecast stays within the limit, or there is no limit."""
 
@@ -293,6 +293,8 @@ class NoInsightReason(StrEnum):
     """An objective names an endpoint that has not been recorded."""
     UNKNOWN_PROXY = "unknownProxy"
     """An objective names a proxy that has had no traffic, or has been removed."""
+    UNKNOWN_FILE_SYSTEM = "unknownFileSystem"
+    """An objective names a mount point that is not among those that the peer records."""
     MODEL_PENDING = "modelPending"
     """There are enough readings, and the first model is about to be fitted, as after a restart."""
     MODEL_FAILED = "modelFailed"
@@ -361,7 +363,7 @@ class Insight(ApiObject, frozen=True):
     limit: Limit | None
     """The limit that is most at risk, or null for an objective without one."""
     crossing_probability: float
-    """The probability that the metric is beyond its limit, at the worst step of the forecast.
+    """The probability that the metric is beyond its limit, at the worst step until `dueAt`.
 
     It is above 0.8 only for a warning, and capped at that value while a rise may be part of an unknown season.
     """
@@ -400,7 +402,7 @@ class Insight(ApiObject, frozen=True):
     long_range: Prediction | None = None
     """The prediction for the end of that time, or null if the insight looks no further than `dueAt`."""
     cleanup_level: float | None = None
-    """The level up to which the metric got before its earlier clean-ups, or null if it has had none."""
+    """The level up to which the metric got before its earlier clean-ups, if it had any and a crossing lies ahead."""
 
     @property
     def is_alerting(self) -> bool:

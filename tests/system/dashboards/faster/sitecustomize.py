@@ -35,7 +35,7 @@ def accelerate() -> None:
 
     raftchaos.common.system.clock.SystemClock = FasterClock  # type: ignore[assignment, misc]
 
-    from raftchaos.analytics.analyst import insight_updater, loop, protocol, service
+    from raftchaos.analytics.analyst import insight_updater, loop, protocol, service, statistics_process
     from raftchaos.analytics.recording import uptime
     from raftchaos.analytics.recording.faults import KnownFault
     from raftchaos.analytics.recording.store import ChaosAnalytics
@@ -83,7 +83,7 @@ def accelerate() -> None:
     # Take a reading in each accelerated minute.
     loop.HOST_SAMPLE_INTERVAL_SECONDS = SPEED / 3  # type: ignore[misc]
     # Fitting the models takes as long as ever, and would otherwise keep a core busy for each peer.
-    insight_updater._UPDATE_TIMEOUT_SECONDS *= SPEED  # type: ignore[misc]
+    statistics_process.STALL_SECONDS *= SPEED  # type: ignore[misc]
     insight_updater.UPDATE_INTERVAL_SECONDS = 30 * SPEED  # type: ignore[misc]
     insight_updater.MIN_UPDATE_INTERVAL_SECONDS = 20 * SPEED  # type: ignore[misc]
     service.CLOCK_JUMP_SECONDS *= SPEED  # type: ignore[misc]
