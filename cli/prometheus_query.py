@@ -1,10 +1,17 @@
-"""Reads one series from a Prometheus server with a PromQL range query."""
+"""Reads the series of a PromQL range query from a Prometheus server.
+
+At a step below the scrape interval, Prometheus repeats each sample, so that noise looks like a sequence of jumps. A
+coarse query therefore first finds out when there is data, and the interval is measured there.
+"""
 
 from __future__ import annotations
 
 import base64
+import json
+import math
 import os
 import ssl
+from statistics import median
 from typing import Annotated, Final
 from urllib.parse import unquote, urlencode, urlsplit
 
@@ -12,14 +19,27 @@ import msgspec
 
 from raftchaos.common.errors import UsageError
 from raftchaos.common.network.blocking_http import HttpEndpoint, ResponseTooLargeError, fetch
+from raftchaos.probes.metrics.promql import PromQlError, find_selectors
 
 TOKEN_VARIABLE: Final = "RAFTCHAOS_PROMETHEUS_TOKEN"
 _MAX_POINTS: Final = 11_000  # Prometheus refuses a range with more steps.
 _STEPS: Final = (15, 60, 300, 900, 3600, 21_600, 86_400)  # Each divides a day, so that seasons are whole steps.
+_SCRAPE_STEPS: Final = sorted({*_STEPS, 1, 2, 5, 10, 20, 30, 120, 180, 600, 1800, 7200, 43_200})
+_LOOKBACK_SECONDS: Final = 300  # By default, a sample is current for this long, so this step misses no series.
+_DEFAULT_SCRAPE_SECONDS: Final = 60  # The default of Prometheus is assumed where the interval cannot be measured.
+_COUNT_WINDOWS: Final = (1_200, 86_400, 20 * 86_400)  # In seconds. Samples are counted in the first that has enough.
+_MIN_COUNTED_SAMPLES: Final = 10
+_COUNT_TOLERANCE: Final = 0.9  # A window may lack a sample.
+_COUNT_TIMES: Final = 10  # The median of this many counts is not affected by an outage.
+_MAX_SERIES: Final = 100  # Four weeks of this many fit into a response.
 _TIMEOUT_SECONDS: Final = 130.0  # By default, Prometheus gives up on a query after two minutes.
 _MAX_RESPONSE_BYTES: Final = 32 * 1024 * 1024
 _NUMBER_PATTERN: Final = r"^[-+]?(NaN|Inf|\d+(\.\d+)?(e[-+]?\d+)?)$"
-_ONE_SERIES_HINT: Final = "select one series by its labels, or combine them with sum(...) or max(...)"
+_FEWER_SERIES_HINT: Final = "select fewer series by their labels, or combine them with sum by (...) or max by (...)"
+
+
+Readings = list[tuple[float, float]]
+"""Pairs of a time, in seconds since the epoch, and a value."""
 
 
 class _RangeVector(msgspec.Struct):
@@ -37,55 +57,106 @@ class _Response(msgspec.Struct):
     error: str = ""
 
 
-def query_range(url: str, query: str, start: float, end: float, step: int | None) -> list[tuple[float, float]]:
-    """Return the times and values of a query's only series. Times are in seconds since the epoch.
+def query_range(url: str, query: str, start: float, end: float, step: int | None) -> tuple[int, dict[str, Readings]]:
+    """Return the step that was used, in seconds, and the readings of each series by its name.
 
-    Without a `step`, the shortest one is chosen with which the server can return all of its data in the range.
+    Without a `step`, the shortest one is chosen with which the server can return all of its data in the range. The
+    step is never shorter than the interval of the samples.
 
     Raises:
-        UsageError: The server cannot be reached, refuses the query, or returns no series or several.
+        UsageError: The server cannot be reached, refuses the query, or returns no series, too many, or a raw counter.
     """
-    if step is not None:
-        return _query(url, query, start, end, step)
-    step = _shortest_step(end - start)
-    points = _query(url, query, start, end, step)
-    data_start = max(start, points[0][0] - step)
-    data_end = min(end, points[-1][0] + step)
-    finer_step = _shortest_step(data_end - data_start)
-    return _query(url, query, data_start, data_end, finer_step) if finer_step < step else points
+    coarse_step = max(step or 0, _shortest_step(end - start), _LOOKBACK_SECONDS)
+    vectors = _query(url, query, start, end, coarse_step)
+    last_time = max(vector.values[-1][0] for vector in vectors)
+    data_start = max(start, min(vector.values[0][0] for vector in vectors) - coarse_step)
+    step = max(step or _shortest_step(last_time - data_start), _data_step(url, query, data_start, last_time))
+    if step != coarse_step:
+        # Rare samples are visible only shortly after their time, so the steps are aligned with one that had a value.
+        vectors = _query(url, query, data_start, last_time, step)
+    readings_by_name = {}
+    for vector in vectors:
+        name = query if len(vectors) == 1 else _series_name(query, vector.metric)
+        readings_by_name[name] = [(time, float(value)) for time, value in vector.values]
+        _refuse_counter(vector)
+    return step, readings_by_name
+
+
+def _series_name(query: str, labels: dict[str, str]) -> str:
+    pairs = [f"{name}={json.dumps(labels[name], ensure_ascii=False)}" for name in sorted(labels) if name != "__name__"]
+    return f"{labels.get('__name__', query)}{{{','.join(pairs)}}}"
+
+
+def _data_step(url: str, query: str, start: float, end: float) -> int:
+    """Return the shortest step at which all selectors of a query have new samples."""
+    try:
+        selectors = find_selectors(query)
+    except PromQlError:
+        return _DEFAULT_SCRAPE_SECONDS
+    intervals = []
+    for selector in selectors:
+        offset = selector.offset_ms / 1000
+        if interval := _sample_interval(url, selector.text, start - offset, end - offset):
+            intervals.append(max(interval, selector.step_ms / 1000))
+    interval = max(intervals, default=_DEFAULT_SCRAPE_SECONDS)
+    return next((step for step in _SCRAPE_STEPS if step >= _COUNT_TOLERANCE * interval), math.ceil(interval))
+
+
+def _sample_interval(url: str, selector: str, start: float, end: float) -> float | None:
+    """Return the seconds between the samples of a selector's slowest series, or None if they cannot be counted."""
+    interval = None
+    longest_window = max(1, int(end - start) // 4)
+    for window in sorted({min(window, longest_window) for window in _COUNT_WINDOWS}):
+        samples = f"{selector}[{window}s]"
+        # Only a series that also exists before and after the window has all of its samples in it.
+        query = (
+            f"min(count_over_time({samples} offset {window}s) and count_over_time({samples}) "
+            f"and count_over_time({samples} offset {2 * window}s))"
+        )
+        step = max(1, int(end - start) // _COUNT_TIMES)
+        response = _request(url, {"query": query, "start": int(start), "end": int(end), "step": step})
+        if response.data is not None and response.data.result:
+            count = median(float(value) for _, value in response.data.result[0].values)
+            interval = window / count
+            if count >= _MIN_COUNTED_SAMPLES:
+                break
+    return interval
 
 
 def _shortest_step(seconds: float) -> int:
     return next((step for step in _STEPS if seconds / step < _MAX_POINTS), _STEPS[-1])
 
 
-def _query(url: str, query: str, start: float, end: float, step: int) -> list[tuple[float, float]]:
+def _query(url: str, query: str, start: float, end: float, step: int) -> list[_RangeVector]:
+    """Return the series that have values, at steps that end with `end`."""
     if (end - start) / step > _MAX_POINTS:
         raise UsageError(
             f"the range has {(end - start) / step:,.0f} steps of {step} s, and Prometheus allows {_MAX_POINTS:,}",
             hint="use a longer --step or a later --since",
         )
-    response = _request(url, {"query": query, "start": int(start), "end": int(end), "step": step})
+    first_time = int(end) - int(end - start) // step * step
+    response = _request(url, {"query": query, "start": first_time, "end": int(end), "step": step})
     if response.status != "success" or response.data is None:
         raise UsageError(f"Prometheus refused the query: {response.error!r:.300}", hint="correct the query")
-    vectors = response.data.result
-    if len(vectors) > 1:
+    vectors = [vector for vector in response.data.result if vector.values]
+    if len(vectors) > _MAX_SERIES:
         raise UsageError(
-            f"the query returned {len(vectors)} series, such as {vectors[0].metric!r:.200} and "
-            f"{vectors[1].metric!r:.200}, expected one",
-            hint=_ONE_SERIES_HINT,
+            f"the query returned {len(vectors):,} series, expected at most {_MAX_SERIES}", hint=_FEWER_SERIES_HINT
         )
-    if not vectors or not vectors[0].values:
+    if not vectors:
         raise UsageError(
-            "the query returned no numbers, expected one series", hint="check the metric's name, its labels and --since"
+            "the query returned no numbers, expected a series", hint="check the metric's name, its labels and --since"
         )
-    name = vectors[0].metric.get("__name__", "")
-    values = [float(value) for _, value in vectors[0].values]
+    return vectors
+
+
+def _refuse_counter(vector: _RangeVector) -> None:
+    name = vector.metric.get("__name__", "")
+    values = [float(value) for _, value in vector.values]
     if name.endswith("_total") and values[0] < max(values):
         raise UsageError(
             f"the query returned the counter {name!r:.100}, which only accumulates", hint="analyze its rate(...[5m])"
         )
-    return [(time, float(value)) for time, value in vectors[0].values]
 
 
 def _request(url: str, parameters: dict[str, object]) -> _Response:
@@ -105,7 +176,7 @@ def _request(url: str, parameters: dict[str, object]) -> _Response:
             headers=_authorization(credentials),
         )
     except ResponseTooLargeError as error:
-        raise UsageError(f"cannot query Prometheus: {error}", hint=_ONE_SERIES_HINT) from error
+        raise UsageError(f"cannot query Prometheus: {error}", hint=_FEWER_SERIES_HINT) from error
     except OSError as error:
         raise UsageError(f"cannot query Prometheus: {error}", hint=hint) from error
     except ValueError:

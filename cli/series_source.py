@@ -17,18 +17,16 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from raftchaos.analytics.results.views import MONTH_SECONDS
 from raftchaos.cli.completion import complete_node
 from raftchaos.cli.csv_readings import parse_readings
 from raftchaos.cli.files import open_input
-from raftchaos.cli.options import duration_seconds
-from raftchaos.cli.timeparse import parse_time_option
+from raftchaos.cli.timeparse import format_span, parse_time_option, span_seconds
+from raftchaos.cli.views.output import print_note
 from raftchaos.common.errors import UsageError
 
 if TYPE_CHECKING:
     from raftchaos.analytics.external import ExternalSeries
 
-_CALENDAR_UNITS: Final = {"y": 12 * MONTH_SECONDS, "mo": MONTH_SECONDS, "w": 7 * 86_400}
 _PROMETHEUS_DEFAULT_SECONDS: Final = 28 * 86_400  # A weekly season needs more than two weeks.
 _PROMETHEUS_DEFAULT_STEPS: Final = 10_000
 _DATE_AS_NUMBER: Final = re.compile(r"(1\d|20)\d\d((0[1-9]|1[0-2])([0-3]\d)?)?")
@@ -43,7 +41,7 @@ NODE_OPTION: Final = click.option(
 
 @dataclass(frozen=True)
 class SeriesSource:
-    """A series as the user has named it. Times are in seconds since the epoch, and lengths in seconds."""
+    """One argument, with the options. Times are in seconds since the epoch, and lengths in seconds."""
 
     name: str
     prometheus_url: str | None
@@ -54,26 +52,40 @@ class SeriesSource:
     node: str | None = None
     """The node that has recorded the metric, or None for that of the peer that responds."""
 
+    def __post_init__(self) -> None:
+        if self.node is not None and not self.is_recorded:
+            raise UsageError("found --node with a file or a PromQL query, expected it only for a recorded metric")
+        if self.is_recorded and re.search(r"[(\[/]", self.name.partition("{")[0]):
+            raise UsageError(
+                f"found {self.name!r:.100}, which is not the name of a recorded metric",
+                hint="add --prometheus URL for a PromQL query; the name of a file must end in .csv",
+            )
+
     @property
     def is_recorded(self) -> bool:
         """Whether the series is a metric of a peer."""
         return self.prometheus_url is None and self.name != "-" and not self.name.lower().endswith(".csv")
 
-    def load(self) -> ExternalSeries:
+    def load(self) -> list[ExternalSeries]:
         """Read the file, or run the query. Raises UsageError if that fails or its result is ambiguous."""
         from raftchaos.analytics.external import ExternalSeries
 
         if self.prometheus_url is not None:
-            return ExternalSeries(self.name, self._query(self.prometheus_url), self.step, self.periods)
-        name = "the input" if self.name == "-" else Path(self.name).name
-        return ExternalSeries(name, self._read_file(), self.step, self.periods)
+            return self._query(self.prometheus_url)
+        name = "the input" if self.name == "-" else self.name
+        return [ExternalSeries(name, self._read_file(), self.step, self.periods)]
 
-    def _query(self, url: str) -> list[tuple[float, float]]:
+    def _query(self, url: str) -> list[ExternalSeries]:
+        from raftchaos.analytics.external import ExternalSeries
         from raftchaos.cli.prometheus_query import query_range
 
         end = time.time() if self.end is None else self.end
         default_seconds = min(_PROMETHEUS_DEFAULT_SECONDS, _PROMETHEUS_DEFAULT_STEPS * (self.step or math.inf))
-        return query_range(url, self.name, end - default_seconds if self.start is None else self.start, end, self.step)
+        start = end - default_seconds if self.start is None else self.start
+        step, readings_by_name = query_range(url, self.name, start, end, self.step)
+        if self.step is not None and step > self.step:
+            print_note(f"Using a step of {format_span(step)}, because Prometheus has no finer data for this query.")
+        return [ExternalSeries(name, readings, step, self.periods) for name, readings in readings_by_name.items()]
 
     def _read_file(self) -> list[tuple[float, float]]:
         from raftchaos.analytics.forecasts.imputation import MAX_STEPS
@@ -108,31 +120,23 @@ class SeriesSource:
             )
 
 
-def span_seconds(text: str) -> float:
-    """Parse a length of time as `duration_seconds` does, or in weeks, months or years: 2w, 12mo, 11y."""
-    match = re.fullmatch(r"(\d{1,4})(y|mo|w)", text)
-    return int(match[1]) * _CALENDAR_UNITS[match[2]] if match else duration_seconds(text)
-
-
-def format_span(seconds: float) -> str:
-    """Format a length of time in the notation of `span_seconds`."""
-    for unit, size in (("y", 12 * MONTH_SECONDS), ("mo", MONTH_SECONDS), ("d", 86_400), ("h", 3_600), ("m", 60)):
-        count = seconds / size
-        if count >= 1 and math.isclose(count, round(count)):
-            return f"{count:.0f}{unit}"
-    return f"{seconds:.10g}s"
-
-
 def series_options(*, required: bool = True) -> Callable[[Callable[..., None]], Callable[..., None]]:
-    """Return a decorator that gives a command the argument and options of a series, as its parameter `source`."""
+    """Return a decorator that gives a command the arguments and options of series, as its parameter `sources`.
+
+    Without an argument, there is one source, whose name is empty.
+    """
 
     def decorate(command: Callable[..., None]) -> Callable[..., None]:
         metavar = "METRIC|FILE.csv|PROMQL"
 
-        @click.argument("name", metavar=metavar if required else f"[{metavar}]", required=required)
+        @click.argument(
+            "names", nargs=-1, metavar=f"{metavar}..." if required else f"[{metavar}]...", required=required
+        )
         @click.option("--prometheus", metavar="URL", help="Run the argument as a PromQL range query on this server.")
         @click.option(
-            "--since", metavar="TIME", help="Only readings from this time on: ISO 8601, or seconds since 1970."
+            "--since",
+            metavar="TIME",
+            help="Only readings from this time on: a span before now such as 7d, ISO 8601, or seconds since 1970.",
         )
         @click.option("--until", metavar="TIME", help="Only readings before this time.")
         @click.option(
@@ -150,7 +154,7 @@ def series_options(*, required: bool = True) -> Callable[[Callable[..., None]], 
         @functools.wraps(command)
         def with_source(
             *,
-            name: str | None,
+            names: tuple[str, ...],
             prometheus: str | None,
             since: str | None,
             until: str | None,
@@ -165,25 +169,21 @@ def series_options(*, required: bool = True) -> Callable[[Callable[..., None]], 
                 raise UsageError(f"invalid time range {since} to {until}: expected a start before its end")
             if step is not None and (step < 1 or step % 1):
                 raise UsageError("--step must be a whole number of seconds, at least 1")
-            if not name and (required or prometheus or step or periods):
+            if not all(names) or (not names and (required or prometheus or step or periods)):
                 raise UsageError("found no series, expected a metric, a CSV file or a PromQL query as the argument")
-            source = SeriesSource(
-                name=name or "",
-                prometheus_url=prometheus,
-                start=start,
-                end=end,
-                step=int(step) if step else None,
-                periods=periods,
-                node=node,
-            )
-            if node is not None and not source.is_recorded:
-                raise UsageError("found --node with a file or a PromQL query, expected it only for a recorded metric")
-            if source.is_recorded and re.search(r"[(\[/]", source.name.partition("{")[0]):
-                raise UsageError(
-                    f"found {name!r:.100}, which is not the name of a recorded metric",
-                    hint="add --prometheus URL for a PromQL query; the name of a file must end in .csv",
+            sources = [
+                SeriesSource(
+                    name=name,
+                    prometheus_url=prometheus,
+                    start=start,
+                    end=end,
+                    step=int(step) if step else None,
+                    periods=periods,
+                    node=node,
                 )
-            command(source=source, **others)
+                for name in dict.fromkeys(names or ("",))
+            ]
+            command(sources=sources, **others)
 
         return with_source
 

@@ -1,12 +1,20 @@
-"""Parsing of timestamps: ISO 8601, or seconds or milliseconds since the epoch."""
+"""Parsing of timestamps (ISO 8601, or seconds or milliseconds since the epoch) and of spans of time."""
 
 from __future__ import annotations
 
+import math
 import re
+import time
 from datetime import UTC, datetime
+from typing import Final
 
+import click
+
+from raftchaos.analytics.results.views import MONTH_SECONDS
+from raftchaos.cli.options import duration_seconds
 from raftchaos.common.errors import UsageError
 
+_CALENDAR_UNITS: Final = {"y": 12 * MONTH_SECONDS, "mo": MONTH_SECONDS, "w": 7 * 86_400}
 _MAX_EPOCH_SECONDS = 1e11
 """The threshold above which a number is read as milliseconds instead of seconds.
 
@@ -28,10 +36,30 @@ def parse_timestamp(text: str) -> float:
 
 
 def parse_time_option(text: str | None, option: str) -> float | None:
-    """Parse the timestamp given for `option`, or return None if there is none. Raises `UsageError` if it is invalid."""
+    """Parse a timestamp, or a span before now such as `7d`, or return None if there is none. Raises `UsageError`."""
+    if text is None:
+        return None
     try:
-        return None if text is None else parse_timestamp(text)
-    except ValueError:
+        if re.fullmatch(r"([\d.]{1,9}[a-z]+)+", text):
+            return time.time() - span_seconds(text)
+        return parse_timestamp(text)
+    except (ValueError, click.BadParameter):
         raise UsageError(
-            f"found {option} {text!r}, expected ISO 8601 (2026-01-31T10:00:00Z) or seconds since the epoch"
+            f"found {option} {text!r}, expected a span before now (7d), ISO 8601 (2026-01-31T10:00:00Z) "
+            "or seconds since the epoch"
         ) from None
+
+
+def span_seconds(text: str) -> float:
+    """Parse a length of time as `duration_seconds` does, or in weeks, months or years: 2w, 12mo, 11y."""
+    match = re.fullmatch(r"(\d{1,4})(y|mo|w)", text)
+    return int(match[1]) * _CALENDAR_UNITS[match[2]] if match else duration_seconds(text)
+
+
+def format_span(seconds: float) -> str:
+    """Format a length of time in the notation of `span_seconds`."""
+    for unit, size in (("y", 12 * MONTH_SECONDS), ("mo", MONTH_SECONDS), ("d", 86_400), ("h", 3_600), ("m", 60)):
+        count = seconds / size
+        if count >= 1 and math.isclose(count, round(count)):
+            return f"{count:.0f}{unit}"
+    return f"{seconds:.10g}s"

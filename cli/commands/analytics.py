@@ -2,7 +2,7 @@
 
 - `anomalies`, `insights` and `health` show what a peer has computed from its recorded metrics.
 - `impact` shows how a task changed these metrics.
-- `decompose`, `trend`, `forecast` and `anomalies` analyze one series; see `raftchaos.cli.series_source`.
+- `decompose`, `trend`, `forecast` and `anomalies` analyze series; see `raftchaos.cli.series_source`.
 - `detect` gives each row of a CSV file an anomaly score.
 """
 
@@ -14,7 +14,7 @@ import os
 import shlex
 import sys
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, TextIO
@@ -23,25 +23,38 @@ import click
 from msgspec.structs import replace
 
 from raftchaos.analytics.results.recorded_metrics import format_number, metric_label, unit_of
-from raftchaos.analytics.results.views import AnomalyType, InsightStatus, NoInsightReason
+from raftchaos.analytics.results.views import AnomalyType, InsightStatus, Limit, NoInsightReason
 from raftchaos.cli.completion import complete_task, with_task_id
 from raftchaos.cli.connection import call_peer
 from raftchaos.cli.csv_readings import HEADER, Reading, parse_readings
 from raftchaos.cli.files import open_input
 from raftchaos.cli.options import CommandGroup, client_options
-from raftchaos.cli.series_source import NODE_OPTION, SeriesSource, format_span, series_options, span_seconds
-from raftchaos.cli.views.output import checked_stdout, escape, format_utc, show, table
+from raftchaos.cli.series_results import SeriesResult, analyze_each
+from raftchaos.cli.series_source import NODE_OPTION, SeriesSource, series_options
+from raftchaos.cli.timeparse import format_span, span_seconds
+from raftchaos.cli.views.output import checked_stdout, escape, format_utc, show, table, to_builtins
+from raftchaos.cli.views.series import (
+    anomaly_table,
+    decomposition_csv,
+    decomposition_parts,
+    forecast_parts,
+    trend_parts,
+    unit_note,
+)
 from raftchaos.cli.views.warnings import group_warnings, insight_line, unchecked_lines
 from raftchaos.common.errors import UsageError
 
 if TYPE_CHECKING:
+    from raftchaos.analytics.external import AnomalySearch
     from raftchaos.analytics.results.views import (
         AnalyticsResponse,
         Anomalies,
         Anomaly,
         Decomposition,
+        Forecast,
         HealthScore,
         Impact,
+        Trend,
     )
     from raftchaos.cli.views.output import TableContent
 
@@ -59,69 +72,61 @@ _NO_INSIGHT_EXPLANATIONS = {
     NoInsightReason.MODEL_PENDING: "the first forecast is being computed",
     NoInsightReason.MODEL_FAILED: "the forecast failed, and the peer's log says why",
 }
-_MIN_RELATIVE_RANGE = 0.01
-_MAX_FORECAST_ROWS = 24
-_MAX_DECOMPOSITION_ROWS = 24  # This many rows fit on a screen.
-_MAX_ANOMALY_ROWS = 50
 
 
 @click.command("anomalies")
 @series_options(required=False)
 @click.option("--hours", type=click.FloatRange(0.02, 720), help="How far to look back, instead of --since.")
+@click.option("--all", "with_minor", is_flag=True, help="Also list the minor incidents of a series.")
 @client_options
-def anomalies(source: SeriesSource, hours: float | None, peers: str, output: str) -> None:
-    """Show the incidents that a peer has detected, or the outliers and level shifts of one series.
+def anomalies(sources: Sequence[SeriesSource], hours: float | None, with_minor: bool, peers: str, output: str) -> None:
+    """Show the incidents that a peer has detected, or the important incidents of some series.
 
     Without an argument, the incidents of the last hour are listed: first those that no injected fault explains, and
-    then by severity. A series is given as for `decompose`.
+    then by severity. Series are given as for `decompose`. Their incidents are ranked by a score, which is the
+    deviation as a multiple of the series' usual peaks.
 
     \b
     Example:
       raftchaos analytics anomalies --hours 24 --peer 127.0.0.1:7482
-      raftchaos analytics anomalies requests.csv
+      raftchaos analytics anomalies requests.csv errors.csv --all
+      raftchaos analytics anomalies 'rate(http_requests_total[5m])' --since 7d --prometheus http://localhost:9090
     """
+    source = sources[0]
     if hours is not None and source.start is not None:
         raise UsageError("found both --hours and --since, expected one of them")
     end = time.time() if source.end is None else source.end
-    if hours is not None:
-        source = dataclasses.replace(source, start=end - 3600 * hours)
+    start = source.start if hours is None else end - 3600 * hours
     if source.name:
-        _show_series_anomalies(source, peers, output)
+        in_range = [dataclasses.replace(source, start=start) for source in sources]
+        _show_series_anomalies(in_range, peers, output, with_minor=with_minor)
     else:
-        _show_incidents(end - 3600 if source.start is None else source.start, source.end, source.node, peers, output)
+        _show_incidents(end - 3600 if start is None else start, source.end, source.node, peers, output)
 
 
-def _show_series_anomalies(source: SeriesSource, peers: str, output: str) -> None:
-    from raftchaos.analytics.anomalies.retrospective import find_anomalies
-    from raftchaos.analytics.series import Series
+def _show_series_anomalies(sources: Sequence[SeriesSource], peers: str, output: str, *, with_minor: bool) -> None:
+    from raftchaos.analytics.anomalies.retrospective import rank
+    from raftchaos.analytics.external import recorded_anomalies
 
-    _, decomposition = _decompose(source, peers)
-    series = Series.regular(decomposition.start, decomposition.step_seconds, decomposition.observed)
-    series_anomalies = find_anomalies(series, decomposition.fault_periods)
-    rows = table("since", "until", "type", "value", "usual", right=("value", "usual"))
-    number = series_format(decomposition.observed)
-    largest = sorted(series_anomalies, key=lambda anomaly: -abs(anomaly.value - anomaly.usual))[:_MAX_ANOMALY_ROWS]
-    for anomaly in sorted(largest, key=lambda anomaly: anomaly.start):
-        description = "outlier" if anomaly.type == "outlier" else "level shift"
-        rows.add_row(
-            format_utc(anomaly.start),
-            "" if anomaly.end is None else format_utc(anomaly.end),
-            f"{description} during a fault" if anomaly.expected else description,
-            number(anomaly.value),
-            number(anomaly.usual),
-        )
-    step = format_span(decomposition.step_seconds)
-    summary = f"Anomalies in {len(decomposition.trend):,} steps of {step}: {len(series_anomalies) or 'none'}."
-    if len(largest) < len(series_anomalies):
-        summary += f" These are the {len(largest)} largest. Use -o json for all."
-    show(
-        output,
-        {"anomalies": series_anomalies},
-        *([rows] if series_anomalies else []),
-        summary,
-        *_proxy_note(source, decomposition.metric),
-        *_unit_note(decomposition.unit),
-    )
+    def ask_peer(source: SeriesSource) -> SeriesResult[AnomalySearch]:
+        decomposed = _decompose_at_peer(peers, source)
+        return SeriesResult(decomposed.name, recorded_anomalies(decomposed.value, source.periods))
+
+    outcome = analyze_each(sources, ask_peer, lambda series: series.anomalies())
+    found = [(result.name, anomaly) for result in outcome.results for anomaly in result.value.anomalies]
+    listed = [(name, anomaly) for name, anomaly in found if with_minor or anomaly.important]
+    listed.sort(key=lambda entry: rank(entry[1]))
+    first = outcome.results[0].value
+    if outcome.has_several:
+        scope = f"{len(outcome.results)} series"
+    else:
+        scope = f"{first.step_count:,} steps of {format_span(first.step_seconds)}"
+    summary = f"{'Incidents' if with_minor else 'Important incidents'} in {scope}: {len(listed) or 'none'}."
+    if omitted := len(found) - len(listed):
+        summary += f" Minor ones, which --all lists: {omitted}."
+    document = {"anomalies": [{"metric": name, **to_builtins(anomaly)} for name, anomaly in listed], "omitted": omitted}
+    tables = [anomaly_table(listed, with_names=outcome.has_several)] if listed else []
+    outcome.show(output, document, [*tables, summary, *([] if outcome.has_several else unit_note(first.unit))])
 
 
 def _show_incidents(start: float, end: float | None, node: str | None, peers: str, output: str) -> None:
@@ -301,27 +306,6 @@ def _horizon_seconds(text: str) -> float:
     return span_seconds(f"{text}m" if text[-1:].isdigit() else text)
 
 
-def series_format(values: Iterable[float | None]) -> Callable[[float], str]:
-    """Return a formatter that shows three digits of the range of `values`, whatever their unit and level."""
-    known = [value for value in values if value is not None and math.isfinite(value)] or [0.0]
-    level = max(map(abs, known))
-    # The range of a nearly constant series is only rounding noise.
-    scale = min(level, max(max(known) - min(known), _MIN_RELATIVE_RANGE * level)) or 1.0
-    decimals = max(0, 2 - math.floor(math.log10(scale)))
-    return lambda value: f"{value:z,.{decimals}f}"
-
-
-def _proxy_note(source: SeriesSource, analyzed_metric: str) -> list[str]:
-    """Return a line that names the proxy, if the peer has chosen one for a metric without a label."""
-    if not source.is_recorded or analyzed_metric == source.name:
-        return []
-    return [escape(f"This is {analyzed_metric}, the worst of the node's proxies. Use that form to select another.")]
-
-
-def _unit_note(unit: str) -> list[str]:
-    return [f"Unit: {escape(unit)}"] if unit else []
-
-
 @click.command("forecast")
 @series_options()
 @click.option(
@@ -331,19 +315,28 @@ def _unit_note(unit: str) -> list[str]:
     help="How far ahead: minutes, or a span such as 2d or 12mo (default: 30 minutes for a recorded metric, "
     "otherwise a seventh of the history).",
 )
+@click.option("--below", type=float, metavar="LIMIT", help="Say when the series will no longer be below this limit.")
+@click.option("--above", type=float, metavar="LIMIT", help="Say when the series will no longer be above this limit.")
 @client_options
-def forecast(source: SeriesSource, horizon: float | None, peers: str, output: str) -> None:
+def forecast(
+    sources: Sequence[SeriesSource],
+    horizon: float | None,
+    below: float | None,
+    above: float | None,
+    peers: str,
+    output: str,
+) -> None:
     """Forecast a series, with 80 % and 95 % prediction intervals. The series is given as for `decompose`.
 
     \b
     Example:
       raftchaos analytics forecast latency_p95 --horizon 60
-      raftchaos analytics forecast requests.csv --horizon 2d
+      raftchaos analytics forecast disk.csv --horizon 30d --below 100
     """
-    data: object
-    if source.is_recorded:
-        minutes = None if horizon is None else math.ceil(horizon / 60)
-        data = response = call_peer(
+    minutes = None if horizon is None else math.ceil(horizon / 60)
+
+    def ask_peer(source: SeriesSource) -> SeriesResult[Forecast]:
+        response = call_peer(
             peers,
             lambda client: client.forecast(
                 source.name,
@@ -355,29 +348,25 @@ def forecast(source: SeriesSource, horizon: float | None, peers: str, output: st
                 node=source.node,
             ),
         )
-        prediction = response.forecast
-    else:
-        prediction = source.load().forecast(horizon)
-        data = {"forecast": prediction}
-    rows = table("time", "expected", "80 %", "95 %", "naive", right=("expected", "naive"))
-    number = series_format(value for point in prediction.points for value in (point.low95, point.high95))
-    stride = math.ceil(len(prediction.points) / _MAX_FORECAST_ROWS)
-    for point in prediction.points[stride - 1 :: stride]:
-        interval_80 = f"{number(point.low80)} to {number(point.high80)}"
-        interval_95 = f"{number(point.low95)} to {number(point.high95)}"
-        rows.add_row(format_utc(point.at), number(point.value), interval_80, interval_95, number(point.naive))
-    failures = [f"{name} could not be fitted: {reason}" for name, reason in prediction.fit_errors.items()]
-    notes = [escape(line) for line in (*prediction.notes, *failures, f"Model: {prediction.model}")]
-    notes.append("The naive forecast, for comparison, repeats the last season or the last value.")
-    if stride > 1:
-        notes.append(f"These are {rows.row_count} of {len(prediction.points):,} steps. Use -o json for all.")
-    show(output, data, rows, *notes, *_proxy_note(source, prediction.metric), *_unit_note(prediction.unit))
+        return SeriesResult(response.forecast.metric, response.forecast, response)
+
+    limits = []
+    if below is not None:
+        limits.append(Limit(value=below, side="upper", source="objective"))
+    if above is not None:
+        limits.append(Limit(value=above, side="lower", source="objective"))
+
+    def crossings(prediction: Forecast) -> dict[str, object]:
+        return {"crossings": [prediction.crossing(limit) for limit in limits]}
+
+    outcome = analyze_each(sources, ask_peer, lambda series: series.forecast(horizon))
+    outcome.show_each(output, "forecast", lambda result: forecast_parts(result.value, limits), crossings)
 
 
 @click.command("trend")
 @series_options()
 @client_options
-def trend(source: SeriesSource, peers: str, output: str) -> None:
+def trend(sources: Sequence[SeriesSource], peers: str, output: str) -> None:
     """Show whether a series is now rising, falling, flat or oscillating, since when, and how fast.
 
     The series is given as for `decompose`, but the default range of a recorded metric is the last hour.
@@ -386,42 +375,19 @@ def trend(source: SeriesSource, peers: str, output: str) -> None:
     Example:
       raftchaos analytics trend error_ratio --since 2026-01-31T10:00:00Z
     """
-    data: object
-    if source.is_recorded:
-        data = response = call_peer(
+
+    def ask_peer(source: SeriesSource) -> SeriesResult[Trend]:
+        response = call_peer(
             peers,
             lambda client: client.trend(
                 source.name, source.start, source.end, source.step, source.periods, node=source.node
             ),
         )
-        estimate = response.trend
-    else:
-        estimate = source.load().trend()
-        data = {"trend": estimate}
-    rows = table(
-        "direction", "confidence", "per hour", "95 % CI", "p", "readings", "independent", right=("confidence",)
-    )
-    interval = f"{estimate.rate_low:.4g} to {estimate.rate_high:.4g}"
-    rows.add_row(
-        estimate.direction,
-        f"{100 * estimate.confidence:.1f} %",
-        f"{estimate.rate_per_hour:.4g}",
-        interval,
-        f"{estimate.p_value:.2g}",
-        str(estimate.readings),
-        f"{estimate.effective_sample_size:.0f}",
-    )
-    changes = [
-        f"changed at {format_utc(change.at)}: {change.before:.4g} before, {change.after:.4g} after"
-        for change in estimate.change_points
-    ]
-    show(
-        output,
-        data,
-        *map(escape, (estimate.summary, *changes)),
-        *([] if estimate.test == "none" else [rows]),
-        *_proxy_note(source, estimate.metric),
-        *_unit_note(unit_of(source.name) if source.is_recorded else ""),
+        return SeriesResult(response.trend.metric, response.trend, response)
+
+    outcome = analyze_each(sources, ask_peer, lambda series: series.trend())
+    outcome.show_each(
+        output, "trend", lambda result: trend_parts(result.value, unit_of(result.name) if result.response else "")
     )
 
 
@@ -431,11 +397,12 @@ def trend(source: SeriesSource, peers: str, output: str) -> None:
     "--output-file", metavar="FILE", type=click.Path(path_type=Path), help="Also write every step to this CSV file."
 )
 @client_options
-def decompose(source: SeriesSource, output_file: Path | None, peers: str, output: str) -> None:
+def decompose(sources: Sequence[SeriesSource], output_file: Path | None, peers: str, output: str) -> None:
     """Split a series into trend, seasons and remainder. A season needs more than two of its periods.
 
     The series is one of a peer's metrics (by default its last week), a .csv file of `timestamp,value` (`-` is standard
     input), or with --prometheus a PromQL query (by default its last four weeks). Only the first needs a peer.
+    You can name several, and a query may return up to 100.
 
     \b
     Example:
@@ -443,73 +410,31 @@ def decompose(source: SeriesSource, output_file: Path | None, peers: str, output
       raftchaos analytics decompose requests.csv --period 24h --period 7d --output-file components.csv
       raftchaos analytics decompose 'sum(rate(http_requests_total[5m]))' --prometheus http://localhost:9090
     """
-    data, result = _decompose(source, peers)
+    outcome = analyze_each(sources, partial(_decompose_at_peer, peers), lambda series: series.decompose())
     if output_file is not None:
-        _write_csv(result, output_file)
-    _show_decomposition(output, data, result, _proxy_note(source, result.metric))
+        if outcome.has_several:
+            raise UsageError("found several series, expected one for --output-file", hint="select one, or use -o json")
+        _write_csv(outcome.results[0].value, output_file)
+    outcome.show_each(output, "decomposition", lambda result: decomposition_parts(result.value))
 
 
-def _decompose(source: SeriesSource, peers: str) -> tuple[object, Decomposition]:
-    """Return the document for JSON or YAML output, and the decomposition in it."""
-    if source.is_recorded:
-        response = call_peer(
-            peers,
-            lambda client: client.decompose(
-                source.name, source.start, source.end, source.step, source.periods, node=source.node
-            ),
-        )
-        return response, response.decomposition
-    result = source.load().decompose()
-    return {"decomposition": result}, result
-
-
-def _show_decomposition(output: str, data: object, result: Decomposition, notes: list[str]) -> None:
-    """Print the decomposition `result` as a table with a summary, or print `data` if the output is JSON or YAML."""
-    columns = _column_names(result)
-    rows = table("time", *columns, right=columns)
-    number = series_format(result.observed)
-    steps = list(_decomposition_steps(result))
-    for timestamp, values in steps[-_MAX_DECOMPOSITION_ROWS:]:
-        rows.add_row(format_utc(timestamp), *("" if value is None else number(value) for value in values))
-    summary = [
-        f"The trend went from {number(result.trend[0])} to {number(result.trend[-1])} "
-        f"since {format_utc(result.start)}.",
-        *(
-            f"The season of {format_span(season.period_seconds)} ranges from {number(min(season.values))} to "
-            f"{number(max(season.values))}; its strength is {season.strength:.2f} of 1."
-            for season in result.seasons
+def _decompose_at_peer(peers: str, source: SeriesSource) -> SeriesResult[Decomposition]:
+    response = call_peer(
+        peers,
+        lambda client: client.decompose(
+            source.name, source.start, source.end, source.step, source.periods, node=source.node
         ),
-        *result.notes,
-    ]
-    if len(steps) > _MAX_DECOMPOSITION_ROWS:
-        summary.append(
-            f"These are the last {_MAX_DECOMPOSITION_ROWS} of {len(steps):,} steps. Use --output-file "
-            "or -o json for all."
-        )
-    show(output, data, rows, *map(escape, summary), *notes, *_unit_note(result.unit))
+    )
+    return SeriesResult(response.decomposition.metric, response.decomposition, response)
 
 
 def _write_csv(result: Decomposition, file: Path) -> None:
-    lines = [",".join(("timestamp", *_column_names(result)))]
-    for timestamp, values in _decomposition_steps(result):
-        lines.append(",".join((f"{timestamp:.15g}", *("" if value is None else repr(value) for value in values))))
     try:
-        file.write_text("\n".join(lines) + "\n", encoding="utf-8")
+        file.write_text(decomposition_csv(result), encoding="utf-8")
     except OSError as error:
         raise UsageError(
             f"cannot write {file}: {error.strerror}", hint="name another file with --output-file"
         ) from error
-
-
-def _column_names(result: Decomposition) -> tuple[str, ...]:
-    seasons = (f"season_{format_span(season.period_seconds)}" for season in result.seasons)
-    return ("observed", "trend", *seasons, "remainder")
-
-
-def _decomposition_steps(result: Decomposition) -> Iterator[tuple[float, tuple[float | None, ...]]]:
-    """Yield the time of each step, and its values in the order of `_column_names`."""
-    columns = (result.observed, result.trend, *(season.values for season in result.seasons), result.remainder)
-    yield from zip(result.step_times(), zip(*columns, strict=True), strict=True)
 
 
 @click.group("analytics", cls=CommandGroup)

@@ -68,7 +68,12 @@ def find_anomalies(
     anomalies = list(search.incidents(IMPORTANT_SCORE))
     if with_minor:
         anomalies += search.incidents(_MINOR_SCORE)
-    return sorted(anomalies, key=lambda anomaly: (anomaly.expected, -anomaly.score))
+    return sorted(anomalies, key=rank)
+
+
+def rank(anomaly: SeriesAnomaly) -> tuple[bool, float]:
+    """Return the key that sorts incidents, also those of different series, from the most important one."""
+    return anomaly.expected, -anomaly.score
 
 
 def steps_during(series: Series, periods: Sequence[TimeRange]) -> Mask:

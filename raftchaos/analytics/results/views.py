@@ -256,6 +256,26 @@ class Forecast(ApiObject, frozen=True):
     unit: str = ""
     """The unit of the values, as in `Decomposition`."""
 
+    def crossing(self, limit: Limit) -> ForecastCrossing:
+        """Return when the forecast reaches a limit."""
+        excesses = {
+            point.at: sorted(map(limit.excess, (point.low95, point.value, point.high95))) for point in self.points
+        }
+
+        def first_time(position: int) -> float | None:
+            return next((time for time, ascending in excesses.items() if ascending[position] >= 0), None)
+
+        return ForecastCrossing(limit=limit.value, earliest=first_time(2), expected=first_time(1), latest=first_time(0))
+
+
+class ForecastCrossing(ApiObject, frozen=True):
+    """When a part of a forecast's 95% interval, its median and all of the interval first reach a limit, if they do."""
+
+    limit: float
+    earliest: float | None
+    expected: float | None
+    latest: float | None
+
 
 class ForecastResponse(AnalyticsResponse, frozen=True, kw_only=True):
     """The forecast of a metric."""

@@ -38,6 +38,8 @@ def prometheus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     latency[(times >= OUTAGE) & (times < OUTAGE + 1800)] = 5000
     series = {LATENCY: latency, 'latency_ms{zone="b"}': latency, "orders_total": times - times[0]}
     lines = [f"{name} {value} {at}" for name in series for at, value in zip(times, series[name], strict=True)]
+    lines += [f'many{{number="{number}"}} 1 {END}' for number in range(101)]
+    lines += [f"hourly {value} {at}" for at, value in zip(times[::30], latency[::30], strict=True)]
     (folder / "history").write_text("\n".join([*lines, "# EOF", ""]))
     (folder / "prometheus.yml").touch()
     backfill = ["promtool", "tsdb", "create-blocks-from", "--max-block-duration=500h", "openmetrics", "history"]
@@ -80,15 +82,36 @@ def test_all_four_analyses_accept_a_query(prometheus: str) -> None:
     assert np.mean([abs(point["value"] - true_latency(point["at"])) for point in points]) < 4
 
 
+def test_several_series_are_ranked_together_and_said_to_have_ended(prometheus: str) -> None:
+    result = result_of(prometheus, "anomalies", "latency_ms", 'many{number="1"}', "--since", "7d")
+    names = [LATENCY, 'latency_ms{zone="b"}']
+    assert [anomaly["metric"] for anomaly in result["anomalies"]] == names
+    assert result["ended"] == dict.fromkeys(names, pytest.approx(END, abs=300))
+    assert list(result["skipped"]) == ['many{number="1"}']
+
+
+@pytest.mark.parametrize(
+    ("arguments", "step"),
+    [
+        ([LATENCY, "--since", "10h"], "2m"),
+        (["sum(rate(orders_total[10m]))", "--since", "10h", "--step", "15s"], "2m"),
+        (["hourly"], "1h"),
+    ],
+)
+def test_the_step_is_never_finer_than_the_samples(prometheus: str, arguments: list[str], step: str) -> None:
+    process = analytics(prometheus, "anomalies", *arguments)
+    assert f"steps of {step}:" in process.stdout, process.stderr
+
+
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        (["latency_ms"], "returned 2 series"),
+        (["many"], "returned 101 series"),
         (["unknown_metric"], "returned no numbers"),
         (["sum(latency_ms"], "parse error"),
         (["orders_total"], "only accumulates"),
         ([f"{LATENCY} * NaN"], "too short"),
-        ([LATENCY, "--step", "1s", "--since", str(OUTAGE)], "allows 11,000"),
+        (["vector(1)", "--step", "1m", "--since", "10d"], "allows 11,000"),
     ],
 )
 def test_an_unusable_query_is_explained(prometheus: str, arguments: list[str], message: str) -> None:

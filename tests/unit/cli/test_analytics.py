@@ -5,13 +5,15 @@ from __future__ import annotations
 import io
 import json
 import sys
+import time
 from pathlib import Path
 
 import numpy as np
 import pandas as pd
 import pytest
 
-from raftchaos.cli.timeparse import parse_timestamp
+from raftchaos.cli.timeparse import parse_time_option, parse_timestamp
+from raftchaos.common.errors import UsageError
 
 HEADER = "timestamp,value\n"
 
@@ -161,6 +163,44 @@ def test_the_anomalies_of_a_file_are_its_outliers_and_level_shifts(raftchaos, tm
     assert "of 1h: none" in raftchaos("analytics", "anomalies", str(file), "--until", str(3600 * 110)).out
 
 
+def test_minor_incidents_are_listed_on_request(raftchaos, tmp_path: Path) -> None:  # type: ignore[no-untyped-def]
+    file = tmp_path / "data.csv"
+    write_series(file, 2000)
+    default = json.loads(raftchaos("analytics", "anomalies", str(file), "-o", "json").out)
+    everything = json.loads(raftchaos("analytics", "anomalies", str(file), "--all", "-o", "json").out)["anomalies"]
+    assert default["anomalies"] == everything[:1]
+    assert default["omitted"] == len(everything) - 1 > 0
+
+
+def test_several_files_are_analyzed_and_old_or_short_ones_are_named(raftchaos, tmp_path: Path) -> None:  # type: ignore[no-untyped-def]
+    old, current, short = (tmp_path / f"{name}.csv" for name in ("old", "current", "short"))
+    write_series(old, 50)
+    current.write_text(HEADER + "".join(f"{time.time() - 300 * row:.0f},{row}\n" for row in range(50)))
+    short.write_text(HEADER + "1,1\n")
+    result = json.loads(raftchaos("analytics", "trend", str(old), str(current), str(short), "-o", "json").out)
+    assert [series["trend"]["metric"] for series in result["series"]] == [str(old), str(current)]
+    assert (result["ended"], list(result["skipped"])) == ({str(old): 1_700_000_000 + 300 * 49}, [str(short)])
+
+
+def test_a_time_may_be_a_span_before_now() -> None:
+    before = time.time()
+    since = parse_time_option("7d", "--since")
+    assert since is not None
+    assert before <= since + 7 * 86_400 <= time.time()
+    with pytest.raises(UsageError, match="a span before now"):
+        parse_time_option("7days", "--since")
+
+
+def test_a_long_forecast_has_longer_steps_and_names_the_time_of_a_limit(raftchaos, tmp_path: Path) -> None:  # type: ignore[no-untyped-def]
+    days = np.arange(7 * 288) / 288
+    used = 59.5 + days + np.random.default_rng(1).normal(0, 0.01, len(days))
+    file = tmp_path / "disk.csv"
+    file.write_text(HEADER + "".join(f"{300 * row},{value}\n" for row, value in enumerate(used)))
+    text = raftchaos("analytics", "forecast", str(file), "--horizon", "90d", "--below", "100").out
+    assert "expected to be above 100 at 1970-02-10" in text
+    assert "averaged over 15 min" in text
+
+
 @pytest.mark.parametrize("command", ["decompose", "trend", "forecast", "anomalies"])
 @pytest.mark.parametrize(
     ("times", "options", "message"),
@@ -176,7 +216,7 @@ def test_short_or_ambiguous_input_is_refused(  # type: ignore[no-untyped-def]
     raftchaos, tmp_path: Path, command: str, times: list[int], options: list[str], message: str
 ) -> None:
     file = tmp_path / "data.csv"
-    file.write_text(HEADER + "".join(f"{time},{time % 7}\n" for time in times))
+    file.write_text(HEADER + "".join(f"{at},{at % 7}\n" for at in times))
     result = raftchaos("analytics", command, str(file), *options)
     assert (result.code, message in result.err) == (2, True), result.err
 

@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.analytics.results.views import Estimate, HealthFactor, HealthScore, Impact
-from raftchaos.cli.commands.analytics import format_health, format_lasting_effect, series_format
+from raftchaos.cli.commands.analytics import format_health, format_lasting_effect
 from raftchaos.cli.commands.status import status_parts
 from raftchaos.cli.main import main, requested_output_format
 from raftchaos.cli.options import duration_seconds
@@ -26,6 +26,7 @@ from raftchaos.cli.views.progress import (
     select_visible_runs,
     task_progress,
 )
+from raftchaos.cli.views.series import series_format
 from raftchaos.cli.views.task import format_active_seconds, format_affected, format_counters, task_exit_code, task_parts
 from raftchaos.cluster.messages.cluster import ClusterStatus, NodeCounts, NotificationCounts, Quorum
 from raftchaos.common.errors import NoQuorum, error_classes_by_code
