@@ -117,7 +117,7 @@ def list_(peers: str, output: str) -> None:
       raftchaos objective list
     """
     views = call_peer(peers, lambda client: client.objectives())
-    rows = table("objective", "kind", "limit", "node", "series", "state", no_wrap=["objective"])
+    rows = table("objective", "kind", "limit", "node", "series", "data", no_wrap=["objective"])
     for view in views:
         rows.add_row(
             escape(view.objective.name),
@@ -125,9 +125,12 @@ def list_(peers: str, output: str) -> None:
             ", ".join(f"{side} {limit:g}" for side, limit in view.objective.limits.items()) or "-",
             escape(view.node or "-"),
             "-" if view.series_count is None else str(view.series_count),
-            "suspended" if view.suspended else "-",
+            view.state.status,
         )
-    show(output, {"objectives": views}, rows)
+    problems = [
+        escape(f"{view.objective.name} is unknown: {view.state.problem}") for view in views if view.state.problem
+    ]
+    show(output, {"objectives": views}, rows, *problems)
 
 
 @command.command("remove")

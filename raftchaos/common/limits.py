@@ -68,6 +68,12 @@ MAX_DEDUP_REQUESTS: Final = 10_000
 MAX_NODES: Final = 500
 MAX_CLUSTER_OBJECTIVES: Final = 200
 """The maximum number of objectives in PromQL. Each may have many series."""
+MAX_OBJECTIVE_SERIES: Final = 500
+"""The maximum number of series that one objective's query may return. A single node analyzes all of them."""
+MAX_PEER_SERIES: Final = 2_000
+"""The maximum number of series in all objectives of one node."""
+QUERY_CHECK_TIMEOUT: Final = 20.0
+"""The time for trying the query of a new objective, including the start of the query process on a busy host."""
 MAX_STEP_SERVICES: Final = 16
 MAX_STEP_PODS: Final = 100
 """The maximum number of pods of one step. Each takes about 150 bytes of the state."""

@@ -202,6 +202,7 @@ class Peer:
             children=self.processes,
             capture_metrics=lambda: self.metrics.capture(),
             analyst=monitoring.analyst,
+            collector=monitoring.collector,
             analytics_feed=monitoring.analytics_feed,
             node_health=monitoring.health,
             audit_file=self.reporting.audit,

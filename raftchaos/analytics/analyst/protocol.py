@@ -13,6 +13,7 @@ from raftchaos.analytics.results.analyst_report import AnalystReport
 from raftchaos.analytics.results.objectives import ObjectiveAnalysis
 from raftchaos.analytics.spec.objective import Objective
 from raftchaos.common.records.record import Record
+from raftchaos.probes.metrics.queries import PackedSeries
 
 HISTORY_STEP: Final = 300
 """The seconds between two readings in the history of an objective."""
@@ -53,13 +54,6 @@ class ObjectivesUpdate(Record, frozen=True, tag=True):
     """All objectives that are assigned to this peer. One keeps its readings unless its source has changed."""
 
     objectives: tuple[Objective, ...]
-
-
-class PackedSeries(Record, frozen=True):
-    """The labels of a series, and its readings as float64, with NaN for gaps."""
-
-    labels: dict[str, str]
-    values: bytes
 
 
 class ObjectiveReadings(Record, frozen=True, tag=True):

@@ -10,6 +10,7 @@ from typing import Final, Literal
 
 from msgspec import field
 
+from raftchaos.analytics.results.collection import CollectionState
 from raftchaos.analytics.results.metric_descriptor import Resource
 from raftchaos.analytics.spec.objective import ObjectiveKind
 from raftchaos.common.schema.api_body import ApiObject, ApiResponse
@@ -546,6 +547,8 @@ class NodeWarnings(AnalyticsResponse, frozen=True, kw_only=True):
     """Whether the node has any insight. A new peer needs five minutes of readings."""
     next_crossing: InsightWarning | None = None
     """Among the insights that are no warnings, the one whose limit is expected to be crossed first."""
+    collection: dict[str, CollectionState] = field(default_factory=dict)
+    """Whether the readings arrive, for each objective of the node and each one that no node collects."""
 
 
 class Insights(AnalyticsResponse, frozen=True, kw_only=True):

@@ -6,6 +6,7 @@ from typing import Annotated
 
 from msgspec import Meta
 
+from raftchaos.analytics.results.collection import CollectionState
 from raftchaos.analytics.spec.objective import Objective
 from raftchaos.common import limits
 from raftchaos.common.schema.api_body import ApiObject, ApiRequestBody, ApiResponse, Flag, Name
@@ -52,6 +53,7 @@ class ObjectiveView(ApiObject, frozen=True, kw_only=True):
     series_count: int | None
     suspended: bool
     """Whether the token with which the objective was saved is revoked or has expired."""
+    state: CollectionState
     group: str | None
     saved_by: str | None
 

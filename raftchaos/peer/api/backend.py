@@ -53,6 +53,7 @@ from raftchaos.peer.health.readiness import ReadinessMonitor
 from raftchaos.peer.health.score import NodeHealth
 from raftchaos.peer.kubernetes.pod_lookup import resolve_pods
 from raftchaos.peer.lifecycle.reload import Reloader
+from raftchaos.peer.objectives.collector import Collector
 from raftchaos.peer.observation.analytics_feed import AnalyticsFeed
 from raftchaos.peer.observation.probe_manager import ProbeMultiplexer
 from raftchaos.peer.observation.report_store import ReportStore
@@ -84,6 +85,7 @@ class PeerBackend:
     children: PeerProcesses
     capture_metrics: Callable[[], Callable[[], str]]
     analyst: AnalystProcess
+    collector: Collector
     analytics_feed: AnalyticsFeed
     node_health: NodeHealth
     audit_file: AuditFile

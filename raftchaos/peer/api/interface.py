@@ -19,7 +19,9 @@ from dataclasses import dataclass
 from typing import Any, Protocol
 
 from raftchaos.analytics.results.analyst_report import AnalystReport
+from raftchaos.analytics.results.collection import CollectionState, QueryCheck
 from raftchaos.analytics.results.views import HealthScore
+from raftchaos.analytics.spec.objective import PrometheusSource
 from raftchaos.cluster.messages.access import AuditLine, IssuedToken
 from raftchaos.cluster.messages.cluster import HaltResponse, JoinBody, JoinResponse
 from raftchaos.cluster.messages.faults import ActiveFault
@@ -230,6 +232,18 @@ class TemporaryProxyServices(Protocol):
         ...
 
 
+class CollectorServices(Protocol):
+    """The peer's collector, which fetches the readings of objectives."""
+
+    async def check(self, source: PrometheusSource) -> QueryCheck:
+        """Try a query on a node that has access to its server, within `limits.QUERY_CHECK_TIMEOUT` seconds."""
+        ...
+
+    def states(self) -> dict[str, CollectionState]:
+        """Return the states of this peer's objectives, and of those that no peer collects, by name."""
+        ...
+
+
 class AnalystServices(Protocol):
     """The peer's analyst: the child process that records metrics and answers analytics queries."""
 
@@ -349,6 +363,11 @@ class PeerServices(Protocol):
     @property
     def temporary_proxies(self) -> TemporaryProxyServices:
         """The proxies of programs whose connections are captured."""
+        ...
+
+    @property
+    def collector(self) -> CollectorServices:
+        """The component that fetches the readings of this peer's objectives."""
         ...
 
     @property

@@ -13,6 +13,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from raftchaos.analytics.results.collection import CollectionState, CollectionStatus
 from raftchaos.analytics.results.views import (
     Insight,
     InsightStatus,
@@ -21,6 +22,7 @@ from raftchaos.analytics.results.views import (
     UncheckedCause,
     UncheckedNode,
 )
+from raftchaos.cluster.state_machine.objectives import StoredObjective
 from raftchaos.experiments.state.nodes import NodeStatus
 from raftchaos.peer.api.interface import FanoutResult, PeerServices
 
@@ -59,6 +61,16 @@ class Survey:
         ]
         return tuple(sorted([*self.unanswered, *without_analyst], key=lambda unchecked: unchecked.node))
 
+    def collection_state(self, stored: StoredObjective) -> CollectionState:
+        """Return whether the readings of an objective arrive, according to this node or else the objective's own."""
+        own_answer, *_ = self.answers
+        if stored.name in own_answer.collection:
+            return own_answer.collection[stored.name]
+        for answer in self.answers:
+            if answer.node == stored.node:
+                return answer.collection.get(stored.name, CollectionState(CollectionStatus.LOADING))
+        return CollectionState(CollectionStatus.UNASSIGNED, f"its node {stored.node} did not answer")
+
 
 def _urgency(warning: InsightWarning) -> tuple[int, float]:
     return list(InsightStatus).index(warning.status), warning.seconds_to_limit or 0.0
@@ -87,6 +99,7 @@ def own_warnings(services: PeerServices, now_ms: int, insights: Iterable[Insight
         now_ms=now_ms,
         warnings=tuple(sorted((warning for warning in notable if warning.status.is_warning), key=_urgency)),
         next_crossing=min(crossings, key=_urgency, default=None),
+        collection=services.collector.states(),
         has_forecasts=bool(current),
         has_traffic=health is not None and health.covers_service,
         is_analyst_down=insights is None and services.analyst.is_down,

@@ -33,6 +33,7 @@ from raftchaos.peer.agent.sample_reporter import BaselinesByKey, SampleReporter
 from raftchaos.peer.config import PeerSettings
 from raftchaos.peer.health.host_load import HostLoadMonitor
 from raftchaos.peer.health.score import NodeHealth
+from raftchaos.peer.objectives.collector import Collector
 from raftchaos.peer.observation.analytics_feed import AnalyticsFeed
 from raftchaos.peer.observation.report_store import ReportStore
 from raftchaos.probes.probers.base import ProbePolicy
@@ -135,6 +136,7 @@ class Monitoring:
         self.analytics_feed = AnalyticsFeed(self.analyst, self.health, proxy, settings.name)
         self.load = LoadProcess(clock, policy, self._on_load_result)
         self.queries = QueryProcess(clock, policy)
+        self.collector = Collector(peer, self.queries, self.analyst)
         self._sample_reporter = SampleReporter(
             peer,
             set_probes=partial(self.probe_multiplexer.set_probes, "steady states"),
@@ -162,6 +164,7 @@ class Monitoring:
             self.probes,
             self.load,
             self.queries,
+            self.collector,
             self.report_store,
         )
         return tuple(component.run() for component in components)

@@ -39,6 +39,12 @@ _OTHER_KEYWORDS: Final = frozenset({"and", "or", "unless", "bool", "atan2", "inf
 _DEFAULT_SUBQUERY_STEP_MS: Final = 60_000
 """The step of a subquery that states none is the server's evaluation interval. This is the default of that interval."""
 _COUNTER_FUNCTIONS: Final = frozenset({"rate", "increase", "irate"})
+_FUNCTIONS_THAT_KEEP_TOTALS: Final = frozenset(
+    {"last_over_time", "avg_over_time", "min_over_time", "max_over_time", "sum_over_time"}
+)
+_TOKENS_THAT_DISCARD_TOTALS: Final = frozenset(
+    {"-", "count", "count_values", "group", "absent", "timestamp", "bool", *_COUNTER_FUNCTIONS}
+)
 
 
 class PromQlError(ValueError):
@@ -91,6 +97,22 @@ def find_selectors(query: str) -> list[Selector]:
         PromQlError: A duration is not a constant, or a parenthesis is not matched.
     """
     return list(dict.fromkeys(_SelectorFinder(query).run()))
+
+
+def find_raw_selectors(query: str) -> list[Selector]:
+    """Return the selectors of a query that only combines their present values, and none for any other query.
+
+    If all of them are counters, the query describes the time since their start. A rate, a difference or a number of
+    series does not. Raises like `find_selectors`.
+    """
+    if any(match[0].lower() in _TOKENS_THAT_DISCARD_TOTALS for match in _TOKEN.finditer(query)):
+        return []
+    selectors = find_selectors(query)
+    for selector in selectors:
+        has_subquery = selector.window_ms > selector.range_ms
+        if has_subquery or (selector.function is not None and selector.function not in _FUNCTIONS_THAT_KEEP_TOTALS):
+            return []
+    return selectors
 
 
 def parse_duration_ms(text: str) -> int:

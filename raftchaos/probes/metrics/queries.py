@@ -60,7 +60,11 @@ class CounterNamesQuery(_Query, frozen=True):
     """A request for the server's `CounterNames`. The query in the parameters is not used."""
 
 
-MetricQuery = RangeQuery | InstantQuery | TimingQuery | CounterNamesQuery
+class RawCounterQuery(_Query, frozen=True):
+    """A request for the `RawCounter` of a query."""
+
+
+MetricQuery = RangeQuery | RawCounterQuery | InstantQuery | TimingQuery | CounterNamesQuery
 
 
 class _Outcome(Record, frozen=True, tag=True, tag_field="code"):
@@ -107,6 +111,12 @@ class CounterNames(_Outcome, frozen=True):
     """The names of those that they declare as gauges, whatever their names suggest."""
 
 
+class RawCounter(_Outcome, frozen=True):
+    """The name of a counter whose total a query returns instead of its rate, or None if it has no such counter."""
+
+    name: str | None
+
+
 class TooManySeries(_Outcome, frozen=True, tag="tooManySeries"):
     """A query has returned more series than its caller, or the limit on readings, allows."""
 
@@ -115,7 +125,8 @@ class TooManySeries(_Outcome, frozen=True, tag="tooManySeries"):
 
 
 QueryFailure = ProbeFailure | TooManySeries
-QueryOutcome = RangeResult | DataTiming | CounterNames | QueryFailure
+QueryResult = RangeResult | DataTiming | CounterNames | RawCounter
+QueryOutcome = QueryResult | QueryFailure
 
 
 def describe_query_failure(failure: QueryFailure) -> str:

@@ -12,7 +12,7 @@ from typing import Annotated, Final, Generic, Literal, TypeVar
 import msgspec
 
 from raftchaos.probes.metrics.inspector import QueryInspector
-from raftchaos.probes.metrics.promql import PromQlError, find_selectors
+from raftchaos.probes.metrics.promql import PromQlError, Selector, find_raw_selectors, find_selectors
 from raftchaos.probes.metrics.queries import (
     MAX_QUERY_READINGS,
     MAX_RESPONSE_BYTES,
@@ -26,6 +26,8 @@ from raftchaos.probes.metrics.queries import (
     QueryOutcome,
     RangeQuery,
     RangeResult,
+    RawCounter,
+    RawCounterQuery,
     TimingQuery,
     TooManySeries,
 )
@@ -34,8 +36,10 @@ from raftchaos.probes.probers.prometheus import MonitoringClient, parse_promethe
 from raftchaos.probes.results.probe_failures import (
     InvalidMonitoringResponse,
     MeasurementTimeout,
+    MonitoringResponseTooLarge,
     NonNumericSample,
     QueryNotUnderstood,
+    QueryRejected,
     RecordingRuleUnknown,
     SeriesNotScraped,
     UnsupportedResultType,
@@ -47,7 +51,10 @@ T = TypeVar("T")
 _LOOKBACK_MS: Final = 300_000
 """By default, Prometheus regards a sample as current for this long."""
 _MAX_COUNTED_SELECTORS: Final = 8
-"""Counting the samples of a selector costs one request."""
+"""Each selector whose samples are counted costs two requests."""
+_COUNTER_SUFFIXES: Final = ("_total", "_count", "_sum", "_bucket")
+_MIN_CHANGES_PER_RESET: Final = 10
+"""A counter falls only when its process restarts, whereas about half of the changes of a gauge are falls."""
 
 _Sample = tuple[Annotated[float, msgspec.Meta(ge=0, le=2**32)], str]
 """A time, and a value as text."""
@@ -105,6 +112,8 @@ class QueryClient(MonitoringClient):
                         return await self._read_instant(self._query)
                     case TimingQuery():
                         return await self._read_timing()
+                    case RawCounterQuery():
+                        return await self._find_raw_counter()
                     case CounterNamesQuery():
                         return await self._read_counter_names()
         except ProbeUnavailableError as error:
@@ -173,19 +182,49 @@ class QueryClient(MonitoringClient):
         span_ms = 2 * max(window_ms, _LOOKBACK_MS)
         interval_ms = 0
         for selector in selectors[:_MAX_COUNTED_SELECTORS]:
-            counts = await self.values(f"max(count_over_time({selector.text}[{span_ms}ms]))", now_ms)
-            for count in counts.values():
-                interval_ms = max(interval_ms, round(span_ms / count))
+            counts: list[float] = []
+            # A series that has begun or ended recently fills only one of these two spans.
+            for end_ms in (now_ms, now_ms - window_ms):
+                result = await self.values(f"max(count_over_time({selector.text}[{span_ms}ms]))", end_ms)
+                counts += result.values()
+            if counts:
+                interval_ms = max(interval_ms, round(span_ms / max(counts)))
         is_sparse = _LOOKBACK_MS < interval_ms <= window_ms
         return DataTiming(interval_ms, window_ms, is_stale=lacks_current_samples and not is_sparse)
 
-    async def _read_counter_names(self) -> CounterNames:
-        metadata = await self._get("api/v1/metadata", [], _Response[dict[str, list[_Metadata]]])
+    async def _read_counter_names(self, arguments: Iterable[tuple[str, str]] = ()) -> CounterNames:
+        metadata = await self._get("api/v1/metadata", arguments, _Response[dict[str, list[_Metadata]]])
         types_by_name = {name: {entry.type for entry in entries} for name, entries in metadata.items()}
         return CounterNames(
             names=frozenset(name for name, types in types_by_name.items() if types == {"counter"}),
             gauges=frozenset(name for name, types in types_by_name.items() if types == {"gauge"}),
         )
+
+    async def _find_raw_counter(self) -> RawCounter:
+        try:
+            selectors = call_with_cpu_limit(find_raw_selectors, self._promql)
+        except PromQlError:
+            return RawCounter(None)  # The query is in a dialect that only its server understands.
+        for selector in selectors[:_MAX_COUNTED_SELECTORS]:
+            if not selector.name or not await self._is_counter(selector):
+                return RawCounter(None)
+        return RawCounter(selectors[0].name if selectors else None)
+
+    async def _is_counter(self, selector: Selector) -> bool:
+        """Return whether a metric is declared as a counter, or else is named and behaves like one."""
+        try:
+            declared = await self._read_counter_names([("metric", selector.name)])
+        except ProbeUnavailableError as error:
+            if not isinstance(error.failure, InvalidMonitoringResponse | QueryRejected | MonitoringResponseTooLarge):
+                raise
+            declared = CounterNames(frozenset())  # Not every compatible server has metadata.
+        if selector.name in declared.names:
+            return True
+        if selector.name in declared.gauges or not selector.name.endswith(_COUNTER_SUFFIXES):
+            return False
+        samples = f"{selector.text}[6h]"
+        accumulates = f"sum(changes({samples})) > {_MIN_CHANGES_PER_RESET} * sum(resets({samples}))"
+        return bool(await self.values(accumulates, await self._server_time_ms()))
 
     async def _get(self, path: str, arguments: Iterable[tuple[str, str]], response_type: type[_Response[T]]) -> T:
         """Return the `data` of a response. Raises `ProbeUnavailableError`."""

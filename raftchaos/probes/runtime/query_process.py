@@ -23,8 +23,11 @@ from raftchaos.probes.metrics.queries import (
     MetricQuery,
     QueryFailure,
     QueryOutcome,
+    QueryResult,
     RangeQuery,
     RangeResult,
+    RawCounter,
+    RawCounterQuery,
     TimingQuery,
 )
 from raftchaos.probes.probers.base import ProbePolicy
@@ -32,7 +35,7 @@ from raftchaos.probes.results.probe_failures import MeasurementTimeout, ProbeCra
 from raftchaos.probes.runtime.ipc import QueryAssignment, QueryReport
 from raftchaos.probes.runtime.supervisor import OnDemandProcess
 
-ResultT = TypeVar("ResultT", RangeResult, DataTiming, CounterNames)
+ResultT = TypeVar("ResultT", bound=QueryResult)
 
 MAX_QUERIES_PER_SECOND: Final = 20
 MAX_OPEN_QUERIES_PER_SERVER: Final = 4
@@ -83,6 +86,10 @@ class QueryProcess(OnDemandProcess):
         """Return the names of the metrics that are counters according to the server's metadata."""
         return await self._call(CounterNamesQuery(parameters), CounterNames)
 
+    async def find_raw_counter(self, parameters: PrometheusParameters) -> RawCounter | QueryFailure:
+        """Find out whether a query returns the totals of counters."""
+        return await self._call(RawCounterQuery(parameters), RawCounter)
+
     async def _call(self, query: MetricQuery, result_type: type[ResultT]) -> ResultT | QueryFailure:
         server = urlsplit(query.parameters.url).netloc
         server_slots = self._slots_by_server.setdefault(server, asyncio.Semaphore(MAX_OPEN_QUERIES_PER_SERVER))
@@ -94,7 +101,7 @@ class QueryProcess(OnDemandProcess):
             return MeasurementTimeout(_CALL_TIMEOUT_SECONDS, "monitoring")
         if isinstance(outcome, result_type):
             return outcome
-        if isinstance(outcome, RangeResult | DataTiming | CounterNames):
+        if isinstance(outcome, QueryResult):
             return ProbeCrashed(f"the query process returned {type(outcome).__name__}, expected {result_type.__name__}")
         return outcome
 

@@ -13,7 +13,9 @@ from msgspec.structs import replace
 from raftchaos._version import VERSION
 from raftchaos.analytics.health import compute_health
 from raftchaos.analytics.results.analyst_report import AnalystReport
+from raftchaos.analytics.results.collection import CollectionState, QueryCheck
 from raftchaos.analytics.results.views import HealthScore, Insight, Insights
+from raftchaos.analytics.spec.objective import PrometheusSource
 from raftchaos.cluster.client import Client, Credentials
 from raftchaos.cluster.messages.access import AuditLine, IssuedToken
 from raftchaos.cluster.messages.cluster import HaltResponse, JoinBody, JoinResponse, Quorum
@@ -44,6 +46,7 @@ from raftchaos.peer.api.events import EventFeed
 from raftchaos.peer.api.interface import AnalystServices, EventGap, EventId, FanoutResult, ProxyRecord, raise_for_result
 from raftchaos.peer.api.server import ApiServer
 from raftchaos.peer.api.survey import own_warnings
+from raftchaos.peer.objectives.collector import uncollected_states
 from raftchaos.probes.traffic.traffic_totals import TrafficTotals
 from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.spec.trials import Trace, TrialFault
@@ -109,6 +112,22 @@ class ReportingAnalyst:
         return msgspec.json.encode(self._response)
 
 
+class FakeCollector:
+    """A collector for which every query has one series. `own_states` are those of its peer's objectives."""
+
+    def __init__(self, log: SharedLog, machine: ReplicatedState, node: str) -> None:
+        self.own_states: dict[str, CollectionState] = {}
+        self._log = log
+        self._machine = machine
+        self._node = node
+
+    async def check(self, source: PrometheusSource) -> QueryCheck:
+        return QueryCheck(self._node, series_count=1)
+
+    def states(self) -> dict[str, CollectionState]:
+        return self.own_states | uncollected_states(self._machine.state, self._log.now_ms)
+
+
 class FakeScans:
     """Scans whose proxies see no calls."""
 
@@ -136,6 +155,7 @@ class FakePeer:
         self.machine = ReplicatedState()
         self.feed = EventFeed(self.machine.events)
         self.analyst: AnalystServices = UnavailableAnalyst()
+        self.collector = FakeCollector(log, self.machine, name)
         self.scans = FakeScans()
         self.quorum = True
         self.lagging = False

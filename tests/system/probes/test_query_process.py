@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import math
 import os
 import signal
@@ -16,13 +15,12 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from raftchaos.common.subprocesses.ports import free_port
-from raftchaos.common.system.clock import SystemClock
 from raftchaos.probes.catalog.base import SecretReference
 from raftchaos.probes.catalog.prometheus import PrometheusParameters
 from raftchaos.probes.metrics.queries import MAX_RESPONSE_BYTES, CounterNames, DataTiming, RangeResult, TooManySeries
-from raftchaos.probes.probers.base import ProbePolicy
 from raftchaos.probes.results import probe_failures as failures
 from raftchaos.probes.runtime.query_process import MAX_OPEN_QUERIES_PER_SERVER, QueryProcess
+from tests.support.analytics.objective_peers import running_query_process
 from tests.support.services.prometheus_server import DAY, PrometheusServer
 from tests.support.waiting import until
 
@@ -45,12 +43,8 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[PrometheusServe
 
 @pytest.fixture
 async def queries(tmp_path: Path) -> AsyncIterator[QueryProcess]:
-    process = QueryProcess(SystemClock(), ProbePolicy(secret_dir=tmp_path))
-    running = asyncio.create_task(process.run())
-    yield process
-    running.cancel()
-    with contextlib.suppress(asyncio.CancelledError):
-        await running
+    async with running_query_process(tmp_path) as process:
+        yield process
 
 
 def at(url: str, query: str = "depth") -> PrometheusParameters:

@@ -2,31 +2,43 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping
+from typing import Final
 
 from aiohttp import web
 from msgspec.structs import replace
 
+from raftchaos.analytics.results.collection import QueryCheck
+from raftchaos.analytics.spec.objective import PrometheusSource
 from raftchaos.analytics.spec.objective_file import validate_objectives
 from raftchaos.cluster.messages.cluster import RemovalResponse
 from raftchaos.cluster.messages.objectives import Objectives, ObjectivesBody, ObjectiveView, SavedObjectives
 from raftchaos.cluster.state_machine.commands import DropObjective, SaveObjectives
 from raftchaos.cluster.state_machine.objectives import StoredObjective
+from raftchaos.common.errors import Refused, UsageError
 from raftchaos.common.identity.callers import CALLER, Caller
 from raftchaos.peer.api.context import Context, await_write, json_response, read_state
 from raftchaos.peer.api.handlers.mutations import DOCUMENT_SOURCE
 from raftchaos.peer.api.requests import parse_body
+from raftchaos.peer.api.survey import own_warnings, survey_nodes
+
+_CONCURRENT_CHECKS: Final = 4
+"""More would only wait for their turn at the server, and use up their time meanwhile."""
 
 
 async def objectives(context: Context, request: web.Request) -> web.StreamResponse:
     """List the objectives, each with its node and its state."""
     read = await read_state(context, request)
+    own = own_warnings(context.services, context.now_ms())
+    survey = await survey_nodes(context.services, own, ask_others=bool(read.state.objectives))
     views = tuple(
         ObjectiveView(
             objective=stored.objective,
             node=stored.node,
             series_count=stored.series_count,
             suspended=stored.is_suspended(read.state.access, context.now_ms()),
+            state=survey.collection_state(stored),
             group=stored.group,
             saved_by=stored.saved_by,
         )
@@ -43,7 +55,10 @@ async def save_objectives(context: Context, request: web.Request) -> web.StreamR
     await await_write(context, context.services.read_barrier())
     changes = _find_changes(context.services.state.objectives, body, CALLER.get())
     if changes.added or changes.changed or changes.removed:
-        command = SaveObjectives(body.objectives, may_replace=body.may_replace, group=body.group)
+        series_counts = await _check_new_queries(context, body) if body.check else {}
+        command = SaveObjectives(
+            body.objectives, may_replace=body.may_replace, group=body.group, series_counts=series_counts
+        )
         await await_write(context, context.services.execute(command))
     return json_response(replace(changes, **context.envelope_after_write))
 
@@ -53,6 +68,37 @@ async def remove_objective(context: Context, request: web.Request) -> web.Stream
     name = request.match_info["name"]
     await await_write(context, context.services.execute(DropObjective(name)))
     return json_response(RemovalResponse(name, **context.envelope_after_write))
+
+
+async def _check_new_queries(context: Context, body: ObjectivesBody) -> dict[str, int]:
+    """Try each query that is new or has changed, and return its number of series by the objective's name.
+
+    Raises:
+        UsageError: A query is wrong, or returns no series, a raw counter or too many series.
+        Refused: No peer has access to the server of a query.
+    """
+    existing = context.services.state.objectives
+    new_sources = []
+    for objective in body.objectives:
+        is_known = objective.name in existing and existing[objective.name].source == objective.source
+        if isinstance(objective.source, PrometheusSource) and not is_known:
+            new_sources.append((objective.name, objective.source))
+    series_counts = {}
+    for start in range(0, len(new_sources), _CONCURRENT_CHECKS):
+        batch = dict(new_sources[start : start + _CONCURRENT_CHECKS])
+        checks = await asyncio.gather(*map(context.services.collector.check, batch.values()))
+        for name, check in zip(batch, checks, strict=True):
+            _raise_for_problem(name, check)
+            series_counts[name] = check.series_count or 0
+    return series_counts
+
+
+def _raise_for_problem(name: str, check: QueryCheck) -> None:
+    if (problem := check.problem) is None:
+        return
+    if check.has_access:
+        raise UsageError(f"cannot analyze the objective {name}: {problem.message}", hint=problem.hint)
+    raise Refused(f"no peer can query the objective {name}; on {check.node}, {problem.message}", hint=problem.hint)
 
 
 def _find_changes(

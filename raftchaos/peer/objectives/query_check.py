@@ -1,0 +1,75 @@
+"""Judges whether this peer can run the query of an objective, and whether its result can be analyzed."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from raftchaos.analytics.results.collection import QueryProblem
+from raftchaos.analytics.spec.objective import PrometheusSource
+from raftchaos.common import limits
+from raftchaos.common.schema.error_text import format_expectation
+from raftchaos.peer.objectives import problems
+from raftchaos.probes.catalog.base import is_url
+from raftchaos.probes.catalog.prometheus import PrometheusParameters
+from raftchaos.probes.metrics.queries import QueryFailure, RangeResult, RawCounter
+from raftchaos.probes.runtime.query_process import QueryProcess
+
+ACCESS_QUERY: Final = "vector(1)"
+"""A query that costs nothing, and fails only if the peer has no access to the server."""
+
+
+def query_parameters(source: PrometheusSource) -> PrometheusParameters | QueryProblem:
+    """Return the parameters for the query process. The source may come from a peer with another release."""
+    try:
+        parameters = msgspec.convert(source.probe_parameters(), PrometheusParameters)
+        violation = parameters.validate()
+    except ValueError as error:
+        return problems.invalid_source(str(error))
+    if violation is not None:
+        return problems.invalid_source(f"expected {format_expectation(violation)}")
+    if not is_url(parameters.url):
+        return problems.invalid_source("expected a URL, such as http://prometheus:9090")
+    return parameters
+
+
+async def find_access_failure(queries: QueryProcess, parameters: PrometheusParameters) -> QueryFailure | None:
+    """Return why the server answers no query of this peer, or None if it does."""
+    result = await queries.query_now(replace(parameters, query=ACCESS_QUERY), max_series=1)
+    return None if isinstance(result, RangeResult) else result
+
+
+async def diagnose(queries: QueryProcess, parameters: PrometheusParameters, failure: QueryFailure) -> QueryProblem:
+    """Attribute a failure to the query or to the access. A gateway's refusal can look like a rejected query."""
+    if (access_failure := await find_access_failure(queries, parameters)) is not None:
+        return problems.no_access(access_failure)
+    return problems.failed_query(failure)
+
+
+async def read_present(queries: QueryProcess, parameters: PrometheusParameters) -> RangeResult | QueryProblem:
+    """Return the present value of each series, if there are some and not too many."""
+    result = await queries.query_now(parameters, max_series=limits.MAX_OBJECTIVE_SERIES)
+    if not isinstance(result, RangeResult):
+        return await diagnose(queries, parameters, result)
+    return result if result.series else problems.NO_SERIES
+
+
+async def check_counters(queries: QueryProcess, parameters: PrometheusParameters) -> QueryProblem | None:
+    """Return a problem if the query uses a raw counter, or if the server fails meanwhile."""
+    result = await queries.find_raw_counter(parameters)
+    if not isinstance(result, RawCounter):
+        return await diagnose(queries, parameters, result)
+    return None if result.name is None else problems.raw_counter(result.name)
+
+
+async def count_series(queries: QueryProcess, source: PrometheusSource) -> int | QueryProblem:
+    """Try the query of a new objective, and return its number of series or its problem."""
+    parameters = query_parameters(source)
+    if isinstance(parameters, QueryProblem):
+        return parameters
+    present = await read_present(queries, parameters)
+    if isinstance(present, QueryProblem):
+        return present
+    return await check_counters(queries, parameters) or len(present.series)

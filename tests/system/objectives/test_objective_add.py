@@ -1,0 +1,45 @@
+"""Tests of the check that `raftchaos objective add` makes, with real peers and a real Prometheus."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.support.analytics.objective_peers import add_objective, listed_objectives, wait_for_status
+from tests.support.processes.cluster_driver import Cluster
+from tests.support.services.prometheus_server import PrometheusServer
+
+pytestmark = [pytest.mark.servers, pytest.mark.timeout(600)]
+
+
+def test_the_peer_with_the_secret_checks_and_collects_the_query(cluster: Cluster, tmp_path: Path) -> None:
+    series = {"depth": lambda _: 1, "requests_total": lambda at: at}
+    with PrometheusServer(tmp_path, series, history_seconds=3600, history_step=15) as prometheus:
+        cluster.start(3)
+        # Followers talk to each other through the leader.
+        asked, holder = (peer for peer in cluster.running() if peer is not cluster.leader())
+        secret_option = "--secret-header=Authorization=token"
+
+        def error_of(query: str) -> str:
+            result = add_objective(asked, "queue", prometheus.url, query, secret_option)
+            assert result.returncode != 0
+            print(result.stderr)
+            return " ".join(result.stderr.split())
+
+        assert "no peer can query the objective queue" in error_of("depth")
+        secret = holder.data / "secrets" / f"127.0.0.1:{prometheus.port}" / "token"
+        secret.parent.mkdir(parents=True)
+        secret.write_text("Bearer sesame")
+        assert "parse error" in error_of("sum(")
+        assert "returned no series" in error_of("dpeth")
+        assert "rate(requests_total[5m])" in error_of("sum(requests_total)")
+        assert not listed_objectives(asked)
+
+        assert add_objective(asked, "queue", prometheus.url, "depth", secret_option).returncode == 0
+        view = wait_for_status(asked, "queue", "ok")
+        assert (view["node"], view["seriesCount"]) == (holder.name, 1)
+
+        holder.kill()
+        wait_for_status(asked, "queue", "unreachable")
+        assert "queue is unknown" in asked.cli("objective", "list").stdout

@@ -1,0 +1,177 @@
+"""Tests of what the reader of an objective delivers, and of the check of a query, against a real Prometheus."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from collections.abc import AsyncIterator, Callable, Iterator
+
+import pytest
+
+from raftchaos.analytics.analyst.protocol import HISTORY_STEP, RECENT_STEPS, ObjectiveReadings
+from raftchaos.analytics.results.collection import CollectionStatus, QueryProblem, QueryProblemKind
+from raftchaos.analytics.spec.objective import PrometheusSource
+from raftchaos.common import limits
+from raftchaos.peer.objectives import problems
+from raftchaos.peer.objectives.query_check import count_series
+from raftchaos.peer.objectives.reader import ObjectiveReader
+from raftchaos.probes.catalog.prometheus import PrometheusParameters
+from raftchaos.probes.runtime.query_process import QueryProcess
+from tests.support.analytics.objective_peers import running_query_process
+from tests.support.services.prometheus_server import DAY, PrometheusServer, SeriesFunction
+
+pytestmark = pytest.mark.servers
+
+HISTORY_READINGS = 14 * DAY // HISTORY_STEP
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[PrometheusServer]:
+    now = time.time()
+    series: dict[str, SeriesFunction] = {
+        'depth{pod="a"}': lambda _: 1,
+        'depth{pod="away"}': lambda at: 2 if at < now - DAY else None,
+        'build{version="1"}': lambda at: 1 if at < now - 2 * DAY + 600 else None,
+        'build{version="2"}': lambda at: 1 if at > now - 2 * DAY else None,
+        "ended": lambda at: 1 if at < now - 900 else None,
+        "faults": lambda _: 0,
+        "requests_total": lambda at: at,
+        "workers_total": lambda at: 10 + math.sin(at),
+        "disk_used": lambda at: at,
+        "disk_total": lambda _: 1e10,
+    }
+    with PrometheusServer(tmp_path_factory.mktemp("reader"), series, counters=["faults"]) as prometheus:
+        prometheus.series |= {
+            f'many{{id="{number}"}}': lambda _: 1 for number in range(limits.MAX_OBJECTIVE_SERIES + 1)
+        }
+        prometheus.wait_for_scrapes(6)
+        yield prometheus
+
+
+@pytest.fixture
+async def queries() -> AsyncIterator[QueryProcess]:
+    async with running_query_process() as process:
+        yield process
+
+
+class RecordingReader(ObjectiveReader):
+    """A reader that keeps what it delivers."""
+
+    def __init__(self, queries: QueryProcess, url: str, query: str, capacity: int = 1000) -> None:
+        self.messages: list[ObjectiveReadings] = []
+        parameters = PrometheusParameters(url=url, query=query)
+        super().__init__("test", parameters, queries, deliver=self._record, free_capacity=lambda: capacity)
+
+    async def _record(self, readings: ObjectiveReadings) -> None:
+        self.messages.append(readings)
+
+    async def poll_until(self, condition: Callable[[], object]) -> None:
+        async with asyncio.timeout(90):
+            while not condition():
+                await self.poll()
+                await asyncio.sleep(0.5)
+
+    def times(self, step: int, **labels: str) -> list[int]:
+        """Return the times of the delivered readings that have this step and these labels."""
+        times = []
+        for message in self.messages:
+            for series in message.series:
+                if message.step == step and labels.items() <= series.labels.items():
+                    values = enumerate(series.readings())
+                    times += [message.start + index * step for index, value in values if not math.isnan(value)]
+        return sorted(times)
+
+
+async def test_the_history_comes_in_pieces_and_then_only_new_readings(
+    server: PrometheusServer, queries: QueryProcess
+) -> None:
+    reader = RecordingReader(queries, server.url, "depth")
+    await reader.poll()
+    recent_times = reader.times(15)
+    assert (len(recent_times), reader.state.status) == (RECENT_STEPS, CollectionStatus.LOADING)
+    await reader.load_history()
+    history_times = reader.times(HISTORY_STEP, pod="a")
+    assert history_times == list(range(history_times[0], history_times[-1] + 1, HISTORY_STEP))
+    assert len(history_times) >= HISTORY_READINGS
+    assert [message.completes_history for message in reader.messages] == [False] * 6 + [True]
+    assert not reader.times(HISTORY_STEP, pod="away")
+    assert reader.state.status is CollectionStatus.OK
+
+    reader.messages.clear()
+    server.series['depth{pod="new"}'] = lambda _: 3
+    await reader.poll_until(lambda: reader.times(15, pod="new"))
+    assert reader.times(15)[0] == recent_times[-1] - 120
+    assert not reader.needs_history.is_set()
+
+    server.series['depth{pod="away"}'] = lambda _: 2
+    await reader.poll_until(reader.needs_history.is_set)
+    await reader.load_history()
+    assert len(reader.times(HISTORY_STEP, pod="away")) > 0.9 * HISTORY_READINGS
+
+
+async def test_a_query_that_failed_in_the_past_loses_only_those_hours(
+    server: PrometheusServer, queries: QueryProcess
+) -> None:
+    reader = RecordingReader(queries, server.url, "disk_used * on () group_left build")
+    await reader.poll()
+    await reader.load_history()
+    assert reader.state.status is CollectionStatus.OK
+    assert HISTORY_READINGS - 24 <= len(reader.times(HISTORY_STEP)) < HISTORY_READINGS
+
+
+async def test_a_query_that_cannot_be_analyzed_is_unknown(server: PrometheusServer, queries: QueryProcess) -> None:
+    for query, problem in (
+        ("ended", problems.NO_SERIES),
+        ("avg_over_time(ended[1h])", problems.NO_NEW_SAMPLES),
+        ("faults / 0 * disk_used", problems.NO_NUMBERS),
+        ("faults", problems.raw_counter("faults")),
+        ('many{id=~"."}', problems.node_full(10, 9)),
+    ):
+        reader = RecordingReader(queries, server.url, query, capacity=9)
+        for _ in range(2):
+            await reader.poll()
+            assert reader.state == problem.state
+        assert not reader.times(15)
+
+
+async def test_series_may_outgrow_the_bound_and_return_to_it(server: PrometheusServer, queries: QueryProcess) -> None:
+    reader = RecordingReader(queries, server.url, 'many{id!="0"}')
+    await reader.poll()
+    await reader.load_history()
+    assert (reader.series_count, reader.state.status) == (limits.MAX_OBJECTIVE_SERIES, CollectionStatus.OK)
+    server.series['many{id="extra"}'] = lambda _: 1
+    await reader.poll_until(lambda: reader.state.status is CollectionStatus.INVALID)
+    del server.series['many{id="extra"}']
+    await reader.poll_until(lambda: reader.state.status is CollectionStatus.OK)
+
+
+async def test_only_the_totals_of_counters_are_refused(server: PrometheusServer, queries: QueryProcess) -> None:
+    for query, expected in (
+        ("faults", problems.raw_counter("faults")),
+        ("sum by (job) (requests_total) / 60", problems.raw_counter("requests_total")),
+        ("faults / requests_total", problems.raw_counter("faults")),
+        ("rate(requests_total[5m])", 1),
+        ("requests_total - faults", 1),
+        ("count(requests_total)", 1),
+        ("workers_total", 1),
+        ("disk_used", 1),
+        ("disk_used / disk_total", 1),
+    ):
+        assert await count_series(queries, PrometheusSource(server.url, query)) == expected, query
+
+
+async def test_a_wrong_query_is_told_from_a_lack_of_access(server: PrometheusServer, queries: QueryProcess) -> None:
+    for source, kind in (
+        (PrometheusSource(server.url, "sum("), QueryProblemKind.INVALID_QUERY),
+        (PrometheusSource(server.url, "depth[5m]"), QueryProblemKind.INVALID_QUERY),
+        (PrometheusSource(server.url, "many"), QueryProblemKind.INVALID_QUERY),
+        (PrometheusSource(server.url, ""), QueryProblemKind.INVALID_QUERY),
+        (PrometheusSource("http://[", "depth"), QueryProblemKind.INVALID_QUERY),
+        (PrometheusSource(server.url, "dpeth"), QueryProblemKind.NO_SERIES),
+        (PrometheusSource(f"{server.url}/elsewhere", "depth"), QueryProblemKind.NO_ACCESS),
+        (PrometheusSource(server.url, "depth", {"Authorization": "token"}), QueryProblemKind.NO_ACCESS),
+    ):
+        problem = await count_series(queries, source)
+        assert isinstance(problem, QueryProblem)
+        assert problem.kind is kind, source
