@@ -11,7 +11,7 @@ import numpy as np
 from scipy.signal import lfilter
 
 from benchmarks.report import machine, show, table
-from raftchaos.analytics.forecasts.model import fit_model
+from raftchaos.analytics.forecasts.model import StlArimaModel, fit_model
 from raftchaos.analytics.series import Floats, Series
 
 LENGTHS = (30, 60, 200)
@@ -51,6 +51,7 @@ def _measure(kind: str, length: int, missing: float, rng: np.random.Generator) -
     history[rng.choice(length, int(missing * length), replace=False)] = np.nan
     started = time.process_time()
     model = fit_model(Series.regular(0.0, 30.0, history), length)
+    assert isinstance(model, StlArimaModel)
     prediction = model.predict(length)
     cpu_seconds = time.process_time() - started
     intervals = [prediction.interval(level) for level in (0.8, 0.95)]

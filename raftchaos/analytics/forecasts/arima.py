@@ -235,6 +235,8 @@ def _baseline(values: Floats, order: Order) -> Floats:
 
     Subtracting it does not change the model, but keeps the state near 0, as the filter's diffuse prior assumes.
     """
+    if not order.diffuse_states:  # the mean of such a model is 0
+        return np.zeros(len(values))
     first, last = np.flatnonzero(np.isfinite(values))[[0, -1]]
     slope = (values[last] - values[first]) / (last - first) if order.diffuse_states > 1 else 0.0
     return np.asarray(values[first] + slope * (np.arange(len(values)) - first))

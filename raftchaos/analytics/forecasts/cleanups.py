@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from raftchaos.analytics.forecasts.blocks import DAY, HOUR, block_medians, steps_in
+from raftchaos.analytics.forecasts.seasonality import interpolated
 from raftchaos.analytics.series import Floats, Series
 
 _MIN_READINGS: Final = 24
@@ -23,6 +24,7 @@ _FAST_CHANGES: Final = 2.0  # in usual changes; consecutive steps this large are
 _JUMP_CHANGES: Final = 10.0  # in usual changes
 _MIN_RANGE_SHARE: Final = 0.05  # a smaller drop only slows the growth, or comes from rounding
 _OPPOSITE_SHARE: Final = 2 / 3  # a drop near a rise of this relative size belongs to a temporary file or an outage
+_RISE_SECONDS: Final = 6 * HOUR  # what takes longer to build up has accumulated
 _SIMILAR_SHARE: Final = 0.2  # on a calm day, a daily job may free this little of what it does on a busy one
 _DAILY_SHARE: Final = 0.6  # of the days; this includes a job that skips weekends
 _MAX_PER_DAY: Final = 2.0  # more frequent drops are ordinary fluctuation, as from a garbage collector
@@ -56,14 +58,12 @@ def find_cleanups(series: Series) -> tuple[Cleanup, ...]:
     if days < 1 or series.step > _MAX_STEP or series.reading_count < _MIN_READINGS:
         return ()
     min_size = _MIN_RANGE_SHARE * np.ptp(series.readings)
-    jumps = {direction: _jumps(series, direction) for direction in (1, -1)}
     for direction in (1, -1):
-        candidates = [jump for jump in jumps[-direction] if jump.size >= min_size]
-        cleanups = tuple(
-            jump
-            for jump in candidates
-            if not _is_temporary(jump, jumps[direction]) and not _is_daily(jump, jumps[-direction], days)
-        )
+        jumps = _jumps(series, -direction)
+        rises = _largest_nearby_rises(direction * series.values, series.step)
+        min_sizes = np.maximum(min_size, rises / _OPPOSITE_SHARE)
+        large_jumps = [jump for jump in jumps if jump.size > min_sizes[np.searchsorted(series.times, jump.at)]]
+        cleanups = tuple(jump for jump in large_jumps if not _is_daily(jump, jumps, days))
         if 0 < len(cleanups) <= _MAX_PER_DAY * days and _accumulates(series, cleanups, direction):
             return cleanups
     return ()
@@ -100,8 +100,14 @@ def _jumps(series: Series, direction: int) -> list[Cleanup]:
     ]
 
 
-def _is_temporary(jump: Cleanup, opposite_jumps: Sequence[Cleanup]) -> bool:
-    return any(abs(other.at - jump.at) <= DAY and other.size >= _OPPOSITE_SHARE * jump.size for other in opposite_jumps)
+def _largest_nearby_rises(values: Floats, step: float) -> Floats:
+    """Return, for each step, the largest rise within `_RISE_SECONDS` that is at most a day away from it."""
+    from scipy.ndimage import maximum_filter1d, minimum_filter1d
+
+    filled = interpolated(values)
+    width = steps_in(_RISE_SECONDS, step) + 1
+    earlier_lows = minimum_filter1d(filled, width, origin=(width - 1) // 2, mode="nearest")
+    return np.asarray(maximum_filter1d(filled - earlier_lows, 2 * steps_in(DAY, step) + 1))
 
 
 def _is_daily(jump: Cleanup, jumps: Sequence[Cleanup], days: float) -> bool:
@@ -112,8 +118,8 @@ def _is_daily(jump: Cleanup, jumps: Sequence[Cleanup], days: float) -> bool:
         tolerance = 2 * HOUR + (jump.at - jump.began_at) + (other.at - other.began_at)
         if day and seconds <= tolerance and other.size >= _SIMILAR_SHARE * jump.size:
             matching_days.add(day)
-    # Any two jumps may share their time of day by chance, and two are too few to estimate a season from.
-    return len(matching_days) >= max(2, _DAILY_SHARE * (days - 1))
+    other_days = int(days) - 1
+    return other_days > 0 and len(matching_days) >= _DAILY_SHARE * other_days
 
 
 def _accumulates(series: Series, cleanups: Sequence[Cleanup], direction: int) -> bool:

@@ -13,6 +13,7 @@ from typing import Final
 
 import numpy as np
 
+from raftchaos.analytics.forecasts.cleanups import Cleanup, cleanup_offsets, find_cleanups, without_cleanups
 from raftchaos.analytics.forecasts.preparation import (
     MIN_READINGS,
     PreparedSeries,
@@ -77,6 +78,8 @@ class DecomposedSeries:
 
     prepared: PreparedSeries
     components: Components
+    cleanups: tuple[Cleanup, ...] = ()
+    """The clean-ups, which are jumps of the trend."""
 
 
 def readings_needed(period: int) -> int:
@@ -119,7 +122,8 @@ def decompose(series: Series, periods: Sequence[int] | None = None) -> Decompose
     """Decompose a series, which may have gaps. Outliers, such as an outage, end up in the remainder.
 
     A smooth trend cannot follow a recent jump or bend. If it misses the current regime, the line with the series'
-    change points is subtracted before the decomposition, and added to the trend afterwards.
+    change points is subtracted before the decomposition, and added to the trend afterwards. So are clean-ups,
+    unless periods are given.
 
     Args:
         series: At least 10 readings.
@@ -131,14 +135,22 @@ def decompose(series: Series, periods: Sequence[int] | None = None) -> Decompose
     """
     if periods:
         _check_periods(series, periods)
-    prepared = prepare(trim_gaps(series), periods)
+    series = trim_gaps(series)
+    cleanups = () if periods else find_cleanups(series)
+    prepared = prepare(without_cleanups(series, cleanups), periods)
     values = prepared.values
     components = split(values, [period for period in prepared.periods if readings_needed(period) <= len(values)])
     if (line := _missed_line(components)) is not None:
         components = split(values - line, list(components.seasonal))
         components = replace(components, trend=components.trend + line)
     remainder = prepared.series.values - components.trend - sum(components.seasonal.values())
-    return DecomposedSeries(prepared, replace(components, remainder=remainder))
+    return with_cleanups(replace(prepared, series=series), replace(components, remainder=remainder), cleanups)
+
+
+def with_cleanups(raw: PreparedSeries, components: Components, cleanups: tuple[Cleanup, ...]) -> DecomposedSeries:
+    """Add the clean-ups of the `raw` series to the trend of `components`, which were estimated without them."""
+    trend = components.trend + cleanup_offsets(raw.series, cleanups)
+    return DecomposedSeries(raw, replace(components, trend=trend), cleanups)
 
 
 def split(values: Floats, periods: Sequence[int]) -> Components:
@@ -156,11 +168,16 @@ def split(values: Floats, periods: Sequence[int]) -> Components:
     elif periods:
         # The smooth trend of STL cannot follow a level shift, which would leak into the seasons.
         shifts = nonseasonal_shifts(values, periods[-1])
-        trend, seasonal = _mstl(_fill_gaps(values - shifts, periods), periods)
+        trend, seasonal = _mstl(fill_gaps(values - shifts, periods), periods)
         trend = trend + shifts
     else:
         trend = _lowess(interpolated(values))
         seasonal = {}
+    return components_of(values, trend, seasonal)
+
+
+def components_of(values: Floats, trend: Floats, seasonal: dict[int, Floats]) -> Components:
+    """Complete a trend and seasons with the remainder of `values`, and with the strength of each season."""
     remainder = values - trend - sum(seasonal.values())
     strengths = {period: _strength(season, remainder) for period, season in seasonal.items()}
     return Components(trend, seasonal, remainder, strengths)
@@ -261,7 +278,7 @@ def _strength(season: Floats, remainder: Floats) -> float:
     return max(0.0, 1 - float(np.nanvar(remainder)) / variance) if variance else 0.0
 
 
-def _fill_gaps(values: Floats, periods: Sequence[int]) -> Floats:
+def fill_gaps(values: Floats, periods: Sequence[int]) -> Floats:
     """Fill the gaps, which STL does not accept, by interpolating the seasonally adjusted series."""
     if not np.isnan(values).any():
         return values

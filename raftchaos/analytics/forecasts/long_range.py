@@ -11,16 +11,19 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from raftchaos.analytics.forecasts import wording
+from raftchaos.analytics.forecasts.aggregated import AggregatedModel
 from raftchaos.analytics.forecasts.blocks import DAY, blocks, row_medians, steps_in
-from raftchaos.analytics.forecasts.cleanups import Cleanup, find_cleanups, without_cleanups
-from raftchaos.analytics.forecasts.decomposition import DecomposedSeries, decompose
-from raftchaos.analytics.forecasts.model import MAX_HORIZON, ForecastModel, fit_model
+from raftchaos.analytics.forecasts.cleanups import Cleanup
+from raftchaos.analytics.forecasts.decomposition import DecomposedSeries, decompose, with_cleanups
+from raftchaos.analytics.forecasts.model import ForecastModel, fit_model
+from raftchaos.analytics.forecasts.preparation import PreparedSeries, trim_gaps
 from raftchaos.analytics.results.views import Limit
 from raftchaos.analytics.series import Floats, Series
 
 MAX_SECONDS_AHEAD: Final = 30 * DAY
 _HORIZON_PER_HISTORY: Final = 2.2  # two weeks, which Prometheus keeps by default, give the longest forecast
+_MIN_LONG_HISTORY: Final = 3 * DAY  # with less, a rise may be part of a daily season
+_MAX_CALIBRATED_STEPS: Final = 360  # bounds the cost of a backtest
 _INTERVAL_LEVEL: Final = 0.95
 _BUCKETS: Final = 300  # each ends about 3 % further ahead than the one before, which bounds the error of a time
 
@@ -127,30 +130,40 @@ def fit_long_range(series: Series) -> LongRangeFit:
     Raises:
         UsageError: See `fit_model`.
     """
-    cleanups = find_cleanups(series)
-    seconds = len(series) * series.step
-    if seconds >= 3 * DAY:
-        seconds *= _HORIZON_PER_HISTORY
-    horizon = min(MAX_HORIZON, steps_in(min(seconds, MAX_SECONDS_AHEAD), series.step))
-    model = fit_model(without_cleanups(series, cleanups), horizon)
-    decomposed = decompose(series)
-    prediction = model.predict(horizon)
+    # The intervals of `StlArimaModel` are calibrated for this horizon; those of `AggregatedModel` always for a day.
+    model = fit_model(series, int(np.clip(len(series), 1, _MAX_CALIBRATED_STEPS)))
+    recorded = trim_gaps(series.between(model.history.series.times[0], series.end))
+    if isinstance(model, AggregatedModel):
+        raw = PreparedSeries(recorded, model.periods, model.history.outliers[: len(recorded)])
+        decomposed = with_cleanups(raw, model.components, model.cleanups)
+        drift_per_second = model.drift_per_second
+    else:
+        decomposed = decompose(recorded)
+        drift_per_second = 0.0
+    prediction = model.predict(steps_in(_supported_seconds(recorded), series.step))
     low, high = prediction.interval(_INTERVAL_LEVEL)
     kept = _peaks_and_troughs(prediction.median)
     seasonal = decomposed.components.seasonal
     forecast = LongRangeForecast(
-        model=wording.model_name(model.periods, model.arima.order, log_scale=model.log_scale),
+        model=model.name,
         times=prediction.times[kept],
         median=prediction.median[kept],
         low=low[kept],
         high=high[kept],
-        drift_per_second=0.0,
-        cleanups=cleanups,
+        drift_per_second=drift_per_second,
+        cleanups=model.cleanups,
         step=series.step,
         cycles=tuple(row_medians(blocks(season, period).T) for period, season in seasonal.items()),
         cycles_start=decomposed.prepared.series.end,
     )
     return LongRangeFit(forecast=forecast, model=model, decomposed=decomposed)
+
+
+def _supported_seconds(history: Series) -> float:
+    seconds = len(history) * history.step
+    if seconds < _MIN_LONG_HISTORY:
+        return seconds
+    return min(MAX_SECONDS_AHEAD, _HORIZON_PER_HISTORY * seconds)
 
 
 def _peaks_and_troughs(values: Floats) -> list[int]:

@@ -2,7 +2,8 @@
 
 A *period* is the length of a season in steps, and the *horizon* is the number of steps to forecast.
 
-With one period, the result equals that of statsmodels' `STLForecast`. That class is not used because it supports only
+Several days of readings at short steps get the model of the module `aggregated`, and all other series `StlArimaModel`.
+With one period, its result equals that of statsmodels' `STLForecast`. That class is not used because it supports only
 one period, and no gaps.
 """
 
@@ -11,10 +12,12 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, Protocol
 
 import numpy as np
 
+from raftchaos.analytics.forecasts import wording
+from raftchaos.analytics.forecasts.aggregated import fit_aggregated, suits_aggregation
 from raftchaos.analytics.forecasts.arima import (
     FEW_READINGS,
     SMOOTHING_WITH_DRIFT,
@@ -27,8 +30,10 @@ from raftchaos.analytics.forecasts.arima import (
 )
 from raftchaos.analytics.forecasts.backtest import backtest
 from raftchaos.analytics.forecasts.calibration import Calibration, calibrate
+from raftchaos.analytics.forecasts.cleanups import Cleanup, find_cleanups, without_cleanups
 from raftchaos.analytics.forecasts.decomposition import Components, extend_seasons, readings_needed, split
 from raftchaos.analytics.forecasts.excursions import ended_excursions
+from raftchaos.analytics.forecasts.prediction import Z_95, Prediction
 from raftchaos.analytics.forecasts.preparation import PreparedSeries, prepare, trim_gaps
 from raftchaos.analytics.forecasts.regimes import regime_start
 from raftchaos.analytics.forecasts.seasonality import detrended, has_recurring_jump, interpolated
@@ -42,54 +47,41 @@ _MIN_SEASONAL_STRENGTH: Final = 0.4  # a weaker season is mostly noise, which a 
 _LOG_SCALE_MARGIN: Final = 4.0  # in AICc; logarithms turn a drift into exponential growth, which needs clear evidence
 _MIN_BACKTEST_READINGS: Final = 8  # a season is used only if this many readings follow the two cycles that it needs
 _PLAUSIBLE_LOG_CHANGE: Final = math.log(2)  # any series may double or halve, even if it never has
-_Z_95: Final = 1.96  # the standard deviations to each end of a 95 % interval
-_MAX_EXPONENT: Final = 700.0  # exp() of this is still a finite float
 
 
-@dataclass(frozen=True, eq=False)
-class Prediction:
-    """The distribution of the next readings. All arrays have the shape (horizon,)."""
-
-    times: Floats
-    """The start of each step, in seconds since the epoch."""
-    step: float
-    location: Floats
-    """The predicted mean. It is a logarithm if `log_scale` is set."""
-    deviation: Floats
-    """The standard deviation, on the same scale as `location` and before calibration."""
-    log_scale: bool
-    degrees_of_freedom: int
-    """Those of the estimate of `deviation`."""
-    calibration: Calibration | None
-    """None if the series is too short for a backtest, or has no noise."""
-
-    @property
-    def median(self) -> Floats:
-        """The point forecast, in the unit of the series."""
-        return self._in_original_unit(self.location)
-
-    def interval(self, level: float) -> tuple[Floats, Floats]:
-        """Return the lower and upper bounds that contain each reading with probability `level` (0 to 1)."""
-        from scipy.special import stdtrit
-
-        quantile = float(stdtrit(self.degrees_of_freedom, (1 + level) / 2))
-        multipliers = np.full((2, 1), quantile)
-        if self.calibration:
-            multipliers = self.calibration.multipliers(level, quantile, len(self.times))
-        below, above = multipliers * self.deviation
-        return self._in_original_unit(self.location - below), self._in_original_unit(self.location + above)
-
-    def _in_original_unit(self, values: Floats) -> Floats:
-        if self.log_scale:
-            return np.exp(np.clip(values, -_MAX_EXPONENT, _MAX_EXPONENT))
-        return values
-
-
-@dataclass(frozen=True, eq=False)
-class ForecastModel:
+class ForecastModel(Protocol):
     """A fitted model, together with the past readings from which its forecasts start."""
 
+    @property
+    def name(self) -> str:
+        """The name of the model for readers."""
+
+    @property
+    def history(self) -> PreparedSeries:
+        """The past readings, without the `cleanups`."""
+
+    @property
+    def cleanups(self) -> tuple[Cleanup, ...]:
+        """The past clean-ups. A forecast assumes that no other follows."""
+
+    @property
+    def periods(self) -> tuple[int, ...]:
+        """The lengths of the seasons in steps, shortest first."""
+
+    @property
+    def failures(self) -> dict[Order, str]:
+        """The error message for each candidate ARIMA order that could not be fitted."""
+
+    def predict(self, horizon: int) -> Prediction:
+        """Forecast the `horizon` steps after the end of the series, even if it ends with a gap."""
+
+
+@dataclass(frozen=True, eq=False)
+class StlArimaModel:
+    """A `ForecastModel` that applies STL and ARIMA to every reading."""
+
     history: PreparedSeries
+    cleanups: tuple[Cleanup, ...]
     log_scale: bool
     """Whether `seasonal` and `arima` describe the logarithms of the readings."""
     seasonal: dict[int, Floats]
@@ -99,7 +91,11 @@ class ForecastModel:
     arima: Arima
     calibration: Calibration | None
     failures: dict[Order, str]
-    """The error message for each candidate ARIMA order that could not be fitted."""
+
+    @property
+    def name(self) -> str:
+        """The name of the model for readers."""
+        return wording.model_name(self.periods, self.arima.order, log_scale=self.log_scale)
 
     @property
     def periods(self) -> tuple[int, ...]:
@@ -121,12 +117,13 @@ class ForecastModel:
             calibration=self.calibration,
         )
 
-    def naive_forecast(self, horizon: int) -> Floats:
-        """Return the forecast that a model should beat.
 
-        It repeats the last cycle of the longest season, or the last reading if there is no season.
-        """
-        return np.resize(interpolated(self.history.series.values)[-max(self.periods, default=1) :], horizon)
+def naive_forecast(model: ForecastModel, horizon: int) -> Floats:
+    """Return the forecast that a model should beat.
+
+    It repeats the last cycle of the longest season, or the last reading if there is no season.
+    """
+    return np.resize(interpolated(model.history.series.values)[-max(model.periods, default=1) :], horizon)
 
 
 def fit_model(series: Series, horizon: int, periods: Sequence[int] | None = None) -> ForecastModel:
@@ -136,7 +133,8 @@ def fit_model(series: Series, horizon: int, periods: Sequence[int] | None = None
         series: At least 10 readings; gaps and outliers are missing values. The latest `MAX_HISTORY` steps are used.
         horizon: The number of steps to calibrate the intervals for, from 1 to `MAX_HORIZON`.
         periods: The lengths of candidate seasons in steps; by default they are detected. A season is ignored if it is
-            weak, or if the series is too short to both estimate and backtest the season.
+            weak, or if the series is too short to both estimate and backtest the season. If seasons are given,
+            sudden drops are left to them, and are not taken for clean-ups.
 
     Raises:
         UsageError: The horizon is out of range, or the series is too short or has too many gaps.
@@ -144,7 +142,19 @@ def fit_model(series: Series, horizon: int, periods: Sequence[int] | None = None
     if not 1 <= horizon <= MAX_HORIZON:
         raise UsageError(f"cannot forecast a horizon of {horizon} steps: it must be from 1 to {MAX_HORIZON}")
     series = _recent(series)
-    history = prepare(series, None if periods is None else _usable_periods(periods, len(series)))
+    cleanups = () if periods else find_cleanups(series)
+    series = without_cleanups(series, cleanups)
+    if periods:
+        periods = _usable_periods(periods, len(series))
+    if suits_aggregation(series):
+        return fit_aggregated(series, periods, cleanups)
+    return _fit_stl_arima(series, horizon, periods, cleanups)
+
+
+def _fit_stl_arima(
+    series: Series, horizon: int, periods: Sequence[int] | None, cleanups: tuple[Cleanup, ...]
+) -> StlArimaModel:
+    history = prepare(series, periods)
     components = _strong_seasons(history)
     excursions = ended_excursions(_adjust(series.values, components), history.outliers)
     if excursions.any():
@@ -166,8 +176,9 @@ def fit_model(series: Series, horizon: int, periods: Sequence[int] | None = None
         selection = select_arima(adjusted[start:])
     seasonal = components.seasonal if components else {}
     errors = backtest(readings, history.outliers, components, selection.best, start=start, horizon=horizon)
-    return ForecastModel(
+    return StlArimaModel(
         history=history,
+        cleanups=cleanups,
         log_scale=log_fit is not None,
         seasonal=seasonal,
         adjusted=adjusted[start:],
@@ -240,7 +251,7 @@ def _fit_logarithms(
     if selection.best.order.diffuse_states > 1 and _is_straight(log_adjusted):
         return None
     _, deviation = selection.best.predict(log_adjusted, horizon)
-    if _Z_95 * deviation[-1] > max(np.nanmax(logarithms) - np.nanmin(logarithms), _PLAUSIBLE_LOG_CHANGE):
+    if Z_95 * deviation[-1] > max(np.nanmax(logarithms) - np.nanmin(logarithms), _PLAUSIBLE_LOG_CHANGE):
         return None
     return log_components, selection
 

@@ -9,7 +9,8 @@ import numpy as np
 
 from raftchaos.analytics.forecasts import wording
 from raftchaos.analytics.forecasts.decomposition import DecomposedSeries
-from raftchaos.analytics.forecasts.model import ForecastModel, Prediction
+from raftchaos.analytics.forecasts.model import ForecastModel, naive_forecast
+from raftchaos.analytics.forecasts.prediction import Prediction
 from raftchaos.analytics.forecasts.preparation import PreparedSeries
 from raftchaos.analytics.results.views import Decomposition, Forecast, ForecastPoint, Season
 from raftchaos.analytics.series import Floats
@@ -25,16 +26,19 @@ def to_forecast(
     All values are clipped to `bounds`, the lowest and the highest value that the metric can have. In the result,
     `models` is the name of the model, and `expected` holds one point per future step.
     """
-    naive = model.naive_forecast(len(prediction.times))
+    naive = naive_forecast(model, len(prediction.times))
     columns = (prediction.median, *prediction.interval(0.8), *prediction.interval(0.95), naive)
     clipped = [np.clip(column, *bounds).tolist() for column in columns]
+    notes = _notes(model.history)
+    if model.cleanups:
+        notes += (wording.cleanup_forecast_note(len(model.cleanups)),)
     return Forecast(
         metric=metric,
         step_seconds=prediction.step,
         season_lengths=model.periods,
-        model=wording.model_name(model.periods, model.arima.order, log_scale=model.log_scale),
+        model=model.name,
         points=tuple(map(ForecastPoint, prediction.times.tolist(), *clipped)),
-        notes=_notes(model.history),
+        notes=notes,
         fit_errors={wording.order_name(order): reason for order, reason in model.failures.items()},
     )
 
@@ -52,6 +56,8 @@ def to_decomposition(metric: str, decomposed: DecomposedSeries) -> Decomposition
         for period, values in components.seasonal.items()
     )
     notes = _notes(decomposed.prepared)
+    if decomposed.cleanups:
+        notes += (wording.cleanup_trend_note(len(decomposed.cleanups)),)
     if not seasons:
         notes += (wording.NO_SEASON,)
     return Decomposition(

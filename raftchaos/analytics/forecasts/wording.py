@@ -45,6 +45,29 @@ def model_name(periods: Sequence[int], order: Order, *, log_scale: bool) -> str:
     return name
 
 
+def aggregated_model_name(periods: Sequence[int], order: Order, *, has_drift: bool) -> str:
+    """Name a model of hourly medians, for example `season(288) + hourly ARIMA(0,1,1) with drift`."""
+    name = f"hourly {order_name(order._replace(constant=False))}"
+    if periods:
+        name = f"season({','.join(map(str, periods))}) + {name}"
+    return f"{name} with drift" if has_drift else name
+
+
+def cleanup_count(count: int) -> str:
+    """Format a number of clean-ups: `1 clean-up`, `3 clean-ups`."""
+    return "1 clean-up" if count == 1 else f"{count} clean-ups"
+
+
+def cleanup_forecast_note(count: int) -> str:
+    """Return a sentence that says that a forecast expects no further clean-up."""
+    return f"The series had {cleanup_count(count)}. The forecast holds unless it is cleaned, as before."
+
+
+def cleanup_trend_note(count: int) -> str:
+    """Return a sentence that says which component holds the clean-ups."""
+    return f"The trend includes {cleanup_count(count)}."
+
+
 def gap_note(count: int) -> str:
     """Return a sentence that says how many readings are missing."""
     return "1 reading is missing." if count == 1 else f"{count} readings are missing."

@@ -14,6 +14,7 @@ import numpy as np
 import numpy.typing as npt
 from msgspec.structs import replace
 
+from raftchaos.analytics.forecasts.cleanups import find_cleanups, without_cleanups
 from raftchaos.analytics.forecasts.outliers import find_outliers
 from raftchaos.analytics.forecasts.preparation import MIN_READINGS, PreparedSeries, prepare
 from raftchaos.analytics.forecasts.seasonality import seasonal_means
@@ -112,7 +113,7 @@ def find_trend(
     """Return the trend of the current regime of a series, and the points at which the series changed.
 
     The seasons are removed with STL (seasonal-trend decomposition using LOESS). Outliers are left out, so an outage is
-    reported through change points and does not end a regime. The direction is:
+    reported through change points and does not end a regime. Neither does a clean-up. The direction is:
 
     - *increasing* or *decreasing* if the slope is significant at the 5% level and the total change exceeds the
       variation around the line. The confidence is the probability that the slope has this sign.
@@ -129,6 +130,9 @@ def find_trend(
     """
     if periods is None:
         series = _resample_sparse(series)
+    observed = series.between(start, math.inf)
+    cleanups = () if periods else find_cleanups(series)
+    series = without_cleanups(series, cleanups)
     window = series.between(start, math.inf)
     if window.reading_count < MIN_READINGS:
         return _too_few_readings(metric, window.reading_count)
@@ -154,13 +158,21 @@ def find_trend(
     regime = find_regime(readings.positions, readings.values)
     line = find_regime(all_readings.positions, all_readings.values).line if outliers.any() else regime.line
     trend = replace(_regime_trend(metric, readings, regime), change_points=_change_points(all_readings, line))
+    cleanup_points = tuple(
+        ChangePoint(at=cleanup.at, before=cleanup.before, after=cleanup.after)
+        for cleanup in cleanups
+        if cleanup.at > start
+    )
+    if cleanup_points:  # The levels around other changes have been shifted, and were never observed.
+        trend = replace(trend, change_points=cleanup_points)
     context = wording.Context(
         seconds=window.end - float(readings.times[regime.start]),
-        change=_latest_change(readings, regime, trend.direction),
+        change=None if cleanup_points else _latest_change(readings, regime, trend.direction),
+        cleanup_count=len(cleanup_points),
         is_seasonal=is_seasonal,
         is_mostly_zero=not np.median(np.abs(readings.values[regime.start :])),
         is_too_correlated=trend.direction == "unknown" and trend.effective_sample_size < _MIN_REGIME_EFFECTIVE_SIZE,
-        outliers=_most_extreme_first(window, outliers),
+        outliers=_most_extreme_first(observed, outliers),
         latest_reading_at=float(window.times[np.isfinite(window.values)][-1]),
         volatility_threshold=VOLATILITY_THRESHOLD,
     )

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
-from raftchaos.analytics.forecasts.wording import duration, reading_count
+from raftchaos.analytics.forecasts.wording import cleanup_count, duration, reading_count
 from raftchaos.analytics.results.recorded_metrics import (
     PER_MINUTE,
     format_number,
@@ -51,6 +51,7 @@ class Context:
     seconds: float
     """The length of the current regime."""
     change: Change | None
+    cleanup_count: int
     is_seasonal: bool
     is_mostly_zero: bool
     is_too_correlated: bool
@@ -75,6 +76,8 @@ def summary(trend: Trend, context: Context) -> str:
             sentence = f"{_direction(metric, trend, context)}; it has gone {levels} in the last {elapsed}"
         else:
             sentence = f"{metric} went {levels}; in the {elapsed} since then, {_direction('it', trend, context)}"
+    if context.cleanup_count:
+        sentence += f", apart from {cleanup_count(context.cleanup_count)}"
     return sentence + _outlier_note(trend, context)
 
 

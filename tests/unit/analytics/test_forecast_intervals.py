@@ -6,7 +6,8 @@ import numpy as np
 import pytest
 
 from raftchaos.analytics.forecasts.decomposition import decompose
-from raftchaos.analytics.forecasts.model import Prediction, fit_model
+from raftchaos.analytics.forecasts.model import fit_model
+from raftchaos.analytics.forecasts.prediction import Prediction
 from raftchaos.analytics.series import Floats, Series
 from tests.support.analytics.autoregressive_series import ar1
 from tests.support.analytics.seasonal_series import hourly, wave

@@ -10,7 +10,8 @@ import numpy as np
 import pytest
 
 from raftchaos.analytics.forecasts.arima import Order, differences_needed, fit_arima, select_arima
-from raftchaos.analytics.forecasts.model import MAX_HISTORY, ForecastModel, Prediction, fit_model
+from raftchaos.analytics.forecasts.model import MAX_HISTORY, ForecastModel, StlArimaModel, fit_model, naive_forecast
+from raftchaos.analytics.forecasts.prediction import Prediction
 from raftchaos.analytics.forecasts.results import to_forecast
 from raftchaos.analytics.forecasts.wording import model_name
 from raftchaos.analytics.series import Floats, Series
@@ -75,6 +76,7 @@ def test_one_season_is_forecast_as_by_stlforecast(week: ForecastModel) -> None:
     from statsmodels.tsa.arima.model import ARIMA
     from statsmodels.tsa.forecasting.stl import STLForecast
 
+    assert isinstance(week, StlArimaModel)
     values = week.history.series.values
     scaled = np.log(values) if week.log_scale else values
     reference = STLForecast(
@@ -94,7 +96,7 @@ def test_the_next_day_is_forecast_within_its_intervals(week: ForecastModel) -> N
     low, high = prediction.interval(0.95)
     assert ((low <= values[-24:]) & (values[-24:] <= high)).mean() > 0.8
     assert prediction.times[0] == START + HOUR * 24 * 7
-    assert week.naive_forecast(24).tolist() == values[-48:-24].tolist()
+    assert naive_forecast(week, 24).tolist() == values[-48:-24].tolist()
 
 
 @pytest.mark.simulation
@@ -113,8 +115,8 @@ def test_a_period_that_the_series_does_not_have_is_ignored() -> None:
 
 def test_growth_by_a_share_is_modeled_on_a_log_scale() -> None:
     steps = np.random.default_rng(5).normal(0.02, 0.05, 150)
-    assert fit_model(hourly(np.exp(3 + np.cumsum(steps))), 1).log_scale
-    assert not fit_model(hourly(10 + np.arange(150) + ar1(150, 0.0, 5)), 1).log_scale
+    assert forecast(np.exp(3 + np.cumsum(steps)), 1).log_scale
+    assert not forecast(10 + np.arange(150) + ar1(150, 0.0, 5), 1).log_scale
 
 
 def test_the_first_errors_of_a_metric_do_not_make_its_intervals_endless() -> None:

@@ -1,0 +1,182 @@
+"""Decides whether a series of several days has a drift, and estimates it with its uncertainty.
+
+The error of a false drift grows with the horizon, so a drift counts only if it would have predicted the past growth
+clearly better than no drift. The input is one level for each hour, without clean-ups and with NaN for gaps.
+"""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+from typing import Final
+
+import numpy as np
+
+from raftchaos.analytics.forecasts.blocks import blocks, row_medians
+from raftchaos.analytics.series import Floats
+
+_MAX_ERROR_RATIO: Final = 0.7  # of a backtest with the drift to one without
+_ALPHA: Final = 0.01
+_MONOTONIC_SHARE: Final = 0.9  # of all movement; no noise or season moves this much in one direction
+_MIN_DAILY_INCREMENTS: Final = 3  # with fewer, a monotonic series is measured in parts of a day
+_EXCEPTIONAL_RATIO: Final = 3.0  # a day that changes this many times as much as other busy days has a level shift
+_BUSY_DAY_QUANTILE: Final = 0.8
+_RATE_MEMORY: Final = 4
+"""The mean growth is taken to be as uncertain as a mean of this many increments, since the true rate changes too."""
+_PARTS: Final = 4  # a new rate must show in this many consecutive parts; a level shift shows in at most two
+_MIN_PART_HOURS: Final = 2  # faster changes are left to the detector of exhaustion
+_MAX_PART_HOURS: Final = 60
+_MIN_REFERENCE_DAYS: Final = 2
+_MAX_SETBACK: Final = 0.15  # of the whole change at the new rate
+_USUAL_QUANTILE: Final = 0.9
+_NEW_RATE_RATIO: Final = 2.0  # a new rate departs from the old one by this many times as much as it did before
+
+
+@dataclass(frozen=True, kw_only=True)
+class Growth:
+    """A drift, which may have changed once. Rates are in the unit of the series per hour."""
+
+    rate: float
+    earlier_rate: float
+    hours: float
+    """How long `rate` has held."""
+    deviation: float
+    """The standard deviation of the growth within `increment_hours`, enlarged if few increments are known."""
+    increment_hours: int
+
+    def line(self, hours_ahead: Floats) -> Floats:
+        """Return the growth from the end of the series until each time, which is negative for the past."""
+        return self.rate * hours_ahead + (self.earlier_rate - self.rate) * np.minimum(0, hours_ahead + self.hours)
+
+    def deviation_at(self, hours_ahead: Floats) -> Floats:
+        """Return the standard error of `line`, as for a random walk with an estimated drift."""
+        increments = hours_ahead / self.increment_hours
+        return np.asarray(self.deviation * np.sqrt(increments + increments**2 / _RATE_MEMORY))
+
+
+def find_growth(levels: Floats, day: int) -> Growth | None:
+    """Return the drift of hourly `levels`, of which `day` make a day, or None if they never had one."""
+    return _changed_growth(levels, day) or _steady_growth(levels, day)
+
+
+def _steady_growth(levels: Floats, day: int) -> Growth | None:
+    from scipy.special import stdtrit
+
+    is_monotonic = _is_monotonic(levels, day)
+    hours = day
+    increments = _daily_increments(levels, day)
+    if len(increments) < _MIN_DAILY_INCREMENTS and is_monotonic:
+        hours = day // _PARTS
+        increments = _without_shifts(np.diff(blocks(levels, hours)[:, -1]))
+    if len(increments) < 2 or not _wins_backtest(increments):
+        return None
+    if not is_monotonic and _t_statistic(increments) <= stdtrit(len(increments) - 1, 1 - _ALPHA / 2):
+        return None
+    rate = float(increments.mean()) / hours
+    return Growth(
+        rate=rate, earlier_rate=rate, hours=len(levels), deviation=_deviation(increments), increment_hours=hours
+    )
+
+
+def _daily_increments(levels: Floats, day: int) -> Floats:
+    """Return the changes of the days' lowest, median or highest level, whichever are steadiest, without level shifts.
+
+    On a disk with a nightly job, only what remains after the job shows the growth.
+    """
+    days = blocks(levels, day)
+    pairs = np.stack([days[:-1], days[1:]])
+    # Two days are compared at the hours that both have, or a gap would turn the season into a change.
+    is_shared = np.isfinite(pairs).all(axis=0)
+    pairs = np.where(is_shared, pairs, np.nan)[:, is_shared.any(axis=1)]
+    if pairs.shape[1] < 2:
+        return np.zeros(0)
+    summaries = (np.nanmedian(pairs, axis=2), np.nanmin(pairs, axis=2), np.nanmax(pairs, axis=2))
+    return max((_without_shifts(later - earlier) for earlier, later in summaries), key=_t_statistic)
+
+
+def _without_shifts(increments: Floats) -> Floats:
+    """Return the increments that are neither unknown nor exceptionally large."""
+    known = increments[np.isfinite(increments)]
+    if not len(known):
+        return known
+    busy_size = np.quantile(np.abs(known), _BUSY_DAY_QUANTILE, method="lower")
+    return np.asarray(known[np.abs(known) <= _EXCEPTIONAL_RATIO * busy_size])
+
+
+def _changed_growth(levels: Floats, day: int) -> Growth | None:
+    """Return the latest rate, if growth has begun, sped up or ended in a way that the earlier days never showed."""
+    longest = min(_MAX_PART_HOURS, (len(levels) - _MIN_REFERENCE_DAYS * day) // (_PARTS + 1))
+    best_ratio = _NEW_RATE_RATIO
+    best = None
+    for part in range(_MIN_PART_HOURS, longest + 1):
+        hours = _PARTS * part
+        changes = levels[part:] - levels[:-part]
+        usual_by_hour = row_medians(blocks(changes[:-hours], day).T)
+        excess = changes - usual_by_hour[(np.arange(len(changes)) - len(changes) + hours) % day]
+        latest = excess[part - hours - 1 :: part]
+        if not ((latest > 0).all() or (latest < 0).all()) or not _wins_backtest(latest):
+            continue
+        ratio = np.abs(latest).min() / max(_largest_usual_excess(excess[:-hours], part), np.spacing(abs(latest[0])))
+        if ratio > best_ratio:
+            best_ratio = ratio
+            best = (part, latest)
+    if best is None:
+        return None
+    part, latest = best
+    earlier = _steady_growth(levels[: -_PARTS * part], day)
+    earlier_rate = earlier.rate if earlier else 0.0
+    recent = levels[-_PARTS * part - 1 :]
+    if _has_setback(recent - earlier_rate * np.arange(len(recent))):
+        return None
+    increments = latest + earlier_rate * part
+    return Growth(
+        rate=float(increments.mean()) / part if _wins_backtest(increments) else 0.0,
+        earlier_rate=earlier_rate,
+        hours=_PARTS * part,
+        deviation=_deviation(increments),
+        increment_hours=part,
+    )
+
+
+def _has_setback(levels: Floats) -> bool:
+    """Return whether the levels give back much of their change on the way, as traffic does and a leak does not."""
+    rising = levels[np.isfinite(levels)] * np.sign(levels[-1] - levels[0])
+    return bool(np.max(np.maximum.accumulate(rising) - rising) > _MAX_SETBACK * (rising[-1] - rising[0]))
+
+
+def _largest_usual_excess(excess: Floats, part: int) -> float:
+    """Return how much a part often departed from the usual growth, or `_PARTS` parts in a row ever did."""
+    often = float(np.nanquantile(np.abs(excess), _USUAL_QUANTILE))
+    span = (_PARTS - 1) * part + 1
+    if len(excess) < span:
+        return often
+    runs = np.lib.stride_tricks.sliding_window_view(np.nan_to_num(excess), span)[:, ::part]
+    return max(often, float(runs.min(axis=1).max()), -float(runs.max(axis=1).min()))
+
+
+def _wins_backtest(increments: Floats) -> bool:
+    """Return whether the mean of the earlier increments predicts each one clearly better than 0 does."""
+    predicted = np.cumsum(increments[:-1]) / np.arange(1, len(increments))
+    return bool(np.abs(increments[1:] - predicted).sum() < _MAX_ERROR_RATIO * np.abs(increments[1:]).sum())
+
+
+def _is_monotonic(levels: Floats, day: int) -> bool:
+    """Return whether the level hardly ever turns around, which is evidence even if the days are too few for a test."""
+    changes = np.diff(levels[np.isfinite(levels)][:: max(1, day // _PARTS)])
+    limit = np.quantile(np.abs(changes), _BUSY_DAY_QUANTILE)
+    changes = np.clip(changes, -limit, limit)  # one level shift must not outweigh the rest
+    return bool(abs(changes.sum()) > _MONOTONIC_SHARE * np.abs(changes).sum())
+
+
+def _t_statistic(increments: Floats) -> float:
+    if len(increments) < 2 or not increments.any():
+        return 0.0
+    standard_error = float(increments.std(ddof=1)) / math.sqrt(len(increments))
+    return abs(float(increments.mean())) / standard_error if standard_error else math.inf
+
+
+def _deviation(increments: Floats) -> float:
+    """Return the standard deviation whose normal 95 % interval is as wide as Student's for these increments."""
+    from scipy.special import ndtri, stdtrit
+
+    return float(increments.std(ddof=1) * stdtrit(len(increments) - 1, 0.975) / ndtri(0.975))
