@@ -25,6 +25,7 @@ _MAX_ERROR_RATIO: Final = 0.98  # of a backtest with a season to the best one wi
 _MIN_CORRELATION: Final = 0.3  # for a lag to be tried as a period
 _MIN_OTHER_CYCLES: Final = 4  # of a period outside the calendar
 _SHARP_DETAIL: Final = 8.0  # smoothing keeps what is this many times as large as the mean detail, such as a nightly job
+_INCIDENT_SHARE: Final = 0.05  # a briefer extreme that only one cycle shows is not repeated; eight hours of a week
 _NEGLIGIBLE_ERROR: Final = 0.05  # of the mean error; keeps one perfect forecast from deciding a geometric mean
 
 
@@ -147,6 +148,9 @@ def _profile(deviations: Floats, shape: SeasonShape) -> Floats:
     # The median of two readings would repeat half of an incident. With 0, it keeps only what both show.
     counts = np.isfinite(by_phase).sum(axis=1)
     profile = interpolated(row_medians(np.column_stack([by_phase, np.where(counts == 2, 0.0, np.nan)])))
+    if (counts == 1).any():
+        ordinary_range = np.quantile(profile, [_INCIDENT_SHARE, 1 - _INCIDENT_SHARE])
+        profile = np.where(counts > 1, profile, np.clip(profile, *ordinary_range))
     if shape.smoothing == 1:
         return profile
     smoothed = median_filter(profile, shape.smoothing, mode="wrap")
