@@ -13,6 +13,7 @@ time, with NaN for gaps. Each value is called a *reading*.
 - `history` reads a metric without the injected faults, and `analyses` decomposes and forecasts it.
 - `external` analyzes readings from a file or from Prometheus.
 - `insights` compares forecasts with limits, and recommends what to do.
+- `objectives` does the same for the series of the PromQL queries that are assigned to a peer.
 - `impact` estimates the impact of an experiment, with confidence intervals.
 - `engine` is the facade that offers all of these analyses for one recording.
 - `analyst` runs the engine in a child process of the peer, the *analyst*.

@@ -89,7 +89,7 @@ class History:
         def usable_part(series: Series) -> Series:
             if proxy_of(metric) and unit_of(metric) == PER_MINUTE:
                 series = _without_leading_zeros(series)
-            return _recent_part(series, max_missing_share)
+            return recent_part(series, max_missing_share)
 
         if step is not None:
             return usable_part(self.read(metric, start, end, step))
@@ -115,7 +115,7 @@ def _without_leading_zeros(series: Series) -> Series:
     return series.between(series.times[np.argmax(series.values > 0)] + series.step, series.end)
 
 
-def _recent_part(series: Series, max_missing_share: float) -> Series:
+def recent_part(series: Series, max_missing_share: float = _MAX_MISSING_SHARE) -> Series:
     """Return the longest part that begins with a reading, ends with the last one, and has few enough gaps."""
     positions = np.flatnonzero(np.isfinite(series.values))
     if not len(positions):

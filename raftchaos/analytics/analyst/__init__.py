@@ -6,11 +6,13 @@ runs in the main process. The two processes exchange framed messages over a sock
 - The main process sends traffic buckets, cluster events and the active faults, without waiting for a reply.
 - The main process sends a *query* for each analytics request to the API. The analyst replies with finished JSON.
 - The analyst sends a *report* every second, from which the main process takes metrics and health components.
+- The main process *delivers* objectives and their readings, and waits until they are stored. The analyst sends the
+  results of an objective when they change.
 
 `protocol` defines these messages. `supervisor` is the main process's side: it starts the analyst, and replaces one
 that exits or makes no `progress`. `saved_warnings` carries the warnings over a restart. None of them imports numpy.
 
 In the analyst, `__main__` lowers the priority of the process, `loop` reads the socket and runs the timers, and
-`service` handles the messages. `insight_updater` schedules the forecasts, and `statistics_process` runs statsmodels in
-short-lived child processes, for which the analyst never waits.
+`service` handles the messages. `insight_updater` and `objective_updater` schedule the forecasts, which `model_fitter`
+fits in turn. `statistics_process` runs statsmodels in short-lived child processes, for which the analyst never waits.
 """

@@ -6,12 +6,12 @@ import logging
 import math
 from collections import Counter
 from collections.abc import Mapping
-from typing import Final, NamedTuple
+from typing import Final
 
-from raftchaos.analytics.analyst.statistics_process import StatisticsProcess
+from raftchaos.analytics.analyst.model_fitter import FitRequest
 from raftchaos.analytics.engine import AdvancedAnalyticsEngine
 from raftchaos.analytics.history import History
-from raftchaos.analytics.insights.models import MetricModel, fit_all
+from raftchaos.analytics.insights.models import MetricModel, Subject
 from raftchaos.analytics.results.analyst_report import LatestComponents
 from raftchaos.common.errors import AnalystUnavailable, RaftchaosError, UsageError
 
@@ -32,18 +32,15 @@ def is_fit_due(seconds_since_fit: float, *, is_outdated: bool) -> bool:
     return seconds_since_fit >= (MIN_UPDATE_INTERVAL_SECONDS if is_outdated else UPDATE_INTERVAL_SECONDS)
 
 
-class _Update(NamedTuple):
-    process: StatisticsProcess
-    metrics: list[str]
-
-
 class InsightUpdater:
-    """Keeps the insights of an engine current, and runs each update of their models in a process of its own."""
+    """Keeps the insights of an engine current, and is their source of requests for a `ModelFitter`."""
 
     def __init__(self, engine: AdvancedAnalyticsEngine) -> None:
         self._engine = engine
         self._tracker = engine.insight_tracker
-        self._running: _Update | None = None
+        # What the running update has yet to fit, and its results so far.
+        self._unfitted: list[Subject] = []
+        self._results: dict[str, MetricModel | RaftchaosError] = {}
         self._started_at = -math.inf
         self._checked_at = -math.inf
         self._refreshed_at = -math.inf
@@ -59,11 +56,8 @@ class InsightUpdater:
         """How often an update left a metric without an insight, by `NoInsightReason`."""
 
     def tick(self, now: float) -> None:
-        """Collect or start an update, and refresh the insights when due. `now` is in seconds on a monotonic clock."""
-        running = self._running
-        if running is not None and (running.process.is_done or running.process.is_stuck(now)):
-            self._finish(running)
-        elif now - self._checked_at >= PROMPT_REFRESH_INTERVAL_SECONDS:
+        """Refresh the insights and start an update, each when due. `now` is in seconds on a monotonic clock."""
+        if now - self._checked_at >= PROMPT_REFRESH_INTERVAL_SECONDS:
             self._checked_at = now
             history = self._engine.history()
             if now - self._refreshed_at < REFRESH_INTERVAL_SECONDS and not self._tracker.may_change_suddenly(history):
@@ -72,16 +66,13 @@ class InsightUpdater:
             self._tracker.check_due(history)
             self._tracker.refresh(history)
             is_outdated = self.is_stuck or bool(self._tracker.outdated_metrics)
-            if running is None and is_fit_due(now - self._started_at, is_outdated=is_outdated):
+            if not self._unfitted and is_fit_due(now - self._started_at, is_outdated=is_outdated):
                 self._start(history, now)
             self.components = self._tracker.latest_components(self._engine.analytics)
 
-    def close(self) -> None:
-        """Abandon the running update, if any."""
-        running = self._running
-        self._running = None
-        if running is not None:
-            running.process.close()
+    def next_request(self) -> FitRequest | None:
+        """Return the next fit of the running update, if any."""
+        return FitRequest(self._unfitted[0], self._finish_fit) if self._unfitted else None
 
     def _start(self, history: History, now: float) -> None:
         subjects = self._tracker.subjects(history)
@@ -90,29 +81,25 @@ class InsightUpdater:
             self.is_restoring = False
             return
         self._started_at = now
-        metrics = [subject.metric for subject in subjects]
-        try:
-            self._running = _Update(StatisticsProcess(), metrics)
-            self._running.process.submit(fit_all, subjects)
-        except AnalystUnavailable as error:
-            self.close()
-            self._store(dict.fromkeys(metrics, error))
+        self._unfitted = subjects
+        self._results = {}
 
-    def _finish(self, update: _Update) -> None:
-        try:
-            results = update.process.result(timeout=0)
-        except RaftchaosError as error:
-            results = dict.fromkeys(update.metrics, error)
-        finally:
-            self.close()
-        self._store(results)
+    def _finish_fit(self, result: MetricModel | RaftchaosError) -> None:
+        self._results[self._unfitted.pop(0).metric] = result
+        if isinstance(result, AnalystUnavailable):
+            self._results |= {subject.metric: result for subject in self._unfitted}
+            self._unfitted = []
+        if not self._unfitted:
+            self._store(self._results)
 
     def _store(self, results: Mapping[str, MetricModel | RaftchaosError]) -> None:
         for metric, result in results.items():
             if isinstance(result, RaftchaosError):
                 log.warning("could not forecast %s: %s", metric, result)
         self.is_restoring = False
-        self.is_stuck = not any(isinstance(result, MetricModel | UsageError) for result in results.values())
+        has_process_failed = any(isinstance(result, AnalystUnavailable) for result in results.values())
+        has_fit_ended = any(isinstance(result, MetricModel | UsageError) for result in results.values())
+        self.is_stuck = has_process_failed or not has_fit_ended
         self._tracker.update(results, self._engine.history())
         self.components = self._tracker.latest_components(self._engine.analytics)
         self.insight_count += len(self._tracker.current)

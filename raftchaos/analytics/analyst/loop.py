@@ -72,11 +72,14 @@ def serve(service: AnalystService, sock: socket.socket, clock: Clock) -> None:
                 on_data(data)
             for reply in service.advance_queries():
                 sock.sendall(encode_reply(reply))
+            service.advance_fits()
             if clock.boot() >= last_sample + HOST_SAMPLE_INTERVAL_SECONDS:
                 last_sample = clock.boot()
                 service.sample_host()
             if clock.boot() >= last_tick + TICK_INTERVAL_SECONDS:
                 sock.sendall(encode_frame(service.tick()))
+                for report in service.take_objective_reports():
+                    sock.sendall(encode_frame(report))
                 last_tick = clock.boot()
 
 

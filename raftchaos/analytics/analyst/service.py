@@ -20,10 +20,17 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from raftchaos.analytics.analyst.insight_updater import InsightUpdater
+from raftchaos.analytics.analyst.model_fitter import ModelFitter
+from raftchaos.analytics.analyst.objective_updater import ObjectiveUpdater
 from raftchaos.analytics.analyst.protocol import (
     ClusterEvent,
+    ClusterFaults,
+    Delivery,
     FaultUpdate,
     FromMain,
+    ObjectiveReadings,
+    ObjectiveReport,
+    ObjectivesUpdate,
     Query,
     QueryFailure,
     QueryResult,
@@ -32,11 +39,14 @@ from raftchaos.analytics.analyst.protocol import (
 from raftchaos.analytics.analyst.saved_warnings import load_warnings, save_warnings
 from raftchaos.analytics.analyst.statistics_process import Job, StatisticsPool, StatisticsProcess
 from raftchaos.analytics.engine import AdvancedAnalyticsEngine
+from raftchaos.analytics.objectives.queries import ObjectiveQueries
+from raftchaos.analytics.objectives.tracker import ObjectiveTracker
 from raftchaos.analytics.recording import storage
 from raftchaos.analytics.recording.file_systems import FileSystemSampler
 from raftchaos.analytics.recording.host_metrics import HostSampler
 from raftchaos.analytics.results.analyst_report import AnalystReport, ProxyLatency
-from raftchaos.analytics.results.recorded_metrics import metric_label
+from raftchaos.analytics.results.objectives import ObjectiveAnalysisResponse, select_series
+from raftchaos.analytics.results.recorded_metrics import base_name, metric_label
 from raftchaos.analytics.results.views import (
     AnalyticsResponse,
     Anomalies,
@@ -66,6 +76,7 @@ The clock is normally read at least once per second.
 """
 _MAX_FAILING_SECONDS: Final = 120.0  # An analyst whose analyses fail for longer than this reports that it is stuck.
 _MAX_REPORTED_ANOMALIES: Final = 20
+_MAX_OBJECTIVE_ANOMALIES: Final = 1000  # This many fit into the response to another peer.
 _FORECAST_ERROR_WINDOW: Final = 20
 """The reported forecast error is the median over this many of the newest insights."""
 SEVERITY_LABELS: Final = ((2 / 3, "high"), (1 / 3, "medium"), (0.0, "low"))
@@ -92,6 +103,9 @@ class AnalystService:
         self._statistics: StatisticsPool[Query] = StatisticsPool(clock)
         self._engine = AdvancedAnalyticsEngine(self._recording, node, objectives=objectives)
         self._insight_updater = InsightUpdater(self._engine)
+        self._objectives = ObjectiveTracker(node)
+        self._objective_updater = ObjectiveUpdater(self._objectives, clock)
+        self._fitter = ModelFitter([self._insight_updater.next_request, self._objective_updater.next_request])
         self._node = node
         self._host_sampler = HostSampler(folder)
         self._file_system_sampler = FileSystemSampler(folder)
@@ -116,19 +130,28 @@ class AnalystService:
                 anomalies=tuple(engine.get_anomalies(since)), recorded_since=recording.start_time, **common_fields()
             ),
             "metrics": self._metrics,
-            "series": lambda **arguments: SeriesResponse(series=engine.series(**arguments), **common_fields()),
+            "series": lambda metric, **arguments: SeriesResponse(
+                series=self._source_of(metric).series(metric, **arguments), **common_fields()
+            ),
+            "objective": self._objective_analysis,
+            "objectiveAnomalies": self._objective_anomalies,
             "insights": lambda: Insights(
                 insights=tuple(tracker.current), past=tuple(tracker.past), missing=tracker.missing, **common_fields()
             ),
             "impact": lambda **arguments: ImpactResponse(impact=tuple(engine.impact(**arguments)), **common_fields()),
         }
         self._slow_operations = {
-            "trend": _SlowOperation(engine.plan_trend, lambda result: TrendResponse(trend=result, **common_fields())),
+            "trend": _SlowOperation(
+                lambda metric, **arguments: self._source_of(metric).plan_trend(metric, **arguments),
+                lambda result: TrendResponse(trend=result, **common_fields()),
+            ),
             "decomposition": _SlowOperation(
-                engine.plan_decomposition, lambda result: DecompositionResponse(decomposition=result, **common_fields())
+                lambda metric, **arguments: self._source_of(metric).plan_decomposition(metric, **arguments),
+                lambda result: DecompositionResponse(decomposition=result, **common_fields()),
             ),
             "forecast": _SlowOperation(
-                engine.plan_forecast, lambda result: ForecastResponse(forecast=result, **common_fields())
+                lambda metric, **arguments: self._source_of(metric).plan_forecast(metric, **arguments),
+                lambda result: ForecastResponse(forecast=result, **common_fields()),
             ),
         }
 
@@ -154,6 +177,8 @@ class AnalystService:
                     self._recording.faults.set_active(message.faults, self._recording.present)
                 case FaultUpdate():
                     self._engine.register_faults(message.faults)
+                case Delivery():
+                    return self._accept(message)
                 case Query():
                     return self._run_query(message)
         except RaftchaosError as error:
@@ -171,10 +196,24 @@ class AnalystService:
             for query, outcome in self._statistics.advance()
         ]
 
+    def advance_fits(self) -> None:
+        """Store the model that has been fitted, if any, and start the next fit. This never waits for a fit."""
+        if self._fitter.process is not None and self._fitter.process.is_done:
+            try:
+                self._fitter.advance(self._clock.boot())
+            except Exception:  # A bug in one analysis must not stop the recording.
+                log.exception("could not use a new model")
+                self._fitter.close()
+
     @property
     def busy_processes(self) -> list[StatisticsProcess]:
-        """The processes that work on queries. Call `advance_queries` when one of them becomes readable."""
-        return self._statistics.busy_processes
+        """The processes at work. Call `advance_queries` and `advance_fits` when one of them becomes readable."""
+        fitting = [] if self._fitter.process is None else [self._fitter.process]
+        return [*self._statistics.busy_processes, *fitting]
+
+    def take_objective_reports(self) -> list[ObjectiveReport]:
+        """Return a report for each objective that has changed since the last call."""
+        return self._objective_updater.take_reports()
 
     def sample_host(self) -> None:
         """Record the host's current resource usage."""
@@ -215,7 +254,7 @@ class AnalystService:
     def close(self) -> None:
         """End the child processes."""
         self._statistics.close()
-        self._insight_updater.close()
+        self._fitter.close()
 
     # ---- Internals
 
@@ -226,6 +265,44 @@ class AnalystService:
     def _metrics(self) -> Metrics:
         names = tuple(self._recording.metrics())
         return Metrics(metrics=names, labels={name: metric_label(name) for name in names}, **self._common_fields())
+
+    def _accept(self, delivery: Delivery) -> QueryResult | QueryFailure:
+        content = delivery.content
+        try:
+            match content:
+                case ObjectivesUpdate():
+                    self._objectives.set_objectives(content.objectives)
+                case ObjectiveReadings():
+                    self._objectives.add_readings(content)
+                case ClusterFaults():
+                    self._objectives.set_faults(content.faults)
+        except RaftchaosError as error:
+            return _failure(delivery, error)
+        return QueryResult(delivery.query_id, b"")
+
+    def _source_of(self, metric: str) -> AdvancedAnalyticsEngine | ObjectiveQueries:
+        objective = self._objectives.objectives.get(base_name(metric))
+        return self._engine if objective is None else ObjectiveQueries(objective)
+
+    def _objective_analysis(self, metric: str) -> ObjectiveAnalysisResponse:
+        analysis = self._objectives.get(base_name(metric)).analysis()
+        if metric != analysis.name:
+            selected = set(select_series(metric, [series.metric for series in analysis.series]))
+            analysis = msgspec.structs.replace(
+                analysis,
+                series=tuple(series for series in analysis.series if series.metric in selected),
+                anomalies=tuple(anomaly for anomaly in analysis.anomalies if anomaly.metric in selected),
+            )
+        return ObjectiveAnalysisResponse(analysis=analysis, **self._common_fields())
+
+    def _objective_anomalies(self, since: float) -> Anomalies:
+        latest_first = sorted(self._objectives.anomalies(since), key=lambda anomaly: -anomaly.updated_at)
+        omitted = latest_first[_MAX_OBJECTIVE_ANOMALIES:]
+        return Anomalies(
+            anomalies=tuple(latest_first[:_MAX_OBJECTIVE_ANOMALIES]),
+            omitted_until=omitted[0].updated_at if omitted else None,
+            **self._common_fields(),
+        )
 
     def _run_query(self, query: Query) -> QueryResult | QueryFailure | None:
         """Run a query, or return None if it has been queued or its deadline has passed.
@@ -256,6 +333,8 @@ class AnalystService:
         anomalies = self._engine.get_anomalies(self._started_at - limits.MAX_EVENT_CLOCK_SKEW)
         self._count_new_anomalies(anomalies)
         self._insight_updater.tick(now)
+        self._objective_updater.tick(is_fitter_running=self._fitter.process is not None)
+        self._fitter.advance(now)
         unexplained = [anomaly for anomaly in anomalies if not anomaly.expected]
         tracker = self._engine.insight_tracker
         # An error ratio of at most 1 means that the actual value was inside the forecast's 95% interval.
@@ -321,5 +400,5 @@ def _warning_states(insights: Iterable[Insight]) -> set[tuple[str, str, bool]]:
     return {(insight.metric, insight.status, insight.is_imminent) for insight in insights if insight.is_alerting}
 
 
-def _failure(query: Query, error: RaftchaosError) -> QueryFailure:
+def _failure(query: Query | Delivery, error: RaftchaosError) -> QueryFailure:
     return QueryFailure(query.query_id, error.spec.code, error.message, str(error.hint))

@@ -30,7 +30,7 @@ _MAX_PROCESSES: Final = 2  # One slow analysis leaves a process for the others. 
 _EXIT_TIMEOUT_SECONDS: Final = 5.0
 STALL_SECONDS: Final = 120.0
 """A call is stuck if its process has made no progress for this long."""
-_MAX_CALL_CPU_SECONDS: Final = 600.0  # This is many times what the largest batch of fits needs.
+_MAX_CALL_CPU_SECONDS: Final = 600.0  # This is many times what the slowest fit needs.
 
 Key = TypeVar("Key")
 

@@ -106,10 +106,13 @@ def assess(
 def assess_without_model(
     metric: MetricDescriptor, limits: Iterable[Limit], newest: Series, now: float
 ) -> Insight | None:
-    """Return the insight of a breach if all readings of `newest`, at least one, are beyond a limit, or else None."""
+    """Return the insight of a breach if all readings of `newest`, at least one, are beyond a limit, or else None.
+
+    A reading at the limit counts, as it does for a probe: free space that should stay above 0 never falls below it.
+    """
     readings = newest.readings
     for limit in limits:
-        if min(map(limit.excess, readings.tolist())) <= 0:
+        if min(map(limit.excess, readings.tolist())) < 0:
             continue
         value = float(readings.mean())
         insight = Insight(

@@ -6,9 +6,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
+import numpy as np
+
 from raftchaos.analytics.analyses import predict_metric
 from raftchaos.analytics.forecasts.long_range import LongRangeForecast, fit_long_range
 from raftchaos.analytics.insights.thresholds import Baseline
+from raftchaos.analytics.results.analyst_report import LatestComponents
 from raftchaos.analytics.results.metric_descriptor import MetricDescriptor
 from raftchaos.analytics.results.views import Forecast
 from raftchaos.analytics.series import Series
@@ -54,6 +57,11 @@ class MetricModel:
     endpoints: tuple[str, ...]
     horizon_seconds: float
     """How far the short forecasts of the insights look ahead."""
+
+    def components_at(self, time: float, observed: float) -> LatestComponents:
+        """Split a reading from after the fit into trend, seasons and remainder."""
+        seasonal = float(self.long_range.seasonal_at(np.array([time]))[0])
+        return LatestComponents(observed, self.trend, seasonal, observed - self.trend - seasonal)
 
 
 def fit_all(subjects: Sequence[Subject]) -> dict[str, MetricModel | RaftchaosError]:

@@ -201,10 +201,8 @@ class InsightTracker:
             end = recording.complete_until(step)
             latest = _read_steps(History(recording), metric, end - CURRENT_READINGS * step, step, CURRENT_READINGS)
             if latest.reading_count:
-                observed = float(latest.readings[-1])
-                trend = model.trend
-                seasonal = float(model.long_range.seasonal_at(latest.times[np.isfinite(latest.values)])[-1])
-                components[metric] = LatestComponents(observed, trend, seasonal, observed - trend - seasonal)
+                time = float(latest.times[np.isfinite(latest.values)][-1])
+                components[metric] = model.components_at(time, float(latest.readings[-1]))
         return components
 
     def check_due(self, history: History) -> None:

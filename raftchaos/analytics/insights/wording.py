@@ -96,7 +96,7 @@ def _comparison(insight: Insight) -> str:
         return f"within {limit_text}"
     distant_time = _distant_time(insight)
     if insight.status is InsightStatus.BREACHED:
-        breach = f"{beyond} {limit_text}"
+        breach = f"at {limit_text}" if insight.current == limit.value else f"{beyond} {limit_text}"
         return f"{breach}, and it will be full {distant_time}" if distant_time else breach
     if insight.is_sudden:
         return f"and has just returned to within {limit_text}"

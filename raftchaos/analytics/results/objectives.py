@@ -2,15 +2,25 @@
 
 from __future__ import annotations
 
+import json
+import re
+import zlib
+from collections import Counter
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from raftchaos.analytics.results.analyst_report import LatestComponents
-from raftchaos.analytics.results.views import AnalyticsResponse, Anomaly, Insight, NoInsightReason
+from raftchaos.analytics.results.views import AnalyticsResponse, Anomaly, Insight, NoInsightReason, ObjectiveSummary
 from raftchaos.analytics.spec.objective import ObjectiveKind
+from raftchaos.common.errors import NotFound, UsageError
 from raftchaos.common.schema.api_body import ApiObject
 
 OUTLOOK_SECONDS: Final = (3600, 86_400, 7 * 86_400)
 """The distances into the future for which each series reports its forecast."""
+_MAX_LABEL_BYTES: Final = 300  # A name is part of URLs, sentences and exported labels.
+_UNUSUAL_CHARACTER: Final = re.compile(r"[^\w./-]")
+_LABEL: Final = re.compile(r'([\w./-]+) *= *"((?:[^"\\]|\\.)*)"')
+_SELECTOR: Final = re.compile(rf"[\w-]+(\{{ *({_LABEL.pattern}[ ,]*)*\}})?")
 
 
 class OutlookPoint(ApiObject, frozen=True):
@@ -27,7 +37,6 @@ class SeriesAnalysis(ApiObject, frozen=True, kw_only=True):
 
     metric: str
     """The name of the objective with the labels of the series, such as `disks{mountpoint="/var"}`."""
-    labels: dict[str, str]
     current: float | None
     """The newest reading, or null if the series is stale."""
     last_reading_at: float
@@ -62,8 +71,65 @@ class ObjectiveAnalysis(ApiObject, frozen=True, kw_only=True):
     anomalies: tuple[Anomaly, ...] = ()
     """The open anomalies."""
 
+    @property
+    def insights(self) -> list[Insight]:
+        """The insights of the series that have one, most urgent first."""
+        return [series.insight for series in self.series if series.insight is not None]
+
+    def summary(self, node: str) -> ObjectiveSummary:
+        """Return the state of the whole objective, which `node` analyzes."""
+        insights = self.insights
+        return ObjectiveSummary(
+            name=self.name,
+            node=node,
+            series_count=len(self.series),
+            warning_count=sum(insight.status.is_warning for insight in insights),
+            unknown_counts=dict(Counter(series.missing for series in self.series if series.missing is not None)),
+            worst=insights[0] if insights else None,
+        )
+
 
 class ObjectiveAnalysisResponse(AnalyticsResponse, frozen=True, kw_only=True):
     """The results of an objective, from the node that analyzes it."""
 
     analysis: ObjectiveAnalysis
+
+
+def series_name(objective: str, labels: Mapping[str, str]) -> str:
+    """Return the name of an objective's series, in the notation of PromQL.
+
+    The labels that do not fit into a name of bounded length are replaced by a hash, which keeps the name unique.
+    """
+    kept: list[str] = []
+    omitted = []
+    for key, value in sorted(labels.items()):
+        pair = f"{_UNUSUAL_CHARACTER.sub('_', key)}={json.dumps(value, ensure_ascii=not value.isprintable())}"
+        if len(",".join([*kept, pair]).encode()) <= _MAX_LABEL_BYTES:
+            kept.append(pair)
+        else:
+            omitted.append(pair)
+    if omitted:
+        kept.append(f'other_labels="{zlib.crc32(",".join(omitted).encode()):08x}"')
+    return f"{objective}{{{','.join(kept)}}}" if kept else objective
+
+
+def select_series(selector: str, names: Sequence[str]) -> list[str]:
+    """Return those of an objective's series that have all labels of `selector`, or only the one that it names exactly.
+
+    Raises:
+        UsageError: The selector is not of the form `NAME` or `NAME{label="value",...}`.
+        NotFound: No series matches.
+    """
+    if not _SELECTOR.fullmatch(selector):
+        raise UsageError(
+            f'found {selector!r:.200}, expected NAME or NAME{{label="value"}}',
+            hint="put the whole name in single quotes; only `=` selects series",
+        )
+    wanted = set(_LABEL.findall(selector))
+    if wanted and selector in names:
+        return [selector]
+    selected = [name for name in names if wanted <= set(_LABEL.findall(name))]
+    if not selected:
+        hint = f"one of its series is '{names[0]}'" if names else "`raftchaos objective list` shows its state"
+        raise NotFound(f"found no series for {selector:.200}", hint=hint)
+    return selected

@@ -152,6 +152,9 @@ def format_quantity(value: float, unit: str) -> str:
     """Format a value with its unit, such as `2,840 ms`. A ratio is shown as a percentage."""
     if unit == "ratio":
         return format_quantity(100 * value, "%")
+    if not unit and abs(value) < 1000:
+        # Without a unit, the scale is unknown, and 0.9995 may be quite different from 1.
+        return f"{value:z.4g}"
     return f"{format_number(value)} {unit}".rstrip()
 
 

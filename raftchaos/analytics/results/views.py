@@ -77,6 +77,10 @@ class Anomalies(AnalyticsResponse, frozen=True, kw_only=True):
     anomalies: tuple[Anomaly, ...]
     recorded_since: float | None = None
     """The start of the recording. If the list is empty, nothing unusual has happened since then."""
+    omitted_until: float | None = None
+    """If the objectives had too many anomalies to list, the time up to which some are left out."""
+    unchecked_nodes: tuple[UncheckedNode, ...] = ()
+    """The nodes that did not answer, so that the anomalies of their objectives are missing."""
 
 
 # ---- metrics, trends, forecasts

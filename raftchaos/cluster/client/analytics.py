@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, TypeVar
 
+from raftchaos.analytics.results.objectives import ObjectiveAnalysisResponse
 from raftchaos.analytics.results.views import (
     AnalyticsResponse,
     Anomalies,
@@ -30,7 +31,8 @@ class AnalyticsCalls(ClientBase):
     """The analytics methods of `Client`.
 
     Each peer records its own metrics. Each method queries the peer given as `peer`, by default the first peer that
-    responds. With `node`, that peer passes the query on to the node of this name.
+    responds. With `node`, that peer passes the query on to the node of this name. A `metric` may also be a series
+    of an objective, for which any peer answers.
 
     `since`, `start` and `end` are in seconds since the epoch.
     """
@@ -127,6 +129,15 @@ class AnalyticsCalls(ClientBase):
     async def insights(self, *, peer: str | None = None, node: str | None = None) -> Insights:
         """Return the current predictions, the accuracy of earlier ones, and without `node` all nodes' warnings."""
         return await self._query_analytics("/analytics/insights", Insights, {}, peer, node)
+
+    async def objective_analysis(self, metric: str, *, peer: str | None = None) -> ObjectiveAnalysisResponse:
+        """Return the results for all series of an objective or, with `NAME{label="value"}`, for some of them.
+
+        Raises:
+            NotFound: There is no such objective, or no such series.
+        """
+        path = f"/analytics/objectives/{path_segment(metric)}"
+        return await self._query_analytics(path, ObjectiveAnalysisResponse, {}, peer, None)
 
     async def health(self, *, peer: str | None = None, node: str | None = None) -> HealthResponse:
         """Return the health score for the last minute, and the factors that contribute to it."""

@@ -10,7 +10,8 @@ from typing import Final
 
 from aiohttp import web
 
-from raftchaos.common.errors import Unreachable
+from raftchaos.analytics.results.recorded_metrics import base_name
+from raftchaos.common.errors import Refused, Unreachable
 from raftchaos.common.http_server.bodies import read_body
 from raftchaos.peer.api.context import Context
 from raftchaos.peer.api.handlers.queries import node_not_found
@@ -46,5 +47,25 @@ def forward_to_node(handler: RouteHandler) -> RouteHandler:
                 hint=f"start {node} with --advertise and its own address",
             )
         return web.json_response(body=await services.peers.forward(node, request.method, forwarded_path, body))
+
+    return handle_or_forward
+
+
+def forward_to_analyzing_node(handler: RouteHandler) -> RouteHandler:
+    """Wrap a handler like `forward_to_node`, but forward a request for an objective's `metric` to its own node."""
+    handle_recorded_metric = forward_to_node(handler)
+
+    @wraps(handler)
+    async def handle_or_forward(context: Context, request: web.Request) -> web.StreamResponse:
+        services = context.services
+        stored = services.state.objectives.get(base_name(request.match_info["metric"]))
+        if stored is None:
+            return await handle_recorded_metric(context, request)
+        if stored.node is None or stored.is_suspended(services.state.access, context.now_ms()):
+            raise Refused(f"no node analyzes the objective {stored.name}", hint="`raftchaos objective list` says why")
+        if stored.node == services.name or _FORWARDED_PARAMETER in request.query:
+            return await handler(context, request)
+        target = request.rel_url.update_query({"node": stored.node, _FORWARDED_PARAMETER: "true"})
+        return web.json_response(body=await services.peers.forward(stored.node, request.method, str(target), b""))
 
     return handle_or_forward

@@ -12,6 +12,7 @@ import msgspec
 from aiohttp import web
 
 from raftchaos.analytics.results import views as analytics_types
+from raftchaos.analytics.results.objectives import ObjectiveAnalysisResponse
 from raftchaos.cluster.messages import access as access_types
 from raftchaos.cluster.messages import cluster, faults
 from raftchaos.cluster.messages import objectives as objective_types
@@ -26,7 +27,7 @@ from raftchaos.experiments.results import tasks
 from raftchaos.experiments.results.report import TaskReport
 from raftchaos.peer.api import events, openapi
 from raftchaos.peer.api.context import Context
-from raftchaos.peer.api.forward import forward_to_node
+from raftchaos.peer.api.forward import forward_to_analyzing_node, forward_to_node
 from raftchaos.peer.api.handlers import (
     access,
     analytics,
@@ -83,7 +84,10 @@ _DECOMPOSITION_QUERY: Final = {
     "stepSeconds": "the interval between readings; default: chosen from the data",
     "periodSeconds": "the lengths of the seasons, separated by commas; default: detected automatically",
 }
-_HORIZON_QUERY: Final = {"horizon": f"minutes, 1 to {limits.MAX_FORECAST_MINUTES}; default: 30", **_DECOMPOSITION_QUERY}
+_HORIZON_QUERY: Final = {
+    "horizon": f"minutes, 1 to {limits.MAX_FORECAST_MINUTES}; default: 30, and a day for an objective",
+    **_DECOMPOSITION_QUERY,
+}
 _TREND_QUERY: Final = {**_DECOMPOSITION_QUERY, **_RANGE_QUERY}
 _REPORT_QUERY: Final = {
     "soFar": "true: also report on a running task, covering its last 15 minutes",
@@ -265,7 +269,7 @@ ROUTES: Final[tuple[Route, ...]] = (
         "GET",
         "/analytics/series/{metric}",
         Role.VIEWER,
-        forward_to_node(analytics.series),
+        forward_to_analyzing_node(analytics.series),
         analytics_types.SeriesResponse,
         query=_SERIES_QUERY,
     ),
@@ -273,7 +277,7 @@ ROUTES: Final[tuple[Route, ...]] = (
         "GET",
         "/analytics/trends/{metric}",
         Role.VIEWER,
-        forward_to_node(analytics.trend),
+        forward_to_analyzing_node(analytics.trend),
         analytics_types.TrendResponse,
         query=_TREND_QUERY,
     ),
@@ -281,7 +285,7 @@ ROUTES: Final[tuple[Route, ...]] = (
         "GET",
         "/analytics/forecasts/{metric}",
         Role.VIEWER,
-        forward_to_node(analytics.forecast),
+        forward_to_analyzing_node(analytics.forecast),
         analytics_types.ForecastResponse,
         query=_HORIZON_QUERY,
     ),
@@ -289,9 +293,25 @@ ROUTES: Final[tuple[Route, ...]] = (
         "GET",
         "/analytics/decompositions/{metric}",
         Role.VIEWER,
-        forward_to_node(analytics.decomposition),
+        forward_to_analyzing_node(analytics.decomposition),
         analytics_types.DecompositionResponse,
         query=_DECOMPOSITION_QUERY,
+    ),
+    _api(
+        "GET",
+        "/analytics/objectives/{metric}",
+        Role.VIEWER,
+        forward_to_analyzing_node(analytics.objective_analysis),
+        ObjectiveAnalysisResponse,
+        query=_NODE_QUERY,
+    ),
+    _api(
+        "GET",
+        "/analytics/objective-anomalies",
+        Role.VIEWER,
+        forward_to_node(analytics.objective_anomalies),
+        analytics_types.Anomalies,
+        query=_SINCE_QUERY,
     ),
     _api(
         "GET",

@@ -11,11 +11,14 @@ from typing import Any, Final
 import msgspec
 from aiohttp import web
 
-from raftchaos.analytics.results.views import HealthResponse, Insights
+from raftchaos.analytics.analyst.protocol import HISTORY_SECONDS
+from raftchaos.analytics.results.recorded_metrics import base_name
+from raftchaos.analytics.results.views import Anomalies, HealthResponse, Insights
 from raftchaos.common import limits
-from raftchaos.common.errors import UsageError
+from raftchaos.common.errors import NotFound, UsageError
 from raftchaos.peer.api.context import Context, compute_view, json_response, read_state
 from raftchaos.peer.api.fault_periods import fault_period, other_fault_periods
+from raftchaos.peer.api.objective_anomalies import with_objective_anomalies
 from raftchaos.peer.api.requests import int_parameter
 from raftchaos.peer.api.survey import Survey, own_warnings, survey_nodes
 from raftchaos.peer.api.task_views import find_task
@@ -26,6 +29,7 @@ _MAX_SERIES_POINTS: Final = 11_000  # Prometheus has the same limit.
 _MAX_STEP_SECONDS: Final = 86_400
 _MAX_TIME_SECONDS: Final = 2**35  # About 1,000 years. The bound also rejects infinity and timestamps in milliseconds.
 _DEFAULT_HORIZON_MINUTES: Final = 30
+_DEFAULT_OBJECTIVE_HORIZON_MINUTES: Final = 1_440
 _LOOKBACK_FACTOR: Final = 6
 """How far back to look for other tasks' faults, as a multiple of the task's duration.
 
@@ -36,10 +40,29 @@ _HOUR_SECONDS = 3600.0
 
 
 async def anomalies(context: Context, request: web.Request) -> web.StreamResponse:
-    """List anomalies, starting with those that no fault explains."""
-    return await _query_analyst(
-        context, "anomalies", since=_time_parameter(request, "since", context.clock.wall() - _HOUR_SECONDS)
+    """List the anomalies of a node and of all objectives, starting with those that no fault explains.
+    With `node`, list only those of that node and of its own objectives.
+    """
+    services = context.services
+    since = _time_parameter(request, "since", context.clock.wall() - _HOUR_SECONDS)
+    recorded = msgspec.json.decode(await services.analyst.query("anomalies", since=since), type=Anomalies)
+    return json_response(
+        await with_objective_anomalies(services, recorded, since, ask_others="node" not in request.query)
     )
+
+
+async def objective_anomalies(context: Context, request: web.Request) -> web.StreamResponse:
+    """List the anomalies of the objectives that one node analyzes, latest first and without cascades."""
+    since = _time_parameter(request, "since", context.clock.wall() - _HOUR_SECONDS)
+    return await _query_analyst(context, "objectiveAnomalies", since=since)
+
+
+async def objective_analysis(context: Context, request: web.Request) -> web.StreamResponse:
+    """Return the state and the forecast of each series of an objective. Labels after its name select some of them."""
+    metric = request.match_info["metric"]
+    if not _is_objective(context, metric):
+        raise NotFound(f"found no objective {base_name(metric)!r:.80}", hint="`raftchaos objective list` shows them")
+    return await _query_analyst(context, "objective", metric=metric)
 
 
 async def metrics(context: Context, request: web.Request) -> web.StreamResponse:
@@ -68,9 +91,9 @@ async def decomposition(context: Context, request: web.Request) -> web.StreamRes
 
 async def forecast(context: Context, request: web.Request) -> web.StreamResponse:
     """Forecast a metric for the next `horizon` minutes."""
-    horizon = int_parameter(
-        request, "horizon", _DEFAULT_HORIZON_MINUTES, minimum=1, maximum=limits.MAX_FORECAST_MINUTES
-    )
+    is_objective = _is_objective(context, request.match_info["metric"])
+    default_minutes = _DEFAULT_OBJECTIVE_HORIZON_MINUTES if is_objective else _DEFAULT_HORIZON_MINUTES
+    horizon = int_parameter(request, "horizon", default_minutes, minimum=1, maximum=limits.MAX_FORECAST_MINUTES)
     fields = _history_parameters(context, request, limits.DECOMPOSITION_SECONDS)
     return await _query_analyst(context, "forecast", horizon=horizon, **fields)
 
@@ -114,8 +137,14 @@ async def _query_analyst(context: Context, query_name: str, **fields: Any) -> we
     return web.json_response(body=await context.services.analyst.query(query_name, **fields))
 
 
+def _is_objective(context: Context, metric: str) -> bool:
+    return base_name(metric) in context.services.state.objectives
+
+
 def _history_parameters(context: Context, request: web.Request, default_seconds: float) -> dict[str, Any]:
     """Return the metric, range, step and periods to analyze. Raise UsageError if one is invalid."""
+    if _is_objective(context, request.match_info["metric"]):
+        default_seconds = HISTORY_SECONDS
     start, end = _range_parameters(context, request, default_seconds)
     if "start" not in request.query:
         step = int_parameter(request, "stepSeconds", 0, minimum=0, maximum=_MAX_STEP_SECONDS)

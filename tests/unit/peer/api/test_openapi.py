@@ -106,6 +106,8 @@ def example_requests(document: dict[str, Any]) -> dict[tuple[str, str], tuple[st
         ("GET", "/analytics/trends/{metric}"): ("requests", None),
         ("GET", "/analytics/forecasts/{metric}"): ("requests", None),
         ("GET", "/analytics/decompositions/{metric}"): ("requests", None),
+        ("GET", "/analytics/objectives/{metric}"): ("disks", None),
+        ("GET", "/analytics/objective-anomalies"): ("", None),
         ("GET", "/analytics/insights"): ("", None),
         ("GET", "/analytics/health"): ("", None),
         ("GET", "/analytics/impact/{id}"): ("ended", None),

@@ -1,0 +1,118 @@
+"""Answers a user's request for the values, trend, decomposition or forecast of one series of an objective."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Sequence
+from functools import partial
+
+import numpy as np
+
+from raftchaos.analytics.analyses import decompose_metric, forecast_metric
+from raftchaos.analytics.engine import MINUTE, to_metric_series
+from raftchaos.analytics.forecasts.decomposition import requested_periods
+from raftchaos.analytics.forecasts.preparation import MIN_READINGS
+from raftchaos.analytics.history import recent_part
+from raftchaos.analytics.objectives.tracked_series import TrackedSeries
+from raftchaos.analytics.objectives.tracker import TrackedObjective
+from raftchaos.analytics.results.objectives import select_series
+from raftchaos.analytics.results.views import Decomposition, Forecast, MetricSeries, Trend
+from raftchaos.analytics.series import Series
+from raftchaos.analytics.trends.trend import find_trend
+from raftchaos.common.errors import UsageError
+
+
+class ObjectiveQueries:
+    """The counterparts of the methods of `AdvancedAnalyticsEngine` with the same names, for one objective.
+
+    A `metric` needs only as many labels as select one series. All methods raise NotFound if it selects none, and
+    UsageError if it selects several. The analyses also raise UsageError if the series is stale or too short.
+    """
+
+    def __init__(self, objective: TrackedObjective) -> None:
+        self._objective = objective
+
+    def series(self, metric: str, start: float, end: float, step: int | None = None) -> MetricSeries:
+        """Return the readings of a series, including those that faults affected."""
+        readings = self._find(metric).readings.since(start).between(start, end)
+        return to_metric_series(_at_step(readings, step), start)
+
+    def plan_trend(
+        self, metric: str, start: float, end: float, step: int | None = None, periods: Sequence[float] = ()
+    ) -> Callable[[], Trend]:
+        """Return a function that finds the trend from `start` to `end`."""
+        tracked = self._find(metric)
+        # Within a short range, the flank of a season looks like a trend. Earlier readings reveal the season.
+        series = self._fault_free(tracked, -math.inf, end, step)
+        if series.between(start, end).reading_count < MIN_READINGS:
+            series = self._fault_free(tracked, start, end, step)
+        return partial(find_trend, series, tracked.metric, requested_periods(series, periods), start)
+
+    def plan_decomposition(
+        self, metric: str, start: float, end: float, step: int | None = None, periods: Sequence[float] = ()
+    ) -> Callable[[], Decomposition]:
+        """Return a function that splits the series into trend, seasons and remainder."""
+        tracked = self._find(metric)
+        series = self._fault_free(tracked, start, end, step)
+        raw = _at_step(tracked.readings.since(start).between(start, end), step)
+        faults = sorted(
+            (fault.start, end if fault.end is None else fault.end)
+            for fault in self._objective.fault_periods.faults
+            if fault.start < end
+        )
+        return partial(decompose_metric, tracked.descriptor(), series, raw, periods, faults)
+
+    def plan_forecast(
+        self,
+        metric: str,
+        horizon: int,
+        *,
+        start: float,
+        end: float,
+        step: int | None = None,
+        periods: Sequence[float] = (),
+    ) -> Callable[[], Forecast]:
+        """Return a function that forecasts the `horizon` minutes after `end`."""
+        tracked = self._find(metric)
+        series = self._fault_free(tracked, start, end, step)
+        return partial(forecast_metric, tracked.descriptor(), series, end, horizon * MINUTE, periods)
+
+    def _find(self, metric: str) -> TrackedSeries:
+        by_name = {series.metric: series for series in self._objective.active_series()}
+        names = select_series(metric, list(by_name))
+        if len(names) > 1:
+            raise UsageError(
+                f"found {len(names)} series for {metric}, expected one", hint=f"add labels, as in '{names[0]}'"
+            )
+        return by_name[names[0]]
+
+    def _fault_free(self, tracked: TrackedSeries, start: float, end: float, step: int | None) -> Series:
+        if not self._objective.has_history:
+            raise UsageError(f"the history of {tracked.metric} is still being fetched", hint="try again in a minute")
+        if tracked.is_stale(end):
+            age_minutes = (end - tracked.readings.newest_at) / MINUTE
+            raise UsageError(
+                f"{tracked.metric} is stale: its last reading is {age_minutes:.0f} minutes old",
+                hint="check that Prometheus is reachable, and still scrapes the target",
+            )
+        raw = tracked.readings.since(start).between(start, end)
+        series = recent_part(_at_step(self._objective.fault_periods.removed_from(raw), step))
+        if series.reading_count < MIN_READINGS:
+            raise UsageError(
+                f"found {series.reading_count} readings of {tracked.metric} without faults, "
+                f"expected at least {MIN_READINGS}",
+                hint="use a longer time range or a shorter step, or try again later",
+            )
+        return series
+
+
+def _at_step(series: Series, step: int | None) -> Series:
+    """Return the means of the readings in steps of `step` seconds, unless those are no longer than its own."""
+    if step is None or step <= series.step or not series.reading_count:
+        return series
+    first = series.times[0] // step
+    is_known = np.isfinite(series.values)
+    positions = (series.times[is_known] // step - first).astype(int)
+    counts = np.bincount(positions)
+    means = np.bincount(positions, series.readings) / np.where(counts > 0, counts, np.nan)
+    return Series.regular(first * step, step, means)

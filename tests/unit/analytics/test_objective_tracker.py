@@ -1,0 +1,209 @@
+"""Tests of the forecasts, warnings, anomalies and unknown states of the series of objectives."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+import numpy as np
+import pytest
+from msgspec.structs import replace
+
+from raftchaos.analytics.analyst.protocol import HISTORY_SECONDS
+from raftchaos.analytics.objectives.queries import ObjectiveQueries
+from raftchaos.analytics.objectives.readings import Readings
+from raftchaos.analytics.objectives.tracker import ObjectiveTracker
+from raftchaos.analytics.recording.faults import KnownFault
+from raftchaos.analytics.results.objective_cascades import find_cascades
+from raftchaos.analytics.results.objectives import SeriesAnalysis, select_series, series_name
+from raftchaos.analytics.results.views import InsightStatus, NoInsightReason
+from raftchaos.analytics.spec.objective import ObjectiveKind
+from raftchaos.common.errors import NotFound, RaftchaosError, UsageError
+from tests.support.analytics.objectives import DAY, NOW, Shape, fit, history, line, objective, raised, readings, refresh
+
+
+def tracking(shapes: Mapping[str, Shape], seconds: int = 4 * DAY, **fields: Any) -> ObjectiveTracker:
+    tracker = ObjectiveTracker("node-1")
+    tracker.set_objectives([objective("used", **fields)])
+    for message in history("used", shapes, seconds, window_seconds=300):
+        tracker.add_readings(message)
+    return tracker
+
+
+def results(tracker: ObjectiveTracker) -> tuple[SeriesAnalysis, ...]:
+    return tracker.get("used").analysis().series
+
+
+def states(tracker: ObjectiveTracker) -> list[InsightStatus | NoInsightReason | None]:
+    return [series.insight.status if series.insight else series.missing for series in results(tracker)]
+
+
+def advance(tracker: ObjectiveTracker, shapes: Mapping[str, Shape], until: int) -> None:
+    tracker.add_readings(readings("used", shapes, 0, until))
+    refresh(tracker, NOW + until)
+
+
+@pytest.mark.parametrize(
+    ("level", "per_day", "limits"), [(84, 2, {"below": 90}), (6, -2, {"above": 0}), (-16, 2, {"below": -10})]
+)
+def test_a_crossing_in_three_days_is_announced(level: float, per_day: float, limits: dict[str, float]) -> None:
+    tracker = tracking({"flat": line(level), "moving": line(level, per_day)}, 14 * DAY, **limits)
+    fit(tracker)
+    assert states(tracker) == [InsightStatus.APPROACHING, InsightStatus.OK]
+    moving = results(tracker)[0]
+    assert moving.metric == 'used{host="moving"}'
+    assert moving.insight.seconds_to_limit(NOW) == pytest.approx(3 * DAY, rel=0.1)
+    assert not moving.insight.is_imminent
+    assert moving.components.trend == pytest.approx(level, abs=0.5)
+    assert moving.outlook[1].value == pytest.approx(level + per_day, abs=0.5)
+
+
+def test_a_series_without_a_limit_is_forecast_and_never_warns() -> None:
+    tracker = tracking({"a": raised(line(10), 500, since=-900)})
+    fit(tracker)
+    assert states(tracker) == [InsightStatus.OK]
+    assert results(tracker)[0].insight.limit is None
+    assert results(tracker)[0].anomaly_severity > 0.9
+
+
+def test_a_breach_needs_no_model_but_a_good_result_does() -> None:
+    shapes = {"fine": line(50), "spike": raised(line(50), 45, since=0), "full": line(95)}
+    tracker = tracking(shapes, 300, below=90)
+    assert fit(tracker) == []
+    assert states(tracker) == [InsightStatus.BREACHED, *2 * [NoInsightReason.TOO_FEW_READINGS]]
+
+
+def test_a_series_that_stays_at_its_limit_has_breached_it() -> None:
+    tracker = tracking({"a": line(0, noise=0)}, above=0)
+    fit(tracker)
+    assert states(tracker) == [InsightStatus.BREACHED]
+
+
+def test_a_breach_begins_and_ends_within_minutes_without_a_new_fit() -> None:
+    shapes = {"a": raised(line(50), 45, since=60, until=660)}
+    tracker = tracking(shapes, below=90)
+    fit(tracker)
+    warned_minutes = []
+    for minute in range(1, 25):
+        advance(tracker, shapes, 60 * minute)
+        if results(tracker)[0].insight.is_alerting:
+            warned_minutes.append(minute)
+    assert warned_minutes == list(range(3, 13))
+
+
+def test_a_stale_series_is_unknown_until_it_retires_and_keeps_its_history() -> None:
+    shapes = {"live": line(50), "lost": raised(line(50), np.nan, since=60, until=4200)}
+    tracker = tracking(shapes, below=90)
+    fit(tracker)
+    advance(tracker, shapes, 300)
+    assert states(tracker) == [NoInsightReason.NO_RECENT_READINGS, InsightStatus.OK]
+    with pytest.raises(UsageError, match="stale"):
+        ObjectiveQueries(tracker.get("used")).plan_trend('used{host="lost"}', 0, NOW + 300)
+    advance(tracker, shapes, 3900)
+    assert states(tracker) == [InsightStatus.OK]
+    advance(tracker, shapes, 4500)
+    assert states(tracker) == 2 * [InsightStatus.OK]
+    refresh(tracker, NOW + DAY)
+    assert states(tracker) == 2 * [NoInsightReason.NO_RECENT_READINGS]
+
+
+@pytest.mark.parametrize("is_known", [True, False])
+def test_a_daily_fault_does_not_become_a_season(is_known: bool) -> None:
+    starts = [1800 - day * DAY for day in range(1, 8)]
+    shape = line(50)
+    for start in starts:
+        shape = raised(shape, 45, start, start + 7200 + 301)  # The query's window prolongs the effect.
+    tracker = tracking({"a": shape}, 7 * DAY, below=90)
+    if is_known:
+        tracker.set_faults([KnownFault(str(start), NOW + start, NOW + start + 7200) for start in starts])
+    fit(tracker)
+    assert results(tracker)[0].outlook[0].value == pytest.approx(50 if is_known else 95, abs=5)
+    forecast = ObjectiveQueries(tracker.get("used")).plan_forecast("used", 240, start=0, end=NOW)()
+    assert (max(point.value for point in forecast.points) < 51) == is_known
+
+
+def test_a_long_fault_hides_neither_a_breach_nor_an_earlier_warning() -> None:
+    shapes = {"hit": raised(line(50), 45, since=60), "filling": line(84, 2), "flat": line(50)}
+    tracker = tracking(shapes, 14 * DAY, below=90)
+    fit(tracker)
+    tracker.set_faults([KnownFault("run", NOW + 30)])
+    advance(tracker, shapes, 1800)
+    assert states(tracker) == [InsightStatus.BREACHED, InsightStatus.APPROACHING, NoInsightReason.FAULT_ACTIVE]
+    assert [anomaly.explained_by for anomaly in tracker.anomalies(NOW)] == [("run",)]
+
+
+def test_a_new_objective_is_fitted_next_beginning_near_its_limit() -> None:
+    tracker = tracking({str(number): line(50) for number in range(5)}, below=90)
+    refresh(tracker)
+    tracker.finish_fit(tracker.next_fit(NOW), RaftchaosError("failed"), NOW)
+    assert states(tracker) == [NoInsightReason.MODEL_FAILED, *4 * [NoInsightReason.MODEL_PENDING]]
+    tracker.set_objectives([objective("used", below=90), objective("new", below=90)])
+    for message in history("new", {"flat": line(85), "filling": line(84, 2)}):
+        tracker.add_readings(message)
+    refresh(tracker)
+    assert tracker.next_fit(NOW).subject.metric == 'new{host="filling"}'
+
+
+def test_a_model_is_renewed_within_an_hour_and_sooner_if_the_readings_leave_it() -> None:
+    shapes = {"steady": line(50), "moved": raised(line(50), 10, since=60)}
+    tracker = tracking(shapes, below=90)
+    fit(tracker)
+    advance(tracker, shapes, 600)
+    tracker.queue_refits(NOW + 600)
+    assert fit(tracker, NOW + 600) == ['used{host="moved"}']
+    advance(tracker, shapes, 3000)
+    tracker.queue_refits(NOW + 3000)
+    assert 'used{host="steady"}' in fit(tracker, NOW + 3000)
+
+
+def test_a_new_limit_keeps_the_readings_and_a_new_query_does_not() -> None:
+    tracker = tracking({"a": line(50)}, below=90)
+    tracker.set_objectives([objective("used", below=40)])
+    refresh(tracker)
+    assert states(tracker) == [InsightStatus.BREACHED]
+    tracker.set_objectives([replace(objective("other"), name="used")])
+    assert states(tracker) == []
+    tracker.set_objectives([])
+    with pytest.raises(NotFound):
+        advance(tracker, {"a": line(50)}, 60)
+
+
+def test_a_cascade_within_one_step_of_the_history_has_its_order() -> None:
+    onsets = {"web": -960, "database": -1140, "api": -1080}
+    tracker = ObjectiveTracker("node-1")
+    tracker.set_objectives(objective(name, ObjectiveKind.LATENCY) for name in onsets)
+    for name, onset in onsets.items():
+        for message in history(name, {"a": raised(line(5), 50, since=onset)}):
+            tracker.add_readings(message)
+    fit(tracker)
+    assert [cascade.evidence["path"] for cascade in find_cascades(tracker.anomalies(0))] == ["database → api → web"]
+
+
+def test_readings_come_in_any_order_and_expire() -> None:
+    stored = Readings()
+    stored.add(NOW, 60, np.array([3.0, 4.0, np.inf]))
+    stored.add(NOW - 600, 300, np.array([1.0, 2.0, np.nan]))
+    assert stored.history().values.tolist() == [1, 2, 3]
+    assert stored.since(NOW).values.tolist() == [3, 4]
+    stored.add(NOW + HISTORY_SECONDS - 300, 60, np.array([5.0]))
+    assert stored.history().readings.tolist() == [3, 5]
+    assert stored.recent().values.tolist() == [5]
+
+
+def test_a_young_series_keeps_its_short_step() -> None:
+    tracker = tracking({"a": line(50)}, 900, below=90)
+    fit(tracker)
+    assert results(tracker)[0].insight.step_seconds == 60
+
+
+def test_the_names_of_series_are_printable_bounded_and_distinct() -> None:
+    names = [series_name("used", {"path": value, "host": "a"}) for value in ('"\n', "x" * 999, "x" * 1000)]
+    assert names[0] == r'used{host="a",path="\"\n"}'
+    assert len(set(names)) == 3
+    assert max(map(len, names)) < 100
+    assert select_series('used{ host = "a" }', names) == names
+    assert select_series(r'used{path="\"\n"}', names) == names[:1]
+    with pytest.raises(NotFound):
+        select_series('used{host="b"}', names)
+    with pytest.raises(UsageError):
+        select_series('used{host!="a"}', names)
