@@ -76,6 +76,10 @@ class ObjectiveAnalysis(ApiObject, frozen=True, kw_only=True):
         """The insights of the series that have one, most urgent first."""
         return [series.insight for series in self.series if series.insight is not None]
 
+    def representative_insights(self) -> list[Insight]:
+        """Return the worst insight of each status, so that a hundred series with one problem hide no other warning."""
+        return list({insight.status: insight for insight in reversed(self.insights)}.values())
+
     def summary(self, node: str) -> ObjectiveSummary:
         """Return the state of the whole objective, which `node` analyzes."""
         insights = self.insights

@@ -474,6 +474,8 @@ class InsightWarning(ApiObject, frozen=True):
     """The expected time until the limit is crossed: 0 during a breach, and null if it is unknown."""
     is_imminent: bool = True
     """Whether this is a warning about the next hour, and so a reason not to start an experiment."""
+    objective: str | None = None
+    """The objective, if the metric is the worst series of one. The node then only analyzes it."""
 
     @classmethod
     def of(cls, insight: Insight, node: str, now: float) -> InsightWarning:
@@ -481,6 +483,7 @@ class InsightWarning(ApiObject, frozen=True):
         return cls(
             node=node,
             metric=insight.metric,
+            objective=insight.objective,
             status=insight.status,
             age_seconds=round(max(0.0, now - insight.made_at)),
             summary=insight.summary,
@@ -553,6 +556,8 @@ class NodeWarnings(AnalyticsResponse, frozen=True, kw_only=True):
     """Among the insights that are no warnings, the one whose limit is expected to be crossed first."""
     collection: dict[str, CollectionState] = field(default_factory=dict)
     """Whether the readings arrive, for each objective of the node and each one that no node collects."""
+    objectives: tuple[ObjectiveSummary, ...] = ()
+    """The objectives that the node analyzes."""
 
 
 class Insights(AnalyticsResponse, frozen=True, kw_only=True):
@@ -586,7 +591,7 @@ class HealthFactor(ApiObject, frozen=True):
     weight: float
     """The component's share of the health score, from 0 to 1, after unknown components are excluded.
 
-    It is 0 for `slowdown`, which subtracts points but never adds any.
+    It is 0 for `slowdown` and for objectives, which subtract points but never add any.
     """
     impact: float
     """The change that this component makes to a perfect score of 100: zero or negative, rounded to hundredths."""

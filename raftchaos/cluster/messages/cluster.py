@@ -11,7 +11,7 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import Meta, field
 
-from raftchaos.analytics.results.views import InsightWarning, UncheckedCause, UncheckedNode
+from raftchaos.analytics.results.views import InsightWarning, ObjectiveSummary, UncheckedCause, UncheckedNode
 from raftchaos.cluster.messages.faults import ActiveFault
 from raftchaos.cluster.messages.reverts import RevertConfirmation
 from raftchaos.common import limits
@@ -129,6 +129,8 @@ class ClusterStatus(ApiResponse, frozen=True):
     """The warnings of all nodes, most urgent first. The field is omitted if there are none."""
     unchecked_nodes: tuple[UncheckedNode, ...] = ()
     """The nodes whose warnings are unknown. The field is omitted if there are none."""
+    objectives: tuple[ObjectiveSummary, ...] = ()
+    """The state of each objective, most urgent first. The field is omitted if there are none."""
     health_scores: dict[str, float] = field(default_factory=dict)
     """The health of each node in the last minute, from 0 to 100."""
     nodes_without_traffic: tuple[str, ...] = ()

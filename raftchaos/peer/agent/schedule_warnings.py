@@ -34,14 +34,16 @@ class ClusterWarnings(Protocol):
 
 
 def find_obstacle(answers: ClusterWarnings, targets: Collection[str]) -> Obstacle | None:
-    """Return the worst breach at a target node, or else a target whose warnings are unknown, or else None.
+    """Return the worst breach at a target node or of an objective, or else a target whose warnings are unknown, if any.
 
-    A node that has been declared failed is no obstacle, since it gets no fault.
+    A node that has been declared failed is no obstacle, since it gets no fault. An objective is one wherever it
+    happens to be analyzed.
     """
-    breaches = (warning for warning in answers.warnings if warning.status is InsightStatus.BREACHED)
+    for warning in answers.warnings:
+        if warning.status is InsightStatus.BREACHED and (warning.node in targets or warning.objective is not None):
+            return warning
     unknown = (node for node in answers.unchecked_nodes if node.cause is not UncheckedCause.FAILED)
-    obstacles: list[Obstacle] = [*breaches, *unknown]
-    return next((obstacle for obstacle in obstacles if obstacle.node in targets), None)
+    return next((node for node in unknown if node.node in targets), None)
 
 
 def should_wait(obstacle: Obstacle, schedule: Schedule, state: ExecutionState, now_ms: int) -> bool:

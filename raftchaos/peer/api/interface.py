@@ -20,6 +20,7 @@ from typing import Any, Protocol
 
 from raftchaos.analytics.results.analyst_report import AnalystReport
 from raftchaos.analytics.results.collection import CollectionState, QueryCheck
+from raftchaos.analytics.results.objectives import ObjectiveAnalysis
 from raftchaos.analytics.results.views import HealthScore
 from raftchaos.analytics.spec.objective import PrometheusSource
 from raftchaos.cluster.messages.access import AuditLine, IssuedToken
@@ -250,6 +251,11 @@ class AnalystServices(Protocol):
     @property
     def report(self) -> AnalystReport:
         """The latest report. Reading it does not start the analyst."""
+        ...
+
+    @property
+    def objectives(self) -> Mapping[str, ObjectiveAnalysis]:
+        """The latest results of this peer's objectives, by name."""
         ...
 
     @property

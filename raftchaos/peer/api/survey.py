@@ -6,6 +6,7 @@ respond right now.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Final
@@ -19,6 +20,7 @@ from raftchaos.analytics.results.views import (
     InsightStatus,
     InsightWarning,
     NodeWarnings,
+    ObjectiveSummary,
     UncheckedCause,
     UncheckedNode,
 )
@@ -71,6 +73,25 @@ class Survey:
                 return answer.collection.get(stored.name, CollectionState(CollectionStatus.LOADING))
         return CollectionState(CollectionStatus.UNASSIGNED, f"its node {stored.node} did not answer")
 
+    def objectives(self, objectives: Iterable[StoredObjective]) -> tuple[ObjectiveSummary, ...]:
+        """Return the state of each objective: first those with a warning, and then those that are partly unknown."""
+        reported = {(answer.node, summary.name): summary for answer in self.answers for summary in answer.objectives}
+        summaries = []
+        for stored in objectives:
+            summary = ObjectiveSummary(name=stored.name, node=stored.node)
+            if stored.node is not None:
+                summary = reported.get((stored.node, stored.name), summary)
+            state = self.collection_state(stored)
+            if state.status is not CollectionStatus.OK or not summary.series_count:
+                summary = replace(summary, problem=state.problem or "its readings are being fetched")
+            summaries.append(summary)
+        return tuple(sorted(summaries, key=_objective_urgency))
+
+
+def _objective_urgency(summary: ObjectiveSummary) -> tuple[bool, bool, float, str]:
+    seconds = None if summary.worst is None else summary.worst.seconds_to_limit(summary.worst.made_at)
+    return not summary.warning_count, not summary.is_unknown, math.inf if seconds is None else seconds, summary.name
+
 
 def _urgency(warning: InsightWarning) -> tuple[int, float]:
     return list(InsightStatus).index(warning.status), warning.seconds_to_limit or 0.0
@@ -88,9 +109,13 @@ def own_warnings(services: PeerServices, now_ms: int, insights: Iterable[Insight
         fault_free_health = None  # A busy moment of the host is no reason to wait. A lasting one causes a warning.
     now = now_ms / 1000
     current = list(services.analyst.report.insights if insights is None else insights)
+    # The analyst learns a moment later that an objective has been removed, or has moved to another node.
+    own_names = {name for name, stored in services.state.objectives.items() if stored.node == services.name}
+    analyses = [analysis for analysis in services.analyst.objectives.values() if analysis.name in own_names]
+    representatives = [insight for analysis in analyses for insight in analysis.representative_insights()]
     notable = [
         InsightWarning.of(insight, services.name, now)
-        for insight in current
+        for insight in (*current, *representatives)
         if insight.is_alerting or insight.seconds_to_limit(now) is not None
     ]
     crossings = [crossing for crossing in notable if not crossing.status.is_warning]
@@ -99,6 +124,7 @@ def own_warnings(services: PeerServices, now_ms: int, insights: Iterable[Insight
         now_ms=now_ms,
         warnings=tuple(sorted((warning for warning in notable if warning.status.is_warning), key=_urgency)),
         next_crossing=min(crossings, key=_urgency, default=None),
+        objectives=tuple(analysis.summary(services.name) for analysis in analyses),
         collection=services.collector.states(),
         has_forecasts=bool(current),
         has_traffic=health is not None and health.covers_service,

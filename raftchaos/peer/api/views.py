@@ -93,6 +93,7 @@ def status_view(services: PeerServices, survey: Survey, envelope_fields: Envelop
         last_index=replica.last_index,
         state_hash=services.state_hash(),
         warnings=survey.warnings,
+        objectives=survey.objectives(state.objectives.values()),
         unchecked_nodes=survey.unchecked_nodes,
         next_crossings=survey.next_crossings,
         nodes_without_traffic=tuple(sorted(answer.node for answer in survey.answers if not answer.has_traffic)),
@@ -138,7 +139,10 @@ def _unsafe_reasons(
 
 def _service_problems(survey: Survey) -> Iterator[str]:
     """Yield descriptions of the nodes that have warnings about the next hour, or a low health score."""
-    warnings = [warning for warning in survey.warnings if warning.is_imminent]
+    imminent = [warning for warning in survey.warnings if warning.is_imminent]
+    if objectives := sorted({warning.objective for warning in imminent if warning.objective is not None}):
+        yield f"objectives at risk: {format_names(objectives)}"
+    warnings = [warning for warning in imminent if warning.objective is None]
     if warnings:
         nodes = format_names(sorted({warning.node for warning in warnings}))
         yield f"there is a warning at {nodes}" if len(warnings) == 1 else f"there are warnings at {nodes}"

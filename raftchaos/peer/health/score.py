@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from raftchaos.analytics.analyst.supervisor import AnalystProcess
-from raftchaos.analytics.health import MAX_HEALTH_SAMPLES, HealthReading, HealthTracker
+from raftchaos.analytics.health import MAX_HEALTH_SAMPLES, HealthReading, HealthTracker, objective_measurements
 from raftchaos.analytics.recording.host_metrics import HostSampler
 from raftchaos.analytics.results.analyst_report import ProxyLatency
 from raftchaos.analytics.results.recorded_metrics import FULL_PERCENT
@@ -91,6 +91,8 @@ class NodeHealth:
         spans = self._spans.without_faults() if exclude_faults else self._spans
         inputs = self._non_traffic_inputs()
         inputs["saturation"] = self._host_saturation()
+        if not exclude_faults:
+            inputs |= objective_measurements(self._analyst.objectives.values())
         return spans.score(self._latencies, inputs)
 
     def forget(self, run: str) -> None:

@@ -6,12 +6,14 @@ import select
 from pathlib import Path
 from typing import Any
 
-from raftchaos.analytics.analyst.protocol import Query, QueryFailure, QueryResult
+from raftchaos.analytics.analyst.protocol import Delivery, ObjectiveInput, Query, QueryFailure, QueryResult
 from raftchaos.analytics.analyst.service import AnalystService
 from raftchaos.analytics.results.analyst_report import AnalystReport
+from raftchaos.analytics.results.objectives import ObjectiveAnalysis
 from raftchaos.common.errors import error_from_code
 from raftchaos.common.records.record import pack, unpack
 from raftchaos.common.system.clock import Clock
+from tests.support.analytics.objectives import fit
 
 
 class FakeAnalyst:
@@ -21,7 +23,17 @@ class FakeAnalyst:
         self.desk = AnalystService(folder, node, clock)
         self._clock = clock
         self.report = AnalystReport()
+        self.objectives: dict[str, ObjectiveAnalysis] = {}
         self.is_down = False
+
+    def analyze(self, *contents: ObjectiveInput) -> None:
+        """Deliver objectives and their readings, and fit their models."""
+        for content in contents:
+            assert isinstance(self.desk.handle_message(Delivery(1, content)), QueryResult)
+        fit(self.desk._objectives, self._clock.wall())
+        self.objectives |= {
+            report.name: report.analysis for report in self.desk.take_objective_reports() if report.analysis
+        }
 
     async def query(self, what: str, **fields: Any) -> bytes:
         return self.answer(what, **fields)

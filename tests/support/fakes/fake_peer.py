@@ -14,6 +14,7 @@ from raftchaos._version import VERSION
 from raftchaos.analytics.health import compute_health
 from raftchaos.analytics.results.analyst_report import AnalystReport
 from raftchaos.analytics.results.collection import CollectionState, QueryCheck
+from raftchaos.analytics.results.objectives import ObjectiveAnalysis
 from raftchaos.analytics.results.views import HealthScore, Insight, Insights
 from raftchaos.analytics.spec.objective import PrometheusSource
 from raftchaos.cluster.client import Client, Credentials
@@ -92,6 +93,7 @@ class UnavailableAnalyst:
     """An analyst that is always unavailable."""
 
     report = AnalystReport()
+    objectives: Mapping[str, ObjectiveAnalysis] = {}
     is_down = False
 
     async def query(self, what: str, **fields: Any) -> bytes:
@@ -104,6 +106,7 @@ class ReportingAnalyst:
     def __init__(self, served: ServedPeers, peer: FakePeer, *insights: Insight) -> None:
         made_at = served.log.now_ms / 1000 - 120
         self.report = AnalystReport(insights=tuple(replace(insight, made_at=made_at) for insight in insights))
+        self.objectives: dict[str, ObjectiveAnalysis] = {}
         self.is_down = False
         self._response = Insights(node=peer.name, now_ms=served.log.now_ms, insights=self.report.insights)
         peer.analyst = self

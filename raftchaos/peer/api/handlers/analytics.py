@@ -106,8 +106,15 @@ async def insights(context: Context, request: web.Request) -> web.StreamResponse
     response = msgspec.json.decode(await services.analyst.query("insights"), type=Insights)
     own = own_warnings(services, context.now_ms(), response.insights)
     survey = Survey([own]) if "node" in request.query else await survey_nodes(services, own)
+    objectives = survey.objectives(
+        stored
+        for stored in services.state.objectives.values()
+        if "node" not in request.query or stored.node == services.name
+    )
     return json_response(
-        msgspec.structs.replace(response, warnings=survey.warnings, unchecked_nodes=survey.unchecked_nodes)
+        msgspec.structs.replace(
+            response, warnings=survey.warnings, unchecked_nodes=survey.unchecked_nodes, objectives=objectives
+        )
     )
 
 

@@ -14,6 +14,7 @@ import msgspec
 import numpy as np
 from msgspec.structs import replace
 
+from raftchaos.analytics.analyst.protocol import ObjectivesUpdate
 from raftchaos.cluster.state_machine import commands
 from raftchaos.common.records.record import to_plain
 from raftchaos.common.system.clock import SystemClock
@@ -21,6 +22,7 @@ from raftchaos.faults.results.observed_faults import TOXIPROXY_RUN_PREFIX, Obser
 from raftchaos.peer.api.routes import PREFIX, ROUTES
 from raftchaos.scan.results.scan_result import ScanResult
 from raftchaos.scan.wording.summary import build_scan_report
+from tests.support.analytics.objectives import history, line
 from tests.support.fakes.fake_analyst import FakeAnalyst
 from tests.support.fakes.fake_peer import ServedPeers, TaskDriver
 from tests.support.sample_objectives import objective
@@ -84,6 +86,7 @@ def example_requests(document: dict[str, Any]) -> dict[tuple[str, str], tuple[st
         ("DELETE", "/freezes/{id}"): ("sale", None),
         ("POST", "/objectives"): ("", {"objectives": [to_plain(objective("disks"))], "check": False}),
         ("GET", "/objectives"): ("", None),
+        ("GET", "/analytics/objectives/{metric}"): ("disks", None),
         ("DELETE", "/objectives/{name}"): ("disks", None),
         ("GET", "/status"): ("", None),
         ("POST", "/tasks/{id}/cancel"): ("new", {"reason": "enough"}),
@@ -106,7 +109,6 @@ def example_requests(document: dict[str, Any]) -> dict[tuple[str, str], tuple[st
         ("GET", "/analytics/trends/{metric}"): ("requests", None),
         ("GET", "/analytics/forecasts/{metric}"): ("requests", None),
         ("GET", "/analytics/decompositions/{metric}"): ("requests", None),
-        ("GET", "/analytics/objectives/{metric}"): ("disks", None),
         ("GET", "/analytics/objective-anomalies"): ("", None),
         ("GET", "/analytics/insights"): ("", None),
         ("GET", "/analytics/health"): ("", None),
@@ -157,6 +159,9 @@ def _analyst_with_history(folder: Path) -> FakeAnalyst:
     latency = generator.lognormal(4, 0.2, len(timestamps))
     analyst.desk._recording.record_events(timestamps, "request", endpoint="/cart", latency_ms=latency, error=failed)
     analyst.desk._engine.generate_insights()
+    analyst.analyze(
+        ObjectivesUpdate((objective("disks"),)), *history("disks", {"a": line(5)}, 3600, now=int(now // 300 * 300))
+    )
     return analyst
 
 
