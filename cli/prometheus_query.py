@@ -7,6 +7,7 @@ coarse query therefore first finds out when there is data, and the interval is m
 from __future__ import annotations
 
 import base64
+import itertools
 import json
 import math
 import os
@@ -19,7 +20,7 @@ import msgspec
 
 from raftchaos.common.errors import UsageError
 from raftchaos.common.network.blocking_http import HttpEndpoint, ResponseTooLargeError, fetch
-from raftchaos.probes.metrics.promql import PromQlError, find_selectors
+from raftchaos.probes.metrics.promql import MIN_CHANGES_PER_RESET, PromQlError, find_raw_selectors, find_selectors
 
 TOKEN_VARIABLE: Final = "RAFTCHAOS_PROMETHEUS_TOKEN"
 _MAX_POINTS: Final = 11_000  # Prometheus refuses a range with more steps.
@@ -78,7 +79,7 @@ def query_range(url: str, query: str, start: float, end: float, step: int | None
     for vector in vectors:
         name = query if len(vectors) == 1 else _series_name(query, vector.metric)
         readings_by_name[name] = [(time, float(value)) for time, value in vector.values]
-        _refuse_counter(vector)
+        _refuse_counter(query, readings_by_name[name])
     return step, readings_by_name
 
 
@@ -150,12 +151,17 @@ def _query(url: str, query: str, start: float, end: float, step: int) -> list[_R
     return vectors
 
 
-def _refuse_counter(vector: _RangeVector) -> None:
-    name = vector.metric.get("__name__", "")
-    values = [float(value) for _, value in vector.values]
-    if name.endswith("_total") and values[0] < max(values):
+def _refuse_counter(query: str, readings: Readings) -> None:
+    """Raise UsageError if a query only combines metrics that are named like counters, and its values accumulate."""
+    try:
+        names = [selector.name for selector in find_raw_selectors(query)]
+    except PromQlError:
+        return  # The query is in a dialect that only its server understands.
+    changes = [after - before for (_, before), (_, after) in itertools.pairwise(readings) if after != before]
+    accumulates = len(changes) > MIN_CHANGES_PER_RESET * sum(change < 0 for change in changes)
+    if names and all(name.endswith("_total") for name in names) and accumulates:
         raise UsageError(
-            f"the query returned the counter {name!r:.100}, which only accumulates", hint="analyze its rate(...[5m])"
+            f"the query uses the counter {names[0]!r:.100}, which only accumulates", hint="analyze its rate(...[5m])"
         )
 
 

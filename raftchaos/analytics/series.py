@@ -75,6 +75,11 @@ class Series:
         """Return the values with None for each gap, as JSON needs them."""
         return tuple(value if math.isfinite(value) else None for value in self.values.tolist())
 
+    def bounded(self) -> Series:
+        """Return the series with gaps for its infinite values, and the others limited to ±`MAX_MAGNITUDE`."""
+        values = np.where(np.isfinite(self.values), np.clip(self.values, -MAX_MAGNITUDE, MAX_MAGNITUDE), np.nan)
+        return Series(self.times, values, self.step)
+
     def between(self, start: float, end: float) -> Series:
         """Return the part of the series whose intervals begin in [start, end). It may be empty."""
         first, last = np.searchsorted(self.times, [start, end])

@@ -65,11 +65,11 @@ def score_deviations(series: Series, is_excluded: Mask, periods: Sequence[int] =
     """Score all readings of a series, which must have `MIN_READINGS` that are not excluded.
 
     Args:
-        series: The readings.
+        series: The readings, which must be `bounded`.
         is_excluded: The steps that are scored, but from which nothing is learned.
         periods: The lengths of the seasons, in steps. The default is a day and a week.
     """
-    values = np.where(np.isfinite(series.values), np.clip(series.values, -MAX_MAGNITUDE, MAX_MAGNITUDE), np.nan)
+    values = series.values
     learned = np.where(is_excluded, np.nan, values)
     periods = periods or [round(seconds / series.step) for seconds in (DAY, WEEK)]
     periods = sorted(period for period in periods if 1 < period < len(series))
@@ -77,8 +77,8 @@ def score_deviations(series: Series, is_excluded: Mask, periods: Sequence[int] =
     block = max(_MIN_BLOCK_STEPS, round(_BLOCK_SECONDS / series.step))
     min_peak = max(_MIN_PEAK_SHARE * float(np.nanmean(np.abs(learned))), 1 / MAX_MAGNITUDE)
     level_windows = [max(round(_SHORT_LEVEL_SECONDS / series.step), _MIN_LEVEL_STEPS)]
-    # On the first day, a gradual change and the daily cycle look alike.
-    if len(series) > adaptation_steps(series.step):
+    # Until each time of day has been seen twice, a gradual change and the daily cycle look alike.
+    if len(series) >= 2 * adaptation_steps(series.step):
         level_windows.append(2 * adaptation_steps(series.step))
 
     best_scores = np.zeros(len(series))
@@ -181,7 +181,8 @@ def _earlier_median(values: Floats, window: int) -> Floats:
     padded = np.concatenate([np.full(window, np.nan), values])
     windows = sliding_window_view(padded, window)[_MIN_LEVEL_STEPS::stride]
     medians = _median(_with_at_least(_MIN_LEVEL_STEPS // 2, windows))
-    return medians[np.maximum(np.arange(len(values)) - _MIN_LEVEL_STEPS, 0) // stride]
+    levels: Floats = medians[np.maximum(np.arange(len(values)) - _MIN_LEVEL_STEPS, 0) // stride]
+    return levels
 
 
 def _centered_median(values: Floats, window: int) -> Floats:

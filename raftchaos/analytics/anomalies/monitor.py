@@ -74,7 +74,7 @@ class SeriesMonitor:
         if not len(series):
             return False
         incidents = {incident.id: incident for incident in self._incidents}
-        for found in self._detect(series, faults):
+        for found in self._detect(series.bounded(), faults):
             known = next((incident for incident in incidents.values() if _is_same_incident(incident, found)), None)
             # Later readings change the scores of old ones a little, which must not rewrite the past.
             is_recent = found.updated_at > self._analyzed_until - MERGE_SECONDS

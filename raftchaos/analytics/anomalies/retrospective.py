@@ -57,6 +57,7 @@ def find_anomalies(
     Raises:
         UsageError: There are fewer than `MIN_READINGS` readings outside of the faults.
     """
+    series = series.bounded()
     in_fault = steps_during(series, fault_periods)
     count = int(np.isfinite(series.values[~in_fault]).sum())
     if count < MIN_READINGS:
@@ -138,6 +139,9 @@ class _IncidentSearch:
             new_level = np.nanmedian(adjusted[:steps])
             is_same_side &= np.abs(adjusted[:steps] - new_level) < RECOVERED_SHARE * from_baseline[:steps]
             is_same_side[: self._shift_steps] = True
+        else:
+            is_partial_recovery = (extent.sign * scores < 0) & (extent.sign * (adjusted - extent.level) >= 0)
+            scores[is_partial_recovery] = 0
         during[is_same_side] = 0
 
     def _describe(self, extent: _Extent) -> SeriesAnomaly:

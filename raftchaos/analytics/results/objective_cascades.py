@@ -2,8 +2,8 @@
 
 A cascade is a chain of three or more objectives, each of which degrades while the previous one still is degraded, and
 at least one step later. Among a thousand series, such chains also form by chance. A chain therefore counts only if
-the other incidents that last as long are too rare to form it, taken as a Poisson process (a scan statistic: J. Naus,
-JASA 60, 1965). It shows an order in time, which suggests a cause but does not prove one.
+the other incidents that are as long and as severe are too rare to form it, taken as a Poisson process (a scan
+statistic: J. Naus, JASA 60, 1965). Its order suggests a cause, but does not prove one.
 """
 
 from __future__ import annotations
@@ -25,13 +25,9 @@ CASCADE_ACTIONS: Final = (
 _MIN_PATH_LENGTH: Final = 3
 _MAX_PATH_LENGTH: Final = 10  # This bounds the search, in which every incident may begin a chain.
 _MAX_LAG_SECONDS: Final = 900.0
-_MIN_SEVERITY: Final = 0.5  # Twice as bad as usual, or at the limit.
-_MIN_DURATIONS: Final = (
-    0.0,
-    600.0,
-    1_200.0,
-    2_400.0,
-)  # In seconds. The longer that incidents last, the rarer they are.
+# The worse and the longer that incidents are, the rarer they are. Chains are searched for at each of these levels.
+_MIN_SEVERITIES: Final = (0.5, 0.9)  # Twice as bad as usual or at the limit, and ten times as bad.
+_MIN_DURATION_SECONDS: Final = (0.0, 600.0, 1_200.0, 2_400.0)
 _MAX_CHANCE_CHAINS_PER_DAY: Final = 0.02
 _DAY: Final = 86_400.0
 
@@ -41,17 +37,16 @@ def find_cascades(anomalies: Iterable[Anomaly]) -> list[Anomaly]:
 
     A cascade's `affected` lists one series of each objective, in order. It is expected if all of its incidents are.
     """
-    severe = [
-        anomaly for anomaly in anomalies if STEP_EVIDENCE in anomaly.evidence and anomaly.severity >= _MIN_SEVERITY
-    ]
-    if not severe:
+    incidents = [anomaly for anomaly in anomalies if STEP_EVIDENCE in anomaly.evidence]
+    if not incidents:
         return []
-    severe.sort(key=lambda incident: (incident.opened_at, -incident.updated_at, incident.metric))
+    incidents.sort(key=lambda incident: (incident.opened_at, -incident.updated_at, incident.metric))
     # The ends give the period, since an incident that is still open may have begun long before it.
-    ends = [incident.updated_at for incident in severe]
+    ends = [incident.updated_at for incident in incidents]
     observed_seconds = max(_DAY, max(ends) - min(ends))
     chains: list[list[Anomaly]] = []
-    for min_duration in _MIN_DURATIONS:
+    for min_severity, min_duration in itertools.product(_MIN_SEVERITIES, _MIN_DURATION_SECONDS):
+        severe = (incident for incident in incidents if incident.severity >= min_severity)
         lasting = (incident for incident in severe if incident.updated_at - incident.opened_at >= min_duration)
         onsets = [list(group) for _, group in itertools.groupby(_first_of_each_objective(lasting), key=_start)]
         for index in range(len(onsets)):

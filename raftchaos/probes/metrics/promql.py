@@ -10,6 +10,8 @@ import re
 from collections import deque
 from typing import Final, NamedTuple
 
+MIN_CHANGES_PER_RESET: Final = 10
+"""A counter falls only when its process restarts, whereas about half of the changes of a gauge are falls."""
 _STRING: Final = r"""(?:"(?:\\.|[^"\\])*+"|'(?:\\.|[^'\\])*+'|`[^`]*+`)"""
 _TOKEN: Final = re.compile(
     rf"""

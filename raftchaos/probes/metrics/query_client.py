@@ -12,7 +12,13 @@ from typing import Annotated, Final, Generic, Literal, TypeVar
 import msgspec
 
 from raftchaos.probes.metrics.inspector import QueryInspector
-from raftchaos.probes.metrics.promql import PromQlError, Selector, find_raw_selectors, find_selectors
+from raftchaos.probes.metrics.promql import (
+    MIN_CHANGES_PER_RESET,
+    PromQlError,
+    Selector,
+    find_raw_selectors,
+    find_selectors,
+)
 from raftchaos.probes.metrics.queries import (
     MAX_QUERY_READINGS,
     MAX_RESPONSE_BYTES,
@@ -53,8 +59,6 @@ _LOOKBACK_MS: Final = 300_000
 _MAX_COUNTED_SELECTORS: Final = 8
 """Each selector whose samples are counted costs two requests."""
 _COUNTER_SUFFIXES: Final = ("_total", "_count", "_sum", "_bucket")
-_MIN_CHANGES_PER_RESET: Final = 10
-"""A counter falls only when its process restarts, whereas about half of the changes of a gauge are falls."""
 
 _Sample = tuple[Annotated[float, msgspec.Meta(ge=0, le=2**32)], str]
 """A time, and a value as text."""
@@ -223,7 +227,7 @@ class QueryClient(MonitoringClient):
         if selector.name in declared.gauges or not selector.name.endswith(_COUNTER_SUFFIXES):
             return False
         samples = f"{selector.text}[6h]"
-        accumulates = f"sum(changes({samples})) > {_MIN_CHANGES_PER_RESET} * sum(resets({samples}))"
+        accumulates = f"sum(changes({samples})) > {MIN_CHANGES_PER_RESET} * sum(resets({samples}))"
         return bool(await self.values(accumulates, await self._server_time_ms()))
 
     async def _get(self, path: str, arguments: Iterable[tuple[str, str]], response_type: type[_Response[T]]) -> T:

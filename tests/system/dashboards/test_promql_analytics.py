@@ -109,6 +109,7 @@ def test_the_step_is_never_finer_than_the_samples(prometheus: str, arguments: li
         (["many"], "returned 101 series"),
         (["unknown_metric"], "returned no numbers"),
         (["sum(latency_ms"], "parse error"),
+        (["sum(orders_total)"], "only accumulates"),
         (["orders_total"], "only accumulates"),
         ([f"{LATENCY} * NaN"], "too short"),
         (["vector(1)", "--step", "1m", "--since", "10d"], "allows 11,000"),

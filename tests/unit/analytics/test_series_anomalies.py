@@ -45,6 +45,14 @@ def test_an_outage_is_one_incident_without_its_recovery(steps: int, days: int) -
     assert incident_steps(values) == [(500, 500 + steps)]
 
 
+def test_a_gradual_rise_and_a_partial_recovery_are_one_incident() -> None:
+    values = daily_values()
+    values[2000:2100] += np.linspace(0, 100, 100)
+    values[2100:2130] += 60
+    ((start, end),) = incident_steps(values)
+    assert (start, end) == (pytest.approx(2010, abs=10), 2130)
+
+
 def test_nearby_readings_are_merged_and_incidents_are_ranked() -> None:
     values = daily_values()
     values[[1000, 1003, 1007]] += 40
@@ -88,6 +96,8 @@ def test_gaps_and_growth_are_no_incidents() -> None:
     values[2000:2700] = np.nan
     values[::17] = np.inf
     assert incident_steps(values) == []
+    values[1000:1040] += 500
+    assert [np.isfinite(anomaly.value) for anomaly in find_anomalies(series_of(values))] == [True]
 
 
 @pytest.mark.parametrize(
