@@ -1,0 +1,176 @@
+"""Tests of insights that look hours or days ahead, and of warnings from before a restart."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from pathlib import Path
+
+import numpy as np
+import pytest
+from msgspec.structs import replace
+
+from raftchaos import AdvancedAnalyticsEngine, ChaosAnalytics
+from raftchaos.analytics.analyst.saved_warnings import WARNINGS_FILE_NAME, load_warnings, save_warnings
+from raftchaos.analytics.forecasts.long_range import fit_long_range
+from raftchaos.analytics.insights.long_range import assess_long_range
+from raftchaos.analytics.insights.wording import with_wording
+from raftchaos.analytics.results.recorded_metrics import with_mountpoint
+from raftchaos.analytics.results.views import Crossing, Insight, InsightStatus, Limit, NoInsightReason
+from raftchaos.analytics.series import Series
+from tests.support.analytics.traffic import START
+
+HOUR = 3600
+DAY = 86_400
+MOUNTPOINT = "/var/lib/postgresql"
+
+
+def disk_engine(
+    days: float, percent_at: Callable[[float], float], objectives: dict[str, float] | None = None
+) -> AdvancedAnalyticsEngine:
+    """Return the engine of a recording of one disk, whose usage is a function of the day."""
+    recording = ChaosAnalytics()
+    random = np.random.default_rng(1)
+    end = round(days * DAY)
+    fine_since = max(0, end - 3 * HOUR)
+    for second in [*range(0, fine_since, 300), *range(fine_since, end + 1, 60)]:
+        recording.record_file_systems(START + second, {MOUNTPOINT: percent_at(second / DAY) + random.normal(0, 0.05)})
+    return AdvancedAnalyticsEngine(recording, objectives=objectives)
+
+
+def days_to_limit(insight: Insight) -> float:
+    seconds = insight.seconds_to_limit(insight.made_at)
+    assert seconds is not None
+    return seconds / DAY
+
+
+def continued(engine: AdvancedAnalyticsEngine, minutes: int, usage: dict[str, float | None]) -> list[Insight]:
+    """Record more readings, and return the insights without a new fit."""
+    for _ in range(minutes):
+        engine.analytics.record_file_systems(engine.analytics.present + 60, usage)
+    engine.insight_tracker.refresh(engine.history())
+    return engine.insight_tracker.current
+
+
+@pytest.fixture(scope="module")
+def warning() -> Insight:
+    """The insight of a disk that will be full in three days."""
+    (insight,) = disk_engine(14, lambda day: 32 + 4 * day).generate_insights()
+    return insight
+
+
+def test_a_disk_that_fills_in_days_alerts_but_is_not_imminent(warning: Insight) -> None:
+    assert (warning.is_alerting, warning.is_imminent) == (True, False)
+    assert days_to_limit(warning) == pytest.approx(3, abs=0.2)
+    assert warning.lookahead_seconds == pytest.approx(30 * DAY, abs=HOUR)
+    assert f"`du -xh -d1 {MOUNTPOINT}`" in warning.recommendation
+
+
+@pytest.mark.parametrize(
+    ("earliest", "expected", "latest", "text"),
+    [
+        (2.4 * DAY, 3.1 * DAY, 4.2 * DAY, "in 3 days (2 to 5)"),
+        (20 * HOUR, 30 * HOUR, None, "in 30 hours (20 at the earliest)"),
+        (HOUR, 3 * DAY, 4 * DAY, "in 3 days (4 at the latest)"),
+        (3000, 3600, 4200, "in 60 min (50 to 70)"),
+    ],
+)
+def test_the_wording_of_a_time(
+    warning: Insight, earliest: float, expected: float, latest: float | None, text: str
+) -> None:
+    crossing = Crossing(earliest=earliest, expected=expected, latest=latest, is_exhaustion=True)
+    insight = with_wording(replace(warning, made_at=0, crossing=crossing))
+    assert insight.summary == f"Act soon: {MOUNTPOINT} will be full {text}."
+
+
+def test_a_crossing_in_weeks_is_announced_without_an_alert() -> None:
+    (insight,) = disk_engine(14, lambda day: 32 + 2 * day).generate_insights()
+    assert not insight.is_alerting
+    assert days_to_limit(insight) == pytest.approx(20, abs=1)
+
+
+def test_an_objective_holds_for_each_file_system() -> None:
+    engine = disk_engine(4, lambda day: 20 + 4 * day, {"disk_percent": 48, with_mountpoint("/typo"): 90})
+    (insight,) = engine.generate_insights()
+    assert "will exceed its objective of 48 % in 3 days" in insight.summary
+    assert engine.insight_tracker.missing[with_mountpoint("/typo")] is NoInsightReason.UNKNOWN_FILE_SYSTEM
+
+
+@pytest.mark.parametrize(("days", "is_alerting"), [(12, False), (14, True)])
+def test_a_cleaned_disk_alerts_only_above_the_level_of_its_clean_ups(days: int, is_alerting: bool) -> None:
+    def percent_at(day: float) -> float:
+        return 40 + 9 * (day - max(cleanup for cleanup in (0, 2.3, 6.1, 9.2) if cleanup <= day))
+
+    (insight,) = disk_engine(days, percent_at).generate_insights()
+    assert insight.cleanup_level == pytest.approx(74, abs=1)
+    assert insight.is_alerting is is_alerting
+    assert insight.summary.endswith("unless it is cleaned, as before.") is not is_alerting
+
+
+def test_a_clean_up_ends_the_warning_before_the_next_fit() -> None:
+    engine = disk_engine(4, lambda day: 72 + 4 * day)
+    assert engine.generate_insights()[0].is_alerting
+    assert not continued(engine, 6, {MOUNTPOINT: 30})[0].is_alerting
+
+
+def test_a_rise_of_the_last_hour_is_continued_for_hours() -> None:
+    (insight,) = disk_engine(4, lambda day: 40 + 20 * max(0, 24 * (day - 4) + 1)).generate_insights()
+    assert (insight.is_alerting, insight.is_imminent) == (True, False)
+    assert 24 * days_to_limit(insight) == pytest.approx(2, abs=0.2)
+
+
+def status_after_a_week(
+    value_at: Callable[[float], float], limit: Limit, *, has_warning: bool = False
+) -> InsightStatus:
+    random = np.random.default_rng(1)
+    values = [value_at(second / DAY) + random.normal(0, 0.2) for second in range(0, 7 * DAY, 300)]
+    series = Series.regular(START, 300, values)
+    forecast = fit_long_range(series).forecast
+    return assess_long_range(forecast, limit, values[-1], series.end, has_warning=has_warning).status
+
+
+@pytest.mark.parametrize(
+    ("days", "has_warning", "expected"), [(3, False, True), (8.5, False, False), (8.5, True, True), (12, True, False)]
+)
+def test_free_space_alerts_within_a_week_with_hysteresis(days: float, has_warning: bool, expected: bool) -> None:
+    status = status_after_a_week(
+        lambda day: 5 * (7 + days - day), Limit(0, "lower", "objective"), has_warning=has_warning
+    )
+    assert status.is_warning is expected
+
+
+@pytest.mark.parametrize(("growth", "expected"), [(0, InsightStatus.UNCERTAIN), (2, InsightStatus.APPROACHING)])
+def test_daily_peaks_beyond_the_limit_alert_in_advance_only_if_they_grow(growth: int, expected: InsightStatus) -> None:
+    def value_at(day: float) -> float:
+        return 50 - 20 * math.cos(math.tau * day) + growth * (day - 11)
+
+    assert status_after_a_week(value_at, Limit(68, "upper", "objective")) is expected
+
+
+def test_a_saved_warning_expires_after_the_time_that_it_is_about(warning: Insight, tmp_path: Path) -> None:
+    breach = replace(warning, status=InsightStatus.BREACHED)
+    save_warnings(tmp_path, [breach, warning])
+    assert load_warnings(tmp_path, warning.made_at + 60) == (breach, warning)
+    assert load_warnings(tmp_path, warning.made_at + DAY) == (warning,)
+    assert load_warnings(tmp_path, warning.made_at + 4 * DAY) == ()
+
+
+def test_a_damaged_file_of_warnings_is_logged(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    (tmp_path / WARNINGS_FILE_NAME).write_bytes(b"damaged")
+    assert load_warnings(tmp_path, START) == ()
+    assert "unknown" in caplog.text
+
+
+def restarted_engine(warning: Insight) -> AdvancedAnalyticsEngine:
+    engine = disk_engine(1 / 24, lambda day: 30)
+    engine.insight_tracker.restore([warning], engine.analytics.present)
+    assert continued(engine, 1, {MOUNTPOINT: 30}) == [warning]
+    return engine
+
+
+def test_a_restored_warning_lasts_until_its_metric_is_assessed(warning: Insight) -> None:
+    assert [insight.status for insight in restarted_engine(warning).generate_insights()] == [InsightStatus.OK]
+
+
+def test_a_restored_warning_ends_with_its_file_system(warning: Insight) -> None:
+    assert continued(restarted_engine(warning), 1, {"/": 30}) == []
