@@ -23,6 +23,7 @@ from tests.support.processes.cluster_driver import (
     orchestration,
     wait_until,
 )
+from tests.support.processes.peer_failures import end_all
 
 
 def analysts(peer: PeerProcess) -> list[psutil.Process]:
@@ -53,7 +54,7 @@ def test_a_peer_records_explains_and_persists_its_traffic(cluster: Cluster, shop
     shop.start(1)
     peer = cluster["node-1"]
     (sampler,) = shop.samplers.values()
-    wait_until(lambda: analysts(peer), 20, "the analyst is started by the first requests")
+    wait_until(lambda: analysts(peer), 20, "the analyst has started")
     wait_until(
         lambda: any(name.startswith("requests{") for name in get_analytics(peer, "metrics")["metrics"]),
         60,
@@ -194,7 +195,7 @@ def test_a_recording_yields_trends_forecasts_and_decompositions(cluster: Cluster
         assert (refused.returncode, message in refused.stderr) == (code, True), (arguments, refused.stderr)
 
 
-def test_status_shows_warnings_after_each_start_but_does_not_start_the_analyst(cluster: Cluster) -> None:
+def test_warnings_appear_without_a_query_and_are_there_right_after_a_restart(cluster: Cluster) -> None:
     cluster.config = {"objective": {"latency_p95": 50}}
     peer = cluster.start(1)["node-1"]
     peer.stop()
@@ -204,13 +205,15 @@ def test_status_shows_warnings_after_each_start_but_does_not_start_the_analyst(c
     for second in range(1200):
         recording.record_event("request", at=now - 1200 + second, endpoint="GET /[red]", latency_ms=100.0 + second % 7)
     storage.save(recording, peer.data)
-    for _ in range(2):
+    peer.start()
+    cluster.wait_ready()
+    wait_until(lambda: peer.status().get("warnings"), 240, "the analyst has reported a warning", 0.5)
+    for end_peer in (end_all, PeerProcess.stop):
+        end_peer(peer)
+        peer.wait_childless()
         peer.start()
         cluster.wait_ready()
-        assert "Act now" not in peer.cli("status").stdout
-        assert not analysts(peer)
-        wait_until(lambda: get_analytics(peer, "insights")["insights"], 120, "there are insights", 0.5)
-        warnings = wait_until(lambda: peer.status()["warnings"], 20, "the analyst has reported them")
+        warnings = peer.status()["warnings"]
         statuses = {warning["metric"]: warning["status"] for warning in warnings}
         assert statuses["latency_p95"] == "breached"
         assert "error_ratio" not in statuses
@@ -218,5 +221,17 @@ def test_status_shows_warnings_after_each_start_but_does_not_start_the_analyst(c
         assert "GET /[red]" in peer.cli("analytics", "insights").stdout
         assert metric_value(peer, 'raftchaos_insight{metric="latency_p95",statistic="limit"}') == 50
         assert metric_value(peer, 'raftchaos_forecast_crossing_probability{metric="latency_p95",proxy=""}') == 1
-        peer.stop()
-        peer.wait_childless()
+
+
+def test_a_peer_without_traffic_analyzes_its_host(cluster: Cluster) -> None:
+    peer = cluster.start(1)["node-1"]
+    wait_until(lambda: health_with(peer, "saturation", "anomalies"), 120, "the analyst reports")
+    assert 0 <= metric_value(peer, 'raftchaos_health_score{component="total"}') <= 100
+    status = peer.cli("status").stdout
+    assert re.search(r"^ *node-1 +active .* 0 +\d+ *$", status, re.M), status
+    assert re.search("safe to start +yes", status)
+    wait_until(
+        lambda: any(name.startswith("disk_percent{") for name in get_analytics(peer, "metrics")["metrics"]),
+        60,
+        "the file systems are recorded",
+    )

@@ -9,6 +9,7 @@ import os
 import signal
 import subprocess
 import sys
+import textwrap
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -20,6 +21,7 @@ from msgspec.structs import replace
 from raftchaos.analytics.analyst.loop import encode_reply
 from raftchaos.analytics.analyst.niceness import NICENESS
 from raftchaos.analytics.analyst.protocol import FROM_MAIN, TO_MAIN, FaultUpdate, Query, QueryResult, TrafficUpdate
+from raftchaos.analytics.analyst.saved_warnings import save_warnings
 from raftchaos.analytics.analyst.service import AnalystService
 from raftchaos.analytics.analyst.supervisor import MAX_ANALYST_QUERIES, MAX_ANALYST_QUEUE, AnalystProcess
 from raftchaos.analytics.recording.faults import KnownFault
@@ -35,6 +37,7 @@ from raftchaos.peer.health.score import NodeHealth
 from raftchaos.peer.observation.analytics_feed import AnalyticsFeed
 from raftchaos.probes.traffic.traffic_bucket import TrafficBucket
 from raftchaos.proxy.control.supervisor import ProxySupervisor
+from tests.support.analytics.insights import WARNING
 from tests.support.fakes.fake_analyst import FakeAnalyst
 from tests.support.fakes.fake_clock import FakeClock
 from tests.support.waiting import until
@@ -88,6 +91,41 @@ async def test_a_frozen_analyst_is_replaced_and_its_successor_answers(
     assert analyst.pid != pid
     with pytest.raises(ProcessLookupError):
         os.kill(pid, 0)
+
+
+async def test_a_silent_analyst_that_computes_is_kept_until_it_has_used_up_its_cpu_time(
+    analyst: AnalystProcess, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("raftchaos.analytics.analyst.supervisor.ANALYST_SILENCE_TIMEOUT", 3)
+    monkeypatch.setattr("raftchaos.analytics.analyst.supervisor.MAX_SILENT_CPU_SECONDS", 0.3)
+    slow_computation = textwrap.dedent("""
+        import time
+        while True:
+            end = time.process_time() + 0.02
+            while time.process_time() < end:
+                pass
+            time.sleep(0.2)
+    """)
+    monkeypatch.setattr(analyst, "_command", [sys.executable, "-c", slow_computation])
+    started_at = asyncio.get_running_loop().time()
+    analyst.start()
+    await until(lambda: analyst.restarts, 60)
+    assert asyncio.get_running_loop().time() - started_at > 5
+
+
+async def test_an_analyst_that_stops_reporting_is_stuck_and_keeps_its_warnings(tmp_path: Path) -> None:
+    clock = FakeClock(WARNING.made_at)
+    save_warnings(tmp_path, [WARNING])
+    analyst = AnalystProcess(tmp_path, "node-1", clock)
+    analyst.start()
+    assert analyst.report.insights == (WARNING,)
+    states = [(analyst.is_down, analyst.report.is_stuck)]
+    clock.now += 180
+    states.append((analyst.is_down, analyst.report.is_stuck))
+    analyst._on_process_lost("it was replaced")
+    states.append((analyst.is_down, analyst.report.is_stuck))
+    assert states == [(False, False), (True, True), (True, True)]
+    assert analyst.report.insights == (WARNING,)
 
 
 async def test_the_analyst_has_low_priority_only_while_no_query_is_pending(analyst: AnalystProcess) -> None:
@@ -206,7 +244,7 @@ async def test_the_warnings_of_a_restarted_peer_are_unknown_until_its_models_are
         record_minutes(predecessor, clock, 40, error=True)
         predecessor.save()
     analyst = AnalystProcess(tmp_path, "node-1", ClockAhead())
-    assert not analyst.is_down  # A peer without traffic never starts its analyst.
+    assert not analyst.is_down  # A temporary peer may never start its analyst.
     running = asyncio.create_task(analyst.run())
     try:
         analyst.request_report()

@@ -13,10 +13,18 @@ from typing import Any
 import psutil
 import pytest
 
-from raftchaos.analytics.analyst.statistics_process import IDLE_SECONDS, Job, StatisticsPool, StatisticsProcess
+from raftchaos.analytics.analyst.progress import CpuProgress
+from raftchaos.analytics.analyst.statistics_process import (
+    IDLE_SECONDS,
+    STALL_SECONDS,
+    Job,
+    StatisticsPool,
+    StatisticsProcess,
+)
 from raftchaos.analytics.results.recorded_metrics import parse_objectives
 from raftchaos.common.errors import AnalystUnavailable, RaftchaosError, UsageError
 from tests.support.fakes.fake_clock import FakeClock
+from tests.support.processes.cluster_driver import wait_until
 
 
 def submit(pool: StatisticsPool[str], function: Callable[[], Any], kind: str = "trend", deadline: float = 100) -> None:
@@ -70,3 +78,19 @@ def test_a_call_that_takes_too_long_is_abandoned() -> None:
         process.submit(time.sleep, 600)
         with pytest.raises(AnalystUnavailable, match="too long"):
             process.result(timeout=0.01)
+
+
+def test_a_call_is_stuck_only_if_its_process_stops_running() -> None:
+    with closing(StatisticsProcess()) as process:
+        process.submit(os.getpid)
+        child = psutil.Process(process.result(60))
+        process.submit(sum, range(10**15))
+        progress = CpuProgress(child.pid, max_cpu_seconds=0.0)
+        assert not process.is_stuck(0)
+        cpu_seconds = child.cpu_times().user
+        wait_until(lambda: child.cpu_times().user > cpu_seconds, 60, "the process runs")
+        child.suspend()
+        wait_until(lambda: child.status() == psutil.STATUS_STOPPED, 60, "the process has stopped")
+        assert not progress.has_advanced(), "using more than the allowed CPU time is no progress"
+        assert not process.is_stuck(10 * STALL_SECONDS)
+        assert process.is_stuck(12 * STALL_SECONDS)

@@ -9,7 +9,7 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from raftchaos.analytics.results.views import InsightStatus
+from raftchaos.analytics.results.views import Crossing, InsightStatus
 from raftchaos.cluster.state_machine.commands import RegisterNode
 from tests.support.analytics.insights import WARNING
 from tests.support.cli import LATENCY_EXPERIMENT, AsyncCliRunner
@@ -72,6 +72,26 @@ async def test_selecting_a_node_does_not_make_starting_safe(served: ServedPeers,
     assert [node["name"] for node in status["nodeList"]] == ["node-3"]
     assert status["unsafeReasons"] == ["there is a warning at node-2"]
     assert (await ask("status", "--node", "node-9")).code == 2
+
+
+@pytest.mark.parametrize(
+    ("status", "seconds_ahead", "is_safe"),
+    [
+        (InsightStatus.APPROACHING, 3000, "no"),
+        (InsightStatus.APPROACHING, 4000, "yes"),
+        (InsightStatus.UNCERTAIN, 3000, "yes"),
+    ],
+)
+async def test_the_next_limit_is_shown_but_only_a_warning_about_the_next_hour_makes_starting_unsafe(
+    served: ServedPeers, ask: AsyncCliRunner, status: InsightStatus, seconds_ahead: int, is_safe: str
+) -> None:
+    (insight,) = ReportingAnalyst(served, served.peers[1], WARNING).report.insights
+    for peer, path, seconds in ((served.peers[2], "/later", 90_000), (served.peers[1], "/var", seconds_ahead)):
+        crossing = Crossing(earliest=insight.made_at, expected=insight.made_at + seconds, latest=None)
+        ReportingAnalyst(served, peer, replace(insight, status=status, crossing=crossing, outlook=f"{path} fills"))
+    text = (await ask("status")).out
+    assert re.search(f"safe to start +{is_safe}", text)
+    assert re.search("next limit +node-2: /var fills; no forecast yet at node-1", text)
 
 
 async def test_a_silent_node_is_not_shown_as_active(served: ServedPeers, ask: AsyncCliRunner) -> None:
