@@ -6,6 +6,7 @@ come first, or if it is merely the next peak of a season, which would keep the w
 
 from __future__ import annotations
 
+import math
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -13,8 +14,10 @@ from msgspec.structs import replace
 
 from raftchaos.analytics.forecasts.blocks import DAY
 from raftchaos.analytics.forecasts.long_range import LongRangeForecast
+from raftchaos.analytics.forecasts.preparation import MIN_READINGS
 from raftchaos.analytics.insights.extrapolation import time_to_level
 from raftchaos.analytics.insights.models import MetricModel
+from raftchaos.analytics.insights.thresholds import current_value
 from raftchaos.analytics.results.recorded_metrics import FULL_PERCENT
 from raftchaos.analytics.results.views import Crossing, Insight, InsightStatus, Limit, Prediction
 from raftchaos.analytics.series import Series
@@ -107,19 +110,34 @@ def _assess_limit(
     level = _FULL if is_exhaustion else limit
     assessment = assess_long_range(model.long_range, level, insight.current, insight.made_at, has_warning=has_warning)
     if assessment.crossing is not None:
-        is_reliable = _knows_daily_season(model) or has_warning or assessment.crossing.latest is not None
+        is_unusual = level.excess(insight.current) > max(map(level.excess, (model.baseline.low, model.baseline.high)))
+        is_clear = is_unusual and assessment.crossing.latest is not None
+        is_reliable = _knows_daily_season(model) or has_warning or is_clear
         # A limit that is derived from the history will have moved by then.
         if not is_reliable or limit.source == "history":
             assessment = assessment._replace(status=InsightStatus.UNCERTAIN)
-    # The model of the whole history does not continue a rise that began an hour ago.
-    if model.descriptor.resource == "disk" and (crossing := time_to_level(model, recent, level.value)):
+    # The model of the whole history does not continue a rise that began only hours ago.
+    if model.descriptor.resource == "disk" and (crossing := _crossing_of_regime(model, recent, level)):
         is_reliable = has_warning or crossing.latest is not None
         is_warning = is_reliable and not _awaits_cleanup(level, insight.current, assessment.cleanup_level)
         status = InsightStatus.APPROACHING if is_warning else InsightStatus.UNCERTAIN
-        assessment = min(assessment, assessment._replace(status=status, crossing=crossing), key=_urgency)
+        of_regime = assessment._replace(status=status, crossing=crossing)
+        # Where both agree, the forecast's range is kept, since it comes from the errors of earlier forecasts.
+        earliest = assessment.crossing.earliest if assessment.crossing else math.inf
+        if not assessment.status.is_warning or (crossing.expected or math.inf) < earliest:
+            assessment = min(assessment, of_regime, key=_urgency)
     if assessment.crossing is None:
         return assessment
     return assessment._replace(crossing=replace(assessment.crossing, is_exhaustion=is_exhaustion))
+
+
+def _crossing_of_regime(model: MetricModel, recent: Series, limit: Limit) -> Crossing | None:
+    """Return when a rise that is going on reaches an upper limit. A longer one is continued further."""
+    crossing = time_to_level(model, recent, limit.value)
+    if crossing is not None or model.latest.reading_count <= MIN_READINGS:
+        return crossing
+    has_fallen_since_fit = current_value(recent) < model.latest.readings[-MIN_READINGS:].min()
+    return None if has_fallen_since_fit else time_to_level(model, model.latest, limit.value)
 
 
 def _urgency(assessment: LongRangeAssessment) -> tuple[int, float]:

@@ -19,6 +19,7 @@ from raftchaos.common.errors import RaftchaosError, UsageError
 
 HORIZON_SECONDS: Final = 1800
 """The short forecast of an insight looks this far ahead, but no further than its history reaches back."""
+_LATEST_STEPS: Final = 288  # A day of five-minute steps. The model itself follows a rise that has lasted longer.
 _DEFAULT_LIFETIME_SECONDS: Final = 600.0
 
 
@@ -52,6 +53,8 @@ class MetricModel:
     trend: float
     """The trend component of the last reading."""
     history_seconds: float
+    latest: Series
+    """The last readings to which the model was fitted."""
     baseline: Baseline
     proxy: str | None
     endpoints: tuple[str, ...]
@@ -87,6 +90,7 @@ def _fit(subject: Subject) -> MetricModel:
         forecast=predict_metric(subject.descriptor, fit.model, series, subject.now, forecast_seconds),
         long_range=fit.forecast,
         trend=float(fit.decomposed.components.trend[-1]),
+        latest=Series(series.times[-_LATEST_STEPS:].copy(), series.values[-_LATEST_STEPS:].copy(), series.step),
         history_seconds=len(series) * series.step,
         baseline=subject.baseline.allowing_for(fit.forecast.seasonal_at(series.times)),
         proxy=subject.proxy,

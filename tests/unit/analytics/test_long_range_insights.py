@@ -113,10 +113,11 @@ def test_a_clean_up_ends_the_warning_before_the_next_fit() -> None:
     assert not continued(engine, 6, {MOUNTPOINT: 30})[0].is_alerting
 
 
-def test_a_rise_of_the_last_hour_is_continued_for_hours() -> None:
-    (insight,) = disk_engine(4, lambda day: 40 + 20 * max(0, 24 * (day - 4) + 1)).generate_insights()
+@pytest.mark.parametrize("hours", [1, 6])
+def test_a_rise_of_the_last_hours_is_continued(hours: int) -> None:
+    (insight,) = disk_engine(4, lambda day: 40 + 20 * max(0, 24 * (day - 4) / hours + 1)).generate_insights()
     assert (insight.is_alerting, insight.is_imminent) == (True, False)
-    assert 24 * days_to_limit(insight) == pytest.approx(2, abs=0.2)
+    assert 24 * days_to_limit(insight) == pytest.approx(2 * hours, rel=0.1)
 
 
 def status_after_a_week(
