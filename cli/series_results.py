@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
+from raftchaos.analytics.results.recorded_metrics import is_recorded
+from raftchaos.cli.connection import call_peer
 from raftchaos.cli.views.output import escape, format_duration, format_utc, show, to_builtins
-from raftchaos.common.errors import UsageError
+from raftchaos.common.errors import NotFound, UsageError
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -18,6 +20,7 @@ if TYPE_CHECKING:
     from raftchaos.cli.series_source import SeriesSource
 
 T = TypeVar("T")
+_MAX_SERIES_OF_OBJECTIVE: Final = 100  # Each costs its peer a fit.
 
 
 @dataclass(frozen=True)
@@ -41,6 +44,8 @@ class SeriesResults(Generic[T]):
     """The series that could not be analyzed."""
     chosen_proxies: list[str] = field(default_factory=list)
     """The series that a peer has chosen for a metric without the label of a proxy."""
+    omitted_count: int = 0
+    """The number of series of large objectives that were left out."""
 
     @property
     def has_several(self) -> bool:
@@ -78,12 +83,19 @@ class SeriesResults(Generic[T]):
                 "ago. Nothing is known about the time since then."
             )
         notes += [f"Could not analyze {name}: {error}." for name, error in self.skipped.items()]
+        if self.omitted_count:
+            document = {**document, "omittedSeries": self.omitted_count}
+            notes.append(
+                f"Left out the {self.omitted_count} least urgent series. Select them by labels, as in "
+                "'NAME{host=\"a\"}'; `raftchaos analytics insights NAME` lists all."
+            )
         skipped = {name: str(error) for name, error in self.skipped.items()}
         show(output, {**document, "ended": self.ended, "skipped": skipped}, *parts, *map(escape, notes))
 
 
 def analyze_each(
     sources: Sequence[SeriesSource],
+    peers: str,
     ask_peer: Callable[[SeriesSource], SeriesResult[T]],
     analyze: Callable[[ExternalSeries], T],
 ) -> SeriesResults[T]:
@@ -96,6 +108,14 @@ def analyze_each(
     """
     outcome: SeriesResults[T] = SeriesResults()
     for source in sources:
+        if names := _series_of_objective(source, peers):
+            outcome.omitted_count += len(names[_MAX_SERIES_OF_OBJECTIVE:])
+            for name in names[:_MAX_SERIES_OF_OBJECTIVE]:
+                try:
+                    outcome.results.append(ask_peer(replace(source, name=name)))
+                except UsageError as error:
+                    outcome.skipped[name] = error
+            continue
         if source.is_recorded:
             result = ask_peer(source)
             outcome.results.append(result)
@@ -114,3 +134,14 @@ def analyze_each(
     if not outcome.results:
         raise next(iter(outcome.skipped.values()))
     return outcome
+
+
+def _series_of_objective(source: SeriesSource, peers: str) -> list[str]:
+    """Return the series that a source selects if it names an objective, most urgent first."""
+    if not source.is_recorded or is_recorded(source.name):
+        return []
+    try:
+        response = call_peer(peers, lambda client: client.objective_analysis(source.name))
+    except NotFound:
+        return []  # The analysis itself then fails, with an error that lists the known names.
+    return [series.metric for series in response.analysis.series]

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, TextIO
 import click
 from msgspec.structs import replace
 
-from raftchaos.analytics.results.recorded_metrics import format_number, metric_label, unit_of
+from raftchaos.analytics.results.recorded_metrics import format_number, is_recorded, metric_label, unit_of
 from raftchaos.analytics.results.views import AnomalyType, InsightStatus, Limit, NoInsightReason
 from raftchaos.cli.completion import complete_task, with_task_id
 from raftchaos.cli.connection import call_peer
@@ -32,6 +32,7 @@ from raftchaos.cli.options import CommandGroup, client_options
 from raftchaos.cli.series_results import SeriesResult, analyze_each
 from raftchaos.cli.series_source import NODE_OPTION, SeriesSource, series_options
 from raftchaos.cli.timeparse import format_span, span_seconds
+from raftchaos.cli.views.objective_insights import analysis_parts, overview_lines
 from raftchaos.cli.views.output import checked_stdout, escape, format_utc, show, table, to_builtins
 from raftchaos.cli.views.series import (
     anomaly_table,
@@ -112,7 +113,7 @@ def _show_series_anomalies(sources: Sequence[SeriesSource], peers: str, output: 
         decomposed = _decompose_at_peer(peers, source)
         return SeriesResult(decomposed.name, recorded_anomalies(decomposed.value, source.periods))
 
-    outcome = analyze_each(sources, ask_peer, lambda series: series.anomalies())
+    outcome = analyze_each(sources, peers, ask_peer, lambda series: series.anomalies())
     found = [(result.name, anomaly) for result in outcome.results for anomaly in result.value.anomalies]
     listed = [(name, anomaly) for name, anomaly in found if with_minor or anomaly.important]
     listed.sort(key=lambda entry: rank(entry[1]))
@@ -155,7 +156,15 @@ def _show_incidents(start: float, end: float | None, node: str | None, peers: st
             until,
             causes,
         )
-    _show_table_or_message(output, response, rows, empty_message)
+    notes = [
+        f"[yellow]The anomalies of the objectives at {escape(unchecked.node)} are unknown[/]: no answer."
+        for unchecked in response.unchecked_nodes
+    ]
+    if response.omitted_until is not None:
+        notes.append(
+            f"The objectives had too many anomalies, so some up to {format_utc(response.omitted_until)} are left out."
+        )
+    _show_table_or_message(output, response, rows, empty_message, *notes)
 
 
 def _no_anomalies_message(response: Anomalies, hours: float) -> str:
@@ -175,29 +184,39 @@ def _no_anomalies_message(response: Anomalies, hours: float) -> str:
 
 
 @click.command("insights")
+@click.argument("objective", required=False)
 @NODE_OPTION
 @client_options
-def insights(node: str | None, peers: str, output: str) -> None:
+def insights(objective: str | None, node: str | None, peers: str, output: str) -> None:
     """Show whether traffic, errors, latency and resources will stay within their limits, and what to do if not.
 
-    The warnings of all nodes come first, and then the other insights of the peer that responds. With --node, only
-    those of that node are shown.
+    The warnings of all nodes come first, then the objectives, and then the other insights of the peer that responds.
+    With --node, only those of that node are shown. With OBJECTIVE, all series of that objective are listed.
 
     \b
     Examples:
       raftchaos analytics insights
       raftchaos analytics insights --node node-2
+      raftchaos analytics insights checkout-errors
     """
+    if objective is not None:
+        if node is not None:
+            raise UsageError("found both an objective and --node, expected one of them")
+        analysis = call_peer(peers, lambda client: client.objective_analysis(objective))
+        show(output, analysis, *analysis_parts(analysis))
+        return
     response = call_peer(peers, lambda client: client.insights(node=node))
     lines = []
     for group in group_warnings(response.warnings):
         warning = group.first
-        trend_command = shlex.join(["raftchaos", "analytics", "trend", warning.metric, "--node", warning.node])
+        node_option = [] if warning.objective else ["--node", warning.node]
+        trend_command = shlex.join(["raftchaos", "analytics", "trend", warning.metric, *node_option])
         lines += [*group.lines(), f"  {escape(warning.recommendation)}"]
         lines.append(f"  `{escape(trend_command)}` shows how it has changed.")
     lines += unchecked_lines(response.unchecked_nodes)
     if node is None and not response.warnings:
         lines.append("No other node has a warning." if response.unchecked_nodes else "No node has a warning.")
+    lines += overview_lines(response.objectives, response.now_ms / 1000)
     for insight in response.insights:
         if not insight.status.is_warning:
             age_seconds = max(0.0, response.now_ms / 1000 - insight.made_at)
@@ -291,9 +310,11 @@ def format_lasting_effect(metric_impact: Impact) -> str:
     return f"{estimate} (95 % CI: {low:.3g} to {high:.3g})"
 
 
-def _show_table_or_message(output: str, response: AnalyticsResponse, rows: TableContent, empty_message: str) -> None:
+def _show_table_or_message(
+    output: str, response: AnalyticsResponse, rows: TableContent, empty_message: str, *notes: str
+) -> None:
     """Show the table, or `empty_message` if it has no rows."""
-    show(output, response, rows if rows.row_count else f"{escape(response.node)}: {empty_message}")
+    show(output, response, rows if rows.row_count else f"{escape(response.node)}: {empty_message}", *notes)
 
 
 def _affected_metrics(anomaly: Anomaly) -> str:
@@ -313,7 +334,7 @@ def _horizon_seconds(text: str) -> float:
     type=_horizon_seconds,
     metavar="SPAN",
     help="How far ahead: minutes, or a span such as 2d or 12mo (default: 30 minutes for a recorded metric, "
-    "otherwise a seventh of the history).",
+    "a day for an objective, otherwise a seventh of the history).",
 )
 @click.option("--below", type=float, metavar="LIMIT", help="Say when the series will no longer be below this limit.")
 @click.option("--above", type=float, metavar="LIMIT", help="Say when the series will no longer be above this limit.")
@@ -359,7 +380,7 @@ def forecast(
     def crossings(prediction: Forecast) -> dict[str, object]:
         return {"crossings": [prediction.crossing(limit) for limit in limits]}
 
-    outcome = analyze_each(sources, ask_peer, lambda series: series.forecast(horizon))
+    outcome = analyze_each(sources, peers, ask_peer, lambda series: series.forecast(horizon))
     outcome.show_each(output, "forecast", lambda result: forecast_parts(result.value, limits), crossings)
 
 
@@ -385,9 +406,13 @@ def trend(sources: Sequence[SeriesSource], peers: str, output: str) -> None:
         )
         return SeriesResult(response.trend.metric, response.trend, response)
 
-    outcome = analyze_each(sources, ask_peer, lambda series: series.trend())
+    outcome = analyze_each(sources, peers, ask_peer, lambda series: series.trend())
     outcome.show_each(
-        output, "trend", lambda result: trend_parts(result.value, unit_of(result.name) if result.response else "")
+        output,
+        "trend",
+        lambda result: trend_parts(
+            result.value, unit_of(result.name) if result.response and is_recorded(result.name) else ""
+        ),
     )
 
 
@@ -404,13 +429,15 @@ def decompose(sources: Sequence[SeriesSource], output_file: Path | None, peers: 
     input), or with --prometheus a PromQL query (by default its last four weeks). Only the first needs a peer.
     You can name several, and a query may return up to 100.
 
+    A peer also answers for an objective: NAME selects all of its series, and NAME{label="value"} some of them.
+
     \b
     Example:
       raftchaos analytics decompose latency_p95
       raftchaos analytics decompose requests.csv --period 24h --period 7d --output-file components.csv
       raftchaos analytics decompose 'sum(rate(http_requests_total[5m]))' --prometheus http://localhost:9090
     """
-    outcome = analyze_each(sources, partial(_decompose_at_peer, peers), lambda series: series.decompose())
+    outcome = analyze_each(sources, peers, partial(_decompose_at_peer, peers), lambda series: series.decompose())
     if output_file is not None:
         if outcome.has_several:
             raise UsageError("found several series, expected one for --output-file", hint="select one, or use -o json")

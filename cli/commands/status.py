@@ -17,6 +17,7 @@ from raftchaos.cli.completion import complete_node
 from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import client_options
 from raftchaos.cli.views.nodes import nodes_summary
+from raftchaos.cli.views.objective_insights import objectives_text, unknown_lines
 from raftchaos.cli.views.output import escape, show, table, to_builtins
 from raftchaos.cli.views.reverts import unconfirmed_parts
 from raftchaos.cli.views.warnings import group_warnings, next_limit_text, unchecked_lines
@@ -83,6 +84,7 @@ def _with_warnings_of(node: str, status: ClusterStatus) -> ClusterStatus:
         status,
         warnings=tuple(warning for warning in status.warnings if warning.node == node),
         unchecked_nodes=tuple(unchecked for unchecked in status.unchecked_nodes if unchecked.node == node),
+        objectives=tuple(summary for summary in status.objectives if summary.node == node),
         next_crossings=tuple(crossing for crossing in status.next_crossings if crossing.node == node),
         nodes_without_traffic=tuple(name for name in status.nodes_without_traffic if name == node),
         nodes_without_forecasts=tuple(name for name in status.nodes_without_forecasts if name == node),
@@ -124,6 +126,8 @@ def status_parts(status: ClusterStatus) -> list[Any]:
     start_blockers = "; ".join(status.unsafe_reasons)
     rows.add_row("safe to start", f"[red]no[/]: {escape(start_blockers)}" if status.unsafe_reasons else "[green]yes[/]")
     rows.add_row("next limit", next_limit_text(status))
+    if status.objectives:
+        rows.add_row("objectives", objectives_text(status.objectives))
     rows.add_row("halted", "[red]yes[/]" if status.halted else "no")
     return [rows, *status_notes(status)]
 
@@ -142,6 +146,7 @@ def status_notes(status: ClusterStatus) -> list[Any]:
     if status.warnings:
         parts.append("`raftchaos analytics insights` says what to do.")
     parts += unchecked_lines(status.unchecked_nodes)
+    parts += unknown_lines(status.objectives)
     parts += [
         f"active here: {escape(fault.fault)} on {escape(fault.target)} (run {escape(fault.run)})"
         + (f", [red]could not be reverted yet[/]: {escape(fault.problem)}" if fault.problem else "")

@@ -63,11 +63,14 @@ def next_limit_text(status: ClusterStatus) -> str:
     ]
     parts = []
     if first := min(upcoming, key=lambda crossing: crossing.seconds_to_limit or 0.0, default=None):
-        parts.append(f"{first.node}: {first.outlook or first.summary}")
+        outlook = first.outlook or first.summary
+        parts.append(outlook if first.objective else f"{first.node}: {outlook}")
     if status.nodes_without_forecasts:
         parts.append(f"no forecast yet at {format_names(status.nodes_without_forecasts)}")
     if status.unchecked_nodes:
         parts.append(f"unknown at {format_names([unchecked.node for unchecked in status.unchecked_nodes])}")
+    if unknown := [summary.name for summary in status.objectives if summary.is_unknown]:
+        parts.append(f"unknown for {format_names(unknown)}")
     return escape("; ".join(parts)) or "no new crossing is forecast"
 
 

@@ -60,7 +60,7 @@ class LongRangeForecast:
     low: Floats
     high: Floats
     drift_per_second: float
-    """The growth that has won a backtest, or else 0."""
+    """The growth that has won a backtest, or else 0. For a short or hourly history, the recent slope of its trend."""
     cleanups: tuple[Cleanup, ...]
     step: float
     cycles: tuple[Floats, ...]
@@ -139,7 +139,8 @@ def fit_long_range(series: Series) -> LongRangeFit:
         drift_per_second = model.drift_per_second
     else:
         decomposed = decompose(recorded)
-        drift_per_second = 0.0
+        trend = decomposed.components.trend
+        drift_per_second = float(np.median(np.diff(trend[len(trend) // 2 :]))) / series.step
     prediction = model.predict(steps_in(_supported_seconds(recorded), series.step))
     low, high = prediction.interval(_INTERVAL_LEVEL)
     kept = _peaks_and_troughs(prediction.median)

@@ -81,7 +81,8 @@ class ScheduleSpec(SpecModel):
     suspend: Annotated[bool, "Whether the schedule is suspended; default false."] = False
     run_despite_warnings: Annotated[
         bool,
-        'Whether a task starts although a target node has an "Act now" warning, or its warnings are unknown; default '
+        'Whether a task starts although an objective or a target node has an "Act now" warning, '
+        "or the warnings of a target are unknown; default "
         "false.",
     ] = False
     history_limit: Annotated[

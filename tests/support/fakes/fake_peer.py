@@ -336,7 +336,7 @@ class FakePeer:
 
     async def forward(self, node: str, method: str, target: str, body: bytes) -> bytes:
         self.asked.append((f"{node}: {method} {target}", json.loads(body or b"{}")))
-        if "/faults/active" not in target:
+        if "/faults/active" not in target and "/analytics/" not in target:
             return b"{}"
         async with Client([self.state.nodes[node].api_address], credentials=Credentials(insecure=True)) as client:
             return (await client.relay(method, target, None)).body

@@ -20,7 +20,15 @@ from msgspec.structs import replace
 
 from raftchaos.analytics.analyst.loop import encode_reply
 from raftchaos.analytics.analyst.niceness import NICENESS
-from raftchaos.analytics.analyst.protocol import FROM_MAIN, TO_MAIN, FaultUpdate, Query, QueryResult, TrafficUpdate
+from raftchaos.analytics.analyst.protocol import (
+    FROM_MAIN,
+    TO_MAIN,
+    FaultUpdate,
+    ObjectivesUpdate,
+    Query,
+    QueryResult,
+    TrafficUpdate,
+)
 from raftchaos.analytics.analyst.saved_warnings import save_warnings
 from raftchaos.analytics.analyst.service import AnalystService
 from raftchaos.analytics.analyst.supervisor import MAX_ANALYST_QUERIES, MAX_ANALYST_QUEUE, AnalystProcess
@@ -38,6 +46,7 @@ from raftchaos.peer.observation.analytics_feed import AnalyticsFeed
 from raftchaos.probes.traffic.traffic_bucket import TrafficBucket
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from tests.support.analytics.insights import WARNING
+from tests.support.analytics.objectives import line, objective, readings
 from tests.support.fakes.fake_analyst import FakeAnalyst
 from tests.support.fakes.fake_clock import FakeClock
 from tests.support.waiting import until
@@ -71,6 +80,18 @@ def traffic_update(clock: SystemClock) -> TrafficUpdate:
 async def metrics(analyst: AnalystProcess) -> list[str]:
     names: list[str] = json.loads(await analyst.query("metrics", timeout=60.0))["metrics"]
     return names
+
+
+async def test_delivered_readings_are_analyzed_until_their_objective_is_removed(analyst: AnalystProcess) -> None:
+    now = int(SystemClock().wall() // 300 * 300)
+    message = readings("disks", {"a": line(50), "b": line(60)}, -7200, 0, 300, now=now, completes_history=True)
+    with pytest.raises(NotFound):
+        await analyst.deliver(message)
+    await analyst.deliver(ObjectivesUpdate((objective("disks", below=90),)))
+    await analyst.deliver(message)
+    await until(lambda: "disks" in analyst.objectives and len(analyst.objectives["disks"].insights) == 2, 100)
+    await analyst.deliver(ObjectivesUpdate(()))
+    await until(lambda: not analyst.objectives, 60)
 
 
 async def test_a_frozen_analyst_is_replaced_and_its_successor_answers(

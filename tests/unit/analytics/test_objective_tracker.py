@@ -54,6 +54,7 @@ def test_a_crossing_in_three_days_is_announced(level: float, per_day: float, lim
     assert moving.metric == 'used{host="moving"}'
     assert moving.insight.seconds_to_limit(NOW) == pytest.approx(3 * DAY, rel=0.1)
     assert not moving.insight.is_imminent
+    assert moving.trend_per_hour == pytest.approx(per_day / 24, rel=0.1)
     assert moving.components.trend == pytest.approx(level, abs=0.5)
     assert moving.outlook[1].value == pytest.approx(level + per_day, abs=0.5)
 
@@ -190,10 +191,11 @@ def test_readings_come_in_any_order_and_expire() -> None:
     assert stored.recent().values.tolist() == [5]
 
 
-def test_a_young_series_keeps_its_short_step() -> None:
-    tracker = tracking({"a": line(50)}, 900, below=90)
+def test_a_young_series_keeps_its_short_step_and_has_a_trend() -> None:
+    tracker = tracking({"a": line(50, 240)}, 2400, below=90)
     fit(tracker)
     assert results(tracker)[0].insight.step_seconds == 60
+    assert results(tracker)[0].trend_per_hour == pytest.approx(10, rel=0.2)
 
 
 def test_the_names_of_series_are_printable_bounded_and_distinct() -> None:
