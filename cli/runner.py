@@ -311,11 +311,13 @@ async def run_experiments(
     documents: Sequence[Document],
     options: WaitOptions,
     finished: list[TaskView],
+    written_reports: list[TaskReport],
 ) -> None:
     """Run the experiments, sequentially unless `options.parallel` is set, and append their tasks to `finished`.
 
     The reports are written even if the wait is interrupted, so that CI can show partial results. A JUnit report then
-    also lists the experiments that were refused or never submitted.
+    also lists the experiments that were refused or never submitted. The reports have no moved metrics yet, and are
+    appended to `written_reports`.
     """
     from raftchaos.experiments.report.junit import MissingReport
 
@@ -329,6 +331,7 @@ async def run_experiments(
             await _run_group(client, group, documents, options, finished, reports)
         ran_to_end = True
     finally:
+        written_reports += [report for report in reports.values() if not isinstance(report, MissingReport)]
         has_all_reports = not any(isinstance(report, MissingReport) for report in reports.values())
         for file in options.reports:
             try:
@@ -384,7 +387,7 @@ async def _run_group(
         if options.reports:
             for experiment, view in zip(group, submitted, strict=False):
                 try:
-                    reports[experiment.name] = await client.report(view.id)
+                    reports[experiment.name] = await client.report(view.id, moved_metrics=False)
                 except RaftchaosError as error:
                     reports[experiment.name] = MissingReport(experiment.name, error)
                     if ran_to_end:

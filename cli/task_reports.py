@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
 
 from raftchaos.cli.connection import call_peer
-from raftchaos.cli.views.output import print_note
+from raftchaos.cli.views.output import escape, print_note, render
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES
 
 if TYPE_CHECKING:
+    from raftchaos.analytics.results.moved import MovedMetrics
     from raftchaos.experiments.results.report import TaskReport
     from raftchaos.experiments.results.tasks import TaskView
+
+_MAX_PRINTED_METRICS: Final = 5
 
 
 def report_to_show(peers: str, output: str, task: TaskView) -> TaskReport | None:
@@ -22,7 +27,49 @@ def report_to_show(peers: str, output: str, task: TaskView) -> TaskReport | None
     if output != "table" or task.status not in FINAL_TASK_STATUSES:
         return None
     try:
-        return call_peer(peers, lambda client: client.report(task.id, anomalies=False))
+        return call_peer(peers, lambda client: client.report(task.id, anomalies=False, moved_metrics=False))
     except RaftchaosError as error:
         print_note(f"note: some details are missing, because the report could not be fetched: {error}")
         return None
+
+
+def add_moved_metrics(
+    peers: str, output: str, tasks: Sequence[TaskView], reports: Sequence[TaskReport], files: Sequence[Path]
+) -> None:
+    """Print the moved metrics of a single task, and add those of all tasks to the reports that were written.
+
+    This is a step of its own, so that neither a verdict nor the next experiment waits for Prometheus.
+    """
+    from msgspec.structs import replace
+
+    from raftchaos.cli.files import write_reports
+
+    should_print = output == "table" and len(tasks) == 1
+    if not (should_print or files):
+        return
+    moved_by_task = {task.id: _fetch_moved_metrics(peers, task.id) for task in tasks}
+    if any(moved_by_task.values()):
+        completed_reports = [replace(report, moved_metrics=moved_by_task[report.task.id]) for report in reports]
+        for file in files:
+            if file.is_file():  # A pipe cannot be written anew.
+                write_reports(completed_reports, file)
+    if should_print and (moved := moved_by_task[tasks[0].id]):
+        _print_moved_metrics(moved, tasks[0].id)
+
+
+def _fetch_moved_metrics(peers: str, task_id: str) -> MovedMetrics | None:
+    try:
+        return call_peer(peers, lambda client: client.moved_metrics(task_id), warn_if_stale=False)
+    except RaftchaosError as error:
+        print_note(f"note: the metrics that moved could not be fetched: {error}")
+        return None
+
+
+def _print_moved_metrics(moved: MovedMetrics, task_id: str) -> None:
+    from raftchaos.experiments.report.moved_text import metric_line
+
+    lines = [f"[bold]metrics:[/] {escape(moved.summary)}"]
+    lines += [f"  {escape(metric_line(metric))}" for metric in moved.metrics[:_MAX_PRINTED_METRICS]]
+    if len(moved.metrics) > _MAX_PRINTED_METRICS:
+        lines.append(f"  `raftchaos report {escape(task_id)}` lists more")
+    render(*lines, *(f"[dim]{escape(note)}[/]" for note in moved.notes))

@@ -32,6 +32,7 @@ if TYPE_CHECKING:
 
     from raftchaos.cluster.client import Client
     from raftchaos.cluster.messages.schedules import ScheduleView
+    from raftchaos.experiments.results.report import TaskReport
     from raftchaos.experiments.results.tasks import PreviewResponse, TaskView
     from raftchaos.experiments.validation.loader import Document
 
@@ -136,15 +137,19 @@ def command(
         show(output, {"tasks": views}, *(f"submitted {view.id}" for view in views))
         return 0
     from raftchaos.cli.hints import collect_corrections
+    from raftchaos.cli.task_reports import add_moved_metrics
     from raftchaos.cli.views.task import task_exit_code
 
     finished_tasks: list[TaskView] = []
+    written_reports: list[TaskReport] = []
     wait_options = WaitOptions(timeout, keep_running, parallel, reports)
 
     async def run_all(client: Client) -> list[str]:
         """Run the experiments, and return hints on what the user should correct for each inconclusive task."""
         return await collect_corrections(
-            client, run_experiments(client, experiments, documents, wait_options, finished_tasks), finished_tasks
+            client,
+            run_experiments(client, experiments, documents, wait_options, finished_tasks, written_reports),
+            finished_tasks,
         )
 
     try:
@@ -154,6 +159,7 @@ def command(
             show(output, None, verdicts_table(finished_tasks))
         raise
     show(output, {"tasks": finished_tasks}, *_result_parts(peers, output, finished_tasks))
+    add_moved_metrics(peers, output, finished_tasks, written_reports, reports)
     for correction in correction_hints:
         print_note(f"hint: {correction}, then run it again: {quoted_command()}")
     return max((task_exit_code(view) for view in finished_tasks), key=EXIT_CODES_BY_SEVERITY.index)

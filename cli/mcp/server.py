@@ -215,7 +215,7 @@ class Tools:
     async def _with_diagnoses(self, task: Task) -> Task:
         if task.verdict != Verdict.FAILED:
             return task
-        report = await self._client.report(task.id, anomalies=False)
+        report = await self._client.report(task.id, anomalies=False, moved_metrics=False)
         return replace(task, diagnoses=[f"{diagnosis.text} {diagnosis.advice}" for diagnosis in report.diagnoses])
 
     async def report(self, task: TaskId) -> str:

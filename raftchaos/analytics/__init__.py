@@ -15,6 +15,7 @@ time, with NaN for gaps. Each value is called a *reading*.
 - `insights` compares forecasts with limits, and recommends what to do.
 - `objectives` does the same for the series of the PromQL queries that are assigned to a peer.
 - `impact` estimates the impact of an experiment, with confidence intervals.
+- `moved` finds the series of a Prometheus that moved during an experiment.
 - `engine` is the facade that offers all of these analyses for one recording.
 - `analyst` runs the engine in a child process of the peer, the *analyst*.
 - `health` computes the health score of a node or service.

@@ -412,6 +412,10 @@ This many records take 8 MB of memory, and verifying them takes half a second.
 
 FANOUT_TIMEOUT: Final = 8.0
 """A peer that has not responded within this time is reported as missing."""
+MOVED_METRICS_TIMEOUT: Final = 15.0
+"""A report searches Prometheus for at most this long, and then lists what it has found."""
+MAX_MOVED_METRICS_SEARCHES: Final = 2
+"""The number of such searches that a peer runs at a time."""
 POLL_TIMEOUT: Final = 1.5
 """The status of the cluster waits this long for the warnings of another node."""
 

@@ -211,6 +211,7 @@ class Peer:
             drift_checker=self.drift_checker,
             records=monitoring.report_store,
             probes=monitoring.probe_multiplexer,
+            queries=monitoring.queries,
             scans=self.scan_relay,
             reloader=reloader,
         )

@@ -27,6 +27,7 @@ from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES, TaskStatus
 
 # The methods import these when they are called, because `status` and `halt` need none of them and must start quickly.
 if TYPE_CHECKING:
+    from raftchaos.analytics.results.moved import MovedMetrics
     from raftchaos.experiments.results.report import TaskReport
     from raftchaos.experiments.results.tasks import (
         PreviewResponse,
@@ -128,12 +129,15 @@ class TaskCalls(ClientBase):
 
         return await self._get(f"/tasks/{path_segment(task)}", TaskView, strong=strong, fresh=True)
 
-    async def report(self, task: str, *, so_far: bool = False, anomalies: bool = True) -> TaskReport:
+    async def report(
+        self, task: str, *, so_far: bool = False, anomalies: bool = True, moved_metrics: bool = True
+    ) -> TaskReport:
         """Return the report of a finished task, merged from all nodes that respond.
 
         Args:
             so_far: Whether to also accept a running task, whose report then covers the last 15 minutes.
             anomalies: Whether to include the anomalies, which can take seconds to compute.
+            moved_metrics: Whether to include the metrics that moved in Prometheus, which can also take seconds.
 
         Raises:
             NotFound: The task does not exist.
@@ -145,10 +149,29 @@ class TaskCalls(ClientBase):
         query = {"soFar": "true"} if so_far else {}
         if not anomalies:
             query["anomalies"] = "false"
+        if moved_metrics:
+            attempt_timeout += limits.MOVED_METRICS_TIMEOUT
+        else:
+            query["movedMetrics"] = "false"
         request = ApiRequest("GET", f"{PREFIX}/tasks/{path_segment(task)}/report", query, response_type=TaskReport)
         timeout = max(self._transport.timeout, attempt_timeout)
         report: TaskReport = await self._transport.call(request, attempt_timeout=attempt_timeout, timeout=timeout)
         return report
+
+    async def moved_metrics(self, task: str) -> MovedMetrics | None:
+        """Return the metrics that moved during a finished task, or None if it had no faults or no Prometheus is known.
+
+        Raises:
+            NotFound: The task does not exist.
+            Refused: The task has not ended.
+        """
+        from raftchaos.analytics.results.moved import MovedMetricsResponse
+
+        path = f"{PREFIX}/tasks/{path_segment(task)}/moved-metrics"
+        request = ApiRequest("GET", path, response_type=MovedMetricsResponse)
+        timeout = limits.FANOUT_TIMEOUT + limits.MOVED_METRICS_TIMEOUT + ATTEMPT_TIMEOUT_SECONDS
+        response: MovedMetricsResponse = await self._transport.call(request, attempt_timeout=timeout, timeout=timeout)
+        return response.moved_metrics
 
     async def cancel(self, task: str, *, reason: str = "") -> TaskView:
         """Cancel a task and begin to revert its faults (see `confirm_reverts`). Return the task."""

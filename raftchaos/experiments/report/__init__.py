@@ -13,6 +13,7 @@ The formats share these modules:
 - `text`: the formatting of numbers, durations and table rows.
 - `tables`: the tables of what clients saw, and of the calls to each dependency. The command line shows them too.
 - `diagnosis` derives from the evidence why a service failed, and `diagnosis_text` words the result.
+- `moved_text` words the metrics that moved, and `moved_html` draws them.
 - `advice`: the suggested next steps for each verdict. `fixes`: how to fix each kind of weakness of a service.
 
 The package `scan` has the same formats for the report of a scan.

@@ -22,6 +22,7 @@ from raftchaos.experiments.report.html_page import (
     with_code_spans,
 )
 from raftchaos.experiments.report.markup import Markup, tag
+from raftchaos.experiments.report.moved_html import moved_section
 from raftchaos.experiments.results.explanations import explain_run
 from raftchaos.experiments.results.report import ProbeState, ReportedProbe, TaskReport
 from raftchaos.experiments.state.statuses import Verdict
@@ -278,6 +279,7 @@ _SECTIONS: Final = (
     _assertions_section,
     _timeline_section,
     _dependencies_section,
+    moved_section,
     _advice_section,
     _operations_section,
     _anomalies_section,

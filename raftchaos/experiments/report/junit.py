@@ -17,7 +17,7 @@ from xml.etree import ElementTree as XML
 
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.runs import RunStatus
-from raftchaos.experiments.report import tables
+from raftchaos.experiments.report import moved_text, tables
 from raftchaos.experiments.report import text as report_text
 from raftchaos.experiments.results.explanations import explain_run_reason
 from raftchaos.experiments.results.report import ReportedProbe, TaskReport
@@ -96,6 +96,8 @@ def _report_suite(report: TaskReport) -> XML.Element:
         *tables.clients_table(report).as_lines(),
         *tables.dependencies_table(report).as_lines(),
     ]
+    if (moved := report.moved_metrics) is not None:
+        summary_lines += [moved.summary, *map(moved_text.metric_line, moved.metrics), *moved.notes]
     submitted_at = datetime.fromtimestamp(task.submitted_ms / 1000, UTC)
     suite = build_suite(task.name, cases, summary_lines)
     suite.attrib["timestamp"] = f"{submitted_at:%Y-%m-%dT%H:%M:%S}"

@@ -6,7 +6,8 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from raftchaos.experiments.report import tables
+from raftchaos.analytics.results.moved import MovedMetrics
+from raftchaos.experiments.report import moved_text, tables
 from raftchaos.experiments.report import text as report_text
 from raftchaos.experiments.report.advice import advice_for
 from raftchaos.experiments.results.explanations import explain_run
@@ -38,6 +39,8 @@ def _lines(report: TaskReport) -> Iterator[str]:
             description = assertion.message
             yield f"- {report_text.VERDICT_SYMBOLS[verdict]} {escape(description)}"
     yield from _totals_lines("Calls through the proxies", tables.dependencies_table(report))
+    if report.moved_metrics is not None:
+        yield from _moved_lines(report.moved_metrics)
     yield from ("", "## What was done", "")
     runs, _ = report_text.runs_for_table(report)
     rows = [
@@ -82,6 +85,19 @@ def _totals_lines(title: str, table: tables.Table) -> Iterator[str]:
         yield from table_lines(table.headers, table.rows)
         for note in table.notes:
             yield from ("", escape(note))
+
+
+def _moved_lines(moved: MovedMetrics) -> Iterator[str]:
+    yield from ("", f"## {moved_text.TITLE}", "", escape_outside_code(moved.summary))
+    if moved.metrics:
+        rows = [
+            [moved_text.format_series(metric), *moved_text.value_cells(metric), metric.state_text]
+            for metric in moved.metrics
+        ]
+        yield ""
+        yield from table_lines(["metric", *moved_text.VALUE_HEADERS, "afterwards"], rows)
+    for note in moved.notes:
+        yield from ("", escape_outside_code(note))
 
 
 def table_lines(headers: Sequence[str], rows: Sequence[Sequence[str]]) -> Iterator[str]:

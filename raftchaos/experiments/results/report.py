@@ -15,6 +15,7 @@ from typing import Final, Literal
 
 from msgspec import field
 
+from raftchaos.analytics.results.moved import MovedMetrics
 from raftchaos.analytics.results.views import Anomaly
 from raftchaos.common.schema.api_body import ApiObject, ApiResponse, MissingNode
 from raftchaos.experiments.results.diagnosis import ReportedDiagnosis
@@ -239,5 +240,7 @@ class TaskReport(ApiResponse, frozen=True, kw_only=True):
     """The calls through each of the other proxies."""
     diagnoses: tuple[ReportedDiagnosis, ...] = ()
     """Why the service failed, and what to change. It is empty unless the verdict is `failed`."""
+    moved_metrics: MovedMetrics | None = None
+    """The metrics in Prometheus that moved during the faults. It is absent if no Prometheus is known."""
     scan: ScanReport | None = None
     """The findings of a scan, or null if the task is not a scan or has no result."""

@@ -15,6 +15,7 @@ the types of views are defined in `raftchaos.cluster.messages`, `raftchaos.exper
 - `routes` is the table of routes, `route_spec` defines its entries, and `openapi` builds the OpenAPI document.
 - `handlers` contains the handlers. `context` gives them access to the peer, and `requests` validates their input.
 - `views` and `task_views` build the responses. `fault_periods` finds the times at which a task's faults were active.
+- `moved_metrics` decides which Prometheus a report searches, and for whom.
 - `events` streams the cluster's events as server-sent events.
 - `forward` passes a request to another peer.
 - `fanout` queries the other peers, and `survey` collects their warnings and health scores.

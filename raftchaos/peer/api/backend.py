@@ -60,6 +60,7 @@ from raftchaos.peer.observation.report_store import ReportStore
 from raftchaos.peer.security.access import AccessManager
 from raftchaos.peer.security.identity import PeerIdentity
 from raftchaos.peer.security.join import check_reachable
+from raftchaos.probes.runtime.query_process import QueryProcess
 from raftchaos.probes.traffic.traffic_totals import TrafficTotals
 
 _REGISTRATION_TIMEOUT_SECONDS: Final = 2.0
@@ -97,6 +98,7 @@ class PeerBackend:
     records: ReportStore
     """The stored data from which reports are built."""
     probes: ProbeMultiplexer
+    queries: QueryProcess
     scans: ScanRelay
     reloader: Reloader
 

@@ -16,6 +16,7 @@ from aiohttp import web
 
 from raftchaos.cluster.no_quorum import no_quorum_hint, no_quorum_message
 from raftchaos.cluster.state_machine.state import ClusterState
+from raftchaos.common import limits
 from raftchaos.common.errors import NoQuorum
 from raftchaos.common.http_server.fair_queue import VIEW_THREAD_BUDGET, SlotPool
 from raftchaos.common.identity.callers import caller_queue_class
@@ -45,6 +46,9 @@ class Context:
     backups_in_progress: int = 0
     validator_pool: ValidatorPool = field(default_factory=ValidatorPool)
     """Parses and validates the documents that callers submit."""
+    moved_search_slots: asyncio.Semaphore = field(
+        default_factory=lambda: asyncio.Semaphore(limits.MAX_MOVED_METRICS_SEARCHES)
+    )
     closing: asyncio.Event = field(default_factory=asyncio.Event)
     """Set when the server stops, so that event streams end."""
 

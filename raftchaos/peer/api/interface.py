@@ -42,6 +42,7 @@ from raftchaos.faults.results.observed_faults import ObservedFault
 from raftchaos.faults.runtime.interface import DryRunDetails
 from raftchaos.monitoring.peer_health import PeerHealth
 from raftchaos.peer.api.scan_interface import ScanServices
+from raftchaos.probes.runtime.query_process import QueryProcess
 from raftchaos.probes.traffic.traffic_totals import TrafficTotals
 from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
 
@@ -384,6 +385,11 @@ class PeerServices(Protocol):
     @property
     def peers(self) -> OtherPeers:
         """The client for the other peers."""
+        ...
+
+    @property
+    def queries(self) -> QueryProcess:
+        """The sandboxed process that queries Prometheus."""
         ...
 
     @property

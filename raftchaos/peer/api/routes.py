@@ -12,6 +12,7 @@ import msgspec
 from aiohttp import web
 
 from raftchaos.analytics.results import views as analytics_types
+from raftchaos.analytics.results.moved import MovedMetricsResponse
 from raftchaos.analytics.results.objectives import ObjectiveAnalysisResponse
 from raftchaos.cluster.messages import access as access_types
 from raftchaos.cluster.messages import cluster, faults
@@ -92,6 +93,11 @@ _TREND_QUERY: Final = {**_DECOMPOSITION_QUERY, **_RANGE_QUERY}
 _REPORT_QUERY: Final = {
     "soFar": "true: also report on a running task, covering its last 15 minutes",
     "anomalies": "false: leave out the anomalies, which can take seconds to compute",
+    "movedMetrics": "false: do not search Prometheus for the metrics that moved, which can take seconds",
+    **_CONSISTENCY_QUERY,
+}
+_MOVED_METRICS_QUERY: Final = {
+    "local": "true: do not pass the request on to the peer that has access to Prometheus",
     **_CONSISTENCY_QUERY,
 }
 # Peers use these parameters to fetch each other's records of a task, from which they build the task's report.
@@ -136,6 +142,14 @@ ROUTES: Final[tuple[Route, ...]] = (
     _api("POST", "/documents/check", Role.VIEWER, documents.check, tasks.CheckResponse, body=tasks.CheckBody),
     _api("GET", "/tasks/{id}", Role.VIEWER, queries.task, tasks.TaskView, query=_CONSISTENCY_QUERY),
     _api("GET", "/tasks/{id}/report", Role.VIEWER, reports.report, TaskReport, query=_REPORT_QUERY),
+    _api(
+        "GET",
+        "/tasks/{id}/moved-metrics",
+        Role.VIEWER,
+        reports.moved_metrics,
+        MovedMetricsResponse,
+        query=_MOVED_METRICS_QUERY,
+    ),
     _api("GET", "/tasks/{id}/page", Role.VIEWER, reports.page, query=_CONSISTENCY_QUERY, media_type="text/html"),
     _api("POST", "/tasks/{id}/cancel", Role.OPERATOR, mutations.cancel, tasks.TaskView, body=tasks.CancelBody),
     _api("POST", "/tasks/{id}/rerun", Role.OPERATOR, mutations.rerun, tasks.TaskView, body=tasks.RerunBody),

@@ -2,5 +2,6 @@
 
 - `probe_manager` connects probes, loads and the analyst to the users of their results.
 - `analytics_feed` sends traffic, events and active faults to the analyst.
+- `moved_search` reads from Prometheus which metrics moved during a task.
 - `report_store` keeps the data for reports, and `reporting` writes the audit trail and delivers notifications.
 """

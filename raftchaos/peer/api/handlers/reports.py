@@ -21,6 +21,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from raftchaos.analytics.results.anomaly_merge import merge_anomalies
+from raftchaos.analytics.results.moved import MovedMetrics, MovedMetricsResponse
 from raftchaos.analytics.results.views import Anomalies, Anomaly
 from raftchaos.cluster.state_machine.client_traffic import merge_clients, timeline_subject
 from raftchaos.cluster.state_machine.task_history import (
@@ -51,6 +52,7 @@ from raftchaos.experiments.results.tasks import TaskView
 from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES
 from raftchaos.peer.api.context import Context, compute_view, json_response, read_state
 from raftchaos.peer.api.interface import FanoutResult
+from raftchaos.peer.api.moved_metrics import find_moved_metrics
 from raftchaos.peer.api.requests import int_parameter
 from raftchaos.peer.api.task_views import find_task, finished_task_view
 
@@ -81,6 +83,36 @@ async def page(context: Context, request: web.Request) -> web.StreamResponse:
     return web.Response(text=text, content_type="text/html", headers=_PAGE_HEADERS)
 
 
+async def moved_metrics(context: Context, request: web.Request) -> web.StreamResponse:
+    """Return the metrics in Prometheus that moved during a finished task. A viewer gets no metrics."""
+    read = await read_state(context, request)
+    view = await compute_view(find_task, read.state, request.match_info["id"], context.now_ms())
+    if view.status not in FINAL_TASK_STATUSES:
+        raise _not_ended_error(view)
+    moved = await _moved_during(context, view, may_forward=request.query.get("local") != "true")
+    return json_response(MovedMetricsResponse(moved_metrics=moved, **read.envelope))
+
+
+async def _moved_during(context: Context, view: TaskView, *, may_forward: bool = True) -> MovedMetrics | None:
+    services = context.services
+    local_record = await services.records.read(view.id)
+    peer_responses = FanoutResult({}, {})
+    if local_record is None:
+        peer_responses = await services.peers.query_all(f"report/{view.id}", {"includeTask": "true"})
+    records, _ = await WORKER_THREAD_BUDGET.run_in_thread(
+        caller_queue_class(), _decode_records, services.name, local_record, peer_responses
+    )
+    task = next((record.task_with_runs.task for record in records if record.task_with_runs is not None), None)
+    return await find_moved_metrics(context, view, task, may_forward=may_forward)
+
+
+def _not_ended_error(view: TaskView) -> Refused:
+    return Refused(
+        f"the task {view.id} is {view.status}; its report is available only after the task has ended",
+        hint=RunCommand("to wait for the task to end", f"raftchaos task watch {view.id}"),
+    )
+
+
 async def _build_report(context: Context, request: web.Request) -> TaskReport:
     read = await read_state(context, request)
     services = context.services
@@ -89,10 +121,7 @@ async def _build_report(context: Context, request: web.Request) -> TaskReport:
     if view.status not in FINAL_TASK_STATUSES:
         if request.query.get("soFar") == "true":
             return replace(await _build_interim_report(context, view), **read.envelope)
-        raise Refused(
-            f"the task {task_id} is {view.status}; its report is available only after the task has ended",
-            hint=RunCommand("to wait for the task to end", f"raftchaos task watch {task_id}"),
-        )
+        raise _not_ended_error(view)
     local_record = await services.records.read(task_id)
     query = {"atLeast": str(services.applied_index), "includeTask": str(local_record is None).lower()}
     peer_responses = await services.peers.query_all(f"report/{task_id}", query, {*read.state.nodes, *view.targets})
@@ -101,8 +130,9 @@ async def _build_report(context: Context, request: web.Request) -> TaskReport:
         caller_queue_class(), merge_report, services.name, local_record, peer_responses, summary, context.now_ms()
     )
     anomalies = None if request.query.get("anomalies") == "false" else await _anomalies_during(context, view)
+    moved = None if request.query.get("movedMetrics") == "false" else await _moved_during(context, view)
     task = replace(merged_report.task, unconfirmed_faults=view.unconfirmed_faults)
-    return replace(merged_report, task=task, anomalies=anomalies, **read.envelope)
+    return replace(merged_report, task=task, anomalies=anomalies, moved_metrics=moved, **read.envelope)
 
 
 async def _build_interim_report(context: Context, view: TaskView) -> TaskReport:

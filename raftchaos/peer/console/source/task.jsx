@@ -13,6 +13,7 @@ import {
   StateBadge,
   Table,
 } from "./components.jsx";
+import { MovedMetrics } from "./moved.jsx";
 import { Operations } from "./proxies.jsx";
 import { Scan } from "./scan.jsx";
 import { Clients, Dependencies, Diagnoses } from "./totals.jsx";
@@ -38,7 +39,8 @@ export function Task({ name: id }) {
   const { data: task, problem } = useQuery(encodePath`/tasks/${id}`, { seconds: 5 });
   const ended = task && hasEnded(task);
   // The interim report of a running task is polled. The final report has a different path and is fetched once.
-  const reportPath = task?.startedMs || ended ? encodePath`/tasks/${id}/report` + (ended ? "" : "?soFar=true") : "";
+  const reportPath =
+    task?.startedMs || ended ? encodePath`/tasks/${id}/report` + (ended ? "?movedMetrics=false" : "?soFar=true") : "";
   const { data: fetchedReport, problem: reportProblem } = useQuery(reportPath, {
     seconds: ended ? Infinity : 2,
     events: false,
@@ -100,6 +102,7 @@ function ExperimentResults({ task, report, problem, hasBegun }) {
       </Card>
       {report?.probes.length > 0 && <Probes probes={report.probes} ended={hasEnded(task)} />}
       {report && <Dependencies report={report} />}
+      {hasEnded(task) && <MovedMetrics task={task} />}
       {report?.operations?.faults && (
         <Operations title="Commands and queries under faults" rows={report.operations.faults} />
       )}

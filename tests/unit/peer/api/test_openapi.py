@@ -72,6 +72,7 @@ def example_requests(document: dict[str, Any]) -> dict[tuple[str, str], tuple[st
         ("GET", "/analytics/warnings"): ("", None),
         ("GET", "/tasks"): ("", None),
         ("GET", "/tasks/{id}"): ("ended", None),
+        ("GET", "/tasks/{id}/moved-metrics"): ("ended", None),
         ("GET", "/tasks/{id}/report"): ("ended", None),
         ("POST", "/schedules"): ("", {"document": {**document, "spec": {**document["spec"], "schedule": "0 2 * * *"}}}),
         ("POST", "/schedules/{name}/suspend"): (name, None),

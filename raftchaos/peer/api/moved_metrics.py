@@ -1,0 +1,140 @@
+"""Decides which Prometheus is searched for a task's moved metrics, by which peer, and for whom.
+
+The search runs when a report is requested, and nothing is stored. It therefore cannot affect a verdict, and a later
+report sees more of the time after the faults.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from raftchaos.analytics.results.moved import MovedMetrics, MovedMetricsResponse, SearchProblem
+from raftchaos.cluster.state_machine.objectives import is_live
+from raftchaos.cluster.state_machine.state import ClusterState
+from raftchaos.common.errors import RaftchaosError, Refused
+from raftchaos.common.identity.callers import CALLER
+from raftchaos.common.identity.roles import Role
+from raftchaos.common.schema.secrets import HIDDEN
+from raftchaos.experiments.report.moved_text import with_wording
+from raftchaos.experiments.results.tasks import TaskView
+from raftchaos.experiments.state.probe_assignment import assigned_nodes
+from raftchaos.experiments.state.tasks import Task
+from raftchaos.peer.api.context import Context, compute_view
+from raftchaos.peer.api.fault_periods import fault_period, other_fault_periods
+from raftchaos.peer.observation.moved_search import MovedSearch
+from raftchaos.probes.catalog import alert, prometheus
+from raftchaos.probes.catalog.prometheus import PrometheusParameters
+from raftchaos.probes.metrics.promql import PromQlError, find_selectors
+
+_SERVER_FIELDS: Final = ("url", "headers", "caFile", "verify", "proxyUrl", "query")
+_EARLIER_FAULTS_SECONDS: Final = 3 * 86_400
+"""The history of a search is at most this long, even with the longest scrape interval."""
+
+
+class _Source(NamedTuple):
+    """A server that a probe or an objective queries."""
+
+    parameters: PrometheusParameters
+    nodes: Sequence[str]
+    """The live nodes that may send the query. Others may lack its secrets, or reach another server at its address."""
+    may_be_alertmanager: bool = False
+
+    @property
+    def address(self) -> str:
+        return self.parameters.url.rstrip("/")
+
+    @property
+    def is_redacted(self) -> bool:
+        """Whether it had literal credentials, which the record of a task does not keep."""
+        parameters = self.parameters
+        has_hidden_header = HIDDEN in (parameters.headers or {}).values()
+        return has_hidden_header or HIDDEN in parameters.url or HIDDEN in (parameters.proxy_url or "")
+
+
+async def find_moved_metrics(
+    context: Context, view: TaskView, task: Task | None, *, may_forward: bool = True
+) -> MovedMetrics | None:
+    """Return the moved metrics of a finished task, or None if it had no faults or no Prometheus is known.
+
+    A failure is part of the result, because the rest of a report does not depend on it.
+
+    Args:
+        task: The task from its record, or None if no node has one.
+    """
+    services = context.services
+    sources = list(_known_sources(task, services.state, context.now_ms()))
+    if view.is_scan or not sources:
+        return None
+    try:
+        start, end = fault_period(view, view.ended_ms)
+    except Refused:
+        return None
+    source = min(sources, key=lambda source: (source.may_be_alertmanager, source.is_redacted, not source.nodes))
+    result = MovedMetrics(server=source.address, faults_start_ms=round(1000 * start), faults_end_ms=round(1000 * end))
+    caller = CALLER.get()
+    # The search reads any series with the peer's secrets, which otherwise only the author of a probe can do.
+    if caller is not None and not caller.allows(Role.OPERATOR):
+        result = replace(result, problem=SearchProblem.NEEDS_OPERATOR)
+    elif source.is_redacted:
+        result = replace(result, problem=SearchProblem.CREDENTIALS_NOT_STORED)
+    elif services.name in source.nodes:
+        since = start - _EARLIER_FAULTS_SECONDS
+        other_faults = await compute_view(other_fault_periods, services.state, view.id, since, context.now_ms())
+        search = MovedSearch(services.queries, context.clock, source.parameters, (start, end), other_faults)
+        result = await search.run(_selectors(sources, source.address), context.moved_search_slots)
+        if source.may_be_alertmanager and result.problem is SearchProblem.NO_QUERY_API:
+            return None
+    elif source.nodes and may_forward:
+        try:
+            return await _ask_node(context, source.nodes[0], view.id)
+        except (RaftchaosError, msgspec.DecodeError) as error:
+            result = replace(result, problem=SearchProblem.PEER_FAILED, problem_detail=f"{source.nodes[0]}: {error}")
+    else:
+        result = replace(result, problem=SearchProblem.PEER_FAILED)
+    omitted_servers = sorted({other.address for other in sources if not other.may_be_alertmanager} - {source.address})
+    return with_wording(replace(result, omitted_servers=tuple(omitted_servers)), view.id)
+
+
+def _known_sources(task: Task | None, state: ClusterState, now_ms: int) -> Iterator[_Source]:
+    """Yield the sources, with the task's own queries first."""
+    if task is not None:
+        yield from _probe_sources(task, prometheus.PROBE.type, state)
+    for _, stored in sorted(state.objectives.items()):
+        if not stored.is_suspended(state.access, now_ms):
+            nodes = stored.live_candidates(state.nodes)
+            if not nodes and stored.node in state.nodes and is_live(state.nodes[stored.node]):
+                nodes = [stored.node]  # It can at least say why the server is out of reach.
+            yield _Source(msgspec.convert(stored.source.probe_parameters(), PrometheusParameters), nodes)
+    if task is not None:
+        yield from _probe_sources(task, alert.PROBE.type, state)
+
+
+def _probe_sources(task: Task, probe_type: str, state: ClusterState) -> Iterator[_Source]:
+    for probe in task.orchestration.steady_state:
+        if probe.type == probe_type:
+            fields = {name: value for name, value in probe.parameters.items() if name in _SERVER_FIELDS}
+            parameters = msgspec.convert({"query": "up", **fields}, PrometheusParameters)
+            nodes = assigned_nodes(probe.source_nodes, task, state.nodes)
+            yield _Source(parameters, nodes, may_be_alertmanager=probe_type == alert.PROBE.type)
+
+
+def _selectors(sources: Sequence[_Source], address: str) -> list[str]:
+    """Return the distinct selectors in the queries to one server."""
+    selectors: list[str] = []
+    for source in sources:
+        if source.address == address:
+            with contextlib.suppress(PromQlError):  # The jobs of this query only lose their priority.
+                selectors += [selector.text for selector in find_selectors(source.parameters.query)]
+    return list(dict.fromkeys(selectors))
+
+
+async def _ask_node(context: Context, node: str, task_id: str) -> MovedMetrics | None:
+    services = context.services
+    target = f"/api/v1/tasks/{task_id}/moved-metrics?local=true&atLeast={services.applied_index}"
+    body = await services.peers.forward(node, "GET", target, b"")
+    return msgspec.json.decode(body, type=MovedMetricsResponse).moved_metrics
