@@ -23,6 +23,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 from benchmarks.report import machine, show, table
 from benchmarks.seasonal_service import SeasonalService
 from tests.support.dashboards import lint
+from tests.support.dashboards.promql import ALL_SELECTED
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, wait_until
 from tests.system.dashboards.answers import answer_of
 from tests.system.dashboards.scraping import Prometheus
@@ -53,9 +54,11 @@ def watch_insights(cluster: Cluster, service: SeasonalService, minutes: float) -
 
 def empty_panels(prometheus: Prometheus, peer: PeerProcess) -> list[str]:
     """Return the titles of the panels with a query about the models that has no current value for this peer."""
-    variables = {"$job": ".+", "$instance": f"127.0.0.1:{peer.api}", "$__range": "30m", "$__rate_interval": "20s"}
+    variables = {**ALL_SELECTED, "$instance": f"127.0.0.1:{peer.api}", "$__range": "30m", "$__rate_interval": "20s"}
     titles = set()
     for panel in lint.panels(json.loads(DASHBOARD.read_text())):
+        if panel["title"] == "Forecast of an objective":  # This cluster has none.
+            continue
         for target in panel["targets"]:
             expression = target["expr"]
             for name, value in variables.items():

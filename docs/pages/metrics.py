@@ -50,7 +50,8 @@ def metrics_page() -> str:
         f"{_series_per(nodes=1)} for each node,",
         f"{_series_per(voters=1)} for each voter, {_series_per(running=1)} for each running task and "
         f"{_series_per(ended=1)} for each of",
-        f"the last {limits.MAX_TASK_SERIES} that ended.",
+        f"the last {limits.MAX_TASK_SERIES} that ended. It also exports up to 2 for each objective, and up to 12",
+        "for each series that it analyzes. Of the latter, an unknown value is left out.",
         "",
         *_table(METRICS, usages),
         "",

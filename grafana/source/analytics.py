@@ -1,140 +1,230 @@
-"""The analytics dashboard: the impact of experiments on the service, and the analysts' findings."""
+"""The analytics dashboard: what will cross a limit and when, and the impact of experiments on the service."""
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple
+from typing import Final
 
-from grafana.source.panels import (
-    BAD_IF_ANY,
-    BLUE,
-    GREEN,
-    RED,
-    YELLOW,
-    Panel,
-    Row,
-    bars,
-    heatmap_panel,
-    lines,
-    number,
-    table_panel,
-)
+from grafana.source.forecasts import NO_CROSSING_SECONDS, AnalyzedSeries, decomposition_panel, forecast_panel
+from grafana.source.panels import GREEN, GREY, RED, YELLOW, Row, bars, heatmap_panel, lines, table_panel
 from grafana.source.queries import (
+    SELECTED_NODES,
     Query,
+    cluster,
     cluster_growth,
     growth,
     increase,
-    increase_by_fault,
     or_none,
-    quantile,
     rate,
     selector,
     without_nan,
 )
-from grafana.source.words import HTTP_STATUSES
+from grafana.source.words import HTTP_STATUSES, YES_IS_BAD
 
 NAME: Final = "raftchaos-analytics"
-PURPOSE: Final = "What the experiments did to the service: impact, anomalies, forecasts and health."
-VARIABLES: Final = ()
+PURPOSE: Final = "What will cross a limit and when, and what the experiments did to the service."
+VARIABLES: Final = ("node", "proxy", "objective", "series", "lookahead")
 
-_HEALTH: Final = ((None, RED), (60, YELLOW), (80, GREEN))
-_SEVERITY: Final = ((None, GREEN), (0.33, YELLOW), (0.66, RED))
+_SHORT_LOOKAHEAD: Final = "30m"
+_WAITING_FOR_READINGS: Final = "Waiting for six minutes of readings of a selected series"
+_WAITING_FOR_OBJECTIVE: Final = "Waiting for an objective: raftchaos objective add"
+# The empty alternatives keep the series that have no proxy or no objective.
+_ALL_SERIES: Final = AnalyzedSeries('proxy=~"$proxy|", objective=~"$objective|"')
 
-_IMPACT: Final = Row(
-    "How does it affect the service?",
+
+def _at_nodes(expression: str) -> str:
+    """Keep the series of the selected nodes, and add the label `node`."""
+    return f"{expression} * on (instance) group_left (node) {SELECTED_NODES}"
+
+
+def _sum_by(labels: str, expression: str) -> str:
+    return f"sum by ({labels}) ({_at_nodes(expression)})"
+
+
+def _column(expression: str) -> Query:
+    return Query(expression, instant=True, format="table")
+
+
+def _latency(share: float) -> str:
+    buckets = _sum_by("le, proxy", rate("raftchaos_latency_observed_seconds_bucket", proxy="~$proxy"))
+    return without_nan(f"histogram_quantile({share}, {buckets})")
+
+
+def _objective_statuses() -> str:
+    """Return the number of series of each objective, with its status. It is unknown if no peer reports one."""
+    counts = cluster("raftchaos_objective_series", objective="~$objective")
+    statuses = f"max by (job, objective, status) ({selector('raftchaos_objective_status')})"
+    unreported = f'label_replace({counts}, "status", "unknown", "", "")'
+    return f"{statuses} * on (job, objective) group_left () {counts} or on (job, objective) {unreported}"
+
+
+def _by_operation(counter: str, labels: str = "proxy, operation") -> str:
+    return _sum_by(labels, increase(counter, proxy="~$proxy"))
+
+
+def _by_fault(counter: str) -> str:
+    """Return a counter's increase, including zero, for each fault that was injected or had an effect."""
+    injections = _sum_by("fault", increase("raftchaos_fault_injections_total"))
+    effects = _sum_by("fault", increase("raftchaos_fault_effect_total"))
+    return f"{_sum_by('fault', increase(counter))} and ({injections} + {effects} > 0)"
+
+
+_SECONDS_TO_LIMIT: Final = _ALL_SERIES.value("raftchaos_time_to_limit_seconds")
+_LIMITS: Final = Row(
+    "What will cross a limit, and when?",
     (
-        number(
+        table_panel(
+            "Time to the limit",
+            "Which series will cross its limit or be full next, as far ahead as its history supports?",
+            _column(f"clamp_max({_SECONDS_TO_LIMIT}, {NO_CROSSING_SECONDS})"),
+            *(
+                _column(f"{values} and {_SECONDS_TO_LIMIT}")
+                for values in (
+                    _ALL_SERIES.value("raftchaos_limit_warning"),
+                    _ALL_SERIES.value("raftchaos_insight", 'statistic="current"'),
+                    _ALL_SERIES.value("raftchaos_insight", 'statistic="limit"'),
+                    _ALL_SERIES.value("raftchaos_trend_slope"),
+                )
+            ),
+            columns={
+                "series": "series",
+                "node": "node",
+                "Value #A": "time left",
+                "Value #B": "warning",
+                "Value #C": "now",
+                "Value #D": "limit",
+                "Value #E": "trend per hour",
+            },
+            unit="short",
+            column_units={"time left": "s"},
+            column_texts={
+                "time left": {"0": ("crossed", RED), str(NO_CROSSING_SECONDS): ("not expected", GREY)},
+                "warning": {"0": ("none", GREY), "1": ("later", YELLOW), "2": ("next hour", RED)},
+            },
+            wide_column="series",
+            sort_by="time left",
+            width=17,
+        ),
+        table_panel(
+            "Objectives",
+            "Is each objective analyzed, and if not, why is it unknown?",
+            _column(_objective_statuses()),
+            columns={"objective": "objective", "status": "data", "Value": "series"},
+            width=7,
+        ),
+        forecast_panel(
+            "disk use",
+            AnalyzedSeries('metric="disk_percent"'),
+            "$lookahead",
+            unit="percent",
+            width=12,
+            empty=_WAITING_FOR_READINGS,
+        ),
+        forecast_panel(
+            "an objective",
+            # A series stays the same when another peer takes it over.
+            AnalyzedSeries('objective=~"$objective"', identity="job, series"),
+            "$lookahead",
+            unit="short",
+            width=12,
+            empty=_WAITING_FOR_OBJECTIVE,
+        ),
+        *(
+            forecast_panel(name, AnalyzedSeries(matcher), _SHORT_LOOKAHEAD, unit=unit, width=8, empty=empty)
+            for name, matcher, unit, empty in (
+                ("CPU use", 'metric="cpu_percent"', "percent", _WAITING_FOR_READINGS),
+                ("memory use", 'metric="memory_percent"', "percent", _WAITING_FOR_READINGS),
+                ("a proxy", 'proxy=~"$proxy"', "short", "Waiting for six minutes of traffic through a proxy"),
+            )
+        ),
+    ),
+)
+
+_FINDINGS: Final = Row(
+    "Is anything unusual?",
+    (
+        lines(
+            "Health",
+            "How healthy is each node, and which component lowers the health?",
+            Query(
+                f"min by (node) ({_at_nodes(selector('raftchaos_health_score', component='total'))} >= 0)", "{{node}}"
+            ),
+            Query(
+                f"min by (component) ({_at_nodes(selector('raftchaos_health_score', component='!total'))} < 100)",
+                "{{component}}",
+            ),
+            thresholds=((None, RED), (60, YELLOW), (80, GREEN)),
+            width=8,
+        ),
+        decomposition_panel(_ALL_SERIES, width=8),
+        lines(
+            "Anomalies",
+            "Which anomalies of the hosts and proxies were found, and does a fault explain them?",
+            *(
+                Query(
+                    or_none(
+                        f"{_sum_by('type, expected', growth('raftchaos_anomalies_total', expected=value))} > 0", "type"
+                    ),
+                    f"{{{{type}}}} {word}",
+                )
+                for value, word in (("true", "expected"), ("false", "unexpected"))
+            ),
+            stacked=True,
+            width=8,
+        ),
+    ),
+)
+
+_INJECTED_LATENCIES: Final = _sum_by("le", rate("raftchaos_latency_injected_seconds_bucket"))
+_OPERATION_LATENCIES: Final = _by_operation("raftchaos_operation_seconds_bucket", "le, proxy, operation")
+_OPERATIONS: Final = f"({_by_operation('raftchaos_operations_total')} > 0)"
+_IMPACT: Final = Row(
+    "How is the service affected?",
+    (
+        lines(
             "Impact severity",
-            "How severe is the worst open anomaly?",
-            Query(f"max({selector('raftchaos_chaos_impact_severity')} >= 0)"),
+            "How severe is the worst open anomaly of each node, and the worst unexplained one of each objective?",
+            Query(f"max by (node) ({_at_nodes(selector('raftchaos_chaos_impact_severity'))} >= 0)", "{{node}}"),
+            Query(f"max by (objective) ({_ALL_SERIES.values('raftchaos_anomaly_severity')})", "{{objective}}"),
             unit="percentunit",
-            thresholds=_SEVERITY,
-        ),
-        number(
-            "Peak of the impact",
-            "How severe was the worst anomaly in the selected time range?",
-            Query(f"max(max_over_time({selector('raftchaos_chaos_impact_severity')}[$__range]) >= 0)"),
-            unit="percentunit",
-            thresholds=_SEVERITY,
-        ),
-        number(
-            "Unexpected anomalies",
-            "Was there an anomaly that no fault explains in the selected time range?",
-            Query(f"sum({increase('raftchaos_anomalies_total', expected='false')})"),
-            thresholds=BAD_IF_ANY,
-        ),
-        number(
-            "Expected anomalies",
-            "How many anomalies does a fault explain?",
-            Query(f"sum({increase('raftchaos_anomalies_total', expected='true')})"),
-        ),
-        number(
-            "Failed requests",
-            "What share of the HTTP requests of all proxies together failed in the selected time range?",
-            Query(
-                f"sum({increase('raftchaos_requests_total', status='~5xx|broken')})"
-                f" / (sum({increase('raftchaos_requests_total')}) > 0)"
-            ),
-            unit="percentunit",
-            thresholds=((None, GREEN), (0.01, YELLOW), (0.05, RED)),
-        ),
-        number(
-            "Slowdown",
-            "How far is the 95th percentile of all proxies together now above that of the selected time range?",
-            Query(
-                f"{quantile(0.95, 'raftchaos_latency_observed_seconds')} - histogram_quantile(0.95, "
-                f"sum by (le) ({increase('raftchaos_latency_observed_seconds_bucket')}))"
-            ),
-            unit="s",
-            thresholds=((None, GREEN), (0.1, YELLOW), (0.5, RED)),
+            width=8,
         ),
         lines(
-            "Latency observed",
-            "How long do requests take, through all proxies together?",
-            Query(quantile(0.5, "raftchaos_latency_observed_seconds"), "p50"),
-            Query(quantile(0.95, "raftchaos_latency_observed_seconds"), "p95"),
-            Query(quantile(0.99, "raftchaos_latency_observed_seconds"), "p99"),
-            Query(f"max({selector('raftchaos_oldest_request_age_seconds')})", "oldest unanswered"),
+            "Latency",
+            "How long do requests take through each proxy, and how much did the faults of all proxies add?",
+            Query(_latency(0.5), "{{proxy}} p50"),
+            Query(_latency(0.95), "{{proxy}} p95"),
+            Query(_latency(0.99), "{{proxy}} p99"),
+            Query(without_nan(f"histogram_quantile(0.95, {_INJECTED_LATENCIES})"), "injected p95"),
+            Query(f"max({_at_nodes(selector('raftchaos_oldest_request_age_seconds'))})", "oldest unanswered"),
             unit="s",
-        ),
-        lines(
-            "Latency injected",
-            "How much latency did the faults add?",
-            Query(quantile(0.5, "raftchaos_latency_injected_seconds"), "p50"),
-            Query(quantile(0.95, "raftchaos_latency_injected_seconds"), "p95"),
-            unit="s",
+            width=8,
         ),
         lines(
             "Requests by status",
-            "How many requests are answered, and with which status?",
-            Query(f"sum by (status) ({rate('raftchaos_requests_total')})", "{{status}}"),
+            "How are the HTTP requests of all proxies answered, and how many did a rate limit reject?",
+            Query(f"{_sum_by('status', rate('raftchaos_requests_total'))} > 0", "{{status}}"),
+            Query(f"sum({_at_nodes(rate('raftchaos_rate_limit_violations_total'))}) > 0", "rate-limit violations"),
             unit="reqps",
-            stacked=True,
-            colors=HTTP_STATUSES,
+            colors={**HTTP_STATUSES, "rate-limit violations": "purple"},
+            width=8,
         ),
         heatmap_panel(
             "All latencies",
-            "Do some requests take much longer than others?",
-            Query(f"sum by (le) ({rate('raftchaos_latency_observed_seconds_bucket')})", "{{le}}", format="heatmap"),
-        ),
-        lines(
-            "Slowest commands and queries",
-            "What is the 95th percentile of the latency of each command or query?",
+            "Do some requests through the selected proxies take much longer than others?",
             Query(
-                "topk(10, histogram_quantile(0.95, sum by (le, proxy, operation) "
-                f"({rate('raftchaos_operation_seconds_bucket')})) >= 0)",
-                "{{proxy}}: {{operation}}",
+                _sum_by("le", rate("raftchaos_latency_observed_seconds_bucket", proxy="~$proxy")),
+                "{{le}}",
+                format="heatmap",
             ),
+        ),
+        table_panel(
+            "Commands and queries",
+            "How slow was each command or query in the selected time range, and what share of it failed?",
+            _column(f"histogram_quantile(0.95, {_OPERATION_LATENCIES}) >= 0"),
+            _column(f"{_by_operation('raftchaos_operation_failures_total')} / {_OPERATIONS}"),
+            columns={"proxy": "proxy", "operation": "operation", "Value #A": "p95", "Value #B": "failed"},
             unit="s",
-        ),
-        lines(
-            "Failed commands and queries",
-            "What share of each command or query fails?",
-            Query(
-                f"topk(10, sum by (proxy, operation) ({rate('raftchaos_operation_failures_total')})"
-                f" / (sum by (proxy, operation) ({rate('raftchaos_operations_total')}) > 0))",
-                "{{proxy}}: {{operation}}",
-            ),
-            unit="percentunit",
+            column_units={"failed": "percentunit"},
         ),
     ),
 )
@@ -148,203 +238,61 @@ _EVENTS: Final = Row(
             Query(f"{cluster_growth('raftchaos_chaos_events_total')} > 0", "{{type}}"),
             stacked=True,
         ),
-        lines(
-            "Events",
-            "When did most events happen?",
-            Query(f"max(sum by (instance) ({rate('raftchaos_chaos_events_total')}))", "events"),
-            unit="ops",
+        table_panel(
+            "Impact of each fault",
+            "How often was each fault injected, how much did it affect, and how often did reverting it fail?",
+            _column(_by_fault("raftchaos_fault_injections_total")),
+            _column(_by_fault("raftchaos_fault_effect_total")),
+            _column(_by_fault("raftchaos_revert_failures_total")),
+            columns={"fault": "fault", "Value #A": "injected", "Value #B": "affected", "Value #C": "not reverted"},
         ),
         bars(
             "Most affected endpoints",
             "Which endpoints did the faults affect most?",
             Query(
-                f"topk(10, sum by (endpoint) ({increase('raftchaos_endpoint_affected_total')}))",
+                f"topk(10, {_sum_by('endpoint', increase('raftchaos_endpoint_affected_total'))})",
                 "{{endpoint}}",
                 instant=True,
             ),
-        ),
-        bars(
-            "Faults by type",
-            "Which faults were injected?",
-            Query(f"sum by (fault) ({increase('raftchaos_fault_injections_total')}) > 0", "{{fault}}", instant=True),
+            width=12,
         ),
         bars(
             "Protocols",
             "Which protocols do the proxied connections use?",
-            Query(f"sum by (protocol) ({increase('raftchaos_protocol_events_total')})", "{{protocol}}", instant=True),
-        ),
-        lines(
-            "Rate-limit violations",
-            "How many requests did a rate limit reject?",
-            Query(f"sum({rate('raftchaos_rate_limit_violations_total')})", "violations"),
-            unit="reqps",
-        ),
-        table_panel(
-            "Impact of each fault",
-            "How often was each fault injected, how much did it affect, and how often did reverting it fail?",
-            *(
-                Query(increase_by_fault(counter), instant=True, format="table")
-                for counter in (
-                    "raftchaos_fault_injections_total",
-                    "raftchaos_fault_effect_total",
-                    "raftchaos_revert_failures_total",
-                )
-            ),
-            columns={"fault": "fault", "Value #A": "injected", "Value #B": "affected", "Value #C": "not reverted"},
+            Query(_sum_by("protocol", increase("raftchaos_protocol_events_total")), "{{protocol}}", instant=True),
+            width=12,
         ),
     ),
 )
 
-
-class _Subject(NamedTuple):
-    """A metric that gets insights. `conversion` is the PromQL that turns its values into Grafana's `unit`."""
-
-    metric: str
-    name: str
-    unit: str
-    conversion: str = ""
-    soft_max: float | None = None
-
-
-_SUBJECTS: Final = (
-    _Subject("requests", "the traffic", "reqps", " / 60"),
-    _Subject("latency_p95", "the latency", "s", " / 1000"),
-    _Subject("error_ratio", "the error ratio", "percentunit", soft_max=0.05),  # Its limit is a few percent.
-    _Subject("cpu_percent", "CPU use", "percent"),
-    _Subject("memory_percent", "memory use", "percent"),
-    _Subject("disk_percent", "disk use", "percent"),
-)
-_BAND_COLORS: Final = {"upper": "light-blue", "lower": "light-blue", "predicted": BLUE}
-
-
-def _forecast(subject: _Subject) -> Panel:
-    """Draw a metric's current insight. Each peer has its own limit, so all lines are those of the peer most at risk."""
-    probability = without_nan(selector("raftchaos_forecast_crossing_probability", metric=subject.metric))
-    colors = {**_BAND_COLORS, "current": "orange", "limit": RED}
-    queries = []
-    for statistic in colors:
-        series = without_nan(selector("raftchaos_insight", metric=subject.metric, statistic=statistic))
-        most_at_risk = f"max by (metric) ({series} and on (job, instance) topk(1, {probability}))"
-        queries.append(Query(most_at_risk + subject.conversion, statistic))
-    return lines(
-        f"Forecast of {subject.name}",
-        f"Will {subject.name} stay within its limit for up to half an hour, at the peer and proxy most at risk?",
-        *queries,
-        band=("upper", "lower"),
-        colors=colors,
-        unit=subject.unit,
-        soft_max=subject.soft_max,
-        width=8,
-    )
-
-
-def _past_forecast(subject: _Subject) -> Panel:
-    """Draw the last forecast that has come due next to the actual value, taking the maximum over the peers."""
-    colors = {**_BAND_COLORS, "actual": "orange"}
-    queries = []
-    for statistic in colors:
-        series = without_nan(selector(f"raftchaos_forecast_{statistic}", metric=subject.metric))
-        queries.append(Query(f"max by (metric) {series}{subject.conversion}", statistic))
-    return lines(
-        f"Past forecasts of {subject.name}",
-        f"Was {subject.name} within the 95 % interval of its forecast?",
-        *queries,
-        band=("upper", "lower"),
-        colors=colors,
-        unit=subject.unit,
-        soft_max=subject.soft_max,
-        width=8,
-    )
-
-
-_FORECASTS: Final = Row("Will a limit be crossed?", tuple(map(_forecast, _SUBJECTS)))
-
-_FINDINGS: Final = Row(
-    "What did the analysts find?",
+_ANALYSTS: Final = Row(
+    "Can the forecasts be trusted?",
     (
-        lines(
-            "Anomalies",
-            "Which anomalies were found, and does a fault explain them?",
-            *(
-                Query(
-                    or_none(
-                        f"sum by (type, expected) ({growth('raftchaos_anomalies_total', expected=value)}) > 0", "type"
-                    ),
-                    f"{{{{type}}}} {word}",
-                )
-                for value, word in (("true", "expected"), ("false", "unexpected"))
-            ),
-            stacked=True,
-        ),
-        lines(
-            "Health by component",
-            "Which component lowers the health?",
-            Query(f"min by (component) ({selector('raftchaos_health_score')} >= 0)", "{{component}}"),
-            thresholds=_HEALTH,
-        ),
-        *map(_past_forecast, _SUBJECTS),
-        lines(
-            "Risk of crossing a limit",
-            "How likely is each metric to be beyond its limit within half an hour?",
-            Query(
-                without_nan(f"max by (metric) ({selector('raftchaos_forecast_crossing_probability')})"), "{{metric}}"
-            ),
-            unit="percentunit",
-        ),
-        lines(
-            "Insights",
-            "How many forecasts do the analysts make?",
-            Query(f"sum by (instance) ({growth('raftchaos_predictions_total')})", "{{instance}}"),
-        ),
-        number(
-            "Coverage of the intervals",
-            "What share of the actual values was within the 95 % interval of the forecast?",
-            Query(f"avg({selector('raftchaos_forecast_coverage_ratio')} >= 0)"),
-            unit="percentunit",
-            thresholds=((None, RED), (0.85, YELLOW), (0.91, GREEN)),
-            height=8,
-        ),
-        number(
-            "Forecast error",
-            "How large are the forecast errors, relative to the intervals?",
-            Query(f"avg({selector('raftchaos_forecast_error_ratio')} >= 0)"),
+        table_panel(
+            "Analysts",
+            "Does each analyst make progress, and did the actual values stay within its 95 % intervals?",
+            _column(_sum_by("node", selector("raftchaos_analyst_stuck"))),
+            _column(f"round({_sum_by('node', increase('raftchaos_predictions_total'))})"),
+            _column(f"round({_sum_by('node', increase('raftchaos_forecast_failures_total'))})"),
+            _column(without_nan(_sum_by("node", selector("raftchaos_forecast_coverage_ratio")))),
+            _column(without_nan(_sum_by("node", selector("raftchaos_forecast_error_ratio")))),
+            _column(f"round({_sum_by('node', increase('raftchaos_recording_dropped_total'))})"),
+            columns={
+                "node": "node",
+                "Value #A": "stuck",
+                "Value #B": "forecasts",
+                "Value #C": "not possible",
+                "Value #D": "within the interval",
+                "Value #E": "relative error",
+                "Value #F": "events not recorded",
+            },
             unit="short",
-            thresholds=((None, GREEN), (1, YELLOW)),
-            height=8,
-        ),
-        bars(
-            "Failed forecasts",
-            "Why could a forecast not be made?",
-            Query(f"sum by (reason) ({increase('raftchaos_forecast_failures_total')})", "{{reason}}", instant=True),
-        ),
-        bars(
-            "Not recorded",
-            "Is anything missing from the recordings?",
-            Query(f"sum by (reason) ({increase('raftchaos_recording_dropped_total')})", "{{reason}}", instant=True),
+            column_units={"within the interval": "percentunit"},
+            column_texts={"stuck": YES_IS_BAD},
+            width=24,
         ),
     ),
     open=False,
 )
 
-
-def _decomposition(subject: _Subject) -> Panel:
-    """Draw the components of a metric. They are averaged over the peers, so that they still add up."""
-    colors = {"observed": "light-blue", "trend": BLUE, "seasonal": GREEN, "remainder": "orange"}
-    queries = []
-    for component in colors:
-        series = without_nan(selector("raftchaos_decomposition", metric=subject.metric, component=component))
-        queries.append(Query(f"avg by (metric) {series}{subject.conversion}", component))
-    return lines(
-        f"Decomposition of {subject.name}",
-        f"How much of {subject.name} is trend, season or remainder, on average over the peers?",
-        *queries,
-        colors=colors,
-        unit=subject.unit,
-        soft_max=subject.soft_max,
-        width=8,
-    )
-
-
-_DECOMPOSITIONS: Final = Row("What is trend, and what is season?", tuple(map(_decomposition, _SUBJECTS)), open=False)
-
-ROWS: Final = (_IMPACT, _FORECASTS, _EVENTS, _FINDINGS, _DECOMPOSITIONS)
+ROWS: Final = (_LIMITS, _FINDINGS, _IMPACT, _EVENTS, _ANALYSTS)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from grafana_foundation_sdk.builders import dashboard as builders
@@ -27,7 +27,7 @@ DASHBOARDS: Final = {
 
 
 def dashboard(name: str, purpose: str, rows: Sequence[Row], variables: Sequence[str] = ()) -> str:
-    """Return a dashboard's JSON. `variables` lists which of `node` and `task` it uses."""
+    """Return a dashboard's JSON. `variables` lists the optional variables that it uses."""
     builder = builders.Dashboard(f"raftchaos / {DASHBOARDS[name]}").uid(name).description(purpose)
     builder.tags(["raftchaos"]).readonly().timezone("browser").refresh("10s").time("now-30m", "now")
     builder.tooltip(models.DashboardCursorSync.CROSSHAIR)
@@ -114,7 +114,36 @@ def _task() -> builders.QueryVariable:
     return _query_variable("task", "Task", f"label_values(raftchaos_task_status{{{SCOPE}}}, task)")
 
 
-_OPTIONAL_VARIABLES = {"node": _node, "task": _task}
+def _proxy() -> builders.QueryVariable:
+    return _query_variable(
+        "proxy", "Proxy", f"label_values(raftchaos_latency_observed_seconds_count{{{SCOPE}}}, proxy)"
+    )
+
+
+def _objective() -> builders.QueryVariable:
+    return _query_variable("objective", "Objective", f"label_values(raftchaos_objective_series{{{SCOPE}}}, objective)")
+
+
+def _series() -> builders.QueryVariable:
+    analyzed = selector("raftchaos_limit_warning", proxy="~$proxy|", objective="~$objective|")
+    return _query_variable("series", "Series", f"label_values({analyzed}, series)")
+
+
+def _lookahead() -> builders.CustomVariable:
+    # The values are hours, because Grafana's days follow daylight saving time, and those of Prometheus do not.
+    builder = builders.CustomVariable("lookahead").label("Look ahead").description("For disks and objectives")
+    builder.values("1 hour : 1h, 6 hours : 6h, 1 day : 24h, 7 days : 168h")
+    return builder.current(models.VariableOption(text="1 day", value="24h"))
+
+
+_OPTIONAL_VARIABLES: Final[dict[str, Callable[[], builders.QueryVariable | builders.CustomVariable]]] = {
+    "node": _node,
+    "task": _task,
+    "proxy": _proxy,
+    "objective": _objective,
+    "series": _series,
+    "lookahead": _lookahead,
+}
 
 
 _ANNOTATION_EXTRAS: Final = {

@@ -21,6 +21,7 @@ from grafana.source.panels import (
 from grafana.source.queries import Query, cluster, cluster_increase, growth, increase, per_node, rate, selector
 from grafana.source.words import NODE, RESULTS, STATUSES, YES_IS_BAD, YES_IS_GOOD, node_states
 from raftchaos.analytics.health import MIN_HEALTHY_SCORE
+from raftchaos.monitoring.metrics.catalog.analytics import WarningLevel
 
 UNFINISHED: Final = "~awaitingApproval|pending|running|paused|reverting|recovering"
 
@@ -28,7 +29,18 @@ NAME: Final = "raftchaos-overview"
 PURPOSE: Final = "Whether an experiment can be started now, and whether the last one left everything as it was."
 VARIABLES: Final = ("node",)
 
-_WARNING_PROBABILITY: Final = 0.8  # An insight is a warning if its crossing probability is above this.
+_SERVICE_HEALTH: Final = (
+    f"{selector('raftchaos_health_score', component='total')}"
+    f" and ignoring (component) {selector('raftchaos_health_score', component='availability')} >= 0"
+)
+"""The health of the nodes with traffic. The score of a host alone says nothing about the service."""
+
+
+def _never(condition: str) -> str:
+    """Return 1 for each job in which no series satisfies a condition, and 0 for the others."""
+    return f"(0 * group by (job) ({condition}) or group by (job) ({selector('raftchaos_is_leader')}))"
+
+
 _SAFE: Final = " * ".join(
     (
         f"(sum by (job) ({selector('raftchaos_is_leader')}) == bool 1)",
@@ -38,11 +50,9 @@ _SAFE: Final = " * ".join(
         f"(sum by (job) ({selector('raftchaos_orphaned_faults')}) == bool 0)",
         f"(sum by (job) ({selector('raftchaos_active_faults')}) == bool 0)",
         f"(sum by (job) ({selector('raftchaos_unconfirmed_reverts', status='~revertFailed|nodeLost')}) == bool 0)",
-        # Without requests the score is NaN, which does not count as below the limit.
-        f"(max by (job) ({selector('raftchaos_health_score', component='total')}"
-        f" < bool {MIN_HEALTHY_SCORE}) == bool 0)",
-        f"(max by (job) ({selector('raftchaos_forecast_crossing_probability')}"
-        f" > bool {_WARNING_PROBABILITY}) == bool 0)",
+        _never(f"({_SERVICE_HEALTH}) < {MIN_HEALTHY_SCORE}"),
+        _never(f"{selector('raftchaos_limit_warning')} == {WarningLevel.IMMINENT}"),
+        _never(f"{selector('raftchaos_analyst_stuck')} == 1"),
     )
 )
 
@@ -52,8 +62,8 @@ ROWS: Final = (
         (
             number(
                 "Safe to start",
-                "Is there one leader, a quorum, no halt, failed node, active fault, unconfirmed revert or warning, "
-                f"and no health below {MIN_HEALTHY_SCORE}?",
+                "Is there one leader, a quorum, no halt, failed node, active fault, unconfirmed revert, stuck analyst "
+                f"or warning about the next hour, and no node with traffic and a health below {MIN_HEALTHY_SCORE}?",
                 Query(f"min({_SAFE})"),
                 thresholds=GOOD_IF_ONE,
                 texts=YES_IS_GOOD,

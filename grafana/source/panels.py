@@ -36,6 +36,9 @@ NEUTRAL: Final[Thresholds] = ((None, BLUE),)
 SOFT_MAX_BY_UNIT: Final = {"s": 0.001, "percent": 100, "percentunit": 1}
 """The soft maximum of an axis by unit (default 2). Grafana would use 100 for a line that stays at 0."""
 
+_MIN_COLUMN_PIXELS: Final = 80
+_WIDE_COLUMN_PIXELS: Final = 400
+
 
 @dataclass(frozen=True, slots=True)
 class Panel:
@@ -93,6 +96,7 @@ def lines(
     stacked: bool = False,
     band: tuple[str, str] | None = None,
     colors: Mapping[str, str] | None = None,
+    default_color: str | None = None,
     soft_max: float | None = None,
     empty: str = "",
     width: int = 12,
@@ -101,7 +105,7 @@ def lines(
     """Return a time series panel whose axis starts at zero.
 
     `band` gives the legends of an upper and a lower series, between which the area is filled. `colors` fixes the colors
-    of series by name. `empty` replaces the `waiting_text`.
+    of series by name, and `default_color` that of all others. `empty` replaces the `waiting_text`.
     """
     builder = _common(timeseries.Panel(), title, question, queries, unit, thresholds)
     legend = common.VizLegendOptions().show_legend(True).display_mode(kinds.LegendDisplayMode.LIST)
@@ -112,6 +116,8 @@ def lines(
     if empty:
         builder.no_value(empty)
     _set_colors(builder, colors)
+    if default_color:
+        builder.color_scheme(builders.FieldColor().mode(models.FieldColorModeId.FIXED).fixed_color(default_color))
     if stacked:
         # The line of a series that is zero would outline the series below it, such as healthy traffic in red.
         builder.line_width(0)
@@ -126,6 +132,15 @@ def lines(
         ]
         builder.override_by_name(upper, fill)
     return Panel(title, builder, width, height)
+
+
+def center_on_present(panel: Panel, duration: str) -> Panel:
+    """Make a panel show `duration` before and after the present, instead of the dashboard's time range.
+
+    Grafana has no setting for the future, but it evaluates these two as date arithmetic after a minus sign.
+    """
+    panel.builder.time_from(f"{duration}-{duration}").time_shift(f"0m+{duration}").hide_time_override(True)
+    return panel
 
 
 def states(
@@ -166,12 +181,17 @@ def table_panel(
     *queries: Query,
     columns: Mapping[str, str],
     unit: str = "none",
+    column_units: Mapping[str, str] | None = None,
+    column_texts: Mapping[str, Mapping[str, tuple[str, str]]] | None = None,
+    wide_column: str | None = None,
+    sort_by: str | None = None,
     width: int = 12,
 ) -> Panel:
     """Return a table of the latest values.
 
     `columns` maps Prometheus' names to headings, in display order. A name is a label, `Value`, or with several queries
-    `Value #A` and so on.
+    `Value #A` and so on. The other arguments name columns by their headings. `column_texts` maps values to a text and a
+    color.
     """
     builder = _common(table.Panel(), title, question, queries, unit, NEUTRAL)
     if len(queries) > 1:
@@ -181,6 +201,23 @@ def table_panel(
     order = {name: index for index, name in enumerate(columns)}
     organized = {"indexByName": order, "renameByName": dict(columns), "excludeByName": {}}
     builder.with_transformation(models.DataTransformerConfig(id_val="organize", options=organized))
+    if sort_by:
+        builder.with_transformation(
+            models.DataTransformerConfig(id_val="sortBy", options={"sort": [{"field": sort_by}]})
+        )
+    builder.min_width(_MIN_COLUMN_PIXELS)
+    for heading in columns.values():
+        # An empty cell would otherwise show the text of the empty panel.
+        settings: dict[str, Any] = {"noValue": "–"}
+        if column_units and heading in column_units:
+            settings["unit"] = column_units[heading]
+        if column_texts and heading in column_texts:
+            settings["mappings"] = [_texts(column_texts[heading])]
+            settings["custom.cellOptions"] = {"type": "color-text"}
+        if heading == wide_column:
+            settings["custom.width"] = _WIDE_COLUMN_PIXELS
+        overrides = [models.DynamicConfigValue(id_val=name, value=value) for name, value in settings.items()]
+        builder.override_by_name(heading, overrides)
     return Panel(title, builder, width, 8)
 
 

@@ -13,6 +13,11 @@ SCOPE: Final = 'job=~"$job", instance=~"$instance"'
 RANGE: Final = "$__range"
 """The dashboard's time range, for use as the window of an increase."""
 
+SELECTED_NODES: Final = (
+    f'topk by (instance) (1, last_over_time(raftchaos_build_info{{{SCOPE}, node=~"$node"}}[{RANGE}] @ end()))'
+)
+"""The value 1 for each peer that the variable `node` selects, including one that was lost during the time range."""
+
 
 @dataclass(frozen=True, slots=True)
 class Query:

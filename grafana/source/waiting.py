@@ -6,15 +6,10 @@ import re
 from typing import Final
 
 _METRIC_PREFIXES_BY_TEXT: Final = {
-    "Waiting for traffic through a proxy": (
-        "chaos_impact_severity",
-        "health_score",
-        "latency_observed_",
-        "protocol_events_",
-        "requests_",
-    ),
-    "Waiting for six minutes of traffic": ("insight", "decomposition", "forecast_crossing_"),
-    "Waiting for a forecast to come due": ("forecast_upper", "forecast_coverage_", "forecast_error_"),
+    "Waiting for traffic through a proxy": ("latency_observed_", "protocol_events_", "requests_"),
+    "Waiting for the first readings of a host": ("chaos_impact_severity", "health_score"),
+    "Waiting for six minutes of readings": ("insight", "time_to_limit_"),
+    "Waiting for an objective: raftchaos objective add": ("objective_",),
     "Waiting for a command or query through a proxy": ("operation_",),
     "Waiting for an event in the cluster": ("chaos_events_", "raft_commit_seconds"),
     "Waiting for an experiment": ("orchestration_", "step_status", "task_status"),
@@ -22,7 +17,6 @@ _METRIC_PREFIXES_BY_TEXT: Final = {
     "Waiting for a step to end": ("step_duration_",),
     "Waiting for a fault": ("fault_effect_", "fault_injections_"),
     "Waiting for a fault to affect a request": ("endpoint_affected_",),
-    "Waiting for a fault that adds latency": ("latency_injected_",),
     "Waiting for a fault to end": ("revert_seconds",),
     "Waiting for a fault to cause an anomaly": ("detection_seconds",),
     "Waiting for a leader": ("lease_age_", "raft_member_behind_"),

@@ -81,7 +81,7 @@ groups:
           summary: "{{ $value | humanize }} anomalies in 15 minutes at {{ $labels.job }} that no fault explains."
           runbook_url: https://raftchaos.example/docs/guides/runbooks/anomaly-rate.md
       - alert: RaftchaosHealthLow
-        # Only where requests came: elsewhere the score is not a number.
+        # Only where requests came: the score of a host alone says nothing about the service.
         expr: >-
           min by (job, instance) (raftchaos_health_score{component="total"}) < 60
           and min by (job, instance) (raftchaos_health_score{component="availability"}) >= 0
@@ -91,14 +91,66 @@ groups:
           summary: "The traffic of {{ $labels.instance }} has a health of {{ $value | humanize }} of 100."
           runbook_url: https://raftchaos.example/docs/guides/runbooks/health-low.md
       - alert: RaftchaosForecastBreach
-        expr: max by (job, instance, metric, proxy) (raftchaos_forecast_crossing_probability) > 0.8
+        # A firing alert lasts for up to 15 minutes while its peer exports no insights, as during a restart.
+        expr: |-
+          max by (job, instance, metric, proxy, series) (
+            raftchaos_limit_warning{objective=""} > 0
+            or (
+              ALERTS{alertname="RaftchaosForecastBreach", alertstate="firing"}
+              and on (job, instance, series) last_over_time(raftchaos_limit_warning{objective=""}[15m])
+              unless on (job, instance) raftchaos_limit_warning{objective=""}
+            )
+          )
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: >-
-            {{ $labels.metric }} of {{ with $labels.proxy }}the proxy {{ . }} at {{ end }}{{ $labels.instance }} is beyond its limit,
-            or probably will be within half an hour.
+          summary: "{{ $labels.series }} at {{ $labels.instance }} is beyond its limit, or is forecast to cross it."
           runbook_url: https://raftchaos.example/docs/guides/runbooks/forecast-breach.md
+      - alert: RaftchaosObjectiveLimit
+        # The alert does not name the peer. It lasts for up to 15 minutes while no peer exports its series, as during a
+        # takeover, unless the peers that are ready no longer list its objective.
+        expr: |-
+          max by (job, objective, series) (
+            raftchaos_limit_warning{objective!=""} > 0
+            or (
+              ALERTS{alertname="RaftchaosObjectiveLimit", alertstate="firing"}
+              and on (job, series) last_over_time(raftchaos_limit_warning{objective!=""}[15m])
+              unless on (job, series) raftchaos_limit_warning
+              unless on (job, objective) (
+                last_over_time(raftchaos_objective_series[15m])
+                and on (job) raftchaos_ready == 1
+                unless on (job, objective) raftchaos_objective_series
+              )
+            )
+          )
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.series }} is beyond its limit, or is forecast to cross it."
+          runbook_url: https://raftchaos.example/docs/guides/runbooks/objective-limit.md
+      - alert: RaftchaosObjectiveAnomaly
+        # Only for the objectives that ask for it. The window bridges a takeover.
+        expr: max by (job, objective, series) (max_over_time(raftchaos_anomaly_severity{alert="true"}[5m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.series }} has an anomaly that no fault explains."
+          runbook_url: https://raftchaos.example/docs/guides/runbooks/objective-anomaly.md
+      - alert: RaftchaosObjectiveUnknown
+        # Every peer lists all objectives, so this also covers one whose own peer is not scraped.
+        expr: >-
+          max by (job, objective) (raftchaos_objective_series)
+          unless on (job, objective) raftchaos_objective_status{status=~"ok|faultActive"}
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The objective {{ $labels.objective }} is unknown: it may cross its limit without an alert."
+          runbook_url: https://raftchaos.example/docs/guides/runbooks/objective-unknown.md
+      - alert: RaftchaosAnalystStuck
+        expr: max by (job, instance) (raftchaos_analyst_stuck) == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The analyst of {{ $labels.instance }} makes no progress: its warnings are unknown."
+          runbook_url: https://raftchaos.example/docs/guides/runbooks/analyst-stuck.md
       - alert: RaftchaosOperatorIdle
         # None of several operators acts, or the one that does fails again and again.
         expr: >-

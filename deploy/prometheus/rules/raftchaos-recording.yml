@@ -1,5 +1,5 @@
 # Rules for dashboards and your own alerts. The SLO: a peer's traffic is healthy while its health is at least 80.
-# A peer without traffic does not count: its score is not a number.
+# A peer without traffic does not count: its score says nothing about the service.
 groups:
   - name: raftchaos-recording
     rules:

@@ -320,52 +320,155 @@ tests:
     alert_rule_test:
       - {eval_time: 200s, alertname: RaftchaosHealthLow, exp_alerts: []}
 
-  - name: each metric gets a warning, which clears when the metric recovers or has no insight
+  - name: a warning lasts through a restart, and clears when the metric recovers
     interval: 1m
     input_series:
-      - {series: 'raftchaos_forecast_crossing_probability{job="j", instance="a", metric="requests"}', values: "0.95x7 0.1 0.1"}
-      - {series: 'raftchaos_forecast_crossing_probability{job="j", instance="a", metric="error_ratio", proxy="web"}', values: "1x7 NaN NaN"}
-      - {series: 'raftchaos_forecast_crossing_probability{job="j", instance="a", metric="error_ratio", proxy="redis"}', values: "0x9"}
-      - {series: 'raftchaos_forecast_crossing_probability{job="j", instance="a", metric="latency_p95"}', values: "1x7 NaN NaN"}
-      - {series: 'raftchaos_forecast_crossing_probability{job="j", instance="a", metric="cpu_percent"}', values: "0.95x7 0.1 0.1"}
-      - {series: 'raftchaos_forecast_crossing_probability{job="j", instance="a", metric="memory_percent"}', values: "0.95x7 0.1 0.1"}
-      - {series: 'raftchaos_forecast_crossing_probability{job="j", instance="a", metric="disk_percent"}', values: "0.95x7 0.1 0.1"}
+      - {series: 'raftchaos_limit_warning{job="j", instance="a", metric="error_ratio", proxy="web", series="errors"}', values: "2x6 stale _ _ 1 1 0"}
     alert_rule_test:
-      - {eval_time: 60s, alertname: RaftchaosForecastBreach, exp_alerts: []}
-      - eval_time: 400s
+      - {eval_time: 1m, alertname: RaftchaosForecastBreach, exp_alerts: []}
+      - eval_time: 6m
         alertname: RaftchaosForecastBreach
-        exp_alerts:
-          - exp_labels: {severity: warning, job: j, instance: a, metric: requests}
+        exp_alerts: &forecast-breach
+          - exp_labels: {severity: warning, job: j, instance: a, metric: error_ratio, proxy: web, series: errors}
             exp_annotations:
-              summary: "requests of a is beyond its limit, or probably will be within half an hour."
+              summary: "errors at a is beyond its limit, or is forecast to cross it."
               runbook_url: https://raftchaos.example/docs/guides/runbooks/forecast-breach.md
-          - exp_labels: {severity: warning, job: j, instance: a, metric: error_ratio, proxy: web}
-            exp_annotations:
-              summary: "error_ratio of the proxy web at a is beyond its limit, or probably will be within half an hour."
-              runbook_url: https://raftchaos.example/docs/guides/runbooks/forecast-breach.md
-          - exp_labels: {severity: warning, job: j, instance: a, metric: latency_p95}
-            exp_annotations:
-              summary: "latency_p95 of a is beyond its limit, or probably will be within half an hour."
-              runbook_url: https://raftchaos.example/docs/guides/runbooks/forecast-breach.md
-          - exp_labels: {severity: warning, job: j, instance: a, metric: cpu_percent}
-            exp_annotations:
-              summary: "cpu_percent of a is beyond its limit, or probably will be within half an hour."
-              runbook_url: https://raftchaos.example/docs/guides/runbooks/forecast-breach.md
-          - exp_labels: {severity: warning, job: j, instance: a, metric: memory_percent}
-            exp_annotations:
-              summary: "memory_percent of a is beyond its limit, or probably will be within half an hour."
-              runbook_url: https://raftchaos.example/docs/guides/runbooks/forecast-breach.md
-          - exp_labels: {severity: warning, job: j, instance: a, metric: disk_percent}
-            exp_annotations:
-              summary: "disk_percent of a is beyond its limit, or probably will be within half an hour."
-              runbook_url: https://raftchaos.example/docs/guides/runbooks/forecast-breach.md
-      - {eval_time: 8m, alertname: RaftchaosForecastBreach, exp_alerts: []}
-  - name: it may be, or may not
-    interval: 5s
+      - {eval_time: 9m, alertname: RaftchaosForecastBreach, exp_alerts: *forecast-breach}
+      - {eval_time: 11m, alertname: RaftchaosForecastBreach, exp_alerts: *forecast-breach}
+      - {eval_time: 12m, alertname: RaftchaosForecastBreach, exp_alerts: []}
+  - name: a warning clears when a running analyst drops its series
+    interval: 1m
     input_series:
-      - {series: 'raftchaos_forecast_crossing_probability{job="j", instance="a", metric="disk_percent"}', values: "0.4x100"}
+      - {series: 'raftchaos_limit_warning{job="j", instance="a", metric="error_ratio", proxy="web", series="errors"}', values: "2x6 stale"}
+      - {series: 'raftchaos_limit_warning{job="j", instance="a", metric="cpu_percent", series="cpu_percent"}', values: "0x9"}
     alert_rule_test:
-      - {eval_time: 400s, alertname: RaftchaosForecastBreach, exp_alerts: []}
+      - {eval_time: 6m, alertname: RaftchaosForecastBreach, exp_alerts: *forecast-breach}
+      - {eval_time: 7m, alertname: RaftchaosForecastBreach, exp_alerts: []}
+  - name: a brief warning before a peer stops, and the warning of an objective
+    interval: 1m
+    input_series:
+      - {series: 'raftchaos_limit_warning{job="j", instance="a", metric="error_ratio", proxy="web", series="errors"}', values: "2 2 stale"}
+      - {series: 'raftchaos_limit_warning{job="j", instance="a", objective="disk", series="disk-1"}', values: "1x9"}
+    alert_rule_test:
+      - {eval_time: 8m, alertname: RaftchaosForecastBreach, exp_alerts: []}
+
+  - name: a warning lasts through a takeover, and clears when the new peer says so
+    interval: 1m
+    input_series:
+      - {series: 'raftchaos_limit_warning{job="j", instance="a", objective="disk", series="disk-1"}', values: "1 1 stale"}
+      - {series: 'raftchaos_limit_warning{job="j", instance="b", objective="disk", series="disk-1"}', values: "_ _ _ _ 1 0 stale"}
+      - {series: 'raftchaos_objective_series{job="j", instance="b", objective="disk"}', values: "1x9"}
+      - {series: 'raftchaos_ready{job="j", instance="b"}', values: "1x9"}
+    alert_rule_test:
+      - eval_time: 0m
+        alertname: RaftchaosObjectiveLimit
+        exp_alerts: &objective-limit
+          - exp_labels: {severity: warning, job: j, objective: disk, series: disk-1}
+            exp_annotations:
+              summary: "disk-1 is beyond its limit, or is forecast to cross it."
+              runbook_url: https://raftchaos.example/docs/guides/runbooks/objective-limit.md
+      - {eval_time: 2m, alertname: RaftchaosObjectiveLimit, exp_alerts: *objective-limit}
+      - {eval_time: 3m, alertname: RaftchaosObjectiveLimit, exp_alerts: *objective-limit}
+      - {eval_time: 4m, alertname: RaftchaosObjectiveLimit, exp_alerts: *objective-limit}
+      - {eval_time: 5m, alertname: RaftchaosObjectiveLimit, exp_alerts: []}
+      - {eval_time: 7m, alertname: RaftchaosObjectiveLimit, exp_alerts: []}
+  - name: a warning lasts while all peers restart, but not forever
+    interval: 1m
+    input_series:
+      - {series: 'raftchaos_limit_warning{job="j", instance="b", objective="disk", series="disk-1"}', values: "1 1 stale"}
+      - {series: 'raftchaos_objective_series{job="j", instance="b", objective="disk"}', values: "1 1 stale"}
+      - {series: 'raftchaos_ready{job="j", instance="b"}', values: "1 1 stale 0x20"}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: RaftchaosObjectiveLimit, exp_alerts: *objective-limit}
+      - {eval_time: 15m, alertname: RaftchaosObjectiveLimit, exp_alerts: *objective-limit}
+      - {eval_time: 17m, alertname: RaftchaosObjectiveLimit, exp_alerts: []}
+  - name: a warning clears when its objective is removed
+    interval: 1m
+    input_series:
+      - {series: 'raftchaos_limit_warning{job="j", instance="b", objective="disk", series="disk-1"}', values: "1 1 stale"}
+      - {series: 'raftchaos_objective_series{job="j", instance="b", objective="disk"}', values: "1 1 stale"}
+      - {series: 'raftchaos_ready{job="j", instance="b"}', values: "1x5"}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: RaftchaosObjectiveLimit, exp_alerts: *objective-limit}
+      - {eval_time: 2m, alertname: RaftchaosObjectiveLimit, exp_alerts: []}
+  - name: a disk that is below its earlier clean-ups, and the warning of a host
+    interval: 1m
+    input_series:
+      - {series: 'raftchaos_limit_warning{job="j", instance="a", objective="disk", series="disk-1"}', values: "0x9"}
+      - {series: 'raftchaos_time_to_limit_seconds{job="j", instance="a", objective="disk", series="disk-1"}', values: "86400x9"}
+      - {series: 'raftchaos_limit_warning{job="j", instance="a", metric="cpu_percent", series="cpu_percent"}', values: "2x9"}
+    alert_rule_test:
+      - {eval_time: 8m, alertname: RaftchaosObjectiveLimit, exp_alerts: []}
+
+  - name: an anomaly of an objective that asks for alerts
+    interval: 1m
+    input_series:
+      - {series: 'raftchaos_anomaly_severity{job="j", instance="a", objective="disk", series="disk-1", alert="true"}', values: "0 0.7 stale 0x9"}
+    alert_rule_test:
+      - {eval_time: 0m, alertname: RaftchaosObjectiveAnomaly, exp_alerts: []}
+      - eval_time: 1m
+        alertname: RaftchaosObjectiveAnomaly
+        exp_alerts: &objective-anomaly
+          - exp_labels: {severity: warning, job: j, objective: disk, series: disk-1}
+            exp_annotations:
+              summary: "disk-1 has an anomaly that no fault explains."
+              runbook_url: https://raftchaos.example/docs/guides/runbooks/objective-anomaly.md
+      - {eval_time: 2m, alertname: RaftchaosObjectiveAnomaly, exp_alerts: *objective-anomaly}
+      - {eval_time: 7m, alertname: RaftchaosObjectiveAnomaly, exp_alerts: []}
+  - name: an anomaly of any other objective
+    interval: 1m
+    input_series:
+      - {series: 'raftchaos_anomaly_severity{job="j", instance="a", objective="disk", series="disk-1", alert="false"}', values: "1x9"}
+    alert_rule_test:
+      - {eval_time: 8m, alertname: RaftchaosObjectiveAnomaly, exp_alerts: []}
+
+  - name: an objective is stale, then unreachable, and then its peer is not scraped
+    interval: 1m
+    input_series:
+      - {series: 'raftchaos_objective_series{job="j", instance="b", objective="disk"}', values: "0x15"}
+      - {series: 'raftchaos_objective_status{job="j", instance="a", objective="disk", status="stale"}', values: "1x3 stale"}
+      - {series: 'raftchaos_objective_status{job="j", instance="a", objective="disk", status="unreachable"}', values: "_x4 1x3 stale"}
+      - {series: 'raftchaos_objective_status{job="j", instance="a", objective="disk", status="ok"}', values: "_x12 1"}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: RaftchaosObjectiveUnknown, exp_alerts: []}
+      - eval_time: 11m
+        alertname: RaftchaosObjectiveUnknown
+        exp_alerts: &objective-unknown
+          - exp_labels: {severity: warning, job: j, objective: disk}
+            exp_annotations:
+              summary: "The objective disk is unknown: it may cross its limit without an alert."
+              runbook_url: https://raftchaos.example/docs/guides/runbooks/objective-unknown.md
+      - {eval_time: 12m, alertname: RaftchaosObjectiveUnknown, exp_alerts: []}
+  - name: an objective is taken over
+    interval: 1m
+    input_series:
+      - {series: 'raftchaos_objective_series{job="j", instance="b", objective="disk"}', values: "1x15"}
+      - {series: 'raftchaos_objective_status{job="j", instance="a", objective="disk", status="ok"}', values: "1x9 stale"}
+      - {series: 'raftchaos_objective_status{job="j", instance="b", objective="disk", status="loading"}', values: "_x11 1 stale"}
+      - {series: 'raftchaos_objective_status{job="j", instance="b", objective="disk", status="ok"}', values: "_x12 1x3"}
+    alert_rule_test:
+      - {eval_time: 11m, alertname: RaftchaosObjectiveUnknown, exp_alerts: []}
+      - {eval_time: 15m, alertname: RaftchaosObjectiveUnknown, exp_alerts: []}
+
+  - name: an analyst makes no progress
+    interval: 1m
+    input_series:
+      - {series: 'raftchaos_analyst_stuck{job="j", instance="a"}', values: "0x8 1 1 1 0"}
+    alert_rule_test:
+      - eval_time: 11m
+        alertname: RaftchaosAnalystStuck
+        exp_alerts: &analyst-stuck
+          - exp_labels: {severity: warning, job: j, instance: a}
+            exp_annotations:
+              summary: "The analyst of a makes no progress: its warnings are unknown."
+              runbook_url: https://raftchaos.example/docs/guides/runbooks/analyst-stuck.md
+      - {eval_time: 12m, alertname: RaftchaosAnalystStuck, exp_alerts: []}
+  - name: an analyst is slow
+    interval: 1m
+    input_series:
+      - {series: 'raftchaos_analyst_stuck{job="j", instance="a"}', values: "0x11 1 1 0"}
+    alert_rule_test:
+      - {eval_time: 13m, alertname: RaftchaosAnalystStuck, exp_alerts: []}
 
   - name: a receiver of notifications does not answer
     interval: 1m

@@ -358,7 +358,7 @@ class AnalystService:
             forecast_coverage=sum(error_ratio <= 1 for error_ratio in error_ratios) / len(error_ratios)
             if error_ratios
             else math.nan,
-            due_insights={insight.metric: insight for insight in reversed(tracker.past)},
+            trends_per_hour=tracker.trends_per_hour(),
             insights=tuple(tracker.current),
             is_restoring=self._insight_updater.is_restoring,
             is_stuck=self._insight_updater.is_stuck,

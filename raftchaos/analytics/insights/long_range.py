@@ -99,7 +99,19 @@ def with_long_range(insight: Insight, model: MetricModel, recent: Series, *, has
         return replace(insight, crossing=crossing, cleanup_level=cleanup_level) if is_still_filling else insight
     if not status.is_warning and insight.seconds_to_limit(insight.made_at) is not None:
         return insight
+    if crossing.expected is not None:
+        level = _FULL if crossing.is_exhaustion else limit
+        insight = replace(insight, long_range=_prediction_at_crossing(model, crossing.expected, level))
     return replace(insight, status=status, limit=limit, crossing=crossing, cleanup_level=cleanup_level)
+
+
+def _prediction_at_crossing(model: MetricModel, time: float, limit: Limit) -> Prediction | None:
+    """Return the forecast for the time of a crossing, or None if only the latest readings lead to that crossing."""
+    if time > model.long_range.end:
+        return None
+    value, low, high = np.clip(model.long_range.at(time), *model.descriptor.bounds).tolist()
+    reaches_limit = max(limit.excess(low), limit.excess(high)) >= 0
+    return Prediction(at=time, value=value, low=low, high=high) if reaches_limit else None
 
 
 def _assess_limit(

@@ -205,6 +205,10 @@ class InsightTracker:
                 components[metric] = model.components_at(time, float(latest.readings[-1]))
         return components
 
+    def trends_per_hour(self) -> dict[str, float]:
+        """Return the drift of each metric's forecast."""
+        return {metric: 3600 * model.long_range.drift_per_second for metric, model in self._models.items()}
+
     def check_due(self, history: History) -> None:
         """Move the insights whose time has come to `past`. Those whose step has no fault-free reading are dropped."""
         complete_until = history.recording.complete_until(1)

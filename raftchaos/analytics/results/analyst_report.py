@@ -8,7 +8,6 @@ an injected fault accounts for it.
 from __future__ import annotations
 
 import math
-from typing import Final
 
 from msgspec import field
 
@@ -24,10 +23,6 @@ class LatestComponents(Record, frozen=True):
     seasonal: float
     """The sum of all seasonal components."""
     remainder: float
-
-
-COMPONENTS: Final = LatestComponents.__struct_fields__
-"""The field names of `LatestComponents`."""
 
 
 class ProxyLatency(Record, frozen=True):
@@ -68,8 +63,6 @@ class AnalystReport(Record, frozen=True, tag=True):
     """
     forecast_coverage: float = math.nan
     """The fraction of due insights whose prediction interval contained the actual value."""
-    due_insights: dict[str, Insight] = field(default_factory=dict)
-    """The newest due insight, by metric."""
     insights: tuple[Insight, ...] = ()
     """The current insights, worst first."""
     is_restoring: bool = False
@@ -78,6 +71,8 @@ class AnalystReport(Record, frozen=True, tag=True):
     """Whether the analyses or fits keep failing. The main process also sets this if the reports stop coming."""
     components: dict[str, LatestComponents] = field(default_factory=dict)
     """The latest decomposition of each metric. A metric that cannot be decomposed is omitted."""
+    trends_per_hour: dict[str, float] = field(default_factory=dict)
+    """The drift of each metric's forecast."""
     forecast_failures: dict[str, int] = field(default_factory=dict)
     """The number of failed forecasts, by `NoInsightReason`."""
     dropped_events: dict[str, int] = field(default_factory=dict)

@@ -425,7 +425,7 @@ class Insight(ApiObject, frozen=True):
     lookahead_seconds: float = 0.0
     """How far ahead a crossing was looked for. This grows with the history, up to 30 days."""
     long_range: Prediction | None = None
-    """The prediction for the end of that time, or null if the insight looks no further than `dueAt`."""
+    """The prediction for the expected crossing, or else for the end of that time, if the model has one."""
     cleanup_level: float | None = None
     """The level up to which the metric got before its earlier clean-ups, if it had any and a crossing lies ahead."""
 

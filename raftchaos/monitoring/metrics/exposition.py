@@ -5,7 +5,7 @@ A *family* is a metric with all of its series. The `catalog` package declares ev
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 
 from prometheus_client import CollectorRegistry, generate_latest
@@ -17,6 +17,7 @@ from raftchaos.monitoring.metrics.analytics_series import analytics_families
 from raftchaos.monitoring.metrics.counts import PeerCounters
 from raftchaos.monitoring.metrics.families import Family
 from raftchaos.monitoring.metrics.fault_series import fault_families, traffic_families
+from raftchaos.monitoring.metrics.insight_series import insight_families, objective_families
 from raftchaos.monitoring.metrics.peer_series import (
     coordination_families,
     process_families,
@@ -44,6 +45,9 @@ class MetricsExporter:
         """
         source = self._source
         counts = self._counts
+        analyses = source.objective_analyses()
+        # The last results of a stuck analyst keep their alerts firing, but do not show that an objective is assessed.
+        current_analyses = {} if source.analytics.is_stuck else analyses
         copied_families = [
             *coordination_families(source, counts, self._clock.boot()),
             *raft_families(source, counts),
@@ -51,14 +55,19 @@ class MetricsExporter:
             *fault_families(source, counts),
             *traffic_families(source.traffic),
             *analytics_families(source.analytics, source.health_score(), counts),
+            *objective_families(source.state, source.collection_states(), current_analyses),
             *reporting_families(source, counts),
             *process_families(source, counts),
         ]
-        return partial(self._render, copied_families, source.state, int(self._clock.wall() * 1000))
+        now = self._clock.wall()
+        insights = partial(insight_families, source.analytics, analyses, source.state, now)
+        return partial(self._render, copied_families, insights, source.state, int(now * 1000))
 
-    def _render(self, copied_families: list[Family], state: ClusterState, now_ms: int) -> str:
+    def _render(
+        self, copied_families: list[Family], insights: Callable[[], Iterable[Family]], state: ClusterState, now_ms: int
+    ) -> str:
         registry = CollectorRegistry(auto_describe=False)
-        registry.register(_FixedCollector([*copied_families, *self._tasks.families(state, now_ms)]))
+        registry.register(_FixedCollector([*copied_families, *insights(), *self._tasks.families(state, now_ms)]))
         return generate_latest(registry).decode()
 
 

@@ -7,6 +7,8 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from raftchaos.analytics.results.analyst_report import AnalystReport
+from raftchaos.analytics.results.collection import CollectionState
+from raftchaos.analytics.results.objectives import ObjectiveAnalysis
 from raftchaos.analytics.results.views import HealthScore
 from raftchaos.cluster.leases.interface import Lease
 from raftchaos.cluster.messages.faults import ActiveFault
@@ -72,6 +74,14 @@ class MetricsSource(Protocol):
     @property
     def drift_report(self) -> DriftReport:
         """The result of the latest drift check, which compares the faults that should be active with those that are."""
+        ...
+
+    def objective_analyses(self) -> Mapping[str, ObjectiveAnalysis]:
+        """Return a copy of the analyst's latest results for this peer's objectives, by name."""
+        ...
+
+    def collection_states(self) -> Mapping[str, CollectionState]:
+        """Return whether the readings arrive, for the objectives that are assigned to this peer or to none."""
         ...
 
     def health_score(self) -> HealthScore | None: ...

@@ -15,6 +15,8 @@ from msgspec.structs import replace
 from raftchaos._version import VERSION
 from raftchaos.analytics.analyst.supervisor import AnalystProcess
 from raftchaos.analytics.results.analyst_report import AnalystReport
+from raftchaos.analytics.results.collection import CollectionState
+from raftchaos.analytics.results.objectives import ObjectiveAnalysis
 from raftchaos.cluster.consensus.replica import Replica
 from raftchaos.cluster.leases.interface import Lease
 from raftchaos.cluster.messages.cluster import JoinBody, JoinResponse
@@ -137,6 +139,14 @@ class PeerBackend:
         """The analyst's latest report for the metrics, with the number of messages dropped from its queue added."""
         report = self.analyst.report
         return replace(report, dropped_events={**report.dropped_events, "queue": self.analytics_feed.dropped})
+
+    def objective_analyses(self) -> Mapping[str, ObjectiveAnalysis]:
+        """Return a copy of the analyst's latest results for this peer's objectives, by name."""
+        return dict(self.analyst.objectives)
+
+    def collection_states(self) -> Mapping[str, CollectionState]:
+        """Return whether the readings arrive, for the objectives that are assigned to this peer or to none."""
+        return self.collector.states()
 
     @property
     def checkpoint(self) -> tuple[int, str]:

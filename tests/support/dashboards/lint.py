@@ -161,8 +161,10 @@ def target_instance(document: Document) -> Iterator[str]:
 
 
 def target_counter_agg(document: Document) -> Iterator[str]:
-    """Require counters to appear only inside `rate`, `irate` or `increase`."""
+    """Require counters to appear only inside `rate`, `irate` or `increase`. Variables read only their labels."""
     for title, text in expressions(document):
+        if title.startswith("variable "):
+            continue
         aggregated = [call.args[0].vector_selector for _, call in calls_of(text, {"rate", "irate", "increase"})]
         aggregated_counts = Counter(str(selector) for selector in aggregated)
         for selector in selectors(text):

@@ -9,6 +9,8 @@ from msgspec.structs import replace
 
 from raftchaos.analytics.health import compute_health
 from raftchaos.analytics.results.analyst_report import AnalystReport
+from raftchaos.analytics.results.collection import CollectionState
+from raftchaos.analytics.results.objectives import ObjectiveAnalysis
 from raftchaos.analytics.results.views import HealthScore
 from raftchaos.cluster.leases.node_lease import NodeLease
 from raftchaos.cluster.messages.cluster import Quorum
@@ -57,6 +59,8 @@ class FakeMetricsSource:
     drift_report: DriftReport = field(default_factory=DriftReport)
     halts: list[HaltRecord] = field(default_factory=list)
     analytics: AnalystReport = field(default_factory=AnalystReport)
+    analyses: dict[str, ObjectiveAnalysis] = field(default_factory=dict)
+    collection: dict[str, CollectionState] = field(default_factory=dict)
     traffic: TrafficTotals = field(default_factory=TrafficTotals)
     members_behind: dict[str, int] = field(default_factory=dict)
 
@@ -78,6 +82,12 @@ class FakeMetricsSource:
     def replication_lag(self) -> Mapping[str, int]:
         return self.members_behind
 
+    def objective_analyses(self) -> Mapping[str, ObjectiveAnalysis]:
+        return self.analyses
+
+    def collection_states(self) -> Mapping[str, CollectionState]:
+        return self.collection
+
     def health_score(self) -> HealthScore | None:
         return compute_health("node-1", {"errors": 0.0, "availability": 0.975})
 
@@ -94,7 +104,7 @@ class FakeMetricsSource:
         return {"main": ProcessUsage(1.5, 50_000_000, 20, 1_600_000_000.0), "proxy": None}
 
     def restarts(self) -> Mapping[str, int]:
-        return {"proxy": 1, "reaper": 0, "analyst": 0, "probes": 0, "load": 0}
+        return {"proxy": 1, "reaper": 0, "analyst": 0, "probes": 0, "load": 0, "queries": 0}
 
     # ---- commands
 

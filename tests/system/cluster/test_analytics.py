@@ -219,8 +219,9 @@ def test_warnings_appear_without_a_query_and_are_there_right_after_a_restart(clu
         assert "error_ratio" not in statuses
         assert re.search(r"^node-1 \(.* ago\) Act now: .* objective of 50 ms", peer.cli("status").stdout, re.M)
         assert "GET /[red]" in peer.cli("analytics", "insights").stdout
-        assert metric_value(peer, 'raftchaos_insight{metric="latency_p95",statistic="limit"}') == 50
-        assert metric_value(peer, 'raftchaos_forecast_crossing_probability{metric="latency_p95",proxy=""}') == 1
+        labels = 'metric="latency_p95",objective="",proxy="",series="latency_p95"'
+        assert metric_value(peer, f'raftchaos_insight{{{labels},statistic="limit"}}') == 50
+        assert metric_value(peer, f"raftchaos_limit_warning{{{labels}}}") == 2
 
 
 def test_a_peer_without_traffic_analyzes_its_host(cluster: Cluster) -> None:

@@ -10,6 +10,7 @@ from typing import Final
 from prometheus_client.parser import text_string_to_metric_families
 
 from raftchaos.monitoring.metrics.catalog import METRICS
+from raftchaos.monitoring.metrics.catalog.analytics import SERIES_METRICS
 from tests.support.processes.cluster_driver import (
     Cluster,
     PeerProcess,
@@ -47,13 +48,7 @@ UNCHANGED: Final = {
     "raftchaos_forecast_error_ratio": "as above",
     "raftchaos_forecast_coverage_ratio": "as above",
     "raftchaos_forecast_failures_total": "it is tried after five minutes",
-    "raftchaos_forecast_predicted": "as above",
-    "raftchaos_forecast_lower": "as above",
-    "raftchaos_forecast_upper": "as above",
-    "raftchaos_forecast_actual": "as above",
-    "raftchaos_forecast_crossing_probability": "as above",
-    "raftchaos_decomposition": "it needs six minutes of recording",
-    "raftchaos_insight": "it needs six minutes of recording",
+    "raftchaos_analyst_stuck": "the analysts work",
     "raftchaos_recording_dropped_total": "nothing is lost",
     "raftchaos_notification_attempts_total": "nobody has a notifier",
     "raftchaos_notifications_pending": "as above",
@@ -61,6 +56,8 @@ UNCHANGED: Final = {
     "raftchaos_audit_lines_lost_total": "the disk takes every line",
 }
 """The exported families that a short, successful experiment does not change, each with the reason."""
+EMPTY: Final = {"raftchaos_objective_series", "raftchaos_objective_status", *(metric.name for metric in SERIES_METRICS)}
+"""The families that have no series without an objective, or in the first minutes."""
 
 
 def scrape(peer: PeerProcess) -> Samples:
@@ -163,6 +160,8 @@ def assert_moved(scrapes: list[Samples]) -> None:
     for samples in scrapes:
         assert set(samples) == {metric.name for metric in METRICS}
     for metric in METRICS:
+        if metric.name in EMPTY:
+            continue
         values = [value for samples in scrapes for value in samples[metric.name].values()]
         assert values, f"{metric.name} is never exported"
         moved = any(value and not math.isnan(value) for value in values)

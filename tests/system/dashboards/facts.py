@@ -5,6 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from raftchaos.monitoring.metrics.catalog.analytics import INSIGHT_VALUES
+from tests.support.analytics import filling_disks
+from tests.support.services.prometheus_server import DAY
 from tests.system.dashboards.answers import Answer
 from tests.system.dashboards.scenario import LATENCY_MS, NODES, ScenarioRecord
 
@@ -12,26 +15,32 @@ Fact = Callable[[Answer, ScenarioRecord], bool]
 
 LATENCY_SECONDS: Final = LATENCY_MS / 1000
 NODE_NAMES: Final = {"node-1", "node-2", "node-3"}
+FILLING_DISK: Final = f"disks{filling_disks.FILLING_LABELS}"
 
 
-def _is_within_band(data: Answer, record: ScenarioRecord) -> bool:
-    """Return whether the prediction lies within its band."""
-    return data.of("B").least <= data.of("C").least <= data.of("A").peak
+def _is_forecast(data: Answer, record: ScenarioRecord) -> bool:
+    """Return whether one series is drawn with its past, its limit, and a line into the future within its band."""
+    lower, predicted, upper = (data.of(statistic=name) for name in ("lower", "predicted", "upper"))
+    is_one_series = len(data.series) == len(INSIGHT_VALUES) and len(data.names("series")) == 1
+    return is_one_series and bool(predicted.values) and lower.last <= predicted.last <= upper.last
+
+
+def _shows_a_day_of_growth(data: Answer, record: ScenarioRecord) -> bool:
+    predicted = data.of(series=FILLING_DISK, statistic="predicted")
+    return _is_forecast(data, record) and abs(predicted.last - predicted.least - filling_disks.GROWTH_PER_DAY) < 0.5
 
 
 def _adds_up(data: Answer, record: ScenarioRecord) -> bool:
     """Return whether trend, seasonal component and remainder add up to the observed value."""
-    return abs(sum(data.of(query).last for query in "BCD") - data.of("A").last) < 1e-6
+    parts = {"trend", "seasonal", "remainder"}
+    (observed,) = data.names("component") - parts
+    return abs(sum(data.of(component=part).last for part in parts) - data.of(component=observed).last) < 1e-6
 
 
 def _has_limit(limit: float) -> Fact:
-    """Return the fact that a forecast lies within its band, and is drawn with this limit."""
-    return lambda data, record: _is_within_band(data, record) and data.of("E").last == limit
+    """Return the fact that a forecast is drawn with this limit."""
+    return lambda data, record: _is_forecast(data, record) and data.of(statistic="limit").last == limit
 
-
-_SUBJECTS: Final = ("the traffic", "the latency", "the error ratio", "CPU use", "memory use", "disk use")
-DECOMPOSITIONS: Final = tuple(f"Decomposition of {subject}" for subject in _SUBJECTS)
-PAST_FORECASTS: Final = tuple(f"Past forecasts of {subject}" for subject in _SUBJECTS)
 
 OVERVIEW: Final[dict[str, Fact]] = {
     # The health covers the last minute.
@@ -143,41 +152,40 @@ ORCHESTRATION: Final[dict[str, Fact]] = {
 }
 
 ANALYTICS: Final[dict[str, Fact]] = {
-    "Impact severity": lambda data, record: 0 < data.peak <= 1,
-    "Peak of the impact": lambda data, record: 0 < data.last <= 1,
-    "Unexpected anomalies": lambda data, record: data.last >= 0,
-    "Expected anomalies": lambda data, record: data.last >= 1,
-    "Failed requests": lambda data, record: 0 < data.last < 0.5,
-    "Slowdown": lambda data, record: data.least < 0,
-    "Latency observed": lambda data, record: data.of("B").peak >= LATENCY_SECONDS,
-    "Latency injected": lambda data, record: 0.8 * LATENCY_SECONDS <= data.of("A").peak <= 2 * LATENCY_SECONDS,
-    "Requests by status": lambda data, record: data.of(status="5xx").peak > 0 and data.of(status="2xx").peak > 5,
-    "All latencies": lambda data, record: data.of(le="0.5").peak > 0,
-    "Slowest commands and queries": lambda data, record: data.of(proxy="cache", operation="PING").peak > 0,
-    "Failed commands and queries": lambda data, record: data.names("operation", 0) == {"GET"},
-    "Events by type": lambda data, record: data.names("type") >= {"leaderChanged", "taskSubmitted", "runStatus"},
-    "Events": lambda data, record: data.peak > 1,
-    "Most affected endpoints": lambda data, record: data.peak > 20,
-    "Faults by type": lambda data, record: data.of(fault="latency").last >= NODES,
-    "Protocols": lambda data, record: data.of(protocol="http").last > 100,
-    "Rate-limit violations": lambda data, record: data.peak > 1,
-    "Impact of each fault": lambda data, record: data.of("B", fault="latency").last > 20,
-    "Anomalies": lambda data, record: data.of(expected="true").peak >= 1,
-    "Health by component": lambda data, record: data.names("component") >= {"total", "errors", "anomalies"},
-    **dict.fromkeys(DECOMPOSITIONS, _adds_up),
-    **dict.fromkeys(PAST_FORECASTS, _is_within_band),
-    "Forecast of the traffic": lambda data, record: _is_within_band(data, record) and data.of("E").peak > 0,
-    "Forecast of the latency": lambda data, record: _is_within_band(data, record) and 0.02 <= data.of("E").least < 10,
-    "Forecast of the error ratio": lambda data, record: _is_within_band(data, record) and data.of("E").peak <= 0.1,
+    "Time to the limit": lambda data, record: (
+        abs(data.of("A", series=FILLING_DISK).last / DAY - filling_disks.DAYS_LEFT) < 0.3
+        and data.of("B", series=FILLING_DISK).last == 1
+        and "memory_percent" in data.names("series")
+    ),
+    "Objectives": lambda data, record: data.of(objective="disks", status="ok").last == 2,
+    "Forecast of disk use": _has_limit(95),
+    "Forecast of an objective": _shows_a_day_of_growth,
     "Forecast of CPU use": _has_limit(90),
     "Forecast of memory use": _has_limit(95),
-    "Forecast of disk use": _has_limit(95),
-    "Risk of crossing a limit": lambda data, record: data.least >= 0 and data.peak <= 1,
-    "Coverage of the intervals": lambda data, record: 0 <= data.last <= 1,
-    "Forecast error": lambda data, record: data.last >= 0,
-    "Failed forecasts": lambda data, record: data.least >= 0,
-    "Not recorded": lambda data, record: data.names("reason") == {"queue", "late", "ahead"},
-    "Insights": lambda data, record: data.peak >= 1,
+    "Forecast of a proxy": _is_forecast,
+    "Health": lambda data, record: data.of("A").names("node") == NODE_NAMES and "errors" in data.names("component"),
+    "Decomposition": _adds_up,
+    "Anomalies": lambda data, record: data.of(expected="true").peak >= 1,
+    "Impact severity": lambda data, record: 0 < data.of("A").peak <= 1 and data.of("B").names("objective") == {"disks"},
+    "Latency": lambda data, record: (
+        data.of("B", proxy="web").peak >= LATENCY_SECONDS
+        and data.of("B").names("proxy") == {"web", "cache"}
+        and 0.8 * LATENCY_SECONDS <= data.of("D").peak <= 2 * LATENCY_SECONDS
+    ),
+    "Requests by status": lambda data, record: (
+        data.of(status="5xx").peak > 0 and data.of(status="2xx").peak > 5 and data.of("B").peak > 1
+    ),
+    "All latencies": lambda data, record: data.of(le="0.5").peak > 0,
+    "Commands and queries": lambda data, record: (
+        data.of("A", proxy="cache", operation="PING").peak > 0 and data.of("B").names("operation", 0) == {"GET"}
+    ),
+    "Events by type": lambda data, record: data.names("type") >= {"leaderChanged", "taskSubmitted", "runStatus"},
+    "Impact of each fault": lambda data, record: (
+        data.of("A", fault="latency").last >= NODES and data.of("B", fault="latency").last > 20
+    ),
+    "Most affected endpoints": lambda data, record: data.peak > 20,
+    "Protocols": lambda data, record: data.of(protocol="http").last > 100,
+    "Analysts": lambda data, record: data.of("A").peak == 0 and data.of("B").peak >= 1 and data.of("D").peak <= 1,
 }
 
 FACTS: Final[dict[str, dict[str, Fact]]] = {

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from raftchaos.analytics.results.recorded_metrics import FORECAST_METRICS
 from raftchaos.common.subprocesses.ports import free_port
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, Shop, orchestration, wait_until
 from tests.support.services.real_servers import redis
@@ -139,7 +140,8 @@ def _kill_the_leader(cluster: Cluster, shop: Shop, record: ScenarioRecord) -> No
 
 def _predicts(peer: PeerProcess) -> bool:
     """Return whether the peer's analyst has an insight about every metric."""
-    return not re.search(r"^raftchaos_insight\{.* NaN$", peer.get("/metrics"), re.MULTILINE)
+    metrics = re.findall(r'^raftchaos_insight\{metric="(\w+)"', peer.get("/metrics"), re.MULTILINE)
+    return set(metrics) == set(FORECAST_METRICS)
 
 
 def _address(peer: PeerProcess) -> str:

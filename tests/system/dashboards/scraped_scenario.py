@@ -10,10 +10,14 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import promql_parser
 import pytest
 
-from raftchaos.analytics.results.recorded_metrics import FORECAST_METRICS
+from tests.support.analytics import filling_disks
+from tests.support.analytics.objective_peers import add_objective
+from tests.support.dashboards.promql import ALL_SELECTED, expand_variables
 from tests.support.processes.cluster_driver import Cluster, Shop, Upstream, wait_until
+from tests.support.services.prometheus_server import PrometheusServer
 from tests.support.services.webhook_receiver import SIGNING_KEY, WebhookReceiver, write_private_file
 from tests.system.dashboards.answers import Answer, answer_of
 from tests.system.dashboards.scenario import NODES, ScenarioRecord, play, plugins
@@ -21,6 +25,7 @@ from tests.system.dashboards.scraping import Prometheus
 
 FASTER = str(Path(__file__).parent / "faster")
 """The folder whose `sitecustomize` makes the analysts run sixty times as fast."""
+_FUTURE_STEPS = 300
 
 
 class ScrapedScenario:
@@ -45,10 +50,16 @@ class ScrapedScenario:
     def expanded(self, text: str) -> str:
         """Return an expression as Grafana would send it, with "All" selected in every variable."""
         length = f"{int(self.record.end - self.record.start)}s"
-        values = {"$__rate_interval": "5s", "$__range": length, "$datasource": "", "$job": ".+", "$instance": ".+"}
-        for name, value in {**values, "$node": ".+", "$task": ".+"}.items():
-            text = text.replace(name, value)
-        return text
+        return expand_variables(text, {**ALL_SELECTED, "$__rate_interval": "5s", "$__range": length})
+
+    def time_range(self, panel: dict[str, Any]) -> tuple[float, float, float]:
+        """Return the start, end and step of a panel's range queries at the end of the scenario."""
+        if "timeShift" not in panel:
+            return self.record.start, self.record.end, 1.0
+        lookahead = promql_parser.parse_duration(self.expanded(panel["timeShift"]).removeprefix("0m+")).total_seconds()
+        # The present is one of the steps, and has been scraped.
+        present = self.record.end - 2
+        return present - lookahead, present + lookahead, lookahead / _FUTURE_STEPS
 
     def empty_at(self, panel: dict[str, Any], at: float) -> bool:
         """Return whether a panel had no data up to this time, or in the last five seconds for an instant query."""
@@ -70,19 +81,25 @@ class ScrapedScenario:
             if panel["type"] != "stat" and target["instant"] and not ends_with_task:
                 results = self.prometheus.instant(expression, self.record.end)
             else:
-                results = self.prometheus.range(expression, self.record.start, self.record.end)
+                results = self.prometheus.range(expression, *self.time_range(panel))
             assert results, f"empty: {expression}"
             query_results.append((target["refId"], results))
         return answer_of(query_results)
+
+
+def has_analyzed_objective(prometheus: Prometheus) -> bool:
+    """Return whether the objective has been ok for some scrapes."""
+    is_ok = 'raftchaos_objective_status{status="ok"}'
+    return bool(prometheus.instant(f"{is_ok} and {is_ok} offset 5s", time.time()))
 
 
 def has_seen_all(prometheus: Prometheus) -> bool:
     """Return whether Prometheus has seen the killed peer return, forecasts come due, and an expected anomaly."""
     now = time.time()
     back = prometheus.instant("min(raftchaos_raft_quorum_margin) == 1 and sum(raftchaos_ready) == 3", now)
-    due = prometheus.instant("count by (metric) (raftchaos_forecast_actual >= 0)", now)
+    due = prometheus.instant("raftchaos_forecast_coverage_ratio >= 0", now)
     explained = prometheus.instant("sum(raftchaos_anomalies_total{expected='true'}) > 0", now)
-    return bool(back) and len(due) == len(FORECAST_METRICS) and bool(explained)
+    return all((back, due, explained, has_analyzed_objective(prometheus)))
 
 
 @contextlib.contextmanager
@@ -104,10 +121,17 @@ def scraped_scenario(folder: Path) -> Iterator[tuple[Cluster, ScrapedScenario]]:
     cluster.config = {"plugins": str(plugins(folder / "plugins")), "notifiers": [receiver]}
     shop = Shop(cluster, upstream)
     prometheus = None
+    disks = PrometheusServer(folder, filling_disks.disk_series())
     try:
+        disks.start()
         shop.start(NODES)
         start = time.time()
         prometheus = Prometheus(folder / "prometheus", cluster)
+        added = add_objective(
+            cluster.leader(), "disks", disks.url, filling_disks.QUERY, f"--below={filling_disks.LIMIT}"
+        )
+        assert added.returncode == 0, added.stderr
+        wait_until(lambda: has_analyzed_objective(prometheus), 240, "the objective is analyzed", 1)
         scraped = ScrapedScenario(prometheus, play(cluster, shop, start))
         wait_until(lambda: has_seen_all(prometheus), 120, "the forecasts came due, and all is seen to be well again", 1)
         scraped.finish()
@@ -118,5 +142,6 @@ def scraped_scenario(folder: Path) -> Iterator[tuple[Cluster, ScrapedScenario]]:
         cluster.end()
         upstream.close()
         hook.close()
+        disks.stop()
         if prometheus is not None:
             prometheus.close()

@@ -14,6 +14,7 @@ import pytest
 
 from grafana.source.__main__ import built
 from tests.support.dashboards import lint
+from tests.support.dashboards.promql import ALL_SELECTED, expand_variables
 from tests.support.requirements import require_programs
 
 PANELS = {
@@ -27,10 +28,7 @@ Samples = dict[str, float]
 
 def expression(dashboard: str, title: str) -> str:
     """Return a panel's expression, with "All" selected in every variable."""
-    text = PANELS[dashboard, title]
-    for name, value in {"$__rate_interval": "1m", "$__range": "5m", "$job": ".+", "$instance": ".+"}.items():
-        text = text.replace(name, value)
-    return text.replace("$node", ".+").replace("$task", ".+")
+    return expand_variables(PANELS[dashboard, title], {**ALL_SELECTED, "$__rate_interval": "1m", "$__range": "5m"})
 
 
 @pytest.fixture
@@ -78,7 +76,7 @@ def peer_series(
 
 
 HEALTHY = {
-    "forecast_crossing_probability": 0.8,
+    "limit_warning": 1,  # A warning about a later time is no reason to wait.
     "raft_quorum": 1,
     "halted": 0,
     "active_faults": 0,
@@ -100,7 +98,14 @@ def test_targets_with_labels_of_their_own_are_one_cluster(check_panels: Callable
 
 
 def test_it_is_not_safe_to_start_while_a_service_is_unhealthy(check_panels: Callable[..., None]) -> None:
-    check_panels(peer_series("j", 3, health=59, **HEALTHY), {("overview", "Safe to start"): {"{}": 0}})
+    peers = peer_series("j", 3, health=59, **HEALTHY)
+    availability = 'raftchaos_health_score{job="j", instance="j-0", component="availability"}'
+    check_panels(peers | {availability: "50x60"}, {("overview", "Safe to start"): {"{}": 0}})
+    check_panels(peers | {availability: "_x60 NaN"}, {("overview", "Safe to start"): {"{}": 1}})
+
+
+def test_it_is_not_safe_to_start_while_an_analyst_is_stuck(check_panels: Callable[..., None]) -> None:
+    check_panels(peer_series("j", 3, analyst_stuck=1, **HEALTHY), {("overview", "Safe to start"): {"{}": 0}})
 
 
 def test_it_is_not_safe_to_start_while_faults_are_active(check_panels: Callable[..., None]) -> None:
@@ -112,7 +117,7 @@ def test_it_is_not_safe_to_start_while_a_revert_is_unconfirmed(check_panels: Cal
 
 
 def test_it_is_not_safe_to_start_while_there_is_a_warning(check_panels: Callable[..., None]) -> None:
-    peers = peer_series("j", 3, **{**HEALTHY, "forecast_crossing_probability": 0.9})
+    peers = peer_series("j", 3, **{**HEALTHY, "limit_warning": 2})
     check_panels(peers, {("overview", "Safe to start"): {"{}": 0}})
 
 

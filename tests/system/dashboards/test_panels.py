@@ -15,7 +15,7 @@ from tests.support.dashboards import lint
 from tests.support.prometheus_rules import prometheus_rules
 from tests.support.requirements import require_programs
 from tests.system.dashboards.answers import answer_of
-from tests.system.dashboards.facts import FACTS, PAST_FORECASTS
+from tests.system.dashboards.facts import FACTS
 from tests.system.dashboards.scraped_scenario import ScrapedScenario, scraped_scenario
 
 pytestmark = [pytest.mark.release, pytest.mark.timing, pytest.mark.timeout(600)]
@@ -44,7 +44,6 @@ UNCHANGED = {
 
 
 _ENDED = "no experiment has ended"
-_NOT_DUE = "no forecast has come due"
 EMPTY_AT_FIRST = {
     "Success rate": _ENDED,
     "Task duration": _ENDED,
@@ -52,7 +51,6 @@ EMPTY_AT_FIRST = {
     "Duration of tasks": _ENDED,
     "Time to revert": "no fault has ended",
     "Time to detect": "an anomaly is found after a minute or two",
-    **dict.fromkeys((*PAST_FORECASTS, "Coverage of the intervals", "Forecast error"), _NOT_DUE),
 }
 """The panels that may still be empty during the first experiment, each with the reason."""
 
@@ -135,5 +133,5 @@ def test_the_rules_record_and_only_real_problems_alert(scraped: ScrapedScenario)
         rule["record"] for rule in prometheus_rules() if "record" in rule
     }
     fired = names('ALERTS{alertstate="firing"}', "alertname")
-    assert "RaftchaosRevertFailed" in fired
+    assert fired >= {"RaftchaosRevertFailed", "RaftchaosObjectiveLimit"}
     assert not fired & {"RaftchaosNoLeader", "RaftchaosFaultPastItsLease", "RaftchaosNotScraped"}

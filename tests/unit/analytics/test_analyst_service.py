@@ -50,7 +50,7 @@ def test_forecasts_are_reported_with_their_outcomes_and_failures(tmp_path: Path)
         record_traffic(service._recording, 0, 6)
         report = report_after_update(service)
         assert {insight.metric for insight in report.insights} == set(report.components) == set(TRAFFIC_METRICS)
-        assert report.due_insights == {}
+        assert set(report.trends_per_hour) == set(TRAFFIC_METRICS)
         assert math.isnan(report.forecast_coverage)
         assert report.forecast_failures == {NoInsightReason.TOO_FEW_READINGS: 3}, "there are no host readings"
         latest = report.components["requests"]
@@ -58,7 +58,7 @@ def test_forecasts_are_reported_with_their_outcomes_and_failures(tmp_path: Path)
         clock.now += 7 * 60
         record_traffic(service._recording, 6, 13)
         report = service.tick()
-    due = report.due_insights["requests"]
+    due = next(insight for insight in service._engine.insight_tracker.past if insight.metric == "requests")
     assert due.low < due.predicted < due.high
     assert due.actual is not None
     assert 100 < due.actual < 400

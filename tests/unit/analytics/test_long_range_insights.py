@@ -62,6 +62,9 @@ def warning() -> Insight:
 def test_a_disk_that_fills_in_days_alerts_but_is_not_imminent(warning: Insight) -> None:
     assert (warning.is_alerting, warning.is_imminent) == (True, False)
     assert days_to_limit(warning) == pytest.approx(3, abs=0.2)
+    assert warning.long_range is not None
+    assert warning.long_range.at - warning.made_at == pytest.approx(days_to_limit(warning) * DAY)
+    assert warning.long_range.value == pytest.approx(100, abs=1)
     assert warning.lookahead_seconds == pytest.approx(30 * DAY, abs=HOUR)
     assert f"`du -xh -d1 {MOUNTPOINT}`" in warning.recommendation
 

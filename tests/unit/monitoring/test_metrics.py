@@ -12,7 +12,9 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from docs.pages.metrics import RUNNING, uses
 from raftchaos.analytics.results.analyst_report import AnalystReport, LatestComponents
-from raftchaos.analytics.results.recorded_metrics import FORECAST_METRICS
+from raftchaos.analytics.results.collection import CollectionState, CollectionStatus
+from raftchaos.analytics.results.objectives import ObjectiveAnalysis, SeriesAnalysis
+from raftchaos.analytics.results.views import Crossing, Insight, InsightStatus, NoInsightReason, Prediction
 from raftchaos.cluster.leases.node_lease import NodeLease
 from raftchaos.cluster.messages.faults import ActiveFault
 from raftchaos.cluster.state_machine import commands
@@ -34,6 +36,7 @@ from raftchaos.probes.traffic.traffic_totals import TrafficTotals
 from tests.support.analytics.insights import WARNING
 from tests.support.fakes.fake_metrics_source import NOW_MS, TERM, FakeMetricsSource, FixedClock, large_cluster_source
 from tests.support.requirements import require_programs
+from tests.support.sample_objectives import objective
 
 Key = tuple[str, tuple[tuple[str, str], ...]]
 
@@ -297,35 +300,121 @@ def test_traffic_is_in_seconds(source: FakeMetricsSource, metrics: MetricsExport
     assert samples[key("raftchaos_protocol_events_total", protocol="tls")] == 4
 
 
-def test_a_forecast_is_exported_with_its_outcome(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
+def test_the_state_of_the_analyst_is_exported(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
     detections = LogHistogram()
     detections.add(70_000)
-    due = replace(WARNING, actual=0.15)
     source.analytics = AnalystReport(
-        forecast_coverage=0.75,
-        forecast_failures={"modelFailed": 2},
-        components={"latency_p95": LatestComponents(observed=40.0, trend=45.0, seasonal=-7.0, remainder=2.0)},
-        due_insights={'error_ratio{proxy="web"}': due},
-        insights=(
-            replace(WARNING, metric='error_ratio{endpoint="/a"}', proxy="web", current=0.5),
-            replace(WARNING, metric='error_ratio{proxy="web"}', proxy="web", crossing_probability=0.3),
-            replace(WARNING, metric='error_ratio{proxy="db"}', proxy="db", crossing_probability=0.0, current=0.0),
-        ),
-        detection_delays=detections.pack(),
+        forecast_coverage=0.75, forecast_failures={"modelFailed": 2}, detection_delays=detections.pack(), is_stuck=True
     )
     samples = scrape(metrics)
-    band = [samples[key(f"raftchaos_forecast_{line}", metric="error_ratio")] for line in ("lower", "actual", "upper")]
-    assert band == [0.0, 0.15, 0.2]
-    assert math.isnan(samples[key("raftchaos_forecast_predicted", metric="latency_p95")])
-    assert samples[key("raftchaos_forecast_crossing_probability", metric="error_ratio", proxy="web")] == 0.9
-    assert samples[key("raftchaos_forecast_crossing_probability", metric="error_ratio", proxy="db")] == 0
-    assert samples[key("raftchaos_insight", metric="error_ratio", statistic="current")] == WARNING.current
-    assert samples[key("raftchaos_insight", metric="error_ratio", statistic="limit")] == 0.05
+    assert samples[key("raftchaos_analyst_stuck")] == 1
     assert samples[key("raftchaos_forecast_coverage_ratio")] == 0.75
-    assert samples[key("raftchaos_decomposition", metric="latency_p95", component="seasonal")] == -7
-    assert math.isnan(samples[key("raftchaos_decomposition", metric="error_ratio", component="trend")])
     assert samples[key("raftchaos_forecast_failures_total", reason="modelFailed")] == 2
     assert samples[key("raftchaos_detection_seconds_bucket", le="90.0")] == 1
+
+
+NOW = FixedClock().wall()
+DAY = 86_400
+FILLING = replace(
+    WARNING,
+    metric='disk_percent{mountpoint="/var"}',
+    made_at=NOW,
+    crossing=Crossing(NOW + DAY, None, NOW + 3 * DAY),
+    long_range=Prediction(at=NOW + 3 * DAY, value=0.05, low=0.04, high=0.06),
+)
+SERIES = SeriesAnalysis(
+    metric=r'disks{instance="db:9100",job="node",volume="C:\\"}',
+    current=0.03,
+    last_reading_at=NOW,
+    insight=FILLING,
+    components=LatestComponents(observed=0.03, trend=0.04, seasonal=-0.01, remainder=0.0),
+    trend_per_hour=0.001,
+    anomaly_severity=0.5,
+)
+
+
+def values_of(metrics: MetricsExporter, series: str) -> dict[str, float]:
+    """Return the values of an analyzed series, by statistic, by component, or else by family."""
+    values = {}
+    for (name, label_pairs), value in scrape(metrics).items():
+        labels = dict(label_pairs)
+        if labels.get("series") == series:
+            values[labels.get("statistic") or labels.get("component") or name.removeprefix("raftchaos_")] = value
+    return values
+
+
+def analyze(source: FakeMetricsSource, *series: SeriesAnalysis, alert_on_anomalies: bool = False) -> None:
+    disks = replace(objective("disks"), alert_on_anomalies=alert_on_anomalies)
+    source.do(commands.SaveObjectives([disks]))
+    source.collection["disks"] = CollectionState(CollectionStatus.OK)
+    source.analyses["disks"] = ObjectiveAnalysis(name="disks", kind=disks.kind, series=series)
+
+
+def test_a_series_has_twelve_values(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
+    analyze(source, SERIES)
+    assert values_of(metrics, SERIES.metric) == {
+        "current": 0.03,
+        "predicted": 0.05,
+        "lower": 0.04,
+        "upper": 0.06,
+        "limit": 0.05,
+        "forecast_horizon_seconds": 3 * DAY,
+        "time_to_limit_seconds": 3 * DAY,
+        "limit_warning": 1,
+        "trend": 0.04,
+        "seasonal": -0.01,
+        "trend_slope": 0.001,
+        "anomaly_severity": 0.5,
+    }
+
+
+@pytest.mark.parametrize(("requested", "alert"), [(True, "true"), (False, "false")])
+def test_anomalies_are_marked_for_an_alert_on_request(
+    source: FakeMetricsSource, metrics: MetricsExporter, requested: bool, alert: str
+) -> None:
+    analyze(source, SERIES, alert_on_anomalies=requested)
+    labels = {"series": SERIES.metric, "metric": "", "proxy": "", "objective": "disks", "alert": alert}
+    assert key("raftchaos_anomaly_severity", **labels) in scrape(metrics)
+
+
+@pytest.mark.parametrize(
+    ("insight", "warning", "seconds"),
+    [
+        (replace(FILLING, status=InsightStatus.BREACHED), 2, 0),
+        (replace(FILLING, crossing=Crossing(NOW, None), due_at=NOW + 600), 2, 600),
+        (replace(FILLING, status=InsightStatus.UNCERTAIN, cleanup_level=0.04), 0, 3 * DAY),
+        (replace(FILLING, status=InsightStatus.OK, crossing=None), 0, math.inf),
+        (replace(FILLING, status=InsightStatus.OK, crossing=None, limit=None), 0, None),
+    ],
+)
+def test_each_file_system_has_its_own_warning(
+    source: FakeMetricsSource, metrics: MetricsExporter, insight: Insight, warning: int, seconds: float | None
+) -> None:
+    source.analytics = AnalystReport(insights=(insight, replace(FILLING, metric='disk_percent{mountpoint="/"}')))
+    values = values_of(metrics, insight.metric)
+    assert (values["limit_warning"], values.get("time_to_limit_seconds")) == (warning, seconds)
+
+
+@pytest.mark.parametrize(
+    ("reason", "status"), [(NoInsightReason.NO_RECENT_READINGS, "stale"), (NoInsightReason.MODEL_PENDING, "loading")]
+)
+def test_an_unknown_series_has_no_values_and_makes_its_objective_unknown(
+    source: FakeMetricsSource, metrics: MetricsExporter, reason: NoInsightReason, status: str
+) -> None:
+    analyze(source, SERIES, SeriesAnalysis(metric="disks", current=None, last_reading_at=0, missing=reason))
+    assert values_of(metrics, "disks") == {}
+    assert key("raftchaos_objective_status", objective="disks", status=status) in scrape(metrics)
+
+
+def test_an_objective_is_ok_only_while_it_is_collected_and_analyzed(
+    source: FakeMetricsSource, metrics: MetricsExporter
+) -> None:
+    analyze(source, SERIES)
+    assert key("raftchaos_objective_status", objective="disks", status="ok") in scrape(metrics)
+    source.analytics = AnalystReport(is_stuck=True)
+    assert key("raftchaos_objective_status", objective="disks", status="loading") in scrape(metrics)
+    source.collection["disks"] = CollectionState(CollectionStatus.UNREACHABLE)
+    assert key("raftchaos_objective_status", objective="disks", status="unreachable") in scrape(metrics)
 
 
 def test_tasks_and_steps_are_timed_from_their_events(
@@ -405,10 +494,8 @@ def test_a_large_cluster_stays_below_the_bound_that_is_stated(counts: PeerCounte
     source.traffic.operations = [
         Operation("db", f"select t{n}", 1, 0, LogHistogram()) for n in range(limits.MAX_OPERATION_NAMES)
     ]
-    proxies = [None, "other", *(f"proxy-{number}" for number in range(limits.MAX_EVENT_PROXIES))]
-    source.traffic.request_latencies = {proxy or "": LogHistogram() for proxy in proxies}
-    insights = (replace(WARNING, metric=metric, proxy=proxy) for metric in FORECAST_METRICS for proxy in proxies)
-    source.analytics = AnalystReport(insights=tuple(insights))
+    proxies = ["other", *(f"proxy-{number}" for number in range(limits.MAX_EVENT_PROXIES))]
+    source.traffic.request_latencies = {proxy: LogHistogram() for proxy in proxies}
     text = MetricsExporter(source, FixedClock(), counts).capture()()
     sample_lines = [line for line in text.splitlines() if not line.startswith("#")]
     bound = max_series(limits.MAX_NODES, RUNNING, limits.MAX_FINISHED_TASKS, limits.MAX_VOTERS)
@@ -416,7 +503,8 @@ def test_a_large_cluster_stays_below_the_bound_that_is_stated(counts: PeerCounte
     assert len(text) < 1024 * 1024
 
 
-def test_promtool_takes_the_exposition(metrics: MetricsExporter) -> None:
+def test_promtool_takes_the_exposition(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
+    analyze(source, SERIES)
     require_programs("promtool")
     promtool = subprocess.run(
         ["promtool", "check", "metrics"],

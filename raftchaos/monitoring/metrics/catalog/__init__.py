@@ -42,7 +42,7 @@ BY_NAME: Final = {metric.name: metric for metric in (*METRICS, *operator.METRICS
 
 
 def max_series(nodes: int, running: int, ended: int, voters: int) -> int:
-    """Return the maximum number of series that one `raftchaos peer` exports.
+    """Return the maximum number of series that one `raftchaos peer` exports, without objectives and analyzed series.
 
     The arguments are the numbers of nodes, running tasks, ended tasks and Raft voters.
     """

@@ -5,11 +5,10 @@ An insight is *due* once the time that it predicts has passed, so that it can be
 
 from __future__ import annotations
 
+from enum import IntEnum
 from typing import Final
 
 from raftchaos.analytics.health import COMPONENT_SCALES, TOTAL
-from raftchaos.analytics.results.analyst_report import COMPONENTS
-from raftchaos.analytics.results.recorded_metrics import FORECAST_METRICS
 from raftchaos.analytics.results.views import AnomalyType, NoInsightReason
 from raftchaos.common.events import EventType
 from raftchaos.monitoring.metrics.catalog.metric import OTHER, DynamicLabel, Metric
@@ -24,10 +23,79 @@ INSIGHT_VALUES: Final = ("current", "predicted", "lower", "upper", "limit")
 """The values of the `statistic` label of the current insights."""
 DETECTION_BUCKETS: Final = (5.0, 15.0, 30.0, 60.0, 90.0, 120.0, 180.0, 300.0, 600.0)
 
-_OF_LAST_DUE_INSIGHT: Final = (
-    "of the last insight whose forecast time has passed, at the worst proxy; NaN until an insight is due"
+_SERIES_LABELS: Final = {
+    "series": DynamicLabel.SERIES,
+    "metric": DynamicLabel.SERIES_METRIC,
+    "proxy": DynamicLabel.SERIES_PROXY,
+    "objective": DynamicLabel.SERIES_OBJECTIVE,
+}
+"""The labels of a query's result stay inside `series`, so that its `job` or `instance` cannot clash with the peer's."""
+
+
+class WarningLevel(IntEnum):
+    """The values of `raftchaos_limit_warning`."""
+
+    NONE = 0
+    LATER = 1
+    IMMINENT = 2
+
+
+SERIES_METRICS: Final = (
+    Metric(
+        name="raftchaos_insight",
+        type="gauge",
+        unit="that of the series",
+        description="Present value of a series without injected faults, one point of its forecast with the 95 % "
+        "interval, and the limit that is most at risk",
+        labels={**_SERIES_LABELS, "statistic": INSIGHT_VALUES},
+    ),
+    Metric(
+        name="raftchaos_forecast_horizon_seconds",
+        type="gauge",
+        unit="seconds",
+        description="How far ahead the exported point of the forecast lies: at a distant crossing, or else "
+        "up to 30 days for disks and objectives, and up to half an hour for the rest",
+        labels=_SERIES_LABELS,
+    ),
+    Metric(
+        name="raftchaos_time_to_limit_seconds",
+        type="gauge",
+        unit="seconds",
+        description="Expected time until a series crosses its limit, or until a disk or the memory is full; 0 beyond "
+        "the limit; +Inf if no crossing is expected as far as the history supports a forecast",
+        labels=_SERIES_LABELS,
+    ),
+    Metric(
+        name="raftchaos_limit_warning",
+        type="gauge",
+        unit="0, 1 or 2",
+        description="2 for a warning about the present or the next hour, 1 for one about a later time, and else 0, "
+        "as for a disk that is below the level of its earlier clean-ups",
+        labels=_SERIES_LABELS,
+    ),
+    Metric(
+        name="raftchaos_decomposition",
+        type="gauge",
+        unit="that of the series",
+        description="Components of the present value of a series; the remainder is that value minus both",
+        labels={**_SERIES_LABELS, "component": ("trend", "seasonal")},
+    ),
+    Metric(
+        name="raftchaos_trend_slope",
+        type="gauge",
+        unit="that of the series, per hour",
+        description="Drift of the forecast of a series; 0 unless a drift has improved the forecasts of its past",
+        labels=_SERIES_LABELS,
+    ),
+    Metric(
+        name="raftchaos_anomaly_severity",
+        type="gauge",
+        unit="0 to 1",
+        description="Severity of the worst open anomaly of an objective's series that no fault explains",
+        labels={**_SERIES_LABELS, "alert": DynamicLabel.SERIES_ALERT},
+    ),
 )
-"""The shared ending of several descriptions below."""
+"""The values of each analyzed series. There are at most twelve, since a peer may analyze hundreds of series."""
 
 METRICS: Final = (
     Metric(
@@ -63,8 +131,8 @@ METRICS: Final = (
         name="raftchaos_health_score",
         type="gauge",
         unit="0 to 100",
-        description="Health of this peer's node in the last minute, at its worst proxy, as a total and as points per "
-        "component; NaN if unknown",
+        description="Health of this peer's node in the last minute, from its host, its worst proxy and its "
+        "objectives, as a total and as points per component; NaN if unknown",
         labels={"component": HEALTH_COMPONENTS},
     ),
     Metric(
@@ -95,58 +163,28 @@ METRICS: Final = (
         labels={"reason": tuple(map(str, NoInsightReason))},
     ),
     Metric(
-        name="raftchaos_forecast_predicted",
-        type="gauge",
-        unit="that of the metric",
-        description=f"Predicted value {_OF_LAST_DUE_INSIGHT}",
-        labels={"metric": FORECAST_METRICS},
+        "raftchaos_analyst_stuck",
+        "gauge",
+        "0 or 1",
+        "Whether this peer's analyst has not reported for two minutes, or its analyses keep failing",
     ),
     Metric(
-        name="raftchaos_forecast_lower",
+        name="raftchaos_objective_series",
         type="gauge",
-        unit="that of the metric",
-        description=f"Lower end of the 95 % interval {_OF_LAST_DUE_INSIGHT}",
-        labels={"metric": FORECAST_METRICS},
+        unit="series",
+        description="Approximate number of series of each objective; 0 until its query has succeeded",
+        labels={"objective": DynamicLabel.OBJECTIVES},
+        cluster_wide=True,
     ),
     Metric(
-        name="raftchaos_forecast_upper",
+        name="raftchaos_objective_status",
         type="gauge",
-        unit="that of the metric",
-        description=f"Upper end of the 95 % interval {_OF_LAST_DUE_INSIGHT}",
-        labels={"metric": FORECAST_METRICS},
+        unit="always 1",
+        description="State of each objective that is assigned to this peer or to none; `ok` means that all of its "
+        "series are assessed, whether or not they are within the limit",
+        labels={"objective": DynamicLabel.OBJECTIVES, "status": DynamicLabel.OBJECTIVE_STATUS},
     ),
-    Metric(
-        name="raftchaos_forecast_actual",
-        type="gauge",
-        unit="that of the metric",
-        description=f"Actual value at the forecast time {_OF_LAST_DUE_INSIGHT}",
-        labels={"metric": FORECAST_METRICS},
-    ),
-    Metric(
-        name="raftchaos_forecast_crossing_probability",
-        type="gauge",
-        unit="0 to 1",
-        description="Probability that a metric, of a proxy or of its worst endpoint, is beyond its limit now or within "
-        "half an hour; above 0.8 for a warning; NaN without an insight",
-        labels={"metric": FORECAST_METRICS, "proxy": DynamicLabel.RECORDED_PROXIES},
-    ),
-    Metric(
-        name="raftchaos_insight",
-        type="gauge",
-        unit="that of the metric; requests per minute",
-        description="The current insight of a metric at the worst proxy, without injected faults: its present value, "
-        "the value predicted up to half an hour ahead with its 95 % interval, and its limit; NaN until five minutes "
-        "are recorded",
-        labels={"metric": FORECAST_METRICS, "statistic": INSIGHT_VALUES},
-    ),
-    Metric(
-        name="raftchaos_decomposition",
-        type="gauge",
-        unit="that of the metric; requests per minute",
-        description="The latest reading of a metric at the worst proxy, split by STL so that observed = trend + "
-        "seasonal + remainder; NaN without an insight",
-        labels={"metric": FORECAST_METRICS, "component": COMPONENTS},
-    ),
+    *SERIES_METRICS,
     Metric(
         name="raftchaos_recording_dropped_total",
         type="counter",

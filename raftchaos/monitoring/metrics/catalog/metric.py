@@ -35,7 +35,14 @@ class DynamicLabel(Enum):
     ENDPOINTS = f"the first {limits.MAX_ENDPOINT_SERIES} endpoints that are still in use, and `{OTHER}`"
     OPERATIONS = f"the first {limits.MAX_OPERATION_NAMES} commands and queries that are still in use, and `{OTHER}`"
     PROXY = "the proxy of the operation"
-    RECORDED_PROXIES = f"the first {limits.MAX_EVENT_PROXIES} open proxies, and `{OTHER}`; empty for the host"
+    RECORDED_PROXIES = f"the first {limits.MAX_EVENT_PROXIES} open proxies, and `{OTHER}`"
+    OBJECTIVES = "names of the objectives"
+    OBJECTIVE_STATUS = "`ok`, or why the objective is [unknown](../guides/runbooks/objective-unknown.md)"
+    SERIES = "its name in `raftchaos analytics`"
+    SERIES_METRIC = "its recorded metric, if any"
+    SERIES_PROXY = "its proxy, if any"
+    SERIES_OBJECTIVE = "its objective in PromQL, if any"
+    SERIES_ALERT = "`true` if the objective asks for alerts on anomalies, else `false`"
     NAMESPACES = "namespaces of the experiments in Kubernetes that have not ended"
     RESOURCES = f"names of the experiments in Kubernetes that have not ended (the newest {limits.MAX_TASK_SERIES})"
     """The names of the ChaosOrchestration resources, each of which defines an experiment in Kubernetes."""
@@ -56,7 +63,10 @@ class DynamicLabel(Enum):
             DynamicLabel.TASKS: min(running, limits.MAX_TASK_SERIES) + min(ended, limits.MAX_TASK_SERIES),
             DynamicLabel.ENDPOINTS: limits.MAX_ENDPOINT_SERIES + 1,
             DynamicLabel.OPERATIONS: limits.MAX_OPERATION_NAMES + 1,
-            DynamicLabel.RECORDED_PROXIES: limits.MAX_EVENT_PROXIES + 2,
+            DynamicLabel.RECORDED_PROXIES: limits.MAX_EVENT_PROXIES + 1,
+            # These do not depend on the size of the cluster, and are counted separately.
+            DynamicLabel.OBJECTIVES: 0,
+            DynamicLabel.SERIES: 0,
         }.get(self, 1)
 
 

@@ -56,6 +56,8 @@ def accelerate() -> None:
                 return replace(message, at=accelerated(message.at))
             case protocol.Query():
                 return replace(message, deadline=boot + SPEED * (message.deadline - boot))
+            case _:
+                return message
 
     def translated_fault(fault: KnownFault) -> KnownFault:
         # Round down like the fault's first requests, whose time is known only to the second, which is a minute here.
@@ -77,6 +79,9 @@ def accelerate() -> None:
 
     handle_message = service.AnalystService.handle_message
     service.AnalystService.handle_message = lambda self, message: handle_message(self, translated(message))  # type: ignore[method-assign]
+    # The readings of objectives come from a Prometheus, which keeps the real time.
+    objective_updater = service.ObjectiveUpdater
+    service.ObjectiveUpdater = lambda tracker, _: objective_updater(tracker, real)  # type: ignore[assignment, misc]
     # A bucket's real delay is unchanged, which amounts to minutes here.
     uptime.MAX_DELAY_SECONDS *= SPEED  # type: ignore[misc]
     loop.TICK_INTERVAL_SECONDS *= SPEED  # type: ignore[misc]

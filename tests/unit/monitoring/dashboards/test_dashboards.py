@@ -28,6 +28,12 @@ def test_a_dashboard_passes_the_lint_rules(name: str, rule: lint.Rule) -> None:
     assert list(rule(DOCUMENTS[name])) == []
 
 
+def test_the_analytics_dashboard_is_short_and_begins_with_the_limits() -> None:
+    titles = [panel["title"] for panel in lint.panels(DOCUMENTS["raftchaos-analytics.json"])]
+    assert len(titles) <= 20
+    assert titles[0] == "Time to the limit"
+
+
 def test_links_to_runbooks_resolve() -> None:
     runbooks = Path(__file__).parents[4] / "docs" / "guides" / "runbooks"
     for document in DOCUMENTS.values():

@@ -11,8 +11,8 @@ from tests.support.dashboards.promql import selectors
 from tests.support.prometheus_rules import prometheus_rules
 
 HISTOGRAM_SUFFIXES = ("_bucket", "_count", "_sum")
-PROMETHEUS_METRICS = {"up"}
-"""The metrics that Prometheus itself records about a target."""
+PROMETHEUS_METRICS = {"up", "ALERTS"}
+"""The metrics that Prometheus itself records."""
 
 
 def family(series: str) -> str:
