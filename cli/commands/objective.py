@@ -11,7 +11,7 @@ from raftchaos.analytics.spec.objective import Objective, ObjectiveKind, Prometh
 from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import CommandGroup, client_options
 from raftchaos.cli.views.output import escape, show, table
-from raftchaos.common.errors import UsageError
+from raftchaos.common.errors import InvalidDocument, UsageError
 
 if TYPE_CHECKING:
     from raftchaos.cluster.messages.objectives import SavedObjectives
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 def command() -> None:
     """Add, list, remove and apply objectives: queries in PromQL that the peers forecast.
 
-    `raftchaos peer --objective` sets an objective for a metric that the peer records itself.
+    `raftchaos peer --objective METRIC=LIMIT` sets an objective for a metric that the peer records itself.
     """
 
 
@@ -66,8 +66,6 @@ def add(
     Example:
       raftchaos objective add load --prometheus http://prometheus:9090 --kind saturation --below 8 --query node_load5
     """
-    from raftchaos.analytics.spec.objective_file import validate_objectives
-
     objective = Objective(
         name=name,
         kind=ObjectiveKind(kind),
@@ -76,7 +74,7 @@ def add(
         above=above,
         alert_on_anomalies=alert_on_anomalies,
     )
-    validate_objectives([objective], "the options")
+    _validate_options(objective)
     saved = call_peer(peers, lambda client: client.save_objectives([objective], may_replace=False))
     show(output, saved, *_describe_changes(saved))
 
@@ -145,6 +143,20 @@ def remove(name: str, peers: str, output: str) -> None:
     """
     call_peer(peers, lambda client: client.remove_objective(name))
     show(output, {"removed": name}, f"removed {escape(name)}")
+
+
+def _validate_options(objective: Objective) -> None:
+    """Raise UsageError for an invalid objective. The error quotes no value, since one may be a credential."""
+    from raftchaos.analytics.spec.objective_file import validate_objectives
+
+    try:
+        validate_objectives([objective], "options")
+    except InvalidDocument as error:
+        problem = error.details["problems"][0]
+        # A path is that of an entry in a file, such as `objectives[0].query`.
+        field = problem["path"].partition(".")[2]
+        found = f"an invalid value for {field}" if field else "options that cannot be used"
+        raise UsageError(f"found {found}, expected {problem['expected']}") from None
 
 
 def _parse_secret_header(text: str) -> tuple[str, str]:
