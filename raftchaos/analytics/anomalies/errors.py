@@ -13,8 +13,6 @@ from __future__ import annotations
 from collections import deque
 from typing import Final, NamedTuple
 
-from scipy.special import betainc
-
 from raftchaos.analytics.anomalies.signal import Signal
 from raftchaos.analytics.results.views import AnomalyType
 
@@ -45,6 +43,8 @@ def binomial_upper_tail(errors: float, requests: float, rate: float) -> float:
     """Return P(Binomial(requests, rate) >= errors). The incomplete beta function allows fractional counts."""
     if errors <= 0:
         return 1.0
+    from scipy.special import betainc
+
     return float(betainc(errors, max(requests - errors, 0.0) + 1, rate))
 
 

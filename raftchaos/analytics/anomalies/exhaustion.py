@@ -21,7 +21,6 @@ from statistics import median
 from typing import Final, NamedTuple
 
 import numpy as np
-from scipy.special import ndtr, stdtrit
 
 from raftchaos.analytics.anomalies.signal import Signal
 from raftchaos.analytics.results.views import AnomalyType
@@ -105,6 +104,8 @@ def _linear_rise(values: Floats) -> _Rise | None:
 
 def _drifting_rise(values: Floats) -> _Rise | None:
     """Return the rise if the mean increment is significantly positive. A single jump, however large, is not enough."""
+    from scipy.special import ndtr, stdtrit
+
     increments = np.diff(values)
     mean = float(increments.mean())
     standard_error = float(increments.std(ddof=1)) / math.sqrt(len(increments))

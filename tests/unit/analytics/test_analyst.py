@@ -400,3 +400,16 @@ except OSError:
     assert int(process_niceness) == min(19, os.nice(0) + (NICENESS if is_privileged else 1))
     if is_privileged:  # Linux limits the rate at which other users change autogroups.
         assert int(group_niceness) == NICENESS
+
+
+def test_the_analyst_of_a_calm_host_does_not_load_scipy() -> None:
+    program = textwrap.dedent(f"""
+        import sys
+        import raftchaos.analytics.analyst.loop
+        from raftchaos import AdvancedAnalyticsEngine, ChaosAnalytics
+        recording = ChaosAnalytics()
+        for minute in range(26 * 60):
+            recording.record_reading({START} + 60 * minute, cpu_percent=10 + minute % 7, memory_percent=40)
+        print(AdvancedAnalyticsEngine(recording).get_anomalies(0), "scipy" in sys.modules)
+    """)
+    assert subprocess.check_output([sys.executable, "-c", program], text=True) == "[] False\n"

@@ -382,7 +382,7 @@ from raftchaos import AdvancedAnalyticsEngine, ChaosAnalytics
 from tests.support.analytics.traffic import record_traffic
 from tests.support.sweeps import sweep
 engine = AdvancedAnalyticsEngine(record_traffic(ChaosAnalytics(), 0, 20))
-loaded = set(sys.modules)  # The anomaly detectors need scipy.special.
+loaded = set(sys.modules)
 engine.insight_tracker.update(pickle.load(sys.stdin.buffer), engine.history())
 added = [name for name in sys.modules.keys() - loaded if name.startswith("scipy")]
 print(len(engine.insight_tracker.current), *added, *{"statsmodels"} & sys.modules.keys())
