@@ -257,6 +257,8 @@ class Status:
     """The most urgent warnings of all nodes."""
     unchecked_nodes: list[str]
     """The nodes whose warnings are unknown."""
+    unknown_objectives: list[str]
+    """The objectives that could be at risk without a warning, as with stale data."""
     halts: list[str]
     """The reasons for the halts in force. No experiment starts until a person lifts the halts."""
     tasks: list[Task]

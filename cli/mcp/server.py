@@ -120,6 +120,7 @@ class Tools:
             unsafe_reasons=list(status.unsafe_reasons),
             warnings=[NodeWarning.from_view(warning) for warning in status.warnings[:_STATUS_WARNING_LIMIT]],
             unchecked_nodes=[unchecked.node for unchecked in status.unchecked_nodes],
+            unknown_objectives=[summary.name for summary in status.objectives if summary.is_unknown],
             halts=[halt.reason for halt in status.halts],
             tasks=[Task.from_view(task) for task in tasks],
             unconfirmed_faults=describe_faults(status.unconfirmed_faults),

@@ -14,6 +14,7 @@ import pytest
 from raftchaos.analytics.analyst.protocol import ObjectivesUpdate
 from raftchaos.analytics.health import compute_health, objective_measurements
 from raftchaos.analytics.results.collection import CollectionState, CollectionStatus
+from raftchaos.cli.mcp.server import Tools
 from raftchaos.cluster.state_machine.commands import RegisterNode, ReportObjectiveAccess
 from raftchaos.cluster.state_machine.objectives import ObjectiveAccess
 from raftchaos.common.system.clock import SystemClock
@@ -84,6 +85,7 @@ async def test_the_objective_of_a_silent_node_is_unknown(
     peer = await analyze_at_node_2(served, tmp_path, {"lost": STALE})
     assert math.isnan(objective_measurements(peer.analyst.objectives.values())["objective_saturation"])
     peer.frozen = True
+    assert (await Tools(served.client).status()).unknown_objectives == ["disks"]
     assert "The state of disks is unknown: its node node-2 did not answer." in (await ask("status")).out
     assert "objectives at node-2 are unknown" in (await ask("analytics", "anomalies")).out
 
