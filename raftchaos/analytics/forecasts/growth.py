@@ -21,10 +21,11 @@ _MONOTONIC_SHARE: Final = 0.9  # of all movement; no noise or season moves this 
 _MIN_DAILY_INCREMENTS: Final = 3  # with fewer, a monotonic series is measured in parts of a day
 _EXCEPTIONAL_RATIO: Final = 3.0  # a day that changes this many times as much as other busy days has a level shift
 _BUSY_DAY_QUANTILE: Final = 0.8
-_RATE_MEMORY: Final = 4
+_RATE_MEMORY: Final = 3
 """The mean growth is taken to be as uncertain as a mean of this many increments, since the true rate changes too."""
 _PARTS: Final = 4  # a new rate must show in this many consecutive parts; a level shift shows in at most two
 _MIN_PART_HOURS: Final = 2  # faster changes are left to the detector of exhaustion
+_BRIEF_HOURS: Final = 2  # a running median removes what lasts no longer, such as a temporary file
 _MAX_PART_HOURS: Final = 60
 _MIN_REFERENCE_DAYS: Final = 2
 _MAX_SETBACK: Final = 0.15  # of the whole change at the new rate
@@ -105,9 +106,32 @@ def _without_shifts(increments: Floats) -> Floats:
 
 def _changed_growth(levels: Floats, day: int) -> Growth | None:
     """Return the latest rate, if growth has begun, sped up or ended in a way that the earlier days never showed."""
+    windows = np.lib.stride_tricks.sliding_window_view(np.pad(levels, _BRIEF_HOURS, mode="edge"), 2 * _BRIEF_HOURS + 1)
+    smoothed = np.where(np.isfinite(levels), row_medians(windows), np.nan)
+    for part, excess in _sustained_departures(smoothed, day):
+        hours = _PARTS * part
+        earlier = _steady_growth(levels[:-hours], day)
+        earlier_rate = earlier.rate if earlier else 0.0
+        if _has_setback(smoothed[-hours - 1 :] - earlier_rate * np.arange(hours + 1)):
+            continue
+        increments = excess + earlier_rate * part
+        return Growth(
+            rate=float(increments.mean()) / part if _wins_backtest(increments) else 0.0,
+            earlier_rate=earlier_rate,
+            hours=hours,
+            deviation=_deviation(increments),
+            increment_hours=part,
+        )
+    return None
+
+
+def _sustained_departures(levels: Floats, day: int) -> list[tuple[int, Floats]]:
+    """Return the lengths in hours for which the latest `_PARTS` parts all grew unusually, the clearest first.
+
+    Each comes with the excess of these parts over the earlier growth at the same time of day.
+    """
     longest = min(_MAX_PART_HOURS, (len(levels) - _MIN_REFERENCE_DAYS * day) // (_PARTS + 1))
-    best_ratio = _NEW_RATE_RATIO
-    best = None
+    departures = []
     for part in range(_MIN_PART_HOURS, longest + 1):
         hours = _PARTS * part
         changes = levels[part:] - levels[:-part]
@@ -116,26 +140,10 @@ def _changed_growth(levels: Floats, day: int) -> Growth | None:
         latest = excess[part - hours - 1 :: part]
         if not ((latest > 0).all() or (latest < 0).all()) or not _wins_backtest(latest):
             continue
-        ratio = np.abs(latest).min() / max(_largest_usual_excess(excess[:-hours], part), np.spacing(abs(latest[0])))
-        if ratio > best_ratio:
-            best_ratio = ratio
-            best = (part, latest)
-    if best is None:
-        return None
-    part, latest = best
-    earlier = _steady_growth(levels[: -_PARTS * part], day)
-    earlier_rate = earlier.rate if earlier else 0.0
-    recent = levels[-_PARTS * part - 1 :]
-    if _has_setback(recent - earlier_rate * np.arange(len(recent))):
-        return None
-    increments = latest + earlier_rate * part
-    return Growth(
-        rate=float(increments.mean()) / part if _wins_backtest(increments) else 0.0,
-        earlier_rate=earlier_rate,
-        hours=_PARTS * part,
-        deviation=_deviation(increments),
-        increment_hours=part,
-    )
+        margin = np.abs(latest).min() - _NEW_RATE_RATIO * _largest_usual_excess(excess[:-hours], part)
+        if margin > 0:
+            departures.append((margin, part, latest))
+    return [(part, latest) for _, part, latest in sorted(departures, reverse=True)]
 
 
 def _has_setback(levels: Floats) -> bool:

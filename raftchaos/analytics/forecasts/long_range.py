@@ -60,7 +60,7 @@ class LongRangeForecast:
     low: Floats
     high: Floats
     drift_per_second: float
-    """The growth that has won a backtest, or else 0. For a short or hourly history, the recent slope of its trend."""
+    """The slope of the forecast without its seasons, or 0 if the model has none."""
     cleanups: tuple[Cleanup, ...]
     step: float
     cycles: tuple[Floats, ...]
@@ -136,11 +136,8 @@ def fit_long_range(series: Series) -> LongRangeFit:
     if isinstance(model, AggregatedModel):
         raw = PreparedSeries(recorded, model.periods, model.history.outliers[: len(recorded)])
         decomposed = with_cleanups(raw, model.components, model.cleanups)
-        drift_per_second = model.drift_per_second
     else:
         decomposed = decompose(recorded)
-        trend = decomposed.components.trend
-        drift_per_second = float(np.median(np.diff(trend[len(trend) // 2 :]))) / series.step
     prediction = model.predict(steps_in(_supported_seconds(recorded), series.step))
     low, high = prediction.interval(_INTERVAL_LEVEL)
     kept = _peaks_and_troughs(prediction.median)
@@ -151,7 +148,7 @@ def fit_long_range(series: Series) -> LongRangeFit:
         median=prediction.median[kept],
         low=low[kept],
         high=high[kept],
-        drift_per_second=drift_per_second,
+        drift_per_second=model.drift_per_second,
         cleanups=model.cleanups,
         step=series.step,
         cycles=tuple(row_medians(blocks(season, period).T) for period, season in seasonal.items()),

@@ -46,6 +46,7 @@ MAX_HISTORY: Final = 20_160  # steps: two weeks of minutes, which keeps a fit wi
 _MIN_SEASONAL_STRENGTH: Final = 0.4  # a weaker season is mostly noise, which a forecast would repeat
 _LOG_SCALE_MARGIN: Final = 4.0  # in AICc; logarithms turn a drift into exponential growth, which needs clear evidence
 _MIN_BACKTEST_READINGS: Final = 8  # a season is used only if this many readings follow the two cycles that it needs
+_SETTLING_STEPS: Final = 100  # this far ahead, the ARMA terms no longer bend a forecast
 _PLAUSIBLE_LOG_CHANGE: Final = math.log(2)  # any series may double or halve, even if it never has
 
 
@@ -67,6 +68,10 @@ class ForecastModel(Protocol):
     @property
     def periods(self) -> tuple[int, ...]:
         """The lengths of the seasons in steps, shortest first."""
+
+    @property
+    def drift_per_second(self) -> float:
+        """The slope of the forecast without its seasons, or 0 if the model has none."""
 
     @property
     def failures(self) -> dict[Order, str]:
@@ -101,6 +106,15 @@ class StlArimaModel:
     def periods(self) -> tuple[int, ...]:
         """The lengths of the seasons in steps, shortest first."""
         return tuple(self.seasonal)
+
+    @property
+    def drift_per_second(self) -> float:
+        """The slope of the forecast without its seasons, or 0 if the model has none."""
+        if self.arima.order.diffuse_states < 2:
+            return 0.0
+        mean, _ = self.arima.predict(self.adjusted, _SETTLING_STEPS)
+        slope = float(mean[-1] - mean[-2]) / self.history.series.step
+        return slope * math.exp(mean[0]) if self.log_scale else slope
 
     def predict(self, horizon: int) -> Prediction:
         """Forecast the `horizon` steps after the end of the series, even if it ends with a gap."""

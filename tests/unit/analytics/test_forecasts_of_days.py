@@ -118,6 +118,7 @@ def test_no_crossing_is_expected_without_growth(values: Floats) -> None:
         pytest.param(with_gap(with_gap(GROWING, -9, -5.5), -0.2, 0), id="gaps"),
         pytest.param(GROWING - 40 * (DAYS < -5), id="one import"),
         pytest.param(GROWING - 5 * np.minimum(DAYS + 1, 0), id="since yesterday"),
+        pytest.param(GROWING - 5 * np.minimum(DAYS + 1, 0) + 3 * during(-0.2, -0.15), id="and a temporary file"),
         pytest.param(GROWING - 4 * np.minimum(DAYS + 3, 0), id="sped up"),
         pytest.param(GROWING + 20 * (DAYS % 1) - 19, id="nightly job"),
         pytest.param(CLEANED, id="cleaned"),
@@ -132,7 +133,9 @@ def test_used_and_free_space_run_out_in_three_days(values: Floats) -> None:
 @pytest.mark.parametrize("step", [60, 420, 900, 3_600])
 def test_the_time_to_a_limit_does_not_depend_on_the_step(step: float) -> None:
     values = np.interp(np.arange(-7, 0, step / DAY), DAYS, CLEANED)
-    assert days_left(long_range(values, step)) == pytest.approx(3, rel=0.05)
+    forecast = long_range(values, step)
+    assert days_left(forecast) == pytest.approx(3, rel=0.05)
+    assert forecast.drift_per_second == pytest.approx(5 / DAY, rel=0.05)
 
 
 def test_the_time_to_a_limit_has_a_range_and_counts_from_now() -> None:
