@@ -14,6 +14,8 @@ The method combines STL, the seasonal-trend decomposition using LOESS, with an A
 - An *excursion* is a departure from a steady level that has ended. `excursions` finds them, and the model ignores them.
 - A *backtest* forecasts from many past moments. Its errors, measured in predicted standard deviations, are called
   *scores*. `backtest` computes them, and `calibration` derives the prediction intervals from them.
+- Days of readings at short steps get the model in `aggregated` instead, which applies STL and ARIMA to hourly medians.
+  `growth` finds its drift, and `profiles` its seasons. Both models return the type in `prediction`.
 - A *clean-up* suddenly frees a resource that fills up. `cleanups` finds them, and a forecast assumes that none follows.
 - `long_range` forecasts as far as the history supports, and finds the time to a limit. `blocks` groups readings.
 

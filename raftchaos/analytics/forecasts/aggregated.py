@@ -5,7 +5,8 @@ median of each hour (temporal aggregation, Nikolopoulos et al. 2011). A forecast
 
 1. The drift, if `growth` finds one.
 2. The seasons that `profiles` selects, measured around the trend of STL and at the full resolution.
-3. The level: ARIMA's forecast of what remains, averaged with yesterday's course (Bates & Granger 1969).
+3. The level: ARIMA's forecast of what remains, which without a drift is averaged with yesterday's course
+   (Bates & Granger 1969).
 4. The distance of the latest readings from that level, which fades.
 
 A backtest decides how long the latest readings count, and its errors give the intervals.
