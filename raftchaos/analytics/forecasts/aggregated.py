@@ -139,7 +139,7 @@ class AggregatedModel:
         trend_deviation = self.growth.deviation_at(hours) if self.growth else self._deviation_after_a_day(hours)
         predicted = slice(gap, gap + horizon)
         return Prediction(
-            times=series.end + series.step * np.arange(horizon),
+            times=series.end + series.step * np.arange(horizon, dtype=np.float64),
             step=series.step,
             location=location[predicted],
             deviation=self.deviations[np.minimum(steps[predicted], len(self.deviations) - 1)],
@@ -278,7 +278,7 @@ def _select_weights(arima: Arima, levels: Sequence[_Level], futures: Floats, hou
     hours = np.arange(futures.shape[1]) / hour
 
     def errors(weights: _Weights) -> Floats:
-        return futures - np.array([weights.forecast(level, hours) for level in levels])
+        return np.asarray(futures - [weights.forecast(level, hours) for level in levels])
 
     persistence = 1.0 if arima.order.d else max(0.0, float(arima.ar.sum()))
     yesterday = 0.0 if arima.order.d else _YESTERDAY_WEIGHT

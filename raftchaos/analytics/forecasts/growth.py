@@ -87,7 +87,7 @@ def _daily_increments(levels: Floats, day: int) -> Floats:
     days = blocks(levels, day)
     pairs = np.stack([days[:-1], days[1:]])
     # Two days are compared at the hours that both have, or a gap would turn the season into a change.
-    is_shared = np.isfinite(pairs).all(axis=0)
+    is_shared = np.isfinite(days[:-1]) & np.isfinite(days[1:])
     pairs = np.where(is_shared, pairs, np.nan)[:, is_shared.any(axis=1)]
     if pairs.shape[1] < 2:
         return np.zeros(0)
