@@ -14,6 +14,7 @@ from raftchaos.probes.probers.base import ProbePolicy
 from raftchaos.probes.runtime.query_process import QueryProcess
 from tests.support.processes.cluster_driver import PeerProcess, wait_until
 
+SECRET_OPTION = "--secret-header=Authorization=token"
 TIMEOUT_SECONDS = 240
 """The analyst has a low priority, so it is slow beside other tests."""
 
@@ -51,3 +52,10 @@ def wait_for_status(peer: PeerProcess, name: str, status: str) -> Any:
         return view if view and view["state"]["status"] == status else None
 
     return wait_until(view_with_status, TIMEOUT_SECONDS, f"{name} is {status}", 0.5)
+
+
+def give_secret(peer: PeerProcess, port: int) -> None:
+    """Store the secret of `SECRET_OPTION` on a peer, for a server on this port."""
+    folder = peer.data / "secrets" / f"127.0.0.1:{port}"
+    folder.mkdir(parents=True)
+    (folder / "token").write_text("Bearer sesame")

@@ -6,7 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.analytics.objective_peers import add_objective, listed_objectives, wait_for_status
+from tests.support.analytics.objective_peers import (
+    SECRET_OPTION,
+    add_objective,
+    give_secret,
+    listed_objectives,
+    wait_for_status,
+)
 from tests.support.processes.cluster_driver import Cluster
 from tests.support.services.prometheus_server import PrometheusServer
 
@@ -19,24 +25,20 @@ def test_the_peer_with_the_secret_checks_and_collects_the_query(cluster: Cluster
         cluster.start(3)
         # Followers talk to each other through the leader.
         asked, holder = (peer for peer in cluster.running() if peer is not cluster.leader())
-        secret_option = "--secret-header=Authorization=token"
 
         def error_of(query: str) -> str:
-            result = add_objective(asked, "queue", prometheus.url, query, secret_option)
+            result = add_objective(asked, "queue", prometheus.url, query, SECRET_OPTION)
             assert result.returncode != 0
-            print(result.stderr)
             return " ".join(result.stderr.split())
 
         assert "no peer can query the objective queue" in error_of("depth")
-        secret = holder.data / "secrets" / f"127.0.0.1:{prometheus.port}" / "token"
-        secret.parent.mkdir(parents=True)
-        secret.write_text("Bearer sesame")
+        give_secret(holder, prometheus.port)
         assert "parse error" in error_of("sum(")
         assert "returned no series" in error_of("dpeth")
         assert "rate(requests_total[5m])" in error_of("sum(requests_total)")
         assert not listed_objectives(asked)
 
-        assert add_objective(asked, "queue", prometheus.url, "depth", secret_option).returncode == 0
+        assert add_objective(asked, "queue", prometheus.url, "depth", SECRET_OPTION).returncode == 0
         view = wait_for_status(asked, "queue", "ok")
         assert (view["node"], view["seriesCount"]) == (holder.name, 1)
 
