@@ -14,7 +14,7 @@ jobs:
       matrix:
         suite:
           [gate, simulations, timing, scans, system, wheel, operator, console, dashboards, vm, image, guides, mutants, verdicts, experiments,
-           metrics, templates, systemd, weaknesses, repaired-shops, applications, advice, queues, busy-leader, busy-scans]
+           metrics, objectives, templates, systemd, weaknesses, repaired-shops, applications, advice, queues, busy-leader, busy-scans]
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     container:

@@ -20,7 +20,7 @@ from tests.support.analytics.objective_peers import (
     give_secret,
     wait_for_status,
 )
-from tests.support.paths import ROOT
+from tests.support.paths import REPOSITORY_ROOT
 from tests.support.processes.cluster_driver import (
     Cluster,
     PeerProcess,
@@ -50,7 +50,9 @@ def wait_for(what: str, condition: Callable[[], Any], since: float | None = None
 
 
 def warnings_about(peer: PeerProcess, objective: str) -> list[dict[str, Any]]:
-    return [warning for warning in peer.get("/api/v1/status")["warnings"] if warning["metric"].startswith(objective)]
+    return [
+        warning for warning in peer.get("/api/v1/status").get("warnings", ()) if warning["metric"].startswith(objective)
+    ]
 
 
 def analyzed_series(peer: PeerProcess, objective: str) -> list[dict[str, Any]]:
@@ -73,7 +75,7 @@ def test_a_filling_disk_is_announced_and_its_alert_survives_its_peer(
         history_step=60,
         scrape_seconds=SCRAPE_SECONDS,
         targets=[f"127.0.0.1:{peer.api}" for peer in cluster.running()],
-        rule_files=sorted((ROOT / "deploy/prometheus/rules").glob("*.yml")),
+        rule_files=sorted((REPOSITORY_ROOT / "deploy/prometheus/rules").glob("*.yml")),
     ) as prometheus:
         leader = cluster.leader()
         victim = next(peer for peer in cluster.running() if (peer is leader) == (role == "leader"))
