@@ -22,6 +22,7 @@ from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.results.objectives import ObjectiveAnalysis, SeriesAnalysis, series_name
 from raftchaos.analytics.results.views import Anomaly, NoInsightReason
 from raftchaos.analytics.spec.objective import Objective
+from raftchaos.common import limits
 from raftchaos.common.errors import NotFound, RaftchaosError, UsageError
 
 log = logging.getLogger("raftchaos.analytics")
@@ -32,6 +33,7 @@ RETIREMENT_SECONDS: Final = 3600.0
 Its pod or host has probably been removed. Its readings are kept, since a ratio is also absent in an idle night.
 """
 _MIN_RETIRED_SERIES: Final = 20  # An objective keeps as many retired series as it has others, or else this many.
+_MAX_KEPT_SERIES: Final = 2 * limits.MAX_OBJECTIVE_SERIES  # Labels may change faster than their series retire.
 _REFIT_AGE_SECONDS: Final = 0.75 * MODEL_LIFETIME_SECONDS  # The rest is for the wait for a round, and for the round.
 _MAX_EARLY_REFITS: Final = 10  # In one round. This bounds the cost of an outage that moves every series.
 _REFRESH_INTERVAL_SECONDS: Final = 300.0  # Without new readings, a refresh still has to end a stale series' incidents.
@@ -67,7 +69,8 @@ class TrackedObjective:
         self.has_history |= message.completes_history
         active_count = len(self.active_series())
         newest_first = sorted(self._series, key=lambda key: -self._series[key].readings.newest_at)
-        for key in newest_first[active_count + max(active_count, _MIN_RETIRED_SERIES) :]:
+        kept_count = min(active_count + max(active_count, _MIN_RETIRED_SERIES), _MAX_KEPT_SERIES)
+        for key in newest_first[kept_count:]:
             del self._series[key]
 
     def active_series(self) -> list[TrackedSeries]:

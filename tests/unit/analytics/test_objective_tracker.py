@@ -92,6 +92,14 @@ def test_a_breach_begins_and_ends_within_minutes_without_a_new_fit() -> None:
     assert warned_minutes == list(range(3, 13))
 
 
+def test_labels_that_keep_changing_take_bounded_memory(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("raftchaos.analytics.objectives.tracker._MAX_KEPT_SERIES", 2)
+    tracker = tracking({"0": line(50)})
+    for minute in (1, 2, 3):
+        advance(tracker, {str(minute): line(50)}, 60 * minute)
+    assert [series.metric for series in tracker.get("used").active_series()] == ['used{host="2"}', 'used{host="3"}']
+
+
 def test_a_stale_series_is_unknown_until_it_retires_and_keeps_its_history() -> None:
     shapes = {"live": line(50), "lost": raised(line(50), np.nan, since=60, until=4200)}
     tracker = tracking(shapes, below=90)
