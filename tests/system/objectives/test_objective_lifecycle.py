@@ -63,6 +63,7 @@ def analyzed_series(peer: PeerProcess, objective: str) -> list[dict[str, Any]]:
 def test_a_filling_disk_is_announced_and_its_alert_survives_its_peer(
     cluster: Cluster, tmp_path: Path, role: str
 ) -> None:
+    cluster.extra = ("--insecure",)  # Prometheus can then scrape the peers without credentials.
     cluster.start(3)
     full_at = time.time() + 3 * DAY
     series = {
