@@ -52,17 +52,18 @@ class ScrapedScenario:
         length = f"{int(self.record.end - self.record.start)}s"
         return expand_variables(text, {**ALL_SELECTED, "$__rate_interval": "5s", "$__range": length})
 
-    def time_range(self, panel: dict[str, Any]) -> tuple[float, float, float]:
-        """Return the start, end and step of a panel's range queries at the end of the scenario."""
-        if "timeShift" not in panel:
-            return self.record.start, self.record.end, 1.0
+    def _forecast(self, panel: dict[str, Any], present: float) -> Answer:
+        """Return the data of a panel that has a time range of its own, with `present` in its middle."""
         lookahead = promql_parser.parse_duration(self.expanded(panel["timeShift"]).removeprefix("0m+")).total_seconds()
-        # The present is one of the steps, and has been scraped.
-        present = self.record.end - 2
-        return present - lookahead, present + lookahead, lookahead / _FUTURE_STEPS
+        (target,) = panel["targets"]
+        expression = self.expanded(target["expr"].replace("$__range", f"{2 * lookahead:.0f}s"))
+        results = self.prometheus.range(expression, present - lookahead, present + lookahead, lookahead / _FUTURE_STEPS)
+        return answer_of([(target["refId"], results)])
 
     def empty_at(self, panel: dict[str, Any], at: float) -> bool:
         """Return whether a panel had no data up to this time, or in the last five seconds for an instant query."""
+        if "timeShift" in panel:
+            return not self._forecast(panel, at).values
         query_results = []
         for target in panel["targets"]:
             start = at - 5 if target["instant"] else self.record.start
@@ -74,6 +75,8 @@ class ScrapedScenario:
 
         Bars and tables are evaluated only at its end, unless their series end with the task.
         """
+        if "timeShift" in panel:
+            return self._forecast(panel, self.record.end - 1)
         query_results = []
         for target in panel["targets"]:
             expression = self.expanded(target["expr"])
@@ -81,7 +84,7 @@ class ScrapedScenario:
             if panel["type"] != "stat" and target["instant"] and not ends_with_task:
                 results = self.prometheus.instant(expression, self.record.end)
             else:
-                results = self.prometheus.range(expression, *self.time_range(panel))
+                results = self.prometheus.range(expression, self.record.start, self.record.end)
             assert results, f"empty: {expression}"
             query_results.append((target["refId"], results))
         return answer_of(query_results)

@@ -91,6 +91,7 @@ def accelerate() -> None:
     statistics_process.STALL_SECONDS *= SPEED  # type: ignore[misc]
     insight_updater.UPDATE_INTERVAL_SECONDS = 30 * SPEED  # type: ignore[misc]
     insight_updater.MIN_UPDATE_INTERVAL_SECONDS = 20 * SPEED  # type: ignore[misc]
+    service._MAX_FAILING_SECONDS *= SPEED  # type: ignore[misc]
     service.CLOCK_JUMP_SECONDS *= SPEED  # type: ignore[misc]
     service.SAVE_INTERVAL_SECONDS *= SPEED  # type: ignore[misc]
 
