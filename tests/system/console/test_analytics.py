@@ -61,7 +61,7 @@ async def test_a_metric_is_decomposed_beside_its_forecast(
     await choose(browser, "metric", "latency_p95")  # Unlike a count, it never has readings without traffic.
     await browser.sees("at least 10 are needed")
     await browser.sees("Waiting for six minutes of readings")
-    await browser.sees("Waiting for traffic through a proxy")
+    await browser.sees("does not show that a service works")
     await browser.sees("No anomalies were found")
 
     await choose(browser, "node", "node-2")
@@ -91,9 +91,7 @@ async def test_the_first_page_shows_the_warning_of_another_node_and_leads_to_its
 ) -> None:
     await asyncio.to_thread(start_with_recording, cluster)
     await browser.open(link(cluster))
-    await browser.sees("It is safe to start")
     await browser.sees("follower")
-    await asyncio.to_thread(cluster["node-2"].get, "/api/v1/analytics/insights", 60)  # This starts the analyst.
     await browser.sees("node-2 Act now: the p95 latency is", 120)
     await browser.sees("Do not start an experiment now")
     assert await browser.value("document.querySelector('.node.bad .name').innerText") == "node-2"
@@ -101,7 +99,8 @@ async def test_the_first_page_shows_the_warning_of_another_node_and_leads_to_its
     await browser.value("document.querySelector('.insight').open = true")
     assert await browser.value("axe.run().then((result) => result.violations.map((rule) => rule.id))") == []
 
-    chosen = "[...document.querySelectorAll('select')].map((select) => select.selectedOptions[0]?.text).join()"
+    selects = "document.querySelectorAll('select:not([name=horizon])')"
+    chosen = f"[...{selects}].map((select) => select.selectedOptions[0]?.text).join()"
     for link_text in ("Show the charts", "Analytics"):
         await browser.click(link_text)
         await browser.until(f"{chosen} === 'node-2,p95 latency'")

@@ -23,7 +23,7 @@ FOCUSED = """(() => {
   while (one.shadowRoot?.activeElement) one = one.shadowRoot.activeElement;
   return one.innerText?.trim() || one.getAttribute("aria-label") || one.id;
 })()"""
-PAGES = ("", "tasks", "new", "faults", "faults/latency", "nodes", "proxies", "schedules", "audit")
+PAGES = ("", "tasks", "new", "faults", "faults/latency", "nodes", "proxies", "objectives", "schedules", "audit")
 HOSTILE = "<script>hacked=1</script><img src=x onerror=hacked=1>"
 
 

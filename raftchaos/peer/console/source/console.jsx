@@ -2,6 +2,7 @@
 import { render } from "preact";
 import { useContext, useEffect, useErrorBoundary, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { Analytics } from "./analytics.jsx";
+import { Objectives } from "./objectives.jsx";
 import { Audit } from "./audit.jsx";
 import { ApiError, encodePath, halt, onSignedOut, post, request } from "./api.js";
 import { Fault, Faults } from "./faults.jsx";
@@ -28,6 +29,7 @@ const PAGES = {
   nodes: ["Nodes", Nodes],
   proxies: ["Proxies", Proxies],
   analytics: ["Analytics", Analytics],
+  objectives: ["Objectives", Objectives],
   schedules: ["Schedules", Schedules],
   audit: ["Audit", Audit],
 };

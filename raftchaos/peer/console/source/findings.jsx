@@ -2,28 +2,59 @@
 import { encodePath } from "./api.js";
 import { useQuery } from "./live.js";
 import { Card, Loading, ProblemAlert, RelativeTime, StateBadge, Table } from "./components.jsx";
-import { capitalize, formatCount, formatMetric, formatNames, formatNumber, formatQuantity } from "./format.js";
-import { InsightLine } from "./warnings.jsx";
+import {
+  camelCaseToWords,
+  capitalize,
+  formatCount,
+  formatMetric,
+  formatNames,
+  formatNumber,
+  formatQuantity,
+  formatRelativeTime,
+} from "./format.js";
+import { InsightLine, objectiveOf } from "./warnings.jsx";
 
-const POLLED = { seconds: 10, events: false };
+export const POLLED = { seconds: 10, events: false };
 
 const MISSING_REASONS = {
   tooFewReadings: "Waiting for six minutes of readings without faults",
   noRecentReadings: "Waiting for the traffic to resume, or for a fault to end",
   unknownEndpoint: "Waiting for a request to the endpoint of an objective",
   unknownProxy: "Waiting for traffic through the proxy of an objective",
+  unknownFileSystem: "Waiting for the file system of an objective to be mounted",
   modelPending: "Computing the first forecast",
   modelFailed: "No model could be fitted (see the peer's log)",
 };
 
 const STATUS_LABELS = { breached: "act now", approaching: "act soon", uncertain: "watch", ok: "ok" };
 
+export const InsightBadge = ({ insight: { status, limit } }) =>
+  limit ? <StateBadge state={status}>{STATUS_LABELS[status]}</StateBadge> : <StateBadge state="noLimit" />;
+
+export const formatLimit = ({ limit, unit }) =>
+  limit ? `${limit.side === "upper" ? "≤" : "≥"} ${formatQuantity(limit.value, unit)}` : "–";
+
+/** Say when an insight expects its limit to be crossed, or else how far it has looked ahead. */
+export function formatTimeToLimit({ status, limit, crossing, cleanupLevel, madeAt, lookaheadSeconds, horizonSeconds }) {
+  const after = (seconds) => formatRelativeTime(Math.max(0, seconds) * 1000, 0);
+  if (!limit) return "–";
+  if (status === "breached") return "crossed";
+  if (!crossing) return `not expected ${after(lookaheadSeconds || horizonSeconds)}`;
+  const words = [
+    !crossing.expected && "possibly",
+    crossing.isExhaustion && "full",
+    after((crossing.expected ?? crossing.earliest) - madeAt),
+    cleanupLevel != null && "unless cleaned",
+  ];
+  return words.filter(Boolean).join(" ");
+}
+
 /** Return the result of `useQuery` for `/analytics/NAME` of a node, if there is one. */
 export const useFindings = (name, node) => useQuery(node && encodePath`/analytics/${name}?node=${node}`, POLLED);
 
-/** A card that calls `children` with the answer of `/analytics/NAME`. */
+/** A card that calls `children` with the answer of `/analytics/NAME`, from `node` or else from any. */
 function AnalyticsCard({ name, node, children }) {
-  const { data, problem } = useFindings(name, node);
+  const { data, problem } = useQuery(node ? encodePath`/analytics/${name}?node=${node}` : `/analytics/${name}`, POLLED);
   return (
     <Card title={capitalize(name)} class={name}>
       {data && <ProblemAlert problem={problem} variant="notice" />}
@@ -34,12 +65,13 @@ function AnalyticsCard({ name, node, children }) {
 
 const insightColumns = (labels) => [
   ["Metric", ({ metric }) => formatMetric(metric, labels)],
-  ["Status", ({ status }) => <StateBadge state={status}>{STATUS_LABELS[status]}</StateBadge>],
+  ["Status", (insight) => <InsightBadge insight={insight} />],
+  ["Time to the limit", formatTimeToLimit],
   ["Observed", ({ current, unit }) => formatQuantity(current, unit)],
   ["Forecast", ({ predicted, unit }) => formatQuantity(predicted, unit)],
   ["95 % interval", ({ low, high, unit }) => `${formatQuantity(low, unit)} to ${formatQuantity(high, unit)}`],
   ["Forecast time", ({ dueAt }) => <RelativeTime ms={dueAt * 1000} />],
-  ["Limit", ({ limit, unit }) => `${limit.side === "upper" ? "≤" : "≥"} ${formatQuantity(limit.value, unit)}`],
+  ["Limit", formatLimit],
 ];
 
 export const Insights = ({ node, labels }) => (
@@ -86,10 +118,17 @@ const anomalyColumns = (labels) => [
   ["Cause", ({ expected }) => (expected ? "injected fault" : <StateBadge state="bad">unexplained</StateBadge>)],
 ];
 
-/** The unexplained anomalies. Those of injected faults are collapsed, since a schedule adds some with every run. */
-export const Anomalies = ({ node, labels }) => (
+const concerns = ({ metric, affected = [] }, objective) => [metric, ...affected].map(objectiveOf).includes(objective);
+
+/**
+ * The unexplained anomalies of a node, or of an objective.
+ *
+ * Those of injected faults are collapsed, since a schedule adds some with every run.
+ */
+export const Anomalies = ({ node, objective, labels }) => (
   <AnalyticsCard name="anomalies" node={node}>
-    {({ anomalies }) => {
+    {({ anomalies: allAnomalies, uncheckedNodes = [], omittedUntil }) => {
+      const anomalies = objective ? allAnomalies.filter((anomaly) => concerns(anomaly, objective)) : allAnomalies;
       const explained = anomalies.filter(({ expected }) => expected);
       const tableProps = { columns: anomalyColumns(labels), rowKey: ({ id }) => id };
       return (
@@ -100,6 +139,10 @@ export const Anomalies = ({ node, labels }) => (
             rows={anomalies.filter(({ expected }) => !expected)}
             emptyMessage={`No ${explained.length ? "unexplained " : ""}anomalies were found in the last hour.`}
           />
+          {uncheckedNodes.length > 0 && (
+            <p class="soft hint">The anomalies at {formatNames(uncheckedNodes.map(({ node }) => node))} are unknown.</p>
+          )}
+          {omittedUntil && <p class="soft hint">The objectives had too many anomalies to list all.</p>}
           {explained.length > 0 && (
             <details>
               <summary>{formatCount(explained.length, "anomaly", "anomalies")} that injected faults explain</summary>
@@ -113,7 +156,7 @@ export const Anomalies = ({ node, labels }) => (
 );
 
 const HEALTH_COLUMNS = [
-  ["Component", ({ component }) => capitalize(component)],
+  ["Component", ({ component }) => capitalize(camelCaseToWords(component).replaceAll("_", " "))],
   ["Points lost", ({ impact }) => formatNumber(-impact)],
 ];
 
@@ -121,13 +164,18 @@ export const Health = ({ node }) => (
   <AnalyticsCard name="health" node={node}>
     {({ health }) =>
       health?.score == null ? (
-        <p class="none">Waiting for traffic through a proxy of this node.</p>
+        <p class="none">Waiting for the first readings of this node.</p>
       ) : (
         <>
           <p>
             <b>{Math.round(health.score)} of 100</b> in the last minute
             {health.proxy && `, at the worst proxy, ${health.proxy}`}
           </p>
+          {!health.coversService && (
+            <p class="soft hint">
+              No requests passed through a proxy, so this score does not show that a service works.
+            </p>
+          )}
           <Table
             label="Components that lower the health"
             columns={HEALTH_COLUMNS}

@@ -4,6 +4,7 @@ const oneDecimalFormat = new Intl.NumberFormat("en", { maximumFractionDigits: 1 
 const integerFormat = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
 const twoDigitFormat = new Intl.NumberFormat("en", { maximumSignificantDigits: 2 });
 const fourDigitFormat = new Intl.NumberFormat("en", { maximumSignificantDigits: 4, notation: "compact" });
+const scientificFormat = new Intl.NumberFormat("en", { maximumSignificantDigits: 4, notation: "engineering" });
 const dayAndTimeFormat = new Intl.DateTimeFormat("en-GB", {
   day: "numeric",
   month: "short",
@@ -26,8 +27,11 @@ function formatMeasurement(value) {
 /** Format the value of a tick, as "12.25" or "1.5K". Ticks are round numbers, but may be close to each other. */
 export const formatTick = (value) => fourDigitFormat.format(Math.abs(value) < 1e-9 ? 0 : value);
 
+/** Format a value of unknown scale, such as that of an objective, as "0.9995", "0.00002" or "1.5E9". */
+const formatUnitless = (value) => (Math.abs(value) >= 1e6 ? scientificFormat.format(value) : formatTick(value));
+
 /** Format a value with a unit of the analytics API, as "12.4 ms" or "240/min". A ratio becomes a percentage. */
-export function formatQuantity(value, unit = "", format = formatMeasurement) {
+export function formatQuantity(value, unit = "", format = unit ? formatMeasurement : formatUnitless) {
   if (value == null) return "–";
   if (unit === "ratio") return formatQuantity(100 * value, "%", format);
   return unit === "per minute" ? `${format(value)}/min` : `${format(value)}\u00a0${unit}`.trim();

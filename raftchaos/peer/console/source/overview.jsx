@@ -8,7 +8,7 @@ import { TaskTable } from "./tasks.jsx";
 import { nodeState, useClusterStatus } from "./peers.js";
 import { useHasRole } from "./session.js";
 import { Warnings } from "./warnings.jsx";
-import { capitalize, compareNames, formatCount, hasEnded, toneOf } from "./format.js";
+import { capitalize, compareNames, formatCount, formatNames, hasEnded, toneOf } from "./format.js";
 
 // This many tasks are fetched, so that a frequent schedule leaves room for others among those that are shown.
 const RECENT_TASKS = 40;
@@ -81,6 +81,9 @@ function SafetySummary({ status, clusterStatus, nodes, isUnknown }) {
           {unsafeReasons.length ? capitalize(unsafeReasons[0]) : "It is safe to start an experiment"}
         </h1>
         <p>{unsafeReasons.length ? "Do not start an experiment now." : "No experiment is under way."}</p>
+        {!unsafeReasons.length && clusterStatus.nodesWithoutForecasts?.length > 0 && (
+          <p>There are no forecasts yet for {formatNames(clusterStatus.nodesWithoutForecasts)}.</p>
+        )}
         <ul>
           {unsafeReasons.slice(1).map((reason) => (
             <li key={reason}>{capitalize(reason)}</li>
@@ -146,7 +149,7 @@ const FirstExperimentHint = () => (
   </>
 );
 
-// Scores range from 0 to 100. A busy machine alone leaves a node above this one; errors or slow responses do not.
+// Scores range from 0 to 100. With traffic, a busy machine alone stays above this one; errors do not.
 const MIN_GOOD_SCORE = 80;
 // With more nodes than this, each is shown in less detail.
 const COMPACT_LAYOUT_THRESHOLD = 30;
@@ -201,6 +204,7 @@ function describeNode(node, status) {
     node.leader ? "leader" : state === "active" && (node.role === "voter" ? "follower" : node.role),
     node.drained && "drained",
     node.liveRuns.length > 0 && "under a fault",
+    status?.nodesWithoutTraffic?.includes(node.name) && "no traffic",
     warnings.length > 0 && formatCount(warnings.length, "warning"),
   ];
   let tone = score == null ? "calm" : score < MIN_GOOD_SCORE ? "doubt" : "good";

@@ -9,8 +9,36 @@ const MAX_SEPARATE_WARNINGS = 6;
 const UNCHECKED_CAUSES = {
   failed: "declared failed",
   unreachable: "no answer",
-  analystDown: "the analyst process is restarting",
+  analystDown: "the analyst process is stuck or restarting",
 };
+
+/** Why a series of an objective has no insight. */
+export const UNKNOWN_REASONS = {
+  noRecentReadings: "stale data",
+  tooFewReadings: "too few readings",
+  faultActive: "no recent readings without faults",
+  modelPending: "no forecast yet",
+  modelFailed: "no model could be fitted",
+};
+
+/** Return why an objective, or a part of it, is unknown. The text is empty if all of its series have an insight. */
+export const describeUnknown = ({ problem, unknownCounts = {} }) =>
+  problem ??
+  Object.entries(unknownCounts)
+    .map(([reason, count]) => `${UNKNOWN_REASONS[reason]} for ${count} series`)
+    .join(", ");
+
+/** Return the name of a metric without its labels, which for a series of an objective is that objective's name. */
+export const objectiveOf = (metric) => metric.split("{")[0];
+
+function ChartsLink({ warning: { node, metric }, objectives }) {
+  const isObjective = objectives.some(({ name }) => name === objectiveOf(metric));
+  return (
+    <a href={isObjective ? encodePath`#/objectives/${metric}` : encodePath`#/analytics/${node}/${metric}`}>
+      Show the charts
+    </a>
+  );
+}
 
 /** The summary of an insight with its age, which opens to show the recommendation and then `children`. */
 export const InsightLine = ({ insight: { status, summary, recommendation }, node, ageSeconds, note, children }) => (
@@ -34,12 +62,14 @@ function groupWarnings(warnings) {
 
 const nodeNames = (items) => formatNames([...new Set(items.map(({ node }) => node))].sort(compareNames));
 
-/** The warnings of a status, and the nodes whose warnings are unknown. It is left out if there are neither. */
-export function Warnings({ status: { warnings = [], uncheckedNodes = [] } }) {
-  if (!warnings.length && !uncheckedNodes.length) return null;
+/** The warnings of a status, the next crossing besides them, and what is unknown. It is left out if it is empty. */
+export function Warnings({ status: { warnings = [], nextCrossings = [], uncheckedNodes = [], objectives = [] } }) {
+  const groups = [...groupWarnings(warnings), ...groupWarnings(nextCrossings.slice(0, 1))];
+  const unknownObjectives = objectives.filter(describeUnknown);
+  if (!groups.length && !uncheckedNodes.length && !unknownObjectives.length) return null;
   return (
     <Card title="Warnings" class="warnings">
-      {groupWarnings(warnings).map(([warning, ...others]) => (
+      {groups.map(([warning, ...others]) => (
         <InsightLine
           key={`${warning.node} ${warning.metric}`}
           insight={warning}
@@ -47,7 +77,7 @@ export function Warnings({ status: { warnings = [], uncheckedNodes = [] } }) {
           ageSeconds={warning.ageSeconds}
           note={others.length > 0 && `${others.length} more of this kind, at ${nodeNames(others)}`}
         >
-          <a href={encodePath`#/analytics/${warning.node}/${warning.metric}`}>Show the charts</a>
+          <ChartsLink warning={warning} objectives={objectives} />
         </InsightLine>
       ))}
       {[...Map.groupBy(uncheckedNodes, ({ cause }) => cause)].map(([cause, nodes]) => (
@@ -55,6 +85,12 @@ export function Warnings({ status: { warnings = [], uncheckedNodes = [] } }) {
           The warnings of {nodeNames(nodes)} are unknown: {UNCHECKED_CAUSES[cause]}.
         </p>
       ))}
+      {unknownObjectives.length > 0 && (
+        <p class="insight doubt">
+          Objectives with unknown series:{" "}
+          <a href="#/objectives">{formatNames(unknownObjectives.map(({ name }) => name))}</a>
+        </p>
+      )}
     </Card>
   );
 }

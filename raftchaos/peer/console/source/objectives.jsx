@@ -1,0 +1,137 @@
+// The objectives page: all objectives of the cluster, the series of one of them, and the charts of one series.
+import { useRef, useState } from "preact/hooks";
+import { encodePath } from "./api.js";
+import { ApiMessage, Card, Loading, PageTitle, StateBadge, Table } from "./components.jsx";
+import { Anomalies, InsightBadge, POLLED, formatLimit, formatTimeToLimit } from "./findings.jsx";
+import { formatQuantity } from "./format.js";
+import { useQuery } from "./live.js";
+import { Dropdown, MetricCharts } from "./metric-charts.jsx";
+import { UNKNOWN_REASONS, describeUnknown, objectiveOf } from "./warnings.jsx";
+
+// An objective may have hundreds of series. The table has the most urgent ones, and the dropdown has all.
+const MAX_LISTED_SERIES = 10;
+
+/** The page. `name` is empty, an objective, or one of its series. Without it, the page opens on the most urgent one. */
+export function Objectives({ name }) {
+  const { data: status, problem } = useQuery("/status", { seconds: 5, events: false });
+  const { data: saved } = useQuery("/objectives");
+  const summaries = status?.objectives ?? [];
+  const mostUrgent = useFirstKnown(summaries[0]?.name);
+  const chosen = name ? objectiveOf(name) : mostUrgent;
+  const definitions = new Map(saved?.objectives.map(({ objective }) => [objective.name, objective]));
+  return (
+    <>
+      <PageTitle subtitle="Queries to your Prometheus, which the peers forecast and compare with their limits.">
+        Objectives
+      </PageTitle>
+      <Card class="objectives">
+        {status && !problem ? (
+          <Table
+            label="Objectives"
+            columns={objectiveColumns(definitions)}
+            rows={summaries}
+            rowKey={(summary) => summary.name}
+            emptyMessage={<ApiMessage text="No objectives yet. Add one with `raftchaos objective add`." />}
+          />
+        ) : (
+          <Loading problem={problem} />
+        )}
+      </Card>
+      {chosen && (
+        <Objective key={name} name={chosen} linkedSeries={name} query={definitions.get(chosen)?.source.query} />
+      )}
+    </>
+  );
+}
+
+/** Return the first value that was not undefined, so that the page keeps its subject while someone reads it. */
+function useFirstKnown(value) {
+  const first = useRef();
+  first.current ??= value;
+  return first.current;
+}
+
+const objectiveLink = (name) => <a href={encodePath`#/objectives/${name}`}>{name}</a>;
+
+const objectiveColumns = (definitions) => [
+  ["Objective", ({ name }) => objectiveLink(name)],
+  ["Status", (summary) => <ObjectiveStatus summary={summary} />],
+  ["Time to the limit", ({ worst }) => (worst ? formatTimeToLimit(worst) : "–")],
+  ["Kind", ({ name }) => definitions.get(name)?.kind ?? "–"],
+  ["Series", ({ seriesCount }) => seriesCount || "–"],
+  ["Warnings", ({ warningCount }) => warningCount || "–"],
+  ["Node", ({ node }) => node ?? "–"],
+];
+
+/** The worst status of the series. An objective of which a part is unknown is never shown as ok. */
+function ObjectiveStatus({ summary }) {
+  const unknown = describeUnknown(summary);
+  const showsWorst = summary.worst && (summary.warningCount > 0 || !unknown);
+  return (
+    <>
+      {showsWorst && <InsightBadge insight={summary.worst} />} {unknown && <Unknown reason={unknown} />}
+    </>
+  );
+}
+
+const Unknown = ({ reason }) => (
+  <>
+    <StateBadge state="inconclusive">unknown</StateBadge> <ApiMessage text={reason} />
+  </>
+);
+
+const SERIES_COLUMNS = [
+  ["Series", ({ metric }) => objectiveLink(metric)],
+  [
+    "Status",
+    ({ insight, missing }) =>
+      insight ? <InsightBadge insight={insight} /> : <Unknown reason={UNKNOWN_REASONS[missing]} />,
+  ],
+  ["Time to the limit", ({ insight }) => (insight ? formatTimeToLimit(insight) : "–")],
+  ["Observed", ({ current }) => formatQuantity(current)],
+  ["Limit", ({ insight }) => (insight ? formatLimit(insight) : "–")],
+  ["Trend per hour", ({ trendPerHour }) => formatQuantity(trendPerHour)],
+  ["Anomaly", ({ anomalySeverity }) => (anomalySeverity ? `${anomalySeverity.toFixed(2)} of 1` : "–")],
+];
+
+function Objective({ name, linkedSeries, query }) {
+  const { data, problem } = useQuery(encodePath`/analytics/objectives/${name}`, POLLED);
+  const [chosenSeries, setSeries] = useState(linkedSeries === name ? "" : linkedSeries);
+  const allSeries = data?.analysis.series ?? [];
+  const mostUrgent = useFirstKnown(allSeries[0]?.insight?.metric);
+  if (!data || problem)
+    return (
+      <Card title={name}>
+        <Loading problem={problem} />
+      </Card>
+    );
+  const metric = chosenSeries || (mostUrgent ?? allSeries[0]?.metric);
+  const insight = allSeries.find((series) => series.metric === metric)?.insight;
+  return (
+    <>
+      <Card title={name} class="objectives" aside={<code>{query}</code>}>
+        <Table
+          label={`Series of ${name}`}
+          columns={SERIES_COLUMNS}
+          rows={allSeries.slice(0, MAX_LISTED_SERIES)}
+          rowKey={(series) => series.metric}
+          emptyMessage="No readings yet."
+        />
+        {allSeries.length > MAX_LISTED_SERIES && (
+          <p class="soft hint">These are the most urgent of {allSeries.length} series.</p>
+        )}
+      </Card>
+      <Anomalies objective={name} />
+      {metric && (
+        <MetricCharts node={data.node} metric={metric} insight={insight}>
+          <Dropdown
+            label="Series"
+            value={metric}
+            options={allSeries.map((series) => series.metric)}
+            onChange={setSeries}
+          />
+        </MetricCharts>
+      )}
+    </>
+  );
+}
