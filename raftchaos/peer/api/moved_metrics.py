@@ -14,7 +14,6 @@ import msgspec
 from msgspec.structs import replace
 
 from raftchaos.analytics.results.moved import MovedMetrics, MovedMetricsResponse, SearchProblem
-from raftchaos.cluster.state_machine.objectives import is_live
 from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.common.errors import RaftchaosError, Refused
 from raftchaos.common.identity.callers import CALLER
@@ -86,7 +85,8 @@ async def find_moved_metrics(
         since = start - _EARLIER_FAULTS_SECONDS
         other_faults = await compute_view(other_fault_periods, services.state, view.id, since, context.now_ms())
         search = MovedSearch(services.queries, context.clock, source.parameters, (start, end), other_faults)
-        result = await search.run(_selectors(sources, source.address), context.moved_search_slots)
+        selectors = await compute_view(_selectors, sources, source.address)
+        result = await search.run(selectors, context.moved_search_slots)
         if source.may_be_alertmanager and result.problem is SearchProblem.NO_QUERY_API:
             return None
     elif source.nodes and may_forward:
@@ -104,14 +104,21 @@ def _known_sources(task: Task | None, state: ClusterState, now_ms: int) -> Itera
     """Yield the sources, with the task's own queries first."""
     if task is not None:
         yield from _probe_sources(task, prometheus.PROBE.type, state)
-    for _, stored in sorted(state.objectives.items()):
-        if not stored.is_suspended(state.access, now_ms):
-            nodes = stored.live_candidates(state.nodes)
-            if not nodes and stored.node in state.nodes and is_live(state.nodes[stored.node]):
-                nodes = [stored.node]  # It can at least say why the server is out of reach.
-            yield _Source(msgspec.convert(stored.source.probe_parameters(), PrometheusParameters), nodes)
+    yield from _objective_sources("" if task is None else task.orchestration.environment, state, now_ms)
     if task is not None:
         yield from _probe_sources(task, alert.PROBE.type, state)
+
+
+def _objective_sources(environment: str, state: ClusterState, now_ms: int) -> Iterator[_Source]:
+    """Yield the servers of the objectives. As with probes, the nodes of other environments take no part."""
+    for _, stored in sorted(state.objectives.items()):
+        if stored.node is None or stored.is_suspended(state.access, now_ms):
+            continue
+        # Without a candidate, the objective's node can at least say why the server is out of reach.
+        candidates = stored.live_candidates(state.nodes) or [stored.node]
+        nodes = [name for name in candidates if state.nodes[name].environment in ("", environment)]
+        if nodes:
+            yield _Source(msgspec.convert(stored.source.probe_parameters(), PrometheusParameters), nodes)
 
 
 def _probe_sources(task: Task, probe_type: str, state: ClusterState) -> Iterator[_Source]:
@@ -119,7 +126,7 @@ def _probe_sources(task: Task, probe_type: str, state: ClusterState) -> Iterator
         if probe.type == probe_type:
             fields = {name: value for name, value in probe.parameters.items() if name in _SERVER_FIELDS}
             parameters = msgspec.convert({"query": "up", **fields}, PrometheusParameters)
-            nodes = assigned_nodes(probe.source_nodes, task, state.nodes)
+            nodes = assigned_nodes(probe.source_nodes, task, state.nodes, probe.preferred_nodes)
             yield _Source(parameters, nodes, may_be_alertmanager=probe_type == alert.PROBE.type)
 
 
