@@ -369,7 +369,7 @@ MAX_ANALYST_MESSAGE_BYTES: Final = 16 * 1024 * 1024
 It must exceed `raftchaos.peer.api.fanout.MAX_FANOUT_BYTES`.
 """
 MAX_FORECAST_MINUTES: Final = 30 * 1_440
-"""A forecast covers at most one day."""
+"""A forecast covers at most 30 days."""
 DECOMPOSITION_SECONDS: Final = 7 * 86_400
 """The default length of the history that a decomposition splits into trend and seasons.
 

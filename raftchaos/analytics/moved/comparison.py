@@ -286,7 +286,8 @@ def _describe_move(
     if _has_returned(readings_after, baseline, extreme, timeline.run_length):
         state = ReturnState.RETURNED
     else:
-        state = _state_without_return(candidate, timeline, observed_until)
+        is_away = not _has_returned(_known(readings)[-1:], baseline, extreme, timeline.run_length)
+        state = _state_without_return(candidate, timeline, observed_until, is_away=is_away)
     chart_history_steps = max(_MIN_CHART_HISTORY_STEPS, (len(readings) - timeline.during.start) // 2)
     chart_start = max(0, timeline.during.start - chart_history_steps)
     return MovedMetric(
@@ -321,9 +322,13 @@ def _has_returned(readings_after: Sequence[float], baseline: _Baseline, extreme:
     return any(all(map(is_back, run)) for run in _runs(readings_after, run_length))
 
 
-def _state_without_return(candidate: Candidate, timeline: Timeline, observed_until: float) -> ReturnState:
+def _state_without_return(
+    candidate: Candidate, timeline: Timeline, observed_until: float, *, is_away: bool
+) -> ReturnState:
     if observed_until >= timeline.settled_at:
         return ReturnState.MAY_BE_COUNTER if candidate.may_be_counter else ReturnState.NOT_RETURNED
     if timeline.next_fault_at < timeline.settled_at:
         return ReturnState.OTHER_FAULT
-    return ReturnState.NOT_KNOWN_YET if timeline.now < timeline.settled_at else ReturnState.NO_READINGS
+    if timeline.now >= timeline.settled_at:
+        return ReturnState.NO_READINGS
+    return ReturnState.STILL_AWAY if is_away else ReturnState.NOT_KNOWN_YET

@@ -21,8 +21,10 @@ class ReturnState(StrEnum):
     """Whether a moved metric came back to its earlier level. Reports list the states in this order."""
 
     NOT_RETURNED = "notReturned"
+    STILL_AWAY = "stillAway"
+    """It had not come back at its last reading, but too little time has passed since the faults to call that final."""
     NOT_KNOWN_YET = "notKnownYet"
-    """It has not come back, but too little time has passed since the faults."""
+    """It came back during the faults, and has no reading since their end."""
     OTHER_FAULT = "otherFault"
     """Another task's fault was active before the metric had enough time."""
     MAY_BE_COUNTER = "mayBeCounter"
@@ -87,6 +89,7 @@ class MovedMetrics(ApiObject, frozen=True, kw_only=True):
     """The most notable of the series that moved."""
     moved_series: int = 0
     not_returned_series: int = 0
+    still_away_series: int = 0
     compared_series: int = 0
     history_readings: int = 0
     """The median number of readings without faults that the compared series had."""

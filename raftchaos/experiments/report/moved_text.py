@@ -20,6 +20,7 @@ VALUE_HEADERS: Final = ("before", "under faults", "latest")
 _QUANTITY_SUFFIXES: Final = {Quantity.VALUE: "", Quantity.RATE: " (per second)", Quantity.MEAN: " (mean)"}
 _STATE_TEXTS: Final = {
     ReturnState.NOT_RETURNED: "did not return within {observed}",
+    ReturnState.STILL_AWAY: "still away at the last reading, {last_reading}",
     ReturnState.NOT_KNOWN_YET: "not known yet",
     ReturnState.OTHER_FAULT: "not known: another fault was active",
     ReturnState.MAY_BE_COUNTER: "did not return within {observed}, but may be a counter",
@@ -37,7 +38,9 @@ def with_wording(moved: MovedMetrics, task_id: str) -> MovedMetrics:
     """Return the result of a search with its summary, its notes and the texts of its metrics filled in."""
     metrics = []
     for metric in moved.metrics:
-        state_text = _STATE_TEXTS[metric.state].format(observed=format_duration(metric.observed_seconds))
+        observed = format_duration(metric.observed_seconds)
+        last_reading = "before the faults ended" if metric.after is None else f"{observed} after the faults"
+        state_text = _STATE_TEXTS[metric.state].format(observed=observed, last_reading=last_reading)
         if moved.is_reliable and not metric.is_reliable:
             state_text += f" (unreliable: {metric.history_readings} readings of history)"
         metrics.append(replace(metric, label=metric.name + _QUANTITY_SUFFIXES[metric.quantity], state_text=state_text))
@@ -62,10 +65,13 @@ def value_cells(metric: MovedMetric) -> list[str]:
 
 def metric_line(metric: MovedMetric) -> str:
     """Return a moved metric as one line of text."""
-    before, during, _ = value_cells(metric)
+    before, during, latest = value_cells(metric)
+    values = f"from {before} to {during}"
+    if metric.after is not None and metric.state is not ReturnState.RETURNED:
+        values += f", then {latest}"
     is_unknown = metric.state in (ReturnState.NOT_KNOWN_YET, ReturnState.OTHER_FAULT, ReturnState.NO_READINGS)
     state = f"whether it returns is {metric.state_text}" if is_unknown else metric.state_text
-    return f"{format_series(metric)}: from {before} to {during}; {state}"
+    return f"{format_series(metric)}: {values}; {state}"
 
 
 def _format_value(value: float | None) -> str:
@@ -86,6 +92,8 @@ def _summary(moved: MovedMetrics) -> str:
         summary = f"{format_count(moved.moved_series)} of {compared} series moved during the faults"
     if moved.not_returned_series:
         summary += f", and {format_count(moved.not_returned_series)} did not return"
+    if moved.still_away_series:
+        summary += f"; {format_count(moved.still_away_series)} had not come back at the last reading"
     if moved.is_reliable:
         return f"{summary}."
     return (

@@ -81,8 +81,8 @@ class _TooLargeError(_QueryError):
 
 class _Job(NamedTuple):
     name: str
-    series_count: float
-    """The number of samples in one scrape of all targets, or 0 if the job is not scraped by this server."""
+    series_count: float | None
+    """The number of samples in one scrape of all targets, or None if the job is not scraped by this server."""
     related_selector: str | None
 
 
@@ -169,8 +169,8 @@ class MovedSearch:
             except _TooLargeError:
                 continue  # Its jobs only lose their priority.
             related = dict.fromkeys(names, selector) | related
-        jobs = [_Job(name, sizes.get(name, 0), related.get(name)) for name in {*sizes, *related}]
-        return sorted(jobs, key=lambda job: (job.related_selector is None, job.series_count, job.name))
+        jobs = [_Job(name, sizes.get(name), related.get(name)) for name in {*sizes, *related}]
+        return sorted(jobs, key=lambda job: (job.related_selector is None, job.series_count or 0, job.name))
 
     async def _search_job(self, job: _Job, max_series: int, types: DeclaredTypes) -> None:
         matchers = await self._target_matchers(job)
@@ -202,8 +202,11 @@ class MovedSearch:
         self._timelines[job.name] = timeline
 
     async def _target_matchers(self, job: _Job) -> str:
-        """Return the label matchers for a job, or for some related targets of a large one."""
+        """Return the label matchers for a job, or for some related targets of one that is or may be large."""
         matchers = f"job={_quoted(job.name)}"
+        if job.series_count is None:
+            self._partial_jobs.add(job.name)
+            return f"{matchers},{await self._related_matcher(job)}"
         if job.series_count <= MAX_SURVEYED_SERIES:
             return matchers
         instances = []
@@ -218,6 +221,17 @@ class MovedSearch:
         self._partial_jobs.add(job.name)
         return f"{matchers},instance=~{_any_of(instances)}"
 
+    async def _related_matcher(self, job: _Job) -> str:
+        """Return a label matcher for a few related targets of a job whose size is unknown, as when it is pushed.
+
+        Series without a job, such as those of recording rules, have no targets. Only the related metrics are read.
+        """
+        label = "instance" if job.name else "__name__"
+        query = f"count by(job,{label}) ({job.related_selector})"
+        groups = await self._query(query, self._survey_times(), _MAX_GROUPS)
+        values = sorted(group.labels.get(label, "") for group in groups if group.labels.get("job", "") == job.name)
+        return f"{label}=~{_any_of(values[:_MAX_TARGETS_OF_LARGE_JOB])}"
+
     async def _scrape_seconds(self, selector: str) -> int:
         """Return the median time between two samples around the start of the faults."""
         faults_start = int(self._faults[0])
@@ -228,13 +242,15 @@ class MovedSearch:
 
     async def _survey(self, query: str, label: str) -> dict[str, float]:
         """Return the largest value of each series before, during and after the faults, by the value of a label."""
-        start = int(self._faults[0])
-        end = max(start, int(min(self._faults[1] + _SURVEY_AFTER_FAULTS_SECONDS, self._now)))
-        times = range(start, end + 1, max(1, (end - start) // 2))
         return {
             series.labels.get(label, ""): max(filter(math.isfinite, series.readings()), default=0)
-            for series in await self._query(query, times, _MAX_GROUPS)
+            for series in await self._query(query, self._survey_times(), _MAX_GROUPS)
         }
+
+    def _survey_times(self) -> range:
+        start = int(self._faults[0])
+        end = max(start, int(min(self._faults[1] + _SURVEY_AFTER_FAULTS_SECONDS, self._now)))
+        return range(start, end + 1, max(1, (end - start) // 2))
 
     async def _read(self, query: str, timeline: Timeline) -> list[RawSeries]:
         raw_series = []
@@ -277,6 +293,7 @@ class MovedSearch:
             ),
             moved_series=len(comparison.moved),
             not_returned_series=states[ReturnState.NOT_RETURNED],
+            still_away_series=states[ReturnState.STILL_AWAY],
             compared_series=len(comparison.history_lengths),
             history_readings=history_readings,
             is_reliable=is_reliable(history_readings),

@@ -86,7 +86,8 @@ def test_a_report_shows_leaked_sockets_although_the_experiment_passed(
         report = json.loads((tmp_path / "report.json").read_text())
         task = report["task"]["id"]
         early = report["movedMetrics"]
-        assert (states(early)["process_open_fds"], early["isReliable"]) == ("notKnownYet", False)
+        assert (states(early)["process_open_fds"], early["isReliable"]) == ("stillAway", False)
+        assert early["stillAwaySeries"] > 0
 
         token = peer.post("/api/v1/tokens", {"name": "guest", "role": "viewer"})["token"]
         trusted = write_trusted_cas(peer, tmp_path / "ca.pem")
@@ -127,6 +128,16 @@ def test_an_objective_makes_a_prometheus_known_and_a_literal_header_is_not_kept(
         task = cluster.submit(orchestration("parallel", [outage("down", 8)], steadyState=[probe]))
         cluster.wait_task(task, 120)
         assert moved_metrics(peer, task)["problem"] == "credentialsNotStored"
+
+        secret = peer.data / "secrets" / f"127.0.0.1:{server.port}" / "token"
+        secret.parent.mkdir(parents=True)
+        secret.write_text("Bearer sesame")
+        probe = prometheus_probe(server.url, query="queue / 3", headers={"Authorization": {"valueFrom": "token"}})
+        task_with_secret = cluster.submit(orchestration("parallel", [outage("down", 8)], steadyState=[probe]))
+        cluster.wait_task(task_with_secret, 120)
+        assert moved_metrics(peer, task_with_secret)["comparedSeries"] > 0
+        secret.unlink()
+        assert moved_metrics(peer, task_with_secret)["problem"] == "queryFailed"
 
         options = ("--prometheus", server.url, "--kind", "saturation", "--query", "queue")
         added = peer.cli("objective", "add", "queue", *options)
@@ -170,6 +181,9 @@ async def test_a_large_server_is_read_in_part_and_each_job_at_its_own_interval(
     series['raftchaos_build_info{job="us",instance="c"}'] = lambda _: 1
     series['raftchaos_faults_active{job="api",instance="a"}'] = leak
     series['rarely_scraped{job="slow"}'] = lambda at: leak(at) if at % 60 < 15 else None
+    series['unrelated{job="slow",instance="of unknown size"}'] = leak
+    series["related:sum"] = leak
+    series["unrelated:sum"] = leak
     for user in range(50):
         series[f'sessions{{job="api",instance="a",user="{user}"}}'] = leak
 
@@ -181,13 +195,16 @@ async def test_a_large_server_is_read_in_part_and_each_job_at_its_own_interval(
             process = group.create_task(queries.run())
             parameters = PrometheusParameters(url=server.url, query="up")
             search = moved_search.MovedSearch(queries, clock, parameters, faults, ())
-            moved = await search.run(['process_open_fds{instance="shop"}', "rarely_scraped"], asyncio.Semaphore())
+            selectors = ['process_open_fds{instance="shop"}', "rarely_scraped", "related:sum"]
+            moved = await search.run(selectors, asyncio.Semaphore())
             process.cancel()
     assert moved.problem is None, moved.problem_detail
     assert [(metric.name, metric.labels.get("instance"), metric.interval_ms) for metric in moved.metrics] == [
         ("process_open_fds", "shop", 15_000),
         ("process_open_fds", "a", 15_000),
+        ("related:sum", None, 15_000),
         ("rarely_scraped", None, 60_000),
     ]
-    assert (moved.partial_jobs, moved.omitted_jobs, moved.coarse_jobs) == (("pods", "api"), ("big",), ("slow",))
+    assert moved.partial_jobs == ("", "slow", "pods", "api")
+    assert (moved.omitted_jobs, moved.coarse_jobs) == (("big",), ("slow",))
     assert moved.is_reliable

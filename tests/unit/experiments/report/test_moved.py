@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from raftchaos.analytics.moved.comparison import Candidate, Timeline, compare
 from raftchaos.analytics.results.moved import MovedMetrics, SearchProblem
 from raftchaos.experiments.report import FORMATS, render_reports
-from raftchaos.experiments.report.moved_text import with_wording
+from raftchaos.experiments.report.moved_text import metric_line, with_wording
 from tests.support.report.experiment_reports import report_without_records
 
 
@@ -28,6 +28,22 @@ def test_each_format_lists_a_leak_and_escapes_the_servers_texts(form: str) -> No
     for phrase in ("sockets", "424", "did not return within 4", "unreliable", "no part in the verdict", "Left out"):
         assert phrase in text
     assert form == "json" or "<img>" not in text
+
+
+@pytest.mark.parametrize(
+    ("now", "ending"),
+    [
+        (65, "; still away at the last reading, before the faults ended"),
+        (75, ", then 424; still away at the last reading, 10\N{NO-BREAK SPACE}s after the faults"),
+    ],
+)
+def test_the_first_report_says_that_a_metric_was_still_away(now: int, ending: str) -> None:
+    timeline = Timeline((0, 60), (), step=10, now=now)
+    readings = [9.0 if time <= 0 else 424.0 for time in timeline.times]
+    metrics = tuple(compare([Candidate("sockets", {}, readings)], timeline).moved)
+    moved = worded(metrics=metrics, moved_series=1, still_away_series=1, compared_series=9, is_reliable=True)
+    assert moved.summary == "1 of 9 series moved during the faults; 1 had not come back at the last reading."
+    assert metric_line(moved.metrics[0]) == f"sockets: from 9 to 424{ending}"
 
 
 def test_an_empty_list_does_not_say_that_nothing_was_affected() -> None:
