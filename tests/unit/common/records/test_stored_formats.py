@@ -151,6 +151,13 @@ def test_reports_and_recordings_of_another_version_do_not_close_a_data_directory
     DataDirectory(tmp_path).close()
 
 
+@pytest.mark.parametrize("file", sorted(DATA.glob("*/log/recording")), ids=lambda file: file.parents[1].name)
+def test_the_recording_of_a_release_is_migrated_and_not_set_aside(tmp_path: Path, file: Path) -> None:
+    shutil.copy(file, tmp_path)
+    assert storage.load(tmp_path).proxies() == ["web"]
+    assert [path.name for path in tmp_path.iterdir()] == [RECORDING_FILE_NAME]
+
+
 def test_every_recording_of_another_version_is_kept(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     for number in (1, 2):
         write_record(tmp_path / RECORDING_FILE_NAME, later(formats.RECORDING), number)
