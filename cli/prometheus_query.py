@@ -29,6 +29,7 @@ _SCRAPE_STEPS: Final = sorted({*_STEPS, 1, 2, 5, 10, 20, 30, 120, 180, 600, 1800
 _LOOKBACK_SECONDS: Final = 300  # By default, a sample is current for this long, so this step misses no series.
 _DEFAULT_SCRAPE_SECONDS: Final = 60  # The default of Prometheus is assumed where the interval cannot be measured.
 _COUNT_WINDOWS: Final = (1_200, 86_400, 20 * 86_400)  # In seconds. Samples are counted in the first that has enough.
+_MIN_COUNT_WINDOW: Final = 10  # In seconds. A shorter window is empty at the usual scrape intervals.
 _MIN_COUNTED_SAMPLES: Final = 10
 _COUNT_TOLERANCE: Final = 0.9  # A window may lack a sample.
 _COUNT_TIMES: Final = 10  # The median of this many counts is not affected by an outage.
@@ -121,6 +122,9 @@ def _sample_interval(url: str, selector: str, start: float, end: float) -> float
             interval = window / count
             if count >= _MIN_COUNTED_SAMPLES:
                 break
+    if interval is None and _MIN_COUNT_WINDOW < longest_window < _COUNT_WINDOWS[0]:
+        # The start is known only to a coarse step, so a new series may cover just the end of a short range.
+        return _sample_interval(url, selector, (start + end) / 2, end)
     return interval
 
 

@@ -13,6 +13,7 @@ from typing import Any
 import numpy as np
 import pytest
 
+from raftchaos.cli.prometheus_query import query_range
 from raftchaos.common.subprocesses.ports import free_port
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.requirements import require_programs
@@ -40,6 +41,7 @@ def prometheus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     lines = [f"{name} {value} {at}" for name in series for at, value in zip(times, series[name], strict=True)]
     lines += [f'many{{number="{number}"}} 1 {END}' for number in range(101)]
     lines += [f"hourly {value} {at}" for at, value in zip(times[::30], latency[::30], strict=True)]
+    lines += [f"just_started {at % 7} {at}" for at in range(END - 100, END + 1, 5)]
     (folder / "history").write_text("\n".join([*lines, "# EOF", ""]))
     (folder / "prometheus.yml").touch()
     backfill = ["promtool", "tsdb", "create-blocks-from", "--max-block-duration=500h", "openmetrics", "history"]
@@ -101,6 +103,11 @@ def test_several_series_are_ranked_together_and_said_to_have_ended(prometheus: s
 def test_the_step_is_never_finer_than_the_samples(prometheus: str, arguments: list[str], step: str) -> None:
     process = analytics(prometheus, "anomalies", *arguments)
     assert f"steps of {step}:" in process.stdout, process.stderr
+
+
+def test_a_new_series_is_read_at_the_interval_of_its_samples(prometheus: str) -> None:
+    step, readings = query_range(prometheus, "just_started", END - 3600, END, 5)
+    assert (step, len(readings["just_started"])) == (5, 21)
 
 
 @pytest.mark.parametrize(
