@@ -73,7 +73,12 @@ class CapabilityResponse(PeerMessage, frozen=True):
 
 
 def _step_refusal(
-    step: ResolvedStep, refusals: Mapping[str, StepCapability], *, needs_every_target: bool, target_count: int
+    step: ResolvedStep,
+    refusals: Mapping[str, StepCapability],
+    *,
+    capable_nodes: Sequence[str],
+    needs_every_target: bool,
+    target_count: int,
 ) -> Refused:
     """Build the error for a step that too few targets can run.
 
@@ -88,6 +93,8 @@ def _step_refusal(
         problems = join_names([f"{node}: {refusal.problem}" for node, refusal in refusals.items()])
     hints = (refusal.hint for refusal in refusals.values() if refusal.hint)
     hint = next(hints, "choose other targets, or add what is missing on those nodes")
+    if capable_nodes and not step.pods:
+        hint = f"select the nodes that can, as in `targetNodes: {{names: [{capable_nodes[0]}]}}`; otherwise, {hint}"
     return Refused(f"{subject} run the step {step.name!r}: {problems}", hint=hint)
 
 
@@ -133,7 +140,14 @@ class CapabilityChecker:
             }
             refusals = {node: capability for node, capability in by_node.items() if capability.problem is not None}
             if refusals and (needs_every_target or len(refusals) == len(nodes)):
-                raise _step_refusal(step, refusals, needs_every_target=needs_every_target, target_count=len(nodes))
+                capable_nodes = [node for node in by_node if node not in refusals]
+                raise _step_refusal(
+                    step,
+                    refusals,
+                    capable_nodes=capable_nodes,
+                    needs_every_target=needs_every_target,
+                    target_count=len(nodes),
+                )
         return tuple(
             {node: steps[index].actions for node, steps in sorted(capabilities.items()) if steps[index].actions}
             for index in range(len(orchestration.steps))

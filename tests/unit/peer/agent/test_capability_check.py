@@ -99,6 +99,13 @@ async def test_one_incapable_target_refuses_the_whole_task(at: str) -> None:
     async with Peers({"a": {}, "b": {"t": "no interface eth9"}, "c": {}}) as peers:
         with pytest.raises(Refused, match=r"not every target can run the step 't': b: no interface eth9$") as refused:
             await peers.check(document(), at)
+        assert refused.value.hint == "select the nodes that can, as in `targetNodes: {names: [a]}`; otherwise, add it"
+
+
+async def test_other_targets_are_not_suggested_if_none_is_capable() -> None:
+    async with Peers({"a": {"t": "no interface eth9"}, "b": {"t": "no interface eth9"}}) as peers:
+        with pytest.raises(Refused) as refused:
+            await peers.check(document())
         assert refused.value.hint == "add it"
 
 
