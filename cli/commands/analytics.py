@@ -64,7 +64,7 @@ _MISSING_DATA_LABELS = {"latency": "latency (needs requests older than 5 minutes
 _FIRST_ANALYSIS_SECONDS = 130.0
 """How long a peer must record metrics before it has analyzed at least one full minute of them."""
 _NO_INSIGHT_EXPLANATIONS = {
-    NoInsightReason.TOO_FEW_READINGS: "the first one needs about six minutes of steady traffic without faults",
+    NoInsightReason.TOO_FEW_READINGS: "the first one needs about six minutes of readings without faults",
     NoInsightReason.NO_RECENT_READINGS: "nothing without faults was recorded in the last ten minutes",
     NoInsightReason.FAULT_ACTIVE: "injected faults may have affected all recent readings",
     NoInsightReason.UNKNOWN_ENDPOINT: "no request to this endpoint was recorded, so check its name in the objective",
@@ -249,7 +249,10 @@ def health(node: str | None, peers: str, output: str) -> None:
         for factor in health_score.factors:
             points = f"{factor.points:.0f}"
             weight = f"{100 * factor.weight:.0f} %"
-            rows.add_row(factor.component, format_number(factor.value), points, weight, f"{factor.impact:+z.1f}")
+            component = factor.component
+            if component == "saturation" and health_score.most_used_resource:
+                component += f" ({escape(metric_label(health_score.most_used_resource))})"
+            rows.add_row(component, format_number(factor.value), points, weight, f"{factor.impact:+z.1f}")
         without_data = ", ".join(_MISSING_DATA_LABELS.get(name, name) for name in health_score.unmeasured_components)
         rows.title = f"{escape(health_score.target)}: {format_health(health_score)}"
         if health_score.proxy:

@@ -109,7 +109,7 @@ class AnalystService:
         self._node = node
         self._host_sampler = HostSampler(folder)
         self._file_system_sampler = FileSystemSampler(folder)
-        self._max_disk_percent = math.nan
+        self._disk_percents: dict[str, float] = {}
         self._started_at = self._last_wall_time = clock.wall()
         self._saved_at = clock.boot()
         self._counted_ids: set[str] = set()  # The IDs of the engine's incidents that have been counted.
@@ -221,7 +221,7 @@ class AnalystService:
         self._recording.record_reading(now, **self._host_sampler.read())
         usage = self._file_system_sampler.read()
         self._recording.record_file_systems(now, usage)
-        self._max_disk_percent = max((percent for percent in usage.values() if percent is not None), default=math.nan)
+        self._disk_percents = {mountpoint: percent for mountpoint, percent in usage.items() if percent is not None}
 
     def tick(self) -> AnalystReport:
         """Analyze completed minutes and return the current report. Also save the recording and forecast when due."""
@@ -352,7 +352,7 @@ class AnalystService:
                 proxy: ProxyLatency(usual_ms=self._engine.usual_latency(proxy), slowdown=self._engine.slowdown(proxy))
                 for proxy in self._recording.proxies()
             },
-            max_disk_percent=self._max_disk_percent,
+            disk_percents=self._disk_percents,
             predictions=self._insight_updater.insight_count,
             forecast_error=median(error_ratios[:_FORECAST_ERROR_WINDOW] or [math.nan]),
             forecast_coverage=sum(error_ratio <= 1 for error_ratio in error_ratios) / len(error_ratios)

@@ -52,8 +52,8 @@ class AnalystReport(Record, frozen=True, tag=True):
     """The most severe incidents that no fault explains, each as (start time, description)."""
     latencies: dict[str, ProxyLatency] = field(default_factory=dict)
     """The usual latency and the slowdown of each proxy."""
-    max_disk_percent: float = math.nan
-    """The usage of the fullest file system."""
+    disk_percents: dict[str, float] = field(default_factory=dict)
+    """The usage of each file system that could be read, by its mount point."""
     predictions: int = 0
     """The number of insights generated since the analyst started."""
     forecast_error: float = math.nan

@@ -611,6 +611,8 @@ class HealthScore(ApiObject, frozen=True, omit_defaults=True):
     """The proxy with the lowest score, whose traffic the factors describe, or null if there is no traffic."""
     covers_service: bool = False
     """Whether the score covers requests to a service. Otherwise, the service may be dead despite a high score."""
+    most_used_resource: str | None = None
+    """The metric behind the component `saturation`, such as `cpu_percent`, if it is known."""
 
 
 class HealthResponse(AnalyticsResponse, frozen=True, kw_only=True):

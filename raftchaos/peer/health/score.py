@@ -12,11 +12,13 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from raftchaos.analytics.analyst.supervisor import AnalystProcess
 from raftchaos.analytics.health import MAX_HEALTH_SAMPLES, HealthReading, HealthTracker, objective_measurements
 from raftchaos.analytics.recording.host_metrics import HostSampler
 from raftchaos.analytics.results.analyst_report import ProxyLatency
-from raftchaos.analytics.results.recorded_metrics import FULL_PERCENT
+from raftchaos.analytics.results.recorded_metrics import FULL_PERCENT, with_mountpoint
 from raftchaos.analytics.results.views import HealthScore
 from raftchaos.common import limits
 from raftchaos.common.events import Event, EventType
@@ -26,6 +28,7 @@ from raftchaos.experiments.state.runs import ENDED_RUN_STATUSES
 from raftchaos.probes.traffic.traffic_bucket import decode_proxy_totals
 
 _REVERT_HISTORY_SECONDS: Final = 3600.0  # Older reverts do not affect the score.
+_RESOURCES: Final = ("cpu_percent", "memory_percent", "disk_percent")
 
 LOGGER = logging.getLogger(__name__)
 _ENDED_STATUSES = frozenset(map(str, ENDED_RUN_STATUSES))
@@ -64,7 +67,7 @@ class NodeHealth:
         self._reverting = reverting
         self._host_sampler = HostSampler(folder)
         self._saturation = math.nan
-        self._recent_saturations: deque[float] = deque(maxlen=MAX_HEALTH_SAMPLES)
+        self._recent_utilizations: deque[dict[str, float]] = deque(maxlen=MAX_HEALTH_SAMPLES)
         self._latencies: dict[str, ProxyLatency] = {}
         self._spans = HealthTracker(node)
         self._span_ends_at = clock.boot() + limits.HEALTH_SAMPLE_SECONDS
@@ -86,14 +89,18 @@ class NodeHealth:
             that
                 no fault explains.
         """
-        if not self._recent_saturations:
+        if not self._recent_utilizations:
             return None
         spans = self._spans.without_faults() if exclude_faults else self._spans
         inputs = self._non_traffic_inputs()
-        inputs["saturation"] = self._host_saturation()
+        utilization = self._host_utilization()
+        inputs["saturation"] = max(utilization.values(), default=math.nan)
         if not exclude_faults:
             inputs |= objective_measurements(self._analyst.objectives.values())
-        return spans.score(self._latencies, inputs)
+        health = spans.score(self._latencies, inputs)
+        if health is None or not utilization:
+            return health
+        return replace(health, most_used_resource=max(utilization, key=lambda metric: utilization[metric]))
 
     def forget(self, run: str) -> None:
         """Forget a run that has ended with an unknown outcome."""
@@ -111,8 +118,9 @@ class NodeHealth:
         if now < self._span_ends_at:
             return
         self._span_ends_at = now + limits.HEALTH_SAMPLE_SECONDS
-        self._saturation = self._read_saturation()
-        self._recent_saturations.append(self._saturation)
+        utilization = self._read_utilization()
+        self._saturation = max(utilization.values(), default=math.nan)
+        self._recent_utilizations.append(utilization)
         self._latencies = self._analyst.report.latencies or {
             proxy: ProxyLatency(usual_ms=latency.usual_ms) for proxy, latency in self._latencies.items()
         }
@@ -135,20 +143,22 @@ class NodeHealth:
             self._retried_reverts.discard(event.run)
             self._reverts.append(_Revert(self._clock.boot(), has_failed))
 
-    def _host_saturation(self) -> float:
-        """Return the mean saturation in the last minute or, if that is higher, the usage of the fullest file system."""
-        mean = sum(self._recent_saturations) / len(self._recent_saturations)
-        fullest = self._analyst.report.max_disk_percent / FULL_PERCENT
-        return fullest if fullest > mean else mean
+    def _host_utilization(self) -> dict[str, float]:
+        """Return the mean utilizations in the last minute and the current one of each file system, by metric."""
+        means = {}
+        if samples := [sample for sample in self._recent_utilizations if sample]:
+            means = {metric: sum(sample[metric] for sample in samples) / len(samples) for metric in _RESOURCES}
+        disk_percents = self._analyst.report.disk_percents
+        return means | {with_mountpoint(path): percent / FULL_PERCENT for path, percent in disk_percents.items()}
 
-    def _read_saturation(self) -> float:
-        """Return the highest of CPU, memory and disk utilization, from 0 to 1, or NaN if it cannot be read."""
+    def _read_utilization(self) -> dict[str, float]:
+        """Return the utilization of CPU, memory and disk, from 0 to 1, or nothing if it cannot be read."""
         try:
-            utilization = self._host_sampler.read()
+            readings = self._host_sampler.read()
         except OSError as error:
             LOGGER.warning("cannot read the machine's load: %s", error)
-            return math.nan
-        return max(utilization[name] for name in ("cpu_percent", "memory_percent", "disk_percent")) / 100
+            return {}
+        return {metric: readings[metric] / FULL_PERCENT for metric in _RESOURCES}
 
     def _non_traffic_inputs(self) -> dict[str, float]:
         """Return the inputs that do not come from proxy traffic. `revert` is the fraction of recent reverts that

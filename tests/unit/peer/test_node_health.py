@@ -83,7 +83,7 @@ async def test_the_score_of_the_host_covers_all_file_systems_but_never_reaches_a
     clock = FakeClock()
     analyst = AnalystProcess(tmp_path, "n", clock)
     health = NodeHealth("n", tmp_path, clock=clock, analyst=analyst, reverting=list)
-    analyst._on_message(AnalystReport(max_disk_percent=100.0, max_unexpected_severity=0.0))
+    analyst._on_message(AnalystReport(disk_percents={"/var": 100.0}, max_unexpected_severity=0.0))
     clock.now += limits.HEALTH_SAMPLE_SECONDS
     health.tick()
     shown = health.score()
@@ -91,3 +91,22 @@ async def test_the_score_of_the_host_covers_all_file_systems_but_never_reaches_a
     assert shown.score < MIN_HEALTHY_SCORE
     assert not shown.covers_service
     assert (health.sample.number, health.sample.score) == (1, None)
+
+
+@pytest.mark.parametrize(
+    ("var_percent", "expected"), [(80.0, "cpu_percent"), (95.0, 'disk_percent{mountpoint="/var"}')]
+)
+async def test_the_score_names_the_most_used_resource(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, var_percent: float, expected: str
+) -> None:
+    clock = FakeClock()
+    analyst = AnalystProcess(tmp_path, "n", clock)
+    health = NodeHealth("n", tmp_path, clock=clock, analyst=analyst, reverting=list)
+    readings = {"cpu_percent": 90.0, "memory_percent": 40.0, "disk_percent": 10.0}
+    monkeypatch.setattr(health._host_sampler, "read", lambda: readings)
+    analyst._on_message(AnalystReport(disk_percents={"/": 10.0, "/var": var_percent}))
+    clock.now += limits.HEALTH_SAMPLE_SECONDS
+    health.tick()
+    shown = health.score()
+    assert shown is not None
+    assert shown.most_used_resource == expected
