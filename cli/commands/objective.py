@@ -35,8 +35,12 @@ def command() -> None:
     type=click.Choice([kind.value for kind in ObjectiveKind]),
     help="What the query measures. This selects the types of anomaly and the share in the health score.",
 )
-@click.option("--below", type=float, metavar="LIMIT", help="Each series should stay below this number.")
-@click.option("--above", type=float, metavar="LIMIT", help="Each series should stay above this number.")
+@click.option(
+    "--below", type=float, metavar="LIMIT", help="Each series should stay below this number; reaching it is a breach."
+)
+@click.option(
+    "--above", type=float, metavar="LIMIT", help="Each series should stay above this number; reaching it is a breach."
+)
 @click.option("--alert-on-anomalies", is_flag=True, help="Raise an alert for anomalies too, not only for the limit.")
 @click.option(
     "--secret-header",

@@ -262,13 +262,13 @@ class AdvancedAnalyticsEngine:
             raise UsageError(
                 f"found {series.reading_count} readings of {metric} without faults, "
                 f"but a forecast needs at least {MIN_FORECAST_READINGS}",
-                hint="try again after five minutes of steady traffic",
+                hint="try again after five more minutes of readings",
             )
         if end - series.end > len(series) * series.step:
             raise UsageError(
                 f"the last reading of {metric} without faults is {(end - series.end) / MINUTE:.0f} minutes old, "
                 "which is longer than its whole history",
-                hint="try again after five minutes of steady traffic",
+                hint="try again after five more minutes of readings",
             )
         return partial(forecast_metric, describe(metric), series, end, horizon * MINUTE, periods)
 

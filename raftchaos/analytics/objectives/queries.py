@@ -101,7 +101,8 @@ class ObjectiveQueries:
             raise UsageError(
                 f"found {series.reading_count} readings of {tracked.metric} without faults, "
                 f"expected at least {MIN_READINGS}",
-                hint="use a longer time range or a shorter step, or try again later",
+                hint="if the series is new, wait, or analyze its query with --prometheus URL; "
+                "otherwise, use a longer time range or a shorter step",
             )
         return series
 

@@ -106,7 +106,7 @@ Text = Annotated[str, Meta(min_length=1, max_length=limits.MAX_PROBE_TEXT_LENGTH
 Url = Annotated[
     str,
     Meta(max_length=limits.MAX_PROBE_TEXT_LENGTH),
-    Constraint(is_url, "a URL, such as http://shop.example:8080/health"),
+    Constraint(is_url, "a URL, such as http://HOST:PORT or https://HOST/PATH"),
     SECRET_URL,
     CONNECTS_TO_URL,
 ]
