@@ -18,8 +18,13 @@ NO_SERIES: Final = QueryProblem(
 )
 NO_NUMBERS: Final = QueryProblem(
     QueryProblemKind.NO_SERIES,
-    "the query returned only NaN or infinity, expected numbers",
+    "the query returned only NaN, expected numbers",
     "a ratio or a quantile has no value without traffic, so check the traffic or use a longer range",
+)
+INFINITE_VALUE: Final = QueryProblem(
+    QueryProblemKind.NO_SERIES,
+    "the query returned infinity for a series, expected a finite number",
+    "look for a division by zero, or bound the result with clamp(QUERY, MIN, MAX)",
 )
 NO_NEW_SAMPLES: Final = QueryProblem(
     QueryProblemKind.NO_SERIES,

@@ -138,6 +138,9 @@ class ObjectiveReader:
             self.needs_history.set()
         if all(math.isnan(series.readings()[0]) for series in present.series):
             return problems.NO_NUMBERS
+        # The analyst sees only a gap, and would in time drop a series that is as far beyond its limit as it can be.
+        if any(math.isinf(series.readings()[0]) for series in present.series):
+            return problems.INFINITE_VALUE
         return None
 
     async def _inspect(self) -> QueryProblem | None:

@@ -77,7 +77,10 @@ class PackedSeries(Record, frozen=True):
     labels: Mapping[str, str]
     """The labels, including `__name__` if the query preserves it."""
     values: bytes
-    """A 64-bit float in this machine's byte order for each step. NaN stands for a missing or infinite value."""
+    """A 64-bit float in this machine's byte order for each step.
+
+    NaN stands for a missing value, and in the result of a range query also for an infinite one.
+    """
 
     def readings(self) -> array[float]:
         """Return the unpacked values."""

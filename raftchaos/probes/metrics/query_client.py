@@ -246,13 +246,13 @@ def _pack_range(samples: Sequence[_Sample], query: RangeQuery) -> bytes:
     for time, value in samples:
         index = round((time - query.start) / query.step)
         if 0 <= index < len(readings):
-            readings[index] = _parse_value(value)
+            reading = _parse_value(value)
+            readings[index] = reading if math.isfinite(reading) else math.nan
     return readings.tobytes()
 
 
 def _parse_value(text: str) -> float:
     try:
-        value = float(text)
+        return float(text)
     except ValueError:
         raise ProbeUnavailableError(InvalidMonitoringResponse(HTTPStatus.OK.value, excerpt(text))) from None
-    return value if math.isfinite(value) else math.nan

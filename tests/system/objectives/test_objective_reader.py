@@ -135,6 +135,15 @@ async def test_a_query_that_cannot_be_analyzed_is_unknown(server: PrometheusServ
         assert not reader.times(15)
 
 
+async def test_one_infinite_series_makes_its_objective_unknown(server: PrometheusServer, queries: QueryProcess) -> None:
+    query = "depth or disk_used / 0"
+    for promql, problem in ((query, problems.INFINITE_VALUE.state.problem), (f"clamp({query}, 0, 9)", None)):
+        reader = RecordingReader(queries, server.url, promql)
+        await reader.poll()
+        assert (reader.series_count, reader.state.problem) == (2, problem)
+        assert reader.times(HISTORY_STEP) or reader.times(15) or reader.times(60)
+
+
 async def test_series_may_outgrow_the_bound_and_return_to_it(server: PrometheusServer, queries: QueryProcess) -> None:
     reader = RecordingReader(queries, server.url, 'many{id!="0"}')
     await reader.poll()
