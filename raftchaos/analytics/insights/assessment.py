@@ -9,6 +9,7 @@ counts only while the newer readings and the current regime agree with it.
 
 from __future__ import annotations
 
+import itertools
 import math
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
@@ -47,6 +48,8 @@ _MAX_WIDTH_RATIO: Final = 4.0
 """A forecast says nothing useful if its interval is this many times as wide as that of the current regime."""
 _BREACH_STANDARD_ERRORS: Final = 3.5  # This is strict because the test is repeated for every reading.
 _BREACH_WINDOWS: Final = (CURRENT_READINGS, 30)  # A large excess shows in a few readings; a small one needs more.
+_BURST_READINGS: Final = 60
+_MIN_BURSTS: Final = 3  # Fewer bursts within these readings are outliers, and no pattern.
 _Z_80: Final = NormalDist().inv_cdf(0.9)  # The half-width of an 80 % interval, in standard deviations.
 
 
@@ -80,6 +83,7 @@ def assess(
         previous_status: The status of the metric's previous insight, if it had one.
     """
     usual = model.baseline.usual
+    often_crossed = next((limit for limit in model.baseline.limits if _keeps_crossing(recent, limit)), None)
     for limit in model.baseline.limits:
         remaining = short_window.without_ended_breaches(limit, recent, usual)
         if remaining.reading_count > MIN_READINGS:
@@ -100,6 +104,8 @@ def assess(
             has_level_followed = limit.excess(insight.current) >= min(map(limit.excess, readings.tolist()))
             if not (insight.status is InsightStatus.BREACHED and has_level_followed):
                 insight = _after_sudden_change(insight, limit, readings)
+    if insight.status is InsightStatus.OK and often_crossed is not None:
+        insight = replace(insight, status=InsightStatus.UNCERTAIN, limit=often_crossed)
     return wording.with_wording(with_long_range(insight, model, recent, has_warning=has_warning))
 
 
@@ -247,6 +253,13 @@ def _is_breached(present: _Present, limit: Limit) -> bool:
         limit.excess(float(window.mean())) > _BREACH_STANDARD_ERRORS * noise / math.sqrt(len(window))
         for window in windows
     )
+
+
+def _keeps_crossing(recent: Series, limit: Limit) -> bool:
+    """Return whether bursts that are too brief to move the level keep going beyond a limit that the user has set."""
+    is_beyond = [limit.excess(reading) > 0 for reading in recent.readings[-_BURST_READINGS:].tolist()]
+    burst_count = sum(is_burst for is_burst, _ in itertools.groupby(is_beyond))
+    return limit.source == "objective" and burst_count >= _MIN_BURSTS
 
 
 def _compare(model: MetricModel, present: _Present, points: Sequence[ForecastPoint], limit: Limit) -> Insight:

@@ -28,6 +28,7 @@ _KEEP_SECONDS: Final = 10 * DAY
 """A warning lasts until its crossing is this far away (hysteresis), so that each new fit does not toggle it."""
 _SEASON_HISTORY_SECONDS: Final = 3 * DAY  # In a shorter history, the flank of a daily season may pass for a trend.
 _MIN_PEAK_GROWTH: Final = 0.05  # Peaks are growing if they rise by this share of the whole range of their forecast.
+_MONOTONIC_SHARE: Final = 0.9  # A resource that fills makes this share of all its movement toward the limit.
 _FULL: Final = Limit(FULL_PERCENT, "upper", "default")
 
 
@@ -129,7 +130,7 @@ def _assess_limit(
         if not is_reliable or limit.source == "history":
             assessment = assessment._replace(status=InsightStatus.UNCERTAIN)
     # The model of the whole history does not continue a rise that began only hours ago.
-    if model.descriptor.resource == "disk" and (crossing := _crossing_of_regime(model, recent, level)):
+    if _may_be_filling(model, recent, level) and (crossing := _crossing_of_regime(model, recent, level)):
         is_reliable = has_warning or crossing.latest is not None
         is_warning = is_reliable and not _awaits_cleanup(level, insight.current, assessment.cleanup_level)
         status = InsightStatus.APPROACHING if is_warning else InsightStatus.UNCERTAIN
@@ -143,13 +144,30 @@ def _assess_limit(
     return assessment._replace(crossing=replace(assessment.crossing, is_exhaustion=is_exhaustion))
 
 
+def _may_be_filling(model: MetricModel, recent: Series, limit: Limit) -> bool:
+    """Return whether a recent move toward a limit may be continued for hours.
+
+    The saturation of an objective can be a disk, but also a load that comes and goes. It must therefore have left the
+    range of the earlier days, and hardly have turned around in its latest readings.
+    """
+    if model.descriptor.objective is None:
+        return model.descriptor.resource == "disk"
+    if not (_accumulates(model) and _knows_daily_season(model)):
+        return False
+    if limit.excess(current_value(recent)) <= max(map(limit.excess, model.earlier_range)):
+        return False
+    excesses = [limit.excess(float(np.median(part))) for part in np.array_split(recent.readings, MIN_READINGS)]
+    return bool(excesses[-1] - excesses[0] > _MONOTONIC_SHARE * np.abs(np.diff(excesses)).sum())
+
+
 def _crossing_of_regime(model: MetricModel, recent: Series, limit: Limit) -> Crossing | None:
-    """Return when a rise that is going on reaches an upper limit. A longer one is continued further."""
-    crossing = time_to_level(model, recent, limit.value)
+    """Return when a rise or fall that is going on reaches a limit. A longer one is continued further."""
+    crossing = time_to_level(model, recent, limit)
     if crossing is not None or model.latest.reading_count <= MIN_READINGS:
         return crossing
-    has_fallen_since_fit = current_value(recent) < model.latest.readings[-MIN_READINGS:].min()
-    return None if has_fallen_since_fit else time_to_level(model, model.latest, limit.value)
+    least_excess_at_fit = min(map(limit.excess, model.latest.readings[-MIN_READINGS:].tolist()))
+    has_improved_since_fit = limit.excess(current_value(recent)) < least_excess_at_fit
+    return None if has_improved_since_fit else time_to_level(model, model.latest, limit)
 
 
 def _urgency(assessment: LongRangeAssessment) -> tuple[int, float]:

@@ -9,6 +9,7 @@ from typing import Final
 import numpy as np
 
 from raftchaos.analytics.analyses import predict_metric
+from raftchaos.analytics.forecasts.blocks import DAY
 from raftchaos.analytics.forecasts.long_range import LongRangeForecast, fit_long_range
 from raftchaos.analytics.insights.thresholds import Baseline
 from raftchaos.analytics.results.analyst_report import LatestComponents
@@ -20,6 +21,7 @@ from raftchaos.common.errors import RaftchaosError, UsageError
 HORIZON_SECONDS: Final = 1800
 """The short forecast of an insight looks this far ahead, but no further than its history reaches back."""
 _LATEST_STEPS: Final = 288  # A day of five-minute steps. The model itself follows a rise that has lasted longer.
+_RANGE_QUANTILES: Final = (0.005, 0.995)
 _DEFAULT_LIFETIME_SECONDS: Final = 600.0
 
 
@@ -55,6 +57,8 @@ class MetricModel:
     history_seconds: float
     latest: Series
     """The last readings to which the model was fitted."""
+    earlier_range: tuple[float, float]
+    """The range of the readings before the last day, or in the older half of a short history, without outliers."""
     baseline: Baseline
     proxy: str | None
     endpoints: tuple[str, ...]
@@ -85,12 +89,15 @@ def _fit(subject: Subject) -> MetricModel:
     horizon_seconds = min(HORIZON_SECONDS, len(series) * series.step)
     forecast_seconds = horizon_seconds + min(subject.lifetime_seconds, len(series) * series.step)
     fit = fit_long_range(series)
+    earlier = series.between(0, series.end - min(DAY, len(series) * series.step / 2))
+    lowest, highest = np.quantile(earlier.readings, _RANGE_QUANTILES).tolist()
     return MetricModel(
         descriptor=subject.descriptor,
         forecast=predict_metric(subject.descriptor, fit.model, series, subject.now, forecast_seconds),
         long_range=fit.forecast,
         trend=float(fit.decomposed.components.trend[-1]),
         latest=Series(series.times[-_LATEST_STEPS:].copy(), series.values[-_LATEST_STEPS:].copy(), series.step),
+        earlier_range=(lowest, highest),
         history_seconds=len(series) * series.step,
         baseline=subject.baseline.allowing_for(fit.forecast.seasonal_at(series.times)),
         proxy=subject.proxy,

@@ -6,13 +6,12 @@ import math
 from collections.abc import Callable, Sequence
 from functools import partial
 
-import numpy as np
-
 from raftchaos.analytics.analyses import decompose_metric, forecast_metric
 from raftchaos.analytics.engine import MINUTE, to_metric_series
 from raftchaos.analytics.forecasts.decomposition import requested_periods
 from raftchaos.analytics.forecasts.preparation import MIN_READINGS
 from raftchaos.analytics.history import recent_part
+from raftchaos.analytics.objectives.readings import at_step, usable_part
 from raftchaos.analytics.objectives.tracked_series import TrackedSeries
 from raftchaos.analytics.objectives.tracker import TrackedObjective
 from raftchaos.analytics.results.objectives import select_series
@@ -35,7 +34,7 @@ class ObjectiveQueries:
     def series(self, metric: str, start: float, end: float, step: int | None = None) -> MetricSeries:
         """Return the readings of a series, including those that faults affected."""
         readings = self._find(metric).readings.since(start).between(start, end)
-        return to_metric_series(_at_step(readings, step), start)
+        return to_metric_series(at_step(readings, step), start)
 
     def plan_trend(
         self, metric: str, start: float, end: float, step: int | None = None, periods: Sequence[float] = ()
@@ -54,7 +53,7 @@ class ObjectiveQueries:
         """Return a function that splits the series into trend, seasons and remainder."""
         tracked = self._find(metric)
         series = self._fault_free(tracked, start, end, step)
-        raw = _at_step(tracked.readings.since(start).between(start, end), step)
+        raw = at_step(tracked.readings.since(start).between(start, end), int(series.step))
         faults = sorted(
             (fault.start, end if fault.end is None else fault.end)
             for fault in self._objective.fault_periods.faults
@@ -96,7 +95,8 @@ class ObjectiveQueries:
                 hint="check that Prometheus is reachable, and still scrapes the target",
             )
         raw = tracked.readings.since(start).between(start, end)
-        series = recent_part(_at_step(self._objective.fault_periods.removed_from(raw), step))
+        fault_free = self._objective.fault_periods.removed_from(raw)
+        series = usable_part(fault_free) if step is None else recent_part(at_step(fault_free, step))
         if series.reading_count < MIN_READINGS:
             raise UsageError(
                 f"found {series.reading_count} readings of {tracked.metric} without faults, "
@@ -105,15 +105,3 @@ class ObjectiveQueries:
                 "otherwise, use a longer time range or a shorter step",
             )
         return series
-
-
-def _at_step(series: Series, step: int | None) -> Series:
-    """Return the means of the readings in steps of `step` seconds, unless those are no longer than its own."""
-    if step is None or step <= series.step or not series.reading_count:
-        return series
-    first = series.times[0] // step
-    is_known = np.isfinite(series.values)
-    positions = (series.times[is_known] // step - first).astype(int)
-    counts = np.bincount(positions)
-    means = np.bincount(positions, series.readings) / np.where(counts > 0, counts, np.nan)
-    return Series.regular(first * step, step, means)

@@ -10,10 +10,14 @@ import numpy as np
 from msgspec.structs import replace
 
 from raftchaos.analytics.analyst.protocol import HISTORY_SECONDS, HISTORY_STEP, RECENT_STEPS
+from raftchaos.analytics.forecasts.preparation import MIN_READINGS
+from raftchaos.analytics.history import recent_part
 from raftchaos.analytics.recording.faults import AFTERMATH_SECONDS, KnownFault
 from raftchaos.analytics.series import MAX_MAGNITUDE, Floats, Series
 
 _HISTORY_STEPS: Final = HISTORY_SECONDS // HISTORY_STEP
+_GAP_CLOSING_STEPS: Final = (900, 3600)
+_MIN_HISTORY_GAIN: Final = 2.0  # A smaller gain is not worth the loss of detail.
 
 
 class _SlidingWindow:
@@ -106,3 +110,30 @@ class FaultPeriods:
         started_counts = np.searchsorted(self._starts, series.times, side="right")
         ended_counts = np.searchsorted(self._ends, series.times, side="left")
         return Series(series.times, np.where(started_counts > ended_counts, np.nan, series.values), series.step)
+
+
+def at_step(series: Series, step: int | None) -> Series:
+    """Return the means of the readings in steps of `step` seconds, unless those are no longer than its own."""
+    if step is None or step <= series.step or not series.reading_count:
+        return series
+    first = series.times[0] // step
+    is_known = np.isfinite(series.values)
+    positions = (series.times[is_known] // step - first).astype(int)
+    counts = np.bincount(positions)
+    means = np.bincount(positions, series.readings) / np.where(counts > 0, counts, np.nan)
+    return Series.regular(first * step, step, means)
+
+
+def usable_part(series: Series) -> Series:
+    """Return the latest part of a series that has few enough gaps for a model.
+
+    Frequent faults, or a ratio with little traffic, leave so many short gaps that this would be only the last minutes.
+    Longer steps close them, and are used if they keep much more of the history.
+    """
+    best = recent_part(series)
+    for step in _GAP_CLOSING_STEPS:
+        coarse = recent_part(at_step(series, step))
+        is_much_longer = len(coarse) * coarse.step > _MIN_HISTORY_GAIN * len(best) * best.step
+        if is_much_longer and coarse.reading_count > MIN_READINGS:
+            best = coarse
+    return best

@@ -14,12 +14,11 @@ from msgspec.structs import replace
 
 from raftchaos.analytics.anomalies.monitor import SeriesMonitor
 from raftchaos.analytics.forecasts.preparation import MIN_READINGS
-from raftchaos.analytics.history import recent_part
 from raftchaos.analytics.insights.assessment import assess, assess_without_model, has_left_interval
 from raftchaos.analytics.insights.models import MetricModel, Subject
 from raftchaos.analytics.insights.thresholds import baseline_with_limits
 from raftchaos.analytics.insights.transitions import DECISIVE_SHORT_READINGS, ShortWindow
-from raftchaos.analytics.objectives.readings import FaultPeriods, Readings
+from raftchaos.analytics.objectives.readings import FaultPeriods, Readings, usable_part
 from raftchaos.analytics.results.metric_descriptor import MetricDescriptor
 from raftchaos.analytics.results.objective_cascades import STEP_EVIDENCE
 from raftchaos.analytics.results.objectives import OUTLOOK_SECONDS, OutlookPoint, SeriesAnalysis
@@ -168,7 +167,7 @@ class TrackedSeries:
 
     def _training_series(self, faults: FaultPeriods) -> Series | None:
         for raw in (self.readings.since(), self.readings.recent()):
-            series = recent_part(faults.removed_from(raw))
+            series = usable_part(faults.removed_from(raw))
             if series.reading_count > MIN_READINGS:
                 return series
         return None

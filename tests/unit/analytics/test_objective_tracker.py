@@ -17,6 +17,7 @@ from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.results.objective_cascades import find_cascades
 from raftchaos.analytics.results.objectives import SeriesAnalysis, select_series, series_name
 from raftchaos.analytics.results.views import InsightStatus, NoInsightReason
+from raftchaos.analytics.series import Floats
 from raftchaos.analytics.spec.objective import ObjectiveKind
 from raftchaos.common.errors import NotFound, RaftchaosError, UsageError
 from tests.support.analytics.objectives import DAY, NOW, Shape, fit, history, line, objective, raised, readings, refresh
@@ -57,6 +58,36 @@ def test_a_crossing_in_three_days_is_announced(level: float, per_day: float, lim
     assert moving.trend_per_hour == pytest.approx(per_day / 24, rel=0.1)
     assert moving.components.trend == pytest.approx(level, abs=0.5)
     assert moving.outlook[1].value == pytest.approx(level + per_day, abs=0.5)
+
+
+@pytest.mark.parametrize(("sign", "limits"), [(1, {"below": 90}), (-1, {"above": 10})])
+def test_a_resource_that_began_to_fill_today_is_announced_hours_ahead(sign: int, limits: dict[str, float]) -> None:
+    def filling(times: Floats) -> Floats:
+        return line(50)(times) + sign * np.maximum(0, times + 7200) * 40 / (6 * 3600)
+
+    been_there_before = raised(filling, sign * 25, since=-2 * DAY, until=-2 * DAY + 7200)
+    tracker = tracking({"disk": filling, "load": been_there_before}, **limits)
+    fit(tracker)
+    assert states(tracker) == [InsightStatus.APPROACHING, InsightStatus.OK]
+    assert results(tracker)[0].insight.seconds_to_limit(NOW) == pytest.approx(4 * 3600, rel=0.1)
+
+
+def test_frequent_faults_do_not_hide_a_slow_rise() -> None:
+    tracker = tracking({"filling": line(84, 2), "flat": line(84)}, below=90)
+    tracker.set_faults([KnownFault(str(start), start, start + 600) for start in range(NOW - 4 * DAY, NOW, 1800)])
+    fit(tracker)
+    assert states(tracker) == [InsightStatus.APPROACHING, InsightStatus.OK]
+    assert results(tracker)[0].insight.seconds_to_limit(NOW) == pytest.approx(3 * DAY, rel=0.15)
+    forecast = ObjectiveQueries(tracker.get("used")).plan_forecast('used{host="filling"}', 1440, start=0, end=NOW)()
+    assert forecast.points[-1].value == pytest.approx(86, abs=0.3)
+
+
+def test_a_series_that_keeps_crossing_its_limit_briefly_is_not_ok() -> None:
+    once = raised(line(5), 500, since=-540, until=-420)
+    often = raised(raised(once, 500, since=-840, until=-720), 500, since=-1140, until=-1020)
+    tracker = tracking({"once": once, "often": often}, kind=ObjectiveKind.ERRORS, below=10)
+    fit(tracker)
+    assert states(tracker) == [InsightStatus.UNCERTAIN, InsightStatus.OK]
 
 
 def test_a_series_without_a_limit_is_forecast_and_never_warns() -> None:
