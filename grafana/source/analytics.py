@@ -74,6 +74,7 @@ _LIMITS: Final = Row(
     (
         table_panel(
             "Time to the limit",
+            "A proxy's latency is in milliseconds, and its requests are per minute. "
             "Which series will cross its limit or be full next, as far ahead as its history supports?",
             _column(f"clamp_max({_SECONDS_TO_LIMIT}, {NO_CROSSING_SECONDS})"),
             *(
@@ -82,7 +83,8 @@ _LIMITS: Final = Row(
                     _ALL_SERIES.value("raftchaos_limit_warning"),
                     _ALL_SERIES.value("raftchaos_insight", 'statistic="current"'),
                     _ALL_SERIES.value("raftchaos_insight", 'statistic="limit"'),
-                    _ALL_SERIES.value("raftchaos_trend_slope"),
+                    f"round({_ALL_SERIES.value('raftchaos_trend_slope')}, 1e-9)",
+                    _ALL_SERIES.value("raftchaos_forecast_horizon_seconds"),
                 )
             ),
             columns={
@@ -92,24 +94,25 @@ _LIMITS: Final = Row(
                 "Value #B": "warning",
                 "Value #C": "now",
                 "Value #D": "limit",
-                "Value #E": "trend per hour",
+                "Value #E": "trend/hour",
+                "Value #F": "forecast for",
             },
             unit="short",
-            column_units={"time left": "s"},
+            column_units={"time left": "s", "forecast for": "s"},
             column_texts={
                 "time left": {"0": ("crossed", RED), str(NO_CROSSING_SECONDS): ("not expected", GREY)},
-                "warning": {"0": ("none", GREY), "1": ("later", YELLOW), "2": ("next hour", RED)},
+                "warning": {"0": ("none", GREY), "1": ("later", YELLOW), "2": ("urgent", RED)},
             },
             wide_column="series",
             sort_by="time left",
-            width=17,
+            width=18,
         ),
         table_panel(
             "Objectives",
             "Is each objective analyzed, and if not, why is it unknown?",
             _column(_objective_statuses()),
             columns={"objective": "objective", "status": "data", "Value": "series"},
-            width=7,
+            width=6,
         ),
         forecast_panel(
             "disk use",
@@ -174,6 +177,7 @@ _FINDINGS: Final = Row(
     ),
 )
 
+_OBSERVED_LATENCIES: Final = _sum_by("le", rate("raftchaos_latency_observed_seconds_bucket", proxy="~$proxy"))
 _INJECTED_LATENCIES: Final = _sum_by("le", rate("raftchaos_latency_injected_seconds_bucket"))
 _OPERATION_LATENCIES: Final = _by_operation("raftchaos_operation_seconds_bucket", "le, proxy, operation")
 _OPERATIONS: Final = f"({_by_operation('raftchaos_operations_total')} > 0)"
@@ -212,7 +216,8 @@ _IMPACT: Final = Row(
             "All latencies",
             "Do some requests through the selected proxies take much longer than others?",
             Query(
-                _sum_by("le", rate("raftchaos_latency_observed_seconds_bucket", proxy="~$proxy")),
+                # Rounding errors of the sums would show as requests in empty buckets.
+                f"round({_OBSERVED_LATENCIES}, 0.001)",
                 "{{le}}",
                 format="heatmap",
             ),
