@@ -9,6 +9,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from raftchaos.analytics.insights.models import HORIZON_SECONDS
 from raftchaos.analytics.results.recorded_metrics import endpoint_of, format_quantity, mountpoint_of
 from raftchaos.analytics.results.views import Crossing, Insight, InsightStatus, Limit
 from raftchaos.analytics.spec.objective import ObjectiveKind
@@ -93,6 +94,9 @@ def _comparison(insight: Insight) -> str:
     beyond = "above" if limit.side == "upper" else "below"
     cross = "exceed" if limit.side == "upper" else "fall below"
     if insight.status is InsightStatus.OK:
+        if 0 < insight.lookahead_seconds < HORIZON_SECONDS:
+            minutes = insight.lookahead_seconds / 60
+            return f"within {limit_text}, but its history is too short to look more than {minutes:.0f} min ahead"
         return f"within {limit_text}"
     distant_time = _distant_time(insight)
     if insight.status is InsightStatus.BREACHED:

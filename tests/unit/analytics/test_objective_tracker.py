@@ -90,6 +90,14 @@ def test_a_series_that_keeps_crossing_its_limit_briefly_is_not_ok() -> None:
     assert states(tracker) == [InsightStatus.UNCERTAIN, InsightStatus.OK]
 
 
+@pytest.mark.parametrize(("history_seconds", "is_short"), [(900, True), (DAY, False)])
+def test_a_good_result_says_if_it_covers_only_minutes(history_seconds: int, is_short: bool) -> None:
+    tracker = tracking({"a": line(10)}, history_seconds, below=90)
+    fit(tracker)
+    assert states(tracker) == [InsightStatus.OK]
+    assert ("too short to look more than" in results(tracker)[0].insight.summary) == is_short
+
+
 def test_a_series_without_a_limit_is_forecast_and_never_warns() -> None:
     tracker = tracking({"a": raised(line(10), 500, since=-900)})
     fit(tracker)
