@@ -19,6 +19,9 @@ _MAX_ERROR_RATIO: Final = 0.7  # of a backtest with the drift to one without
 _ALPHA: Final = 0.01
 _MONOTONIC_SHARE: Final = 0.9  # of all movement; no noise or season moves this much in one direction
 _MIN_DAILY_INCREMENTS: Final = 3  # with fewer, a monotonic series is measured in parts of a day
+_BATCH_DAYS: Final = (2, 3)  # two weeks hold too few batches that are further apart
+_MIN_BATCHES: Final = 4  # fewer may be unrelated level shifts
+_MIN_BATCH_SHARE: Final = 0.5  # of the whole change
 _EXCEPTIONAL_RATIO: Final = 3.0  # a day that changes this many times as much as other busy days has a level shift
 _BUSY_DAY_QUANTILE: Final = 0.8
 _RATE_MEMORY: Final = 3
@@ -57,7 +60,23 @@ class Growth:
 
 def find_growth(levels: Floats, day: int) -> Growth | None:
     """Return the drift of hourly `levels`, of which `day` make a day, or None if they never had one."""
-    return _changed_growth(levels, day) or _steady_growth(levels, day)
+    return _changed_growth(levels, day) or _steady_growth(levels, day) or _growth_in_batches(levels, day)
+
+
+def _growth_in_batches(levels: Floats, day: int) -> Growth | None:
+    """Return the drift of a series that never turns around, but rests on too many days to win a daily backtest."""
+    daily_levels = row_medians(blocks(levels, day))
+    changes = np.diff(daily_levels[np.isfinite(daily_levels)])
+    if abs(changes.sum()) <= _MONOTONIC_SHARE * np.abs(changes).sum():
+        return None
+    for days in _BATCH_DAYS:
+        increments = _without_shifts(np.diff(daily_levels[(len(daily_levels) - 1) % days :: days]))
+        if len(increments) < _MIN_BATCHES or not _wins_backtest(increments):
+            continue
+        # Beside one large level shift, any noise looks monotonic.
+        if abs(increments.sum()) >= _MIN_BATCH_SHARE * abs(changes.sum()):
+            return _constant_growth(increments, days * day, len(levels))
+    return None
 
 
 def _steady_growth(levels: Floats, day: int) -> Growth | None:
@@ -73,9 +92,13 @@ def _steady_growth(levels: Floats, day: int) -> Growth | None:
         return None
     if not is_monotonic and _t_statistic(increments) <= stdtrit(len(increments) - 1, 1 - _ALPHA / 2):
         return None
-    rate = float(increments.mean()) / hours
+    return _constant_growth(increments, hours, len(levels))
+
+
+def _constant_growth(increments: Floats, increment_hours: int, hours: int) -> Growth:
+    rate = float(increments.mean()) / increment_hours
     return Growth(
-        rate=rate, earlier_rate=rate, hours=len(levels), deviation=_deviation(increments), increment_hours=hours
+        rate=rate, earlier_rate=rate, hours=hours, deviation=_deviation(increments), increment_hours=increment_hours
     )
 
 
