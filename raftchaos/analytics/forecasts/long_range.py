@@ -25,6 +25,7 @@ _HORIZON_PER_HISTORY: Final = 2.2  # two weeks, which Prometheus keeps by defaul
 _MIN_LONG_HISTORY: Final = 3 * DAY  # with less, a rise may be part of a daily season
 _MAX_CALIBRATED_STEPS: Final = 360  # bounds the cost of a backtest
 _INTERVAL_LEVEL: Final = 0.95
+_MIN_CLEANUP_MARGIN: Final = 0.01  # of the freed amount; even a full disk has a few free blocks
 _BUCKETS: Final = 300  # each ends about 3 % further ahead than the one before, which bounds the error of a time
 
 
@@ -96,9 +97,14 @@ class LongRangeForecast:
         return TimeToLimit(expected, earliest, self._seconds_until(farther, limit, now))
 
     def cleanup_level(self, limit: Limit) -> float | None:
-        """Return the furthest that the series went toward a limit before a clean-up, or None if there was none."""
+        """Return the furthest that the series went toward a limit before a clean-up, or None if there was none.
+
+        A clean-up that came only at the limit does not count, since another one like it would come too late.
+        """
         levels = [
-            cleanup.before for cleanup in self.cleanups if limit.excess(cleanup.after) < limit.excess(cleanup.before)
+            cleanup.before
+            for cleanup in self.cleanups
+            if limit.excess(cleanup.after) < limit.excess(cleanup.before) < -_MIN_CLEANUP_MARGIN * cleanup.size
         ]
         return max(levels, key=limit.excess, default=None)
 
