@@ -29,6 +29,8 @@ _KEEP_SECONDS: Final = 10 * DAY
 _SEASON_HISTORY_SECONDS: Final = 3 * DAY  # In a shorter history, the flank of a daily season may pass for a trend.
 _MIN_PEAK_GROWTH: Final = 0.05  # Peaks are growing if they rise by this share of the whole range of their forecast.
 _MONOTONIC_SHARE: Final = 0.9  # A resource that fills makes this share of all its movement toward the limit.
+_MIN_USED_HEADROOM: Final = 0.25  # A smaller rise may be a download, or a cache that is warming up.
+_MIN_DRIFT_RATIO: Final = 4.0  # A slower rise may be the busy hours of the growth that the forecast already has.
 _FULL: Final = Limit(FULL_PERCENT, "upper", "default")
 
 
@@ -124,7 +126,8 @@ def _assess_limit(
     assessment = assess_long_range(model.long_range, level, insight.current, insight.made_at, has_warning=has_warning)
     if assessment.crossing is not None:
         is_unusual = level.excess(insight.current) > max(map(level.excess, (model.baseline.low, model.baseline.high)))
-        is_clear = is_unusual and assessment.crossing.latest is not None
+        has_come_far = model.baseline.used_headroom(insight.current, level) >= _MIN_USED_HEADROOM
+        is_clear = is_unusual and has_come_far and assessment.crossing.latest is not None
         is_reliable = _knows_daily_season(model) or has_warning or is_clear
         # A limit that is derived from the history will have moved by then.
         if not is_reliable or limit.source == "history":
@@ -148,13 +151,16 @@ def _may_be_filling(model: MetricModel, recent: Series, limit: Limit) -> bool:
     """Return whether a recent move toward a limit may be continued for hours.
 
     The saturation of an objective can be a disk, but also a load that comes and goes. It must therefore have left the
-    range of the earlier days, and hardly have turned around in its latest readings.
+    range of the earlier days, outrun its drift, and hardly have turned around in its latest readings.
     """
     if model.descriptor.objective is None:
         return model.descriptor.resource == "disk"
     if not (_accumulates(model) and _knows_daily_season(model)):
         return False
     if limit.excess(current_value(recent)) <= max(map(limit.excess, model.earlier_range)):
+        return False
+    drift = abs(model.long_range.drift_per_second) * len(recent) * recent.step
+    if np.ptp(recent.readings) < _MIN_DRIFT_RATIO * drift:
         return False
     excesses = [limit.excess(float(np.median(part))) for part in np.array_split(recent.readings, MIN_READINGS)]
     return bool(excesses[-1] - excesses[0] > _MONOTONIC_SHARE * np.abs(np.diff(excesses)).sum())

@@ -37,6 +37,7 @@ _COLLECTION_DELAY_SECONDS: Final = 120.0
 _MAX_BREACH_DELAY_SECONDS: Final = 180  # With long steps, fewer readings confirm a breach.
 _MAX_FAULT_FREE_AGE_SECONDS: Final = 900.0  # Readings from before a longer fault do not show that all is well.
 _REGIME_READINGS: Final = 90  # The current regime is looked for in this many readings.
+_NEAR_CROSSING_SECONDS: Final = 86_400.0  # Such a warning may rest on a rise that has ended since the fit.
 _OUTGROWN_FACTOR: Final = 2.0  # A history that has grown by this factor supports a much better model.
 
 
@@ -53,7 +54,7 @@ class TrackedSeries:
         """The result of the last `refresh`."""
         self.fit_attempted_at: float | None = None
         self.is_outdated = False
-        """Whether a new fit would help: the readings have left the forecast or outgrown it, or the fit has failed."""
+        """Whether a new fit would help: the last one failed, the readings left or outgrew it, or a limit is near."""
         self.can_be_fitted = False
         self.headroom = math.inf
         """The distance to the nearest limit, as a multiple of the range of the history."""
@@ -186,8 +187,9 @@ class TrackedSeries:
 
     def _assess(self, raw: Series, faults: FaultPeriods, now: float) -> Insight | NoInsightReason | None:
         """Return the insight, or why the model gives none. Return None if there is neither a breach nor a model."""
-        breach_seconds = max(raw.step, min(DECISIVE_SHORT_READINGS * raw.step, _MAX_BREACH_DELAY_SECONDS))
-        newest = raw.between(raw.end - breach_seconds, raw.end)
+        decisive_count = max(1, min(DECISIVE_SHORT_READINGS, _MAX_BREACH_DELAY_SECONDS // self.readings.step))
+        decisive_times = raw.times[np.isfinite(raw.values)][-decisive_count:]
+        newest = raw.between(decisive_times[0], raw.end)
         model = self._model
         breach = assess_without_model(model.descriptor if model else self.descriptor(), self._limits, newest, now)
         if model is None:
@@ -211,6 +213,8 @@ class TrackedSeries:
         self.is_outdated = has_left_forecast or now > self._outgrown_at or self._fitted_at != self.fit_attempted_at
         previous = self._insight
         if previous is not None:
+            if previous.status is InsightStatus.APPROACHING:
+                self.is_outdated |= (previous.seconds_to_limit(now) or 0.0) < _NEAR_CROSSING_SECONDS
             is_urgent = has_left_forecast or previous.is_imminent or previous.is_beyond_limit(float(raw.values[-1]))
             interval = _PROMPT_ASSESSMENT_INTERVAL_SECONDS if is_urgent else _ASSESSMENT_INTERVAL_SECONDS
             if 0 <= now - self._assessed_at < interval:

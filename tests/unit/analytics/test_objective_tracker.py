@@ -16,7 +16,7 @@ from raftchaos.analytics.objectives.tracker import ObjectiveTracker
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.results.objective_cascades import find_cascades
 from raftchaos.analytics.results.objectives import SeriesAnalysis, select_series, series_name
-from raftchaos.analytics.results.views import InsightStatus, NoInsightReason
+from raftchaos.analytics.results.views import Insight, InsightStatus, NoInsightReason
 from raftchaos.analytics.series import Floats
 from raftchaos.analytics.spec.objective import ObjectiveKind
 from raftchaos.common.errors import NotFound, RaftchaosError, UsageError
@@ -256,3 +256,60 @@ def test_the_names_of_series_are_printable_bounded_and_distinct() -> None:
         select_series('used{host="b"}', names)
     with pytest.raises(UsageError):
         select_series('used{host!="a"}', names)
+
+
+def disk_insight(used: Shape, seconds: int, *, as_free_space: bool = False) -> Insight:
+    """Return the insight of a disk that is full at 100."""
+    if as_free_space:
+        tracker = tracking({"a": lambda times: 100 - used(times)}, seconds, above=0)
+    else:
+        tracker = tracking({"a": used}, seconds, below=100)
+    fit(tracker)
+    return results(tracker)[0].insight
+
+
+def ramp(by: float, seconds: float) -> Shape:
+    """Return a level of 50 that has risen during the last `seconds`."""
+    flat = line(50, noise=0.02)
+    return lambda times: flat(times) + by * np.clip(1 + times / seconds, 0, 1)
+
+
+@pytest.mark.parametrize("as_free_space", [False, True])
+def test_a_clean_up_of_a_full_disk_does_not_delay_the_next_warning(as_free_space: bool) -> None:
+    def used(times: Floats) -> Floats:
+        return np.minimum(99.99, 90 + 5 * times / DAY + 52 * (times < -8 * DAY))
+
+    assert disk_insight(used, 14 * DAY, as_free_space=as_free_space).is_alerting
+
+
+@pytest.mark.parametrize(("used", "is_alerting"), [(ramp(3, 3600), False), (line(80, 30), True)])
+def test_a_short_history_alerts_only_after_much_of_the_way_to_the_limit(used: Shape, is_alerting: bool) -> None:
+    assert disk_insight(used, 30 * 3600).is_alerting is is_alerting
+
+
+@pytest.mark.parametrize("interval_days", [2, 3])
+def test_growth_in_batches_every_few_days_is_continued(interval_days: int) -> None:
+    def used(times: Floats) -> Floats:
+        return line(88)(times) + 3 * interval_days * np.floor(times / DAY / interval_days + 0.4)
+
+    assert disk_insight(used, 14 * DAY).seconds_to_limit(NOW) == pytest.approx(4 * DAY, abs=DAY)
+
+
+@pytest.mark.parametrize(("readings_after_gap", "is_breached"), [(1, False), (3, True)])
+def test_one_reading_after_a_gap_is_no_breach(readings_after_gap: int, is_breached: bool) -> None:
+    resumed_at = -60 * (readings_after_gap - 1)
+    tracker = tracking({"a": raised(raised(line(50), np.nan, -900, resumed_at), 45, resumed_at)}, below=90)
+    fit(tracker)
+    assert results(tracker)[0].insight.is_alerting is is_breached
+
+
+def test_the_warning_ends_soon_after_the_rise() -> None:
+    shapes = {"a": ramp(20, 4 * 3600)}
+    tracker = tracking(shapes, below=100)
+    fit(tracker)
+    assert results(tracker)[0].insight.is_alerting
+    for seconds in (600, 1200, 1800):
+        advance(tracker, shapes, seconds)
+        tracker.queue_refits(NOW + seconds)
+        fit(tracker, NOW + seconds)
+    assert not results(tracker)[0].insight.is_alerting
