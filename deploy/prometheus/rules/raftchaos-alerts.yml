@@ -145,7 +145,10 @@ groups:
           summary: "The objective {{ $labels.objective }} is unknown: it may cross its limit without an alert."
           runbook_url: https://raftchaos.example/docs/guides/runbooks/objective-unknown.md
       - alert: RaftchaosAnalystStuck
-        expr: max by (job, instance) (raftchaos_analyst_stuck) == 1
+        # The peer replaces an analyst as soon as it is stuck, so one that hangs again and again shows only in its restarts.
+        expr: >-
+          max by (job, instance) (raftchaos_analyst_stuck) == 1
+          or max by (job, instance) (increase(raftchaos_process_restarts_total{component="analyst"}[30m])) > 2.5
         for: 2m
         labels: {severity: warning}
         annotations:

@@ -463,6 +463,14 @@ tests:
               summary: "The analyst of a makes no progress: its warnings are unknown."
               runbook_url: https://raftchaos.example/docs/guides/runbooks/analyst-stuck.md
       - {eval_time: 12m, alertname: RaftchaosAnalystStuck, exp_alerts: []}
+  - name: one analyst hangs after each restart, and another is replaced once
+    interval: 1m
+    input_series:
+      - {series: 'raftchaos_process_restarts_total{job="j", instance="a", component="analyst"}', values: "0x2 1x2 2x2 3x40"}
+      - {series: 'raftchaos_process_restarts_total{job="j", instance="b", component="analyst"}', values: "0x2 1x46"}
+    alert_rule_test:
+      - {eval_time: 12m, alertname: RaftchaosAnalystStuck, exp_alerts: *analyst-stuck}
+      - {eval_time: 40m, alertname: RaftchaosAnalystStuck, exp_alerts: []}
   - name: an analyst is slow
     interval: 1m
     input_series:
