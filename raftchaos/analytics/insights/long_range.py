@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 import numpy as np
 from msgspec.structs import replace
 
-from raftchaos.analytics.forecasts.blocks import DAY
+from raftchaos.analytics.forecasts.blocks import DAY, block_medians, steps_in
 from raftchaos.analytics.forecasts.long_range import LongRangeForecast
 from raftchaos.analytics.forecasts.preparation import MIN_READINGS
 from raftchaos.analytics.insights.extrapolation import time_to_level
@@ -28,6 +28,7 @@ _KEEP_SECONDS: Final = 10 * DAY
 """A warning lasts until its crossing is this far away (hysteresis), so that each new fit does not toggle it."""
 _SEASON_HISTORY_SECONDS: Final = 3 * DAY  # In a shorter history, the flank of a daily season may pass for a trend.
 _MIN_PEAK_GROWTH: Final = 0.05  # Peaks are growing if they rise by this share of the whole range of their forecast.
+_FILLING_STEPS: Final = 18  # These are 90 minutes. A load rarely rises for so long without a setback.
 _MONOTONIC_SHARE: Final = 0.9  # A resource that fills makes this share of all its movement toward the limit.
 _MIN_USED_HEADROOM: Final = 0.25  # A smaller rise may be a download, or a cache that is warming up.
 _MIN_DRIFT_RATIO: Final = 4.0  # A slower rise may be the busy hours of the growth that the forecast already has.
@@ -162,7 +163,10 @@ def _may_be_filling(model: MetricModel, recent: Series, limit: Limit) -> bool:
     drift = abs(model.long_range.drift_per_second) * len(recent) * recent.step
     if np.ptp(recent.readings) < _MIN_DRIFT_RATIO * drift:
         return False
-    excesses = [limit.excess(float(np.median(part))) for part in np.array_split(recent.readings, MIN_READINGS)]
+    # Longer parts would smooth away the setbacks by which a load is recognized.
+    part_length = min(steps_in(model.long_range.step, recent.step), recent.reading_count // MIN_READINGS)
+    levels = block_medians(recent.readings, part_length)[-_FILLING_STEPS:]
+    excesses = [limit.excess(level) for level in levels.tolist()]
     return bool(excesses[-1] - excesses[0] > _MONOTONIC_SHARE * np.abs(np.diff(excesses)).sum())
 
 

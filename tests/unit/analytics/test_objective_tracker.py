@@ -313,3 +313,7 @@ def test_the_warning_ends_soon_after_the_rise() -> None:
         tracker.queue_refits(NOW + seconds)
         fit(tracker, NOW + seconds)
     assert not results(tracker)[0].insight.is_alerting
+
+
+def test_the_rise_of_a_fluctuating_load_is_not_continued_for_hours() -> None:
+    assert not disk_insight(lambda times: ramp(20, 4 * 3600)(times) + line(0, noise=1)(times), 4 * DAY).is_alerting
