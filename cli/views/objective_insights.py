@@ -55,6 +55,8 @@ def unknown_lines(summaries: Sequence[ObjectiveSummary]) -> Iterator[str]:
     for reason, counts in counts_by_reason.items():
         subject = f"{counts.total():,} series of {escape(format_names(list(counts)))}"
         yield f"[yellow]The state of {subject} is unknown[/]: {_REASONS.get(reason, reason)}."
+    for warning in [summary.last_warning for summary in summaries if summary.last_warning][:_MAX_LISTED]:
+        yield f'[red]The last warning before the readings stopped[/]: "{escape(warning)}"'
 
 
 def overview_lines(summaries: Sequence[ObjectiveSummary], now: float) -> Iterator[str]:

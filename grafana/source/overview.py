@@ -63,7 +63,8 @@ ROWS: Final = (
             number(
                 "Safe to start",
                 "Is there one leader, a quorum, no halt, failed node, active fault, unconfirmed revert, stuck analyst "
-                f"or warning about the next hour, and no node with traffic and a health below {MIN_HEALTHY_SCORE}?",
+                f"or warning about the next hour, and no node with traffic and a health below {MIN_HEALTHY_SCORE}? "
+                "`raftchaos status` also checks for unknown objectives.",
                 Query(f"min({_SAFE})"),
                 thresholds=GOOD_IF_ONE,
                 texts=YES_IS_GOOD,

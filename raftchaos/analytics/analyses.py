@@ -12,6 +12,7 @@ from typing import Final
 import numpy as np
 from msgspec.structs import replace
 
+from raftchaos.analytics.forecasts import wording
 from raftchaos.analytics.forecasts.decomposition import decompose, requested_periods
 from raftchaos.analytics.forecasts.model import ForecastModel, fit_model
 from raftchaos.analytics.forecasts.results import to_decomposition, to_forecast
@@ -33,13 +34,20 @@ def forecast_metric(
     """Forecast a metric for `seconds`, from the step that contains `start`.
 
     The series may end earlier, as it does during a fault. The intervals then widen with the time since its end.
-    `periods` are the lengths of the seasons in seconds; by default they are detected.
+    `periods` are the lengths of the seasons in seconds; by default they are detected. An objective's forecast reaches
+    no further than its history is long if its intervals have no width, since they would claim certainty.
 
     Raises:
         UsageError: See `fit_model`.
     """
     model = fit_model(series, _steps_ahead(series, start, seconds), requested_periods(series, periods))
-    return predict_metric(metric, model, series, start, seconds)
+    forecast = predict_metric(metric, model, series, start, seconds)
+    if len(forecast.points) <= len(series):
+        return forecast
+    last = forecast.points[-1]
+    if metric.objective is not None and (last.low95 == last.high95 or not np.ptp(series.readings)):
+        forecast = replace(forecast, points=forecast.points[: len(series)])
+    return replace(forecast, notes=(*forecast.notes, wording.short_history_note(len(series) * series.step)))
 
 
 def predict_metric(

@@ -8,13 +8,14 @@ from dataclasses import dataclass
 import numpy as np
 import numpy.typing as npt
 
+from raftchaos.common import limits
 from raftchaos.common.errors import UsageError
 
 Floats = npt.NDArray[np.float64]
 Mask = npt.NDArray[np.bool_]
 MAD_TO_SIGMA = 1.4826
 """The factor that converts the median absolute deviation (MAD) of normal data to its standard deviation."""
-MAX_MAGNITUDE = 1e100
+MAX_MAGNITUDE = limits.MAX_READING_MAGNITUDE
 """An upper bound on the absolute values of a series, chosen so that their squares do not overflow."""
 _STEP_TOLERANCE = 1e-6
 """The fraction of a step by which rounding may shift a timestamp."""

@@ -138,7 +138,7 @@ groups:
         # Every peer lists all objectives, so this also covers one whose own peer is not scraped.
         expr: >-
           max by (job, objective) (raftchaos_objective_series)
-          unless on (job, objective) raftchaos_objective_status{status=~"ok|faultActive"}
+          unless on (job, objective) raftchaos_objective_status{status=~"ok|faultActive|tooFewReadings"}
         for: 10m
         labels: {severity: warning}
         annotations:

@@ -69,6 +69,8 @@ class ObjectiveReadings(Record, frozen=True, tag=True):
     """How far the query looks back, and so for how long a fault shows in its readings after it has ended."""
     completes_history: bool = False
     """Whether the whole history has now been sent, so that models can be fitted."""
+    idle_series: tuple[dict[str, str], ...] = ()
+    """The labels of the series that exist at present but are NaN, as a ratio is without traffic."""
 
 
 class ClusterFaults(Record, frozen=True, tag=True):

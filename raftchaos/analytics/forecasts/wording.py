@@ -68,6 +68,11 @@ def cleanup_trend_note(count: int) -> str:
     return f"The trend includes {cleanup_count(count)}."
 
 
+def short_history_note(seconds: float) -> str:
+    """Return a sentence that says that the requested horizon is longer than the history."""
+    return f"The history covers only {duration(seconds)}, so it supports no reliable forecast further ahead than that."
+
+
 def gap_note(count: int) -> str:
     """Return a sentence that says how many readings are missing."""
     return "1 reading is missing." if count == 1 else f"{count} readings are missing."

@@ -26,6 +26,7 @@ from raftchaos.analytics.spec.objective import ObjectiveKind
 _RAISE_SECONDS: Final = 7 * DAY
 _KEEP_SECONDS: Final = 10 * DAY
 """A warning lasts until its crossing is this far away (hysteresis), so that each new fit does not toggle it."""
+_MAX_DIP_SECONDS: Final = 300  # An improvement ends a warning only once it has lasted longer than this.
 _SEASON_HISTORY_SECONDS: Final = 3 * DAY  # In a shorter history, the flank of a daily season may pass for a trend.
 _MIN_PEAK_GROWTH: Final = 0.05  # Peaks are growing if they rise by this share of the whole range of their forecast.
 _FILLING_STEPS: Final = 18  # These are 90 minutes. A load rarely rises for so long without a setback.
@@ -124,7 +125,11 @@ def _assess_limit(
     # A default limit only leaves time to act. What users want to know is when the resource runs out.
     is_exhaustion = limit.source == "default" and model.descriptor.resource in ("disk", "memory")
     level = _FULL if is_exhaustion else limit
-    assessment = assess_long_range(model.long_range, level, insight.current, insight.made_at, has_warning=has_warning)
+    current = insight.current
+    if has_warning:
+        latest = recent.between(recent.times[-1] - _MAX_DIP_SECONDS, recent.end).readings
+        current = max(current, *latest.tolist(), key=level.excess)
+    assessment = assess_long_range(model.long_range, level, current, insight.made_at, has_warning=has_warning)
     if assessment.crossing is not None:
         is_unusual = level.excess(insight.current) > max(map(level.excess, (model.baseline.low, model.baseline.high)))
         has_come_far = model.baseline.used_headroom(insight.current, level) >= _MIN_USED_HEADROOM

@@ -56,6 +56,8 @@ class Readings:
     def __init__(self) -> None:
         self._history = _SlidingWindow(HISTORY_STEP, _HISTORY_STEPS)
         self._recent = _SlidingWindow(HISTORY_STEP, RECENT_STEPS)
+        self.first_at = math.inf
+        """The time of the earliest reading that was ever added, in seconds since the epoch."""
         self.newest_at = -math.inf
         """The time of the newest reading, in seconds since the epoch."""
 
@@ -74,6 +76,7 @@ class Readings:
         times = start + step * positions.astype(np.float64)
         self._history.write(times, values[positions])
         self._recent.write(times, values[positions])
+        self.first_at = min(self.first_at, float(times[0]))
         self.newest_at = max(self.newest_at, float(times[-1]))
 
     def recent(self) -> Series:

@@ -18,6 +18,7 @@ from raftchaos.analytics.insights.assessment import assess, assess_without_model
 from raftchaos.analytics.insights.models import MetricModel, Subject
 from raftchaos.analytics.insights.thresholds import baseline_with_limits
 from raftchaos.analytics.insights.transitions import DECISIVE_SHORT_READINGS, ShortWindow
+from raftchaos.analytics.insights.wording import with_wording
 from raftchaos.analytics.objectives.readings import FaultPeriods, Readings, usable_part
 from raftchaos.analytics.results.metric_descriptor import MetricDescriptor
 from raftchaos.analytics.results.objective_cascades import STEP_EVIDENCE
@@ -64,6 +65,8 @@ class TrackedSeries:
         self._fitted_at: float | None = None
         self._outgrown_at = math.inf
         self._insight: Insight | None = None
+        self._last_warning: str | None = None
+        self._had_left_forecast = False
         self._assessed_at = -math.inf
         self._precise_starts: dict[float, float | None] = {}
         self._monitored: tuple[float, FaultPeriods] | None = None  # The end of the history that the monitor has seen.
@@ -71,6 +74,12 @@ class TrackedSeries:
     def is_stale(self, now: float) -> bool:
         """Return whether the newest reading is too old to describe the present."""
         return now - self.readings.newest_at > _STALE_STEPS * self.readings.step + _COLLECTION_DELAY_SECONDS
+
+    def was_last_at_risk(self) -> bool:
+        """Return whether the series had a warning, or had reached a limit, at its newest reading."""
+        newest = self.readings.recent().readings[-1:].tolist()
+        has_reached_limit = any(limit.excess(reading) >= 0 for limit in self._limits for reading in newest)
+        return has_reached_limit or self._last_warning is not None
 
     def descriptor(self) -> MetricDescriptor:
         """Return the properties of the series. It is non-negative, unless a reading or limit suggests otherwise."""
@@ -110,6 +119,8 @@ class TrackedSeries:
         if series is None:
             self.can_be_fitted = False
             return None
+        if self._may_end_in_dip(series):
+            series = usable_part(series.between(0, series.times[-1]))
         self._outgrown_at = series.times[0] + _OUTGROWN_FACTOR * (now - series.times[0])
         descriptor = self.descriptor()
         return Subject(
@@ -147,6 +158,7 @@ class TrackedSeries:
             self._prepare_fit(faults, current)
         outcome = self._assess(raw, faults, now) or self._reason_without_model(has_history=has_history)
         self._insight = outcome if isinstance(outcome, Insight) else None
+        self._last_warning = self._insight.summary if self._insight and self._insight.is_alerting else None
         model = self._model
         severities = [anomaly.severity for anomaly in self.open_anomalies() if not anomaly.expected]
         self.analysis = SeriesAnalysis(
@@ -164,7 +176,13 @@ class TrackedSeries:
 
     def unknown(self, reason: NoInsightReason) -> SeriesAnalysis:
         """Return an analysis that says nothing about the present."""
-        return SeriesAnalysis(metric=self.metric, current=None, last_reading_at=self.readings.newest_at, missing=reason)
+        return SeriesAnalysis(
+            metric=self.metric,
+            current=None,
+            last_reading_at=self.readings.newest_at,
+            missing=reason,
+            last_warning=self._last_warning,
+        )
 
     def _training_series(self, faults: FaultPeriods) -> Series | None:
         for raw in (self.readings.since(), self.readings.recent()):
@@ -172,6 +190,14 @@ class TrackedSeries:
             if series.reading_count > MIN_READINGS:
                 return series
         return None
+
+    def _may_end_in_dip(self, series: Series) -> bool:
+        """Return whether the last reading improves on a warning. A fit would take it for the new level."""
+        insight = self._insight
+        if insight is None or insight.limit is None or insight.status is not InsightStatus.APPROACHING:
+            return False
+        earlier, last = map(insight.limit.excess, series.readings[-2:].tolist())
+        return last < earlier and series.reading_count > 2 * MIN_READINGS
 
     def _prepare_fit(self, faults: FaultPeriods, current: float) -> None:
         series = self._training_series(faults)
@@ -205,7 +231,16 @@ class TrackedSeries:
         is_confirmed = breach is not None or insight.status is InsightStatus.APPROACHING
         if raw.end - recent.end > _MAX_FAULT_FREE_AGE_SECONDS and not is_confirmed:
             return NoInsightReason.FAULT_ACTIVE
-        return insight
+        if insight.status is not InsightStatus.OK:
+            return insight
+        # A change during a fault may be its effect, or the start of a rise that the model does not get to see.
+        is_masked = faults.removed_from(newest).reading_count < newest.reading_count
+        if self._limits and is_masked and has_left_interval(model.forecast, raw):
+            return NoInsightReason.FAULT_ACTIVE
+        # The assessment may be minutes old, but the value that it quotes should not be.
+        reading = float(recent.readings[-1])
+        is_within_limits = all(limit.excess(reading) < 0 for limit in self._limits)
+        return with_wording(replace(insight, current=reading)) if is_within_limits else insight
 
     def _assess_with_model(self, model: MetricModel, recent: Series, raw: Series, now: float) -> Insight:
         """Return a new insight if one is due, and else the previous one, since an assessment takes milliseconds."""
@@ -216,10 +251,12 @@ class TrackedSeries:
             if previous.status is InsightStatus.APPROACHING:
                 self.is_outdated |= (previous.seconds_to_limit(now) or 0.0) < _NEAR_CROSSING_SECONDS
             is_urgent = has_left_forecast or previous.is_imminent or previous.is_beyond_limit(float(raw.values[-1]))
+            is_urgent |= self._had_left_forecast
             interval = _PROMPT_ASSESSMENT_INTERVAL_SECONDS if is_urgent else _ASSESSMENT_INTERVAL_SECONDS
             if 0 <= now - self._assessed_at < interval:
                 return previous
         self._assessed_at = now
+        self._had_left_forecast = has_left_forecast
         short_window = ShortWindow(
             model.descriptor, lambda seconds: raw.between(raw.end - seconds, raw.end), self.readings.step
         )

@@ -6,6 +6,7 @@ epoch.
 
 from __future__ import annotations
 
+import bisect
 import logging
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -20,7 +21,7 @@ from raftchaos.analytics.objectives.readings import FaultPeriods, Readings
 from raftchaos.analytics.objectives.tracked_series import MODEL_LIFETIME_SECONDS, TrackedSeries
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.results.objectives import ObjectiveAnalysis, SeriesAnalysis, series_name
-from raftchaos.analytics.results.views import Anomaly, NoInsightReason
+from raftchaos.analytics.results.views import Anomaly, InsightStatus, NoInsightReason
 from raftchaos.analytics.spec.objective import Objective
 from raftchaos.common import limits
 from raftchaos.common.errors import NotFound, RaftchaosError, UsageError
@@ -32,6 +33,7 @@ RETIREMENT_SECONDS: Final = 3600.0
 
 Its pod or host has probably been removed. Its readings are kept, since a ratio is also absent in an idle night.
 """
+_REPLACEMENT_SECONDS: Final = 900.0  # A new series may replace one that ends this much earlier or later.
 _MIN_RETIRED_SERIES: Final = 20  # An objective keeps as many retired series as it has others, or else this many.
 _MAX_KEPT_SERIES: Final = 2 * limits.MAX_OBJECTIVE_SERIES  # Labels may change faster than their series retire.
 _REFIT_AGE_SECONDS: Final = 0.75 * MODEL_LIFETIME_SECONDS  # The rest is for the wait for a round, and for the round.
@@ -49,6 +51,7 @@ class TrackedObjective:
         self.has_history = False
         self._node = node
         self._series: dict[frozenset[tuple[str, str]], TrackedSeries] = {}
+        self._retired_early: set[TrackedSeries] = set()
 
     def redefine(self, objective: Objective) -> None:
         """Keep the readings for an objective with the same source, and discard what depends on its kind and limits."""
@@ -67,14 +70,28 @@ class TrackedObjective:
             if key not in self._series and math.isfinite(readings.newest_at):
                 self._series[key] = TrackedSeries(self._name(packed.labels), self.objective, self._node, readings)
         self.has_history |= message.completes_history
-        active_count = len(self.active_series())
+        active_count = len(self._recently_seen_series())
         newest_first = sorted(self._series, key=lambda key: -self._series[key].readings.newest_at)
         kept_count = min(active_count + max(active_count, _MIN_RETIRED_SERIES), _MAX_KEPT_SERIES)
         for key in newest_first[kept_count:]:
             del self._series[key]
+        self._retired_early = self._harmlessly_ended_series(message.idle_series)
 
     def active_series(self) -> list[TrackedSeries]:
         """Return the series that are not retired."""
+        return [series for series in self._recently_seen_series() if series not in self._retired_early]
+
+    def _harmlessly_ended_series(self, idle_labels: Iterable[Mapping[str, str]]) -> set[TrackedSeries]:
+        """Return the series without a warning whose lack of readings is explained: they are idle, or were replaced."""
+        newest_at = max((series.readings.newest_at for series in self._series.values()), default=0.0)
+        ended = [
+            series for series in self._series.values() if newest_at - series.readings.newest_at > series.readings.step
+        ]
+        idle = {self._series.get(frozenset(labels.items())) for labels in idle_labels}
+        explained = idle | _replaced_series([series for series in ended if series not in idle], self._series.values())
+        return {series for series in ended if series in explained and not series.was_last_at_risk()}
+
+    def _recently_seen_series(self) -> list[TrackedSeries]:
         newest_at = max((series.readings.newest_at for series in self._series.values()), default=0.0)
         return [
             series for series in self._series.values() if newest_at - series.readings.newest_at < RETIREMENT_SECONDS
@@ -273,10 +290,36 @@ class ObjectiveTracker:
         return min(ranks, key=ranks.__getitem__, default=None)
 
 
+def _replaced_series(ended: Iterable[TrackedSeries], candidates: Iterable[TrackedSeries]) -> set[TrackedSeries]:
+    """Return the series near whose end another one began. Each replaces only one, so a net loss is never hidden."""
+    starts = sorted(series.readings.first_at for series in candidates)
+    replaced = set()
+    for series in sorted(ended, key=lambda series: series.readings.newest_at):
+        end = series.readings.newest_at
+        # Series that began at about the same time do not replace each other.
+        max_overlap = min(_REPLACEMENT_SECONDS, (end - series.readings.first_at) / 2)
+        position = bisect.bisect_right(starts, end - max_overlap)
+        if position < len(starts) and starts[position] <= end + _REPLACEMENT_SECONDS:
+            del starts[position]
+            replaced.add(series)
+    return replaced
+
+
+def _hours_to_limit_by_trend(analysis: SeriesAnalysis) -> float:
+    """Return a sort key for series whose forecast ends before their limit. It is 0 for those that are not ok."""
+    insight = analysis.insight
+    if insight is None or insight.status is not InsightStatus.OK:
+        return 0.0
+    if insight.limit is None or not analysis.trend_per_hour:
+        return math.inf
+    hours = (insight.limit.value - insight.current) / analysis.trend_per_hour
+    return hours if hours >= 0 else math.inf
+
+
 def _most_urgent_first(analyses: Sequence[SeriesAnalysis]) -> tuple[SeriesAnalysis, ...]:
     by_metric = {analysis.metric: analysis for analysis in analyses}
     insights = worst_first(analysis.insight for analysis in analyses if analysis.insight is not None)
     warnings = [by_metric[insight.metric] for insight in insights if insight.status.is_warning]
     unknown = [analysis for analysis in analyses if analysis.insight is None]
     others = [by_metric[insight.metric] for insight in insights if not insight.status.is_warning]
-    return (*warnings, *unknown, *others)
+    return (*warnings, *unknown, *sorted(others, key=_hours_to_limit_by_trend))

@@ -44,6 +44,8 @@ class SeriesAnalysis(ApiObject, frozen=True, kw_only=True):
     """The comparison with the limit, or null if its outcome is unknown."""
     missing: NoInsightReason | None = None
     """The reason why there is no insight."""
+    last_warning: str | None = None
+    """The summary of the warning that the series had when its readings stopped, if any."""
     fitted_at: float | None = None
     """When the model was fitted, or null if there is none."""
     components: LatestComponents | None = None
@@ -90,6 +92,7 @@ class ObjectiveAnalysis(ApiObject, frozen=True, kw_only=True):
             warning_count=sum(insight.status.is_warning for insight in insights),
             unknown_counts=dict(Counter(series.missing for series in self.series if series.missing is not None)),
             worst=insights[0] if insights else None,
+            last_warning=next((series.last_warning for series in self.series if series.last_warning), None),
         )
 
 

@@ -509,6 +509,14 @@ class ObjectiveSummary(ApiObject, frozen=True, kw_only=True):
     """The most urgent insight, or null if no series has one."""
     problem: str | None = None
     """Why the state of the whole objective is unknown, in plain words, or null if its readings are being analyzed."""
+    last_warning: str | None = None
+    """The summary of a warning that a series had when its state became unknown."""
+
+    @property
+    def is_unchecked(self) -> bool:
+        """Whether a breach could go unnoticed. A series that only waits for a forecast is still checked."""
+        reasons = (NoInsightReason.NO_RECENT_READINGS, NoInsightReason.MODEL_FAILED)
+        return self.problem is not None or any(reason in self.unknown_counts for reason in reasons)
 
     @property
     def is_unknown(self) -> bool:

@@ -82,7 +82,7 @@ class ScheduleSpec(SpecModel):
     run_despite_warnings: Annotated[
         bool,
         'Whether a task starts although an objective or a target node has an "Act now" warning, '
-        "or the warnings of a target are unknown; default "
+        "or the state of a target or of an objective with a limit is unknown; default "
         "false.",
     ] = False
     history_limit: Annotated[

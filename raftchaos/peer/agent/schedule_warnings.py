@@ -9,7 +9,13 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import Final, Protocol
 
-from raftchaos.analytics.results.views import InsightStatus, InsightWarning, UncheckedCause, UncheckedNode
+from raftchaos.analytics.results.views import (
+    InsightStatus,
+    InsightWarning,
+    ObjectiveSummary,
+    UncheckedCause,
+    UncheckedNode,
+)
 from raftchaos.cluster.state_machine.task_summary import decode_summary
 from raftchaos.experiments.state.execution import ExecutionState
 from raftchaos.experiments.state.schedules import Schedule
@@ -18,7 +24,7 @@ _MAX_WAIT_SECONDS: Final = 90.0
 """An obstacle that may be temporary is waited for this long. A warning ends within a minute of its cause."""
 _MAX_WARNING_AGE_SECONDS: Final = 60.0  # A working analyst renews a breach every ten seconds.
 
-Obstacle = InsightWarning | UncheckedNode
+Obstacle = InsightWarning | UncheckedNode | ObjectiveSummary
 
 
 class ClusterWarnings(Protocol):
@@ -32,9 +38,13 @@ class ClusterWarnings(Protocol):
     def unchecked_nodes(self) -> Sequence[UncheckedNode]:
         """The nodes whose warnings are unknown."""
 
+    @property
+    def unchecked_objectives(self) -> Sequence[ObjectiveSummary]:
+        """The objectives that could be beyond their limit without a warning."""
+
 
 def find_obstacle(answers: ClusterWarnings, targets: Collection[str]) -> Obstacle | None:
-    """Return the worst breach at a target node or of an objective, or else a target whose warnings are unknown, if any.
+    """Return the worst breach at a target node or of an objective, or else an unknown target or objective, if any.
 
     A node that has been declared failed is no obstacle, since it gets no fault. An objective is one wherever it
     happens to be analyzed.
@@ -43,19 +53,20 @@ def find_obstacle(answers: ClusterWarnings, targets: Collection[str]) -> Obstacl
         if warning.status is InsightStatus.BREACHED and (warning.node in targets or warning.objective is not None):
             return warning
     unknown = (node for node in answers.unchecked_nodes if node.cause is not UncheckedCause.FAILED)
-    return next((node for node in unknown if node.node in targets), None)
+    unknown_target = next((node for node in unknown if node.node in targets), None)
+    return unknown_target or next(iter(answers.unchecked_objectives), None)
 
 
 def should_wait(obstacle: Obstacle, schedule: Schedule, state: ExecutionState, now_ms: int) -> bool:
     """Return whether to ask the nodes again before the firing is skipped.
 
-    That is worthwhile if a node has not answered, if its warning is out of date, or if the schedule's previous task has
+    That is worthwhile if a state is unknown, if a warning is out of date, or if the schedule's previous task has
     only just ended. A node leaves out its own faults, but not those at other nodes, whose effects it may warn about.
     """
     waited_seconds = (now_ms - schedule.next_due_ms) / 1000
     if waited_seconds >= min(_MAX_WAIT_SECONDS, schedule.starting_deadline_seconds / 2):
         return False
-    if isinstance(obstacle, UncheckedNode) or obstacle.age_seconds > _MAX_WARNING_AGE_SECONDS:
+    if not isinstance(obstacle, InsightWarning) or obstacle.age_seconds > _MAX_WARNING_AGE_SECONDS:
         return True
     previous_task = next((firing.task for firing in reversed(schedule.firings) if firing.task), None)
     if previous_task is None or previous_task not in state.finished_tasks:
@@ -66,6 +77,10 @@ def should_wait(obstacle: Obstacle, schedule: Schedule, state: ExecutionState, n
 def describe_obstacle(obstacle: Obstacle) -> str:
     """Return the reason that is recorded for a skipped firing."""
     remedy = "To run regardless, set schedule.runDespiteWarnings."
+    if isinstance(obstacle, ObjectiveSummary):
+        problem = obstacle.problem or "some of its series are stale or could not be assessed"
+        evidence = f' Its last warning was: "{obstacle.last_warning}"' if obstacle.last_warning else ""
+        return f"the state of the objective {obstacle.name} is unknown: {problem}.{evidence} {remedy}"
     if isinstance(obstacle, UncheckedNode):
         cause = (
             "its analyst is restarting or stuck"

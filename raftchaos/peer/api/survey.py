@@ -38,6 +38,8 @@ class Survey:
 
     answers: list[NodeWarnings] = field(default_factory=list)
     unanswered: list[UncheckedNode] = field(default_factory=list)
+    unchecked_objectives: list[ObjectiveSummary] = field(default_factory=list)
+    """The objectives that have a limit, and could be beyond it without a warning."""
 
     @property
     def warnings(self) -> tuple[InsightWarning, ...]:
@@ -158,6 +160,12 @@ async def survey_nodes(services: PeerServices, own: NodeWarnings, *, ask_others:
             names_to_ask.append(name)
     if ask_others and names_to_ask:
         _add_responses(survey, names_to_ask, await services.peers.poll("warnings", names_to_ask))
+    summaries = survey.objectives(
+        stored
+        for stored in services.state.objectives.values()
+        if stored.objective.has_limit and (ask_others or stored.node not in names_to_ask)
+    )
+    survey.unchecked_objectives = [summary for summary in summaries if summary.is_unchecked]
     return survey
 
 

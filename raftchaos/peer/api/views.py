@@ -160,10 +160,12 @@ def _service_problems(survey: Survey) -> Iterator[str]:
 
 
 def _unknown_conditions(survey: Survey) -> Iterator[str]:
-    """Yield descriptions of the nodes that could have warnings, apart from those that have been declared failed."""
+    """Yield descriptions of the nodes and objectives that could have warnings, apart from failed nodes."""
     for cause, prefix in ((UncheckedCause.UNREACHABLE, "unreachable"), (UncheckedCause.ANALYST_DOWN, "no analytics")):
         if names := [unchecked.node for unchecked in survey.unchecked_nodes if unchecked.cause is cause]:
             yield f"{prefix}: {format_names(names)}"
+    if names := [summary.name for summary in survey.unchecked_objectives]:
+        yield f"unknown objectives: {format_names(names)}"
 
 
 def _ongoing_disruptions(state: ClusterState, faults: Sequence[UnconfirmedFault]) -> Iterator[str]:

@@ -23,7 +23,7 @@ NO_NUMBERS: Final = QueryProblem(
 )
 INFINITE_VALUE: Final = QueryProblem(
     QueryProblemKind.NO_SERIES,
-    "the query returned infinity for a series, expected a finite number",
+    f"the query returned infinity or a huge value, expected numbers within ±{limits.MAX_READING_MAGNITUDE:g}",
     "look for a division by zero, or bound the result with clamp(QUERY, MIN, MAX)",
 )
 NO_NEW_SAMPLES: Final = QueryProblem(

@@ -84,6 +84,7 @@ class ObjectiveReader:
         self._recent_times = range(0)
         """The times of the recent readings that the analyst has."""
         self._present_series: set[int] = set()
+        self._idle_series: tuple[dict[str, str], ...] = ()
         self._absent_series: set[int] = set()
         """The series whose history was left out, because they did not exist when it was fetched."""
         self._has_history = False
@@ -129,6 +130,7 @@ class ObjectiveReader:
         if self.series_count > room:
             return problems.node_full(self.series_count, room)
         self._present_series = set(map(_identity, present.series))
+        self._idle_series = tuple(dict(series.labels) for series in present.series if math.isnan(series.readings()[0]))
         if self._now not in self._inspection_validity:
             self._inspection_problem = await self._inspect()
         if problem := self._inspection_problem or await self._read_recent():
@@ -136,10 +138,10 @@ class ObjectiveReader:
         lacks_history = self._is_history_partial or not self._absent_series.isdisjoint(self._present_series)
         if lacks_history and self._now >= self._next_reload_at:
             self.needs_history.set()
-        if all(math.isnan(series.readings()[0]) for series in present.series):
+        if len(self._idle_series) == len(present.series):
             return problems.NO_NUMBERS
         # The analyst sees only a gap, and would in time drop a series that is as far beyond its limit as it can be.
-        if any(math.isinf(series.readings()[0]) for series in present.series):
+        if any(abs(series.readings()[0]) >= limits.MAX_READING_MAGNITUDE for series in present.series):
             return problems.INFINITE_VALUE
         return None
 
@@ -244,6 +246,7 @@ class ObjectiveReader:
             # A fault shows until the next scrape, and from then on for the length of the query's window.
             window_seconds=(self._timing.window_ms + self._timing.interval_ms) / 1000,
             completes_history=completes_history,
+            idle_series=self._idle_series,
         )
         await self._deliver(readings)
 

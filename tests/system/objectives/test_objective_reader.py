@@ -135,8 +135,10 @@ async def test_a_query_that_cannot_be_analyzed_is_unknown(server: PrometheusServ
         assert not reader.times(15)
 
 
-async def test_one_infinite_series_makes_its_objective_unknown(server: PrometheusServer, queries: QueryProcess) -> None:
-    query = "depth or disk_used / 0"
+@pytest.mark.parametrize("query", ["depth or disk_used / 0", "depth or disk_used * 1e200"])
+async def test_one_infinite_series_makes_its_objective_unknown(
+    server: PrometheusServer, queries: QueryProcess, query: str
+) -> None:
     for promql, problem in ((query, problems.INFINITE_VALUE.state.problem), (f"clamp({query}, 0, 9)", None)):
         reader = RecordingReader(queries, server.url, promql)
         await reader.poll()

@@ -113,7 +113,9 @@ def test_a_cleaned_disk_alerts_only_above_the_level_of_its_clean_ups(days: int, 
 def test_a_clean_up_ends_the_warning_before_the_next_fit() -> None:
     engine = disk_engine(4, lambda day: 72 + 4 * day)
     assert engine.generate_insights()[0].is_alerting
-    assert not continued(engine, 6, {MOUNTPOINT: 30})[0].is_alerting
+    # The last two minutes of the recording are not complete yet.
+    assert continued(engine, 7, {MOUNTPOINT: 30})[0].is_alerting, "five complete minutes may be a dip"
+    assert not continued(engine, 1, {MOUNTPOINT: 30})[0].is_alerting
 
 
 @pytest.mark.parametrize("hours", [1, 6])

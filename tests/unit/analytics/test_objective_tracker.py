@@ -317,3 +317,61 @@ def test_the_warning_ends_soon_after_the_rise() -> None:
 
 def test_the_rise_of_a_fluctuating_load_is_not_continued_for_hours() -> None:
     assert not disk_insight(lambda times: ramp(20, 4 * 3600)(times) + line(0, noise=1)(times), 4 * DAY).is_alerting
+
+
+@pytest.mark.parametrize(
+    ("level", "new_count", "idle_hosts", "stale_count"),
+    [(50, 2, "", 0), (50, 1, "", 1), (50, 0, "", 2), (50, 0, "a", 1), (95, 2, "", 2), (95, 0, "ab", 2)],
+)
+def test_an_ended_series_is_unknown_unless_it_was_fine_and_is_replaced_or_idle(
+    level: float, new_count: int, idle_hosts: str, stale_count: int
+) -> None:
+    tracker = tracking({"live": line(50), "a": line(level), "b": line(level)}, below=90)
+    refresh(tracker)
+    shapes = dict.fromkeys(["live", *map(str, range(new_count))], line(50))
+    tracker.add_readings(readings("used", shapes, 60, 600, idle_series=tuple({"host": host} for host in idle_hosts)))
+    refresh(tracker, NOW + 600)
+    assert states(tracker).count(NoInsightReason.NO_RECENT_READINGS) == stale_count
+    summary = tracker.get("used").analysis().summary("node-1")
+    assert summary.is_unchecked == bool(stale_count)
+    assert (summary.last_warning is not None) == (level > 90)
+
+
+def test_a_rise_that_a_gap_and_a_fault_interrupt_is_not_ok() -> None:
+    shapes = {"a": raised(lambda times: line(50)(times) + 40 * np.maximum(0, times) / 1500, np.nan, 120, 300)}
+    tracker = tracking(shapes, below=90)
+    fit(tracker)
+    tracker.set_faults([KnownFault("run", NOW + 330, NOW + 420)])
+    for minute in range(7, 19):
+        advance(tracker, shapes, 60 * minute)
+        assert states(tracker) != [InsightStatus.OK]
+    assert states(tracker) == [InsightStatus.APPROACHING]
+
+
+def test_a_brief_dip_does_not_end_a_long_range_warning() -> None:
+    shapes = {"a": raised(line(84, 2), -30, since=60, until=360)}
+    tracker = tracking(shapes, below=90)
+    fit(tracker)
+    for minute in range(1, 17):
+        advance(tracker, shapes, 60 * minute)
+        if minute % 5 == 0:
+            tracker.queue_refits(NOW + 60 * minute)
+            fit(tracker, NOW + 60 * minute)
+        assert states(tracker) == [InsightStatus.APPROACHING]
+
+
+def test_the_worst_good_series_is_the_one_that_fills_and_has_its_newest_value() -> None:
+    shapes = {"flat": line(70), "filling": line(20, 1)}
+    tracker = tracking(shapes, below=90)
+    fit(tracker)
+    advance(tracker, shapes, 180)
+    assert states(tracker) == 2 * [InsightStatus.OK]
+    worst = results(tracker)[0]
+    assert (worst.metric, worst.insight.current) == ('used{host="filling"}', worst.current)
+
+
+def test_minutes_without_a_change_are_not_continued_for_hours() -> None:
+    tracker = tracking({"a": line(0, noise=0)}, 900)
+    forecast = ObjectiveQueries(tracker.get("used")).plan_forecast("used", 240, start=0, end=NOW + 1)()
+    assert len(forecast.points) == 16
+    assert "covers only 16 min" in forecast.notes[-1]

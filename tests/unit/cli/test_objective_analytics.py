@@ -20,6 +20,7 @@ from raftchaos.cluster.state_machine.objectives import ObjectiveAccess
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.peer.agent.schedule_warnings import find_obstacle
 from raftchaos.peer.api.interface import FanoutResult
+from raftchaos.peer.api.survey import Survey, own_warnings
 from tests.support.analytics.objectives import Shape, history, line, objective, raised, readings
 from tests.support.cli import AsyncCliRunner
 from tests.support.fakes.fake_analyst import FakeAnalyst
@@ -74,7 +75,8 @@ async def test_a_breach_counts_wherever_it_is_analyzed(served: ServedPeers, tmp_
     peer = await analyze_at_node_2(served, tmp_path, {"a": line(95)})
     status = await served.client.status()
     assert status.unsafe_reasons == ("objectives at risk: disks",)
-    assert find_obstacle(status, ["node-3"]) == status.warnings[0]
+    survey = Survey([own_warnings(peer, int(1000 * time.time()))])
+    assert find_obstacle(survey, ["node-3"]) == survey.warnings[0]
     health = compute_health("node-2", {"saturation": 0.1, **objective_measurements(peer.analyst.objectives.values())})
     assert (health.score, health.covers_service) == (80, False)
 
@@ -128,3 +130,12 @@ async def test_another_peer_analyzes_each_series(served: ServedPeers, ask: Async
     ]
     assert "stale" in document["skipped"]['disks{host="lost"}']
     assert "one of its series is" in (await ask("analytics", "trend", 'disks{host="other"}')).err
+
+
+@pytest.mark.parametrize(("shape", "reasons"), [(STALE, ("unknown objectives: disks",)), (line(50), ())])
+async def test_it_is_not_safe_to_start_while_a_limit_is_unchecked(
+    served: ServedPeers, tmp_path: Path, shape: Shape, reasons: tuple[str, ...]
+) -> None:
+    await analyze_at_node_2(served, tmp_path, {"a": shape})
+    await served.client.save_objectives([objective("unlimited")], check=False)
+    assert (await served.client.status()).unsafe_reasons == reasons

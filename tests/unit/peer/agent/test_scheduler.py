@@ -8,7 +8,13 @@ from collections.abc import Awaitable, Callable
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.analytics.results.views import InsightStatus, InsightWarning, UncheckedCause, UncheckedNode
+from raftchaos.analytics.results.views import (
+    InsightStatus,
+    InsightWarning,
+    ObjectiveSummary,
+    UncheckedCause,
+    UncheckedNode,
+)
 from raftchaos.cluster.state_machine.commands import CancelTask, FinishTask, SaveObjectives, SaveSchedule
 from raftchaos.common.errors import ApiServerFailed, Refused
 from raftchaos.experiments.spec.cron import next_due_ms
@@ -47,6 +53,7 @@ class FakeAnswers:
     def __init__(self) -> None:
         self.warnings: list[InsightWarning] = []
         self.unchecked_nodes: list[UncheckedNode] = []
+        self.unchecked_objectives: list[ObjectiveSummary] = []
 
     async def __call__(self) -> FakeAnswers:
         return self
@@ -244,15 +251,18 @@ async def _target_only_b(leader: LeasePeer, *, run_despite_warnings: bool = Fals
         (breach_at("b", InsightStatus.APPROACHING), False, "", 0),
         (breach_at("b", age_seconds=100), False, "b has a warning from 100 s ago", 90),
         (UncheckedNode("b", UncheckedCause.ANALYST_DOWN), False, "the warnings of b are unknown", 90),
+        (ObjectiveSummary(name="disks", node="c"), False, "the state of the objective disks is unknown", 90),
         (UncheckedNode("c", UncheckedCause.UNREACHABLE), False, "", 0),
     ],
 )
 def test_a_breach_at_a_target_skips_the_run_unless_the_document_allows_it(
-    obstacle: InsightWarning | UncheckedNode, is_allowed: bool, reason: str, delay_seconds: int
+    obstacle: InsightWarning | UncheckedNode | ObjectiveSummary, is_allowed: bool, reason: str, delay_seconds: int
 ) -> None:
     answers = FakeAnswers()
     if isinstance(obstacle, InsightWarning):
         answers.warnings = [obstacle]
+    elif isinstance(obstacle, ObjectiveSummary):
+        answers.unchecked_objectives = [obstacle]
     else:
         answers.unchecked_nodes = [obstacle]
 
