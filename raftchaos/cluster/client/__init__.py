@@ -15,7 +15,7 @@ Responses are instances of the classes in `raftchaos.cluster.messages`, `raftcha
 `active_ms`. An error response raises the exception in `raftchaos.common.errors` with the same error code.
 
 - This module defines `Client`, with the methods for the cluster, its nodes, halts, faults and proxies.
-- `tasks`, `schedules`, `objectives`, `access` and `analytics` add the other methods as mixins of `base`.
+- `tasks`, `schedules`, `objectives`, `discovery`, `access` and `analytics` add the other methods as mixins of `base`.
 - `temporary_proxies` creates and renews the proxies of a program whose connections are captured.
 - `scans` has the session through which a scan injects faults and observes calls.
 - `transport` implements failover and retries.
@@ -35,6 +35,7 @@ from typing import TYPE_CHECKING, Any
 from raftchaos.cluster.client.access import AccessCalls
 from raftchaos.cluster.client.analytics import AnalyticsCalls
 from raftchaos.cluster.client.base import OWN_STATUS_QUERY, READ_TIMEOUT_SECONDS, Json, path_segment, random_id
+from raftchaos.cluster.client.discovery import DiscoveryCalls
 from raftchaos.cluster.client.endpoints import Credentials
 from raftchaos.cluster.client.objectives import ObjectiveCalls
 from raftchaos.cluster.client.schedules import ScheduleCalls
@@ -79,7 +80,7 @@ MEMBERSHIP_TIMEOUT_SECONDS = limits.MEMBERSHIP_TIMEOUT + ATTEMPT_TIMEOUT_SECONDS
 __all__ = ["Client", "Credentials", "Json", "new_task_id"]
 
 
-class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls, ObjectiveCalls):
+class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls, ObjectiveCalls, DiscoveryCalls):
     """A client of one cluster.
 
     Besides the errors that a peer returns, every request can raise:

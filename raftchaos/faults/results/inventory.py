@@ -1,0 +1,148 @@
+"""The inventory of one node: its services, their addresses, and the connections that they opened."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import Final
+
+from raftchaos.common.schema.api_body import ApiObject, ApiResponse
+
+OWN_SERVICE: Final = "raftchaos"
+"""The service to which the processes of raftchaos itself belong."""
+
+
+class TcpAddress(ApiObject, frozen=True, order=True):
+    """An IP address and a TCP port."""
+
+    host: str
+    """An IP address in its shortest form. An IPv4-mapped address is written as IPv4."""
+    port: int
+
+    @property
+    def is_wildcard(self) -> bool:
+        """Whether the address stands for all addresses of a network namespace."""
+        return self.host in ("0.0.0.0", "::")  # noqa: S104 - nothing is bound here
+
+    @property
+    def is_loopback(self) -> bool:
+        """Whether the address can be reached only from within its network namespace."""
+        return self.host == "::1" or self.host.startswith("127.")
+
+    def __str__(self) -> str:
+        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+
+class ServiceKind(StrEnum):
+    """The source of a service's name."""
+
+    UNIT = "unit"
+    """A systemd unit."""
+    COMPOSE = "compose"
+    """A service of a Compose project."""
+    WORKLOAD = "workload"
+    """A Kubernetes workload, such as a Deployment."""
+    CONTAINER = "container"
+    """Any other container."""
+    PROGRAM = "program"
+    """A program, or the script that an interpreter runs."""
+
+
+class ServiceListener(ApiObject, frozen=True):
+    """An address at which a service accepts connections."""
+
+    address: TcpAddress
+    product: str | None = None
+    """The well-known server that the listening program is, such as PostgreSQL or Redis."""
+
+
+class LocalService(ApiObject, frozen=True, kw_only=True):
+    """The processes of one service in one network namespace of a node."""
+
+    name: str
+    kind: ServiceKind
+    aliases: tuple[str, ...] = ()
+    """Other names that select the service, such as `shop.service` or the name of a Kubernetes Service."""
+    namespace: int
+    """The inode of the network namespace."""
+    pids: tuple[int, ...] = ()
+    user_ids: tuple[int, ...] = ()
+    """The effective users of the processes."""
+    cgroups: tuple[str, ...] = ()
+    """The paths of the processes in the cgroup v2 hierarchy."""
+    container_ids: tuple[str, ...] = ()
+    pod_uid: str | None = None
+    listeners: tuple[ServiceListener, ...] = ()
+
+    def has_name(self, name: str) -> bool:
+        """Return whether a name is that of the service, or one of its aliases."""
+        return name == self.name or name in self.aliases
+
+
+class LocalNamespace(ApiObject, frozen=True, kw_only=True):
+    """A network namespace of a node."""
+
+    inode: int
+    is_host: bool
+    """Whether the peer itself runs in it."""
+    addresses: tuple[str, ...] = ()
+    """Its IP addresses, without loopback and link-local ones."""
+    unowned_listeners: tuple[TcpAddress, ...] = ()
+    """The listening addresses whose process could not be seen."""
+
+
+class AddressTranslation(ApiObject, frozen=True, kw_only=True):
+    """An address that leads to others, such as a published port or a ClusterIP."""
+
+    address: TcpAddress
+    """The address that clients dial. A wildcard stands for all addresses of the node's own network namespace."""
+    targets: tuple[TcpAddress, ...]
+    name: str | None = None
+    """The name for targets that are in no node's inventory, such as that of a Kubernetes Service."""
+
+
+class OutboundCall(ApiObject, frozen=True, kw_only=True):
+    """The connections of one service to one address."""
+
+    service: str | None
+    """The name of the client, or null if its process could not be seen."""
+    namespace: int
+    destination: TcpAddress
+    """The address as the client dialed it."""
+    open_connections: int = 0
+    """The connections that were open when the watch ended."""
+    new_connections: int = 0
+    """The attempts to connect that were seen during the watch."""
+
+
+class DiscoveryGapKind(StrEnum):
+    """A reason why services or connections may be missing."""
+
+    HIDDEN_USERS = "hiddenUsers"
+    """The processes of some users could not be inspected. The details are their names."""
+    NO_TRACING = "noTracing"
+    """The kernel did not report new connections, so short ones may be missing. The detail is the reason."""
+    TRUNCATED = "truncated"
+    """There were more connections than can be recorded."""
+    UNNAMED_CONTAINERS = "unnamedContainers"
+    """The container engine or Kubernetes did not name the containers. The detail is the reason."""
+
+
+class DiscoveryGap(ApiObject, frozen=True):
+    """Something that a node could not see."""
+
+    kind: DiscoveryGapKind
+    details: tuple[str, ...] = ()
+
+
+class NodeInventory(ApiResponse, frozen=True, kw_only=True):
+    """The services of one node and, if it has watched them, their connections."""
+
+    boot_id: str
+    """The identifier of the running kernel. Nodes that share it also share the inodes of their namespaces."""
+    services: tuple[LocalService, ...]
+    """All visible processes, including those without a socket."""
+    namespaces: tuple[LocalNamespace, ...]
+    translations: tuple[AddressTranslation, ...] = ()
+    calls: tuple[OutboundCall, ...] = ()
+    watched_seconds: float = 0.0
+    gaps: tuple[DiscoveryGap, ...] = ()

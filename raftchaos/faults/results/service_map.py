@@ -1,0 +1,98 @@
+"""The service map: the services of all nodes, and which of them calls which."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import Final
+
+from raftchaos.common.schema.api_body import ApiObject, ApiResponse, MissingNode
+from raftchaos.faults.results.inventory import DiscoveryGap, ServiceKind, TcpAddress
+
+DEFAULT_WATCH_SECONDS: Final = 5
+MAX_WATCH_SECONDS: Final = 300
+
+
+class ServiceInstance(ApiObject, frozen=True, kw_only=True):
+    """A service on one host, or in one container or pod."""
+
+    node: str
+    addresses: tuple[TcpAddress, ...]
+    """The addresses at which it listens. A wildcard is replaced by the addresses of its network namespace."""
+
+
+class MappedService(ApiObject, frozen=True, kw_only=True):
+    """A service that listens on a TCP port, or was seen to connect to one."""
+
+    name: str
+    kind: ServiceKind
+    aliases: tuple[str, ...]
+    """Other names that select the service."""
+    instances: tuple[ServiceInstance, ...]
+
+    @property
+    def nodes(self) -> tuple[str, ...]:
+        """The sorted names of the nodes that have an instance."""
+        return tuple(sorted({instance.node for instance in self.instances}))
+
+
+class DependencyKind(StrEnum):
+    """What is known about the server of a link."""
+
+    SERVICE = "service"
+    """It is a service, which a fault selects with `dependency`. All other kinds are selected with `externalHost`."""
+    EXTERNAL = "external"
+    """Its address belongs to none of the nodes that responded."""
+    UNIDENTIFIED = "unidentified"
+    """Its address belongs to a node, but its process is not known."""
+    NOT_LISTENING = "notListening"
+    """Its address belongs to a node, but no process listens there."""
+
+
+class ServiceLink(ApiObject, frozen=True, kw_only=True):
+    """The calls from one service to one port of a dependency."""
+
+    service: str | None
+    """The name of the client, or null if its process could not be seen."""
+    nodes: tuple[str, ...]
+    """The nodes on which the calls were seen."""
+    dependency: str
+    """The name of the server if it is a service, and otherwise HOST:PORT."""
+    dependency_kind: DependencyKind
+    dependency_nodes: tuple[str, ...]
+    port: int
+    """The port on which the server listens."""
+    addresses: tuple[TcpAddress, ...]
+    """The addresses that the clients dialed."""
+    protocol: str | None
+    """The likely protocol, judged by the server's program or else its port, such as http, https, redis or amqp."""
+    open_connections: int
+    """The connections that were open when the watch ended."""
+    new_connections: int
+    """The attempts to connect that were seen during the watch."""
+
+
+class WatchedNode(ApiObject, frozen=True, kw_only=True):
+    """A node that has contributed to the map."""
+
+    name: str
+    gaps: tuple[DiscoveryGap, ...]
+
+
+class ServiceMap(ApiResponse, frozen=True, kw_only=True):
+    """The services of the cluster's nodes, and the TCP connections between them."""
+
+    watched_seconds: float
+    """The shortest time for which a node has watched. A rarer call may be missing."""
+    services: tuple[MappedService, ...]
+    links: tuple[ServiceLink, ...]
+    nodes: tuple[WatchedNode, ...]
+    missing_nodes: tuple[MissingNode, ...]
+
+    def services_named(self, name: str) -> list[MappedService]:
+        """Return the service that has a name or, if there is none, all that have it as an alias."""
+        exact_matches = [service for service in self.services if service.name == name]
+        return exact_matches or [service for service in self.services if name in service.aliases]
+
+    def links_from(self, service: str) -> list[ServiceLink]:
+        """Return the links whose client is the service of this name."""
+        return [link for link in self.links if link.service == service]
