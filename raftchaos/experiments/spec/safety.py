@@ -58,6 +58,13 @@ class Safety(SpecModel):
         "holds /, the peer's data or its logs; kubeletProbes: exempts the kubelet's probes from proxy faults, so that "
         "pods stay in their service.",
     ] = []
+    allow: Annotated[
+        list[Literal["closeDatabaseConnections", "disableTls"]],
+        UNIQUE_ITEMS,
+        "Side effects that the redirect for a proxy fault with `dependency` or `externalHost` may have. "
+        "closeDatabaseConnections: closes the open connections to a database, which can lose a transaction; "
+        "disableTls: makes a database's clients connect without TLS, so that their statements can be read.",
+    ] = []
 
     def to_limits(self) -> SafetyLimits:
         """Return the limits on the blast radius in the form that the replicated log stores."""
