@@ -43,7 +43,7 @@ def _reasons_for_fault(node: Node, fault: ResolvedFault, step: ResolvedStep) -> 
     if fault.common.proxies:
         proxies_note = f" (it has: {join_names(sorted(node.proxies), 3)})" if node.proxies else ""
         return [f"it has no proxy {name}{proxies_note}" for name in fault.common.proxies if name not in node.proxies]
-    # A step with `pod_rules` targets Kubernetes pods, so it needs no proxy on the node.
-    if fault.type in PROXY_FAULT_TYPES and not node.proxies and not step.pod_rules:
+    # The traffic of pods and the calls to a dependency are redirected, so they need no proxy on the node.
+    if fault.type in PROXY_FAULT_TYPES and not node.proxies and not step.pod_rules and not fault.common.called:
         return [f"it has no proxy, and {fault.type} needs one"]
     return []

@@ -135,6 +135,9 @@ TIMING_PARAMETERS: Final = ("pulse", "every")
 LOCATION_PARAMETERS: Final = ("namespace", "container", "pidFile", "proxy")
 """The parameters that locate a target on a node. They do not apply to a fault that targets pods."""
 
+SELECTION_PARAMETERS: Final = ("service", "dependency", "externalHost")
+"""The parameters that select the traffic of running programs by name."""
+
 ParametersClass = type[Parameters]
 Symptom = Literal["slow", "down", "wrong", "overloaded", "other"]
 """The way in which the users of a service notice a fault."""

@@ -20,6 +20,7 @@ _MAX_DESCRIPTION_CHARS: Final = 4 * 1024
 _MAX_BODY_CHARS: Final = 4 * 1024
 _MAX_HOST_NAME_CHARS: Final = 200  # Limited because host names become part of file names.
 _HOST_AND_PORT = r"(?ai)(?:[a-z0-9][-a-z0-9]*\.)*[a-z](?:[-a-z0-9]*[a-z0-9])?(?::([0-9]{1,5}))?"
+_ADDRESS_AND_PORT = re.compile(r"(?:([0-9.]+)|\[([0-9A-Fa-f]*:[0-9A-Fa-f:]+)\]):([0-9]{1,5})")
 _HOST_GLOB = re.compile(r"[\w.*-]+")
 _TOKEN = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]{1,128}")  # RFC 9110, 5.6.2
 
@@ -89,7 +90,14 @@ def _is_header_value(text: str) -> bool:
     return text.isascii() and text.isprintable()
 
 
-def _is_host_and_port(text: str) -> bool:
+def is_called_host(text: str) -> bool:
+    """Return whether a text is a host name with an optional port, or an IP address with a port."""
+    if address := _ADDRESS_AND_PORT.fullmatch(text):
+        try:
+            ipaddress.ip_address(address[1] or address[2])
+        except ValueError:
+            return False
+        return 0 < int(address[3]) < 2**16
     match = re.fullmatch(_HOST_AND_PORT, text) if len(text) <= _MAX_HOST_NAME_CHARS else None
     return match is not None and 0 < int(match[1] or 1) < 2**16
 
@@ -156,9 +164,23 @@ HostGlob = Annotated[Glob, Constraint(_HOST_GLOB.fullmatch, "a host name, such a
 
 CalledHost = Annotated[
     str,
-    Constraint(_is_host_and_port, "a host name, or one with a port, such as api.example.com or api.example.com:8443"),
+    Constraint(is_called_host, "a host name or HOST:PORT, such as api.example.com, 10.0.0.7:8443 or [fd00::7]:8443"),
 ]
-"""The host that a client requests in its TLS handshake, optionally with a port."""
+"""The host that a client calls. A name may go without a port."""
+
+ServiceName = Annotated[
+    str,
+    Meta(min_length=1, max_length=_MAX_HOST_NAME_CHARS),
+    Constraint(str.isprintable, "a name that `raftchaos discover` prints"),
+]
+"""The name of a running service: its systemd unit, Compose service, Kubernetes workload or program."""
+
+DependencyParameter = Annotated[
+    ServiceName | None,
+    "The service whose incoming calls from `service` are affected, as `raftchaos discover` names it, on any node. It "
+    "is followed to new addresses.",
+]
+"""The parameter `dependency` of network faults and proxy faults."""
 
 StatusPattern = Annotated[
     Annotated[int, Meta(ge=200, le=599)] | Literal["1xx", "2xx", "3xx", "4xx", "5xx"],

@@ -34,6 +34,7 @@ from raftchaos.experiments.spec.builtin_scenarios import BUILT_IN_SCENARIOS
 from raftchaos.experiments.spec.targets import POD_TARGET_FIELDS
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.faults.spec.resolved import ResolvedFault
+from raftchaos.proxy.catalog import PROXY_FAULTS
 
 ScenarioTable = Mapping[str, tuple[ResolvedFault, ...] | None]
 """The faults of each ChaosScenario, by name. An invalid scenario maps to None; its problems are already reported."""
@@ -141,17 +142,21 @@ def resolve_step_faults(
                 f"{fault.type} without target pods",
                 FieldConflict("targetPods or targetServices"),
             )
-        elif fault_parameters.get("externalHost"):
-            context.problems.add(
-                context.origin,
-                (*path, "externalHost"),
-                "`externalHost` without target pods",
-                FieldConflict("targetPods; to target a node, use `proxy` instead"),
-            )
+        _check_selection(context, path, fault.type, fault_parameters)
         complete_parameters = _validate_parameters(context, path, fault.type, fault_parameters)
         if complete_parameters is not None and check_serializable(context, path, complete_parameters):
             resolved.append(ResolvedFault(fault.type, complete_parameters, FAULTS[fault.type].kind == "oneShot"))
     return tuple(resolved) if len(context.problems.recorded) == initial_problem_count else None
+
+
+def _check_selection(context: ValidationContext, path: Path, type_: str, parameters: Mapping[str, Any]) -> None:
+    """Check that a fault names its called end at most once, and that a proxy fault with `service` names it."""
+    called_ends = [name for name in ("dependency", "externalHost", "proxy") if name in parameters]
+    if len(called_ends) > 1:
+        context.problems.add(context.origin, path, " and ".join(called_ends), FieldConflict("only one of them"))
+    elif type_ in PROXY_FAULTS and "service" in parameters and called_ends in ([], ["proxy"]):
+        expected = FieldConflict("`dependency` or `externalHost`, naming what the service calls")
+        context.problems.add(context.origin, (*path, "service"), f"{type_} with only the calling service", expected)
 
 
 def _adapt_to_pods(context: ValidationContext, path: Path, type_: str, parameters: dict[str, Any]) -> dict[str, Any]:
@@ -170,7 +175,7 @@ def _adapt_to_pods(context: ValidationContext, path: Path, type_: str, parameter
             FieldConflict(format_choices(supported_types)),
         )
     # Pods present their own certificates on incoming connections, so this fault needs the pods' outgoing calls.
-    if type_ == "tls_handshake" and not parameters.get("externalHost"):
+    if type_ == "tls_handshake" and not (parameters.get("externalHost") or parameters.get("dependency")):
         context.problems.add(
             context.origin,
             path,

@@ -23,8 +23,12 @@ class CommonParameters(Struct, frozen=True, kw_only=True):
 
     proxies: tuple[str, ...]
     """The names of the proxies listed in the parameter `proxy`; empty if that parameter is absent."""
+    service: str | None
+    """The fault affects only the traffic of the running service with this name."""
+    dependency: str | None
+    """The fault affects the calls to the running service with this name."""
     external_host: str | None
-    """The fault affects the calls that pods make to this host."""
+    """The fault affects the calls to this host."""
     match: dict[str, Any] | None
     """The matcher for connections or requests.
 
@@ -34,6 +38,11 @@ class CommonParameters(Struct, frozen=True, kw_only=True):
     """The parameter `call`, which limits a proxy fault to single calls. An empty mapping selects every call."""
     pulse: Pulse | None
     every: Every | None
+
+    @property
+    def called(self) -> str | None:
+        """The dependency or external host whose calls are affected, if the fault names one."""
+        return self.dependency or self.external_host
 
     @classmethod
     def decode(cls, parameters: Mapping[str, Any]) -> Self:
@@ -45,6 +54,8 @@ class CommonParameters(Struct, frozen=True, kw_only=True):
         proxy_names = [proxy] if isinstance(proxy, str) else proxy
         return cls(
             proxies=_decode_optional(proxy_names, tuple[str, ...]) or (),
+            service=_decode_optional(parameters.get("service"), str),
+            dependency=_decode_optional(parameters.get("dependency"), str),
             external_host=_decode_optional(parameters.get("externalHost"), str),
             match=_decode_optional(parameters.get("match"), dict[str, Any]),
             call=_decode_optional(parameters.get("call"), dict[str, Any]),

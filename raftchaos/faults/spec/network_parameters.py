@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from raftchaos.common.schema.base import ONE_OR_MORE, Constraint, ErrorMessage, SpecModel, Validator
 from raftchaos.common.schema.fault_type import FaultParameters
+from raftchaos.common.schema.values import CalledHost, DependencyParameter, ServiceName
 from raftchaos.common.schema.violations import FieldConflict, InvalidValue, Violation
 from raftchaos.faults.spec.process_selector import Word
 
@@ -157,6 +158,15 @@ class NetworkParameters(NamespaceParameters):
     The remote end is called the *host*. `ports` are ports of that host, and `localPorts` are ports of the node.
     """
 
+    service: Annotated[
+        ServiceName | None,
+        "The service whose packets are affected, as `raftchaos discover` names it. Without `dependency` or "
+        "`externalHost`, these are both its calls and the calls to it. If omitted, every program but the peer.",
+    ] = None
+    dependency: DependencyParameter = None
+    external_host: Annotated[
+        CalledHost | None, "Alternative to `dependency`: the called HOST or HOST:PORT (the port defaults to 443)."
+    ] = None
     hosts: Annotated[
         Hosts | None,
         "Remote hosts: an IP address, a network (10.1.0.0/16), a host name, or a list of these. Host names are "
@@ -185,4 +195,9 @@ class NetworkParameters(NamespaceParameters):
     def validate(self) -> Violation | None:
         if self.protocol == "icmp" and (self.ports or self.local_ports):
             return FieldConflict("no ports when protocol is icmp, because ICMP has no ports")
+        is_call = self.dependency is not None or self.external_host is not None
+        if (is_call or self.service is not None) and (self.hosts or self.namespace):
+            return FieldConflict("neither hosts nor namespace together with service, dependency or externalHost")
+        if is_call and self.protocol not in (None, "tcp"):
+            return FieldConflict("hosts and ports for this protocol, because dependency and externalHost select TCP")
         return super().validate()

@@ -237,7 +237,7 @@ def choose_default_pods(
     ]
     if not pods:
         raise refusal(f"no active peer runs on the nodes of the pods in {rule.namespace}", _NODE_PEERS_HINT)
-    if any(fault.type in PROXY_FAULTS and not fault.common.external_host for fault in step.faults):
+    if any(fault.type in PROXY_FAULTS and not fault.common.called for fault in step.faults):
         pods = [pod for pod in pods if pod.ports]
     if not pods:
         raise refusal(

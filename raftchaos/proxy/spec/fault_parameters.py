@@ -20,6 +20,7 @@ from raftchaos.common.schema.values import (
     ByteCount,
     CalledHost,
     ClientKeySpec,
+    DependencyParameter,
     Globs,
     HeaderPatterns,
     Hosts,
@@ -29,6 +30,7 @@ from raftchaos.common.schema.values import (
     Percent,
     Probability,
     ProxyName,
+    ServiceName,
     StatusPatterns,
 )
 from raftchaos.common.schema.violations import FieldConflict, Violation
@@ -167,10 +169,16 @@ class ProxyParameters(FaultParameters):
         Annotated[list[ProxyName], Meta(min_length=1, max_length=limits.MAX_PROXIES), UNIQUE_ITEMS, ONE_OR_MORE] | None,
         "Name of one of the node's proxies, or a list; if omitted, all proxies of the node.",
     ] = None
+    service: Annotated[
+        ServiceName | None,
+        "The service whose calls to `dependency` or `externalHost` are affected, as `raftchaos discover` names it; if "
+        "omitted, the targeted pods, or else every program on the node but the peer.",
+    ] = None
+    dependency: DependencyParameter = None
     external_host: Annotated[
         CalledHost | None,
-        "When targeting pods: an external HOST or HOST:PORT, such as api.stripe.com (the port defaults to 443). The "
-        "fault affects the pods' TLS calls to that host. If omitted, the pods' incoming calls are affected.",
+        "Alternative to `dependency`: the called HOST or HOST:PORT, such as api.stripe.com (the port defaults to 443). "
+        "If both are omitted, the fault affects the node's proxies, or the incoming calls of the targeted pods.",
     ] = None
     probability: Annotated[
         Probability, "Share of the connections that are affected, 0 to 1; default 1; 0 affects none."

@@ -19,7 +19,7 @@ from raftchaos.common.network.address import (
     unix_socket_name,
 )
 from raftchaos.common.records.record import Record
-from raftchaos.common.schema.fault_type import Parameters
+from raftchaos.common.schema.fault_type import SELECTION_PARAMETERS, Parameters
 from raftchaos.proxy.catalog.scan import proxy_group
 from raftchaos.proxy.spec.kubelet_probes import KubeletProbe
 
@@ -205,5 +205,7 @@ def encode_for_proxy(parameters: Parameters) -> dict[str, Any]:
     """
     encoded: dict[str, Any] = to_builtins(parameters)
     return {
-        name: value for name, value in encoded.items() if value is not None and name not in ("proxy", "externalHost")
+        name: value
+        for name, value in encoded.items()
+        if value is not None and name not in ("proxy", *SELECTION_PARAMETERS)
     }

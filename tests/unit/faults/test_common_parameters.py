@@ -17,6 +17,7 @@ from raftchaos.proxy.spec.proxy_spec import encode_for_proxy
 def test_common_parameters_of_an_unknown_fault_type_are_typed() -> None:
     parameters = {
         "proxy": ["web", "db"],
+        "service": "shop",
         "externalHost": "api.example.com",
         "match": {"path": ["/cart"]},
         "pulse": {"activeSeconds": 1, "dormantSeconds": 2},
@@ -25,6 +26,8 @@ def test_common_parameters_of_an_unknown_fault_type_are_typed() -> None:
     }
     assert ResolvedFault("from_a_plugin", parameters).common == CommonParameters(
         proxies=("web", "db"),
+        service="shop",
+        dependency=None,
         external_host="api.example.com",
         match={"path": ["/cart"]},
         call=None,

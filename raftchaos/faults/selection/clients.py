@@ -1,0 +1,50 @@
+"""Decides how a firewall rule can tell the sockets of a service from those of its neighbors.
+
+The *neighbors* of a service are the other programs in its network namespace. The kernel knows the cgroup and the user
+of a socket, but not its process, so one of the two must belong to the service alone.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from pathlib import PurePosixPath
+
+from raftchaos.common.errors import Refused
+from raftchaos.common.text import join_names
+from raftchaos.faults.results.inventory import LocalService
+from raftchaos.faults.selection.model import Cgroup, SocketOwner
+
+
+def exclusive_owner(
+    service: LocalService, neighbors: Sequence[LocalService], find_cgroup: Callable[[str], Cgroup | None]
+) -> SocketOwner:
+    """Return the cgroups that only the service uses, or else the users that only it runs as.
+
+    Args:
+        find_cgroup: Returns the cgroup with a path, or None if no rule can refer to it.
+
+    Raises:
+        Refused: A rule for the service would also match a neighbor.
+    """
+    cgroups = [find_cgroup(path) for path in _outermost(service.cgroups)]
+    shares_cgroup = any(_is_within(path, service.cgroups) for neighbor in neighbors for path in neighbor.cgroups)
+    if cgroups and all(cgroups) and not shares_cgroup:
+        return SocketOwner(cgroups=tuple(filter(None, cgroups)))
+    user_ids = set(service.user_ids)
+    same_user = sorted({neighbor.name for neighbor in neighbors if user_ids.intersection(neighbor.user_ids)})
+    if not same_user:
+        return SocketOwner(uids=tuple(sorted(user_ids)))
+    cgroup_problem = "it has no cgroup of its own" if shares_cgroup else "the peer sees no cgroup v2 for it"
+    raise Refused(
+        f"the traffic of {service.name} cannot be told apart from that of {join_names(same_user, 3)}: "
+        f"it runs as the same user, and {cgroup_problem}",
+        hint="run it as its own user, systemd unit or container, or omit `service` to affect every program",
+    )
+
+
+def _outermost(paths: Sequence[str]) -> list[str]:
+    return sorted(path for path in paths if not _is_within(path, [other for other in paths if other != path]))
+
+
+def _is_within(path: str, ancestors: Sequence[str]) -> bool:
+    return any(PurePosixPath(path).is_relative_to(ancestor) for ancestor in ancestors)

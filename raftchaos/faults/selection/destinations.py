@@ -1,0 +1,114 @@
+"""Derives the addresses at which a client reaches a service from the inventories of the nodes.
+
+A rule in the client's namespace sees an address before any NAT. So the addresses that lead to the service, such as a
+published port or a ClusterIP, count as well as those on which it listens.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from ipaddress import ip_address
+from typing import Final
+
+from raftchaos.common.errors import NotFound
+from raftchaos.faults.network.sock_diag import Endpoint
+from raftchaos.faults.results.inventory import LocalService, NodeInventory, TcpAddress
+from raftchaos.faults.selection.lookup import find_instances, unknown_name
+
+_LOOPBACK_HOSTS: Final = ("127.0.0.1", "127.0.1.1", "::1")
+"""The loopback addresses that clients dial. Debian resolves a machine's own name to the second."""
+
+
+def dependency_endpoints(
+    name: str, client_namespace: int, inventories: Sequence[NodeInventory], previous: frozenset[Endpoint] = frozenset()
+) -> tuple[frozenset[Endpoint], frozenset[Endpoint]]:
+    """Return the current addresses of a dependency, and those of `previous` that no other service has taken over.
+
+    Args:
+        client_namespace: The inode of the client's network namespace.
+        inventories: The inventory of the client's node, followed by those of the other nodes.
+
+    Raises:
+        Refused: The name is ambiguous.
+    """
+    instances = find_instances(name, _servers(inventories))
+    current = _reachable_endpoints(lambda service: service in instances, name, client_namespace, inventories)
+    vacated = previous - current
+    if vacated:
+        vacated -= _reachable_endpoints(lambda service: service not in instances, None, client_namespace, inventories)
+    return current, vacated
+
+
+def unreachable_dependency(name: str, inventories: Sequence[NodeInventory]) -> NotFound:
+    """Return the error that says why a dependency has no address."""
+    if any(service.has_name(name) for inventory in inventories for service in inventory.services):
+        return unknown_name(f"the dependency {name} listens on no TCP address that its client can reach", name, ())
+    return unknown_name(f"no node runs the dependency {name}", name, _servers(inventories))
+
+
+def listening_endpoints(service: LocalService, inventory: NodeInventory) -> frozenset[Endpoint]:
+    """Return the addresses at which a service accepts connections, as seen from its own namespace."""
+    endpoints: set[Endpoint] = set()
+    for listener in service.listeners:
+        endpoints |= _expand(listener.address, service.namespace, inventory)
+    return frozenset(endpoints)
+
+
+def _servers(inventories: Sequence[NodeInventory]) -> list[LocalService]:
+    return [service for inventory in inventories for service in inventory.services if service.listeners]
+
+
+def _reachable_endpoints(
+    is_selected: Callable[[LocalService], bool],
+    translation_name: str | None,
+    client_namespace: int,
+    inventories: Sequence[NodeInventory],
+) -> frozenset[Endpoint]:
+    """Return the addresses that lead from the client to the selected services, or that have `translation_name`."""
+    listening = [
+        (inventory, service.namespace, listening_endpoints(service, inventory))
+        for inventory in inventories
+        for service in inventory.services
+        if service.listeners and is_selected(service)
+    ]
+    translated = []
+    for inventory in inventories:
+        host_namespace = next((namespace.inode for namespace in inventory.namespaces if namespace.is_host), None)
+        if host_namespace is None or not inventory.translations:
+            continue
+        targets = _seen_from(inventory, host_namespace, listening)
+        for translation in inventory.translations:
+            is_named = translation_name is not None and translation.name == translation_name
+            if is_named or any(Endpoint(ip_address(to.host), to.port) in targets for to in translation.targets):
+                translated.append((inventory, host_namespace, _expand(translation.address, host_namespace, inventory)))
+    return _seen_from(inventories[0], client_namespace, [*listening, *translated])
+
+
+def _seen_from(
+    node: NodeInventory, namespace: int, offers: Sequence[tuple[NodeInventory, int, frozenset[Endpoint]]]
+) -> frozenset[Endpoint]:
+    """Return the endpoints that mean the same in a namespace of `node` as on the node and namespace that have them.
+
+    Every namespace has its own loopback, and the private addresses of containers repeat from node to node.
+    """
+    local_addresses = {ip_address(address) for local in node.namespaces for address in local.addresses}
+    visible = set()
+    for offering_node, offering_namespace, endpoints in offers:
+        for endpoint in endpoints:
+            if endpoint.address.is_loopback:
+                is_visible = offering_node is node and offering_namespace == namespace
+            else:
+                is_visible = offering_node is node or endpoint.address not in local_addresses
+            if is_visible:
+                visible.add(endpoint)
+    return frozenset(visible)
+
+
+def _expand(address: TcpAddress, namespace: int, inventory: NodeInventory) -> frozenset[Endpoint]:
+    """Replace a wildcard by the addresses of its namespace. The wildcard of IPv6 also accepts IPv4."""
+    bound_address = ip_address(address.host)
+    if not address.is_wildcard:
+        return frozenset({Endpoint(bound_address, address.port)})
+    hosts = [host for local in inventory.namespaces if local.inode == namespace for host in local.addresses]
+    candidates = map(ip_address, (*hosts, *_LOOPBACK_HOSTS))
+    return frozenset(Endpoint(host, address.port) for host in candidates if host.version <= bound_address.version)

@@ -1,0 +1,95 @@
+"""A selection of traffic by names, and the clients and destinations to which it is resolved."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Final, Self
+
+from raftchaos.common.network.address import parse_address
+from raftchaos.common.schema.fault_type import Parameters
+from raftchaos.common.schema.values import is_called_host
+from raftchaos.faults.network.netns import NetNamespace
+from raftchaos.faults.network.sock_diag import Endpoint
+
+_DEFAULT_PORT: Final = 443
+
+
+@dataclass(frozen=True, slots=True)
+class Selection:
+    """The parameters that select traffic by name. At most one of `dependency` and `external_host` is set."""
+
+    service: str | None = None
+    dependency: str | None = None
+    external_host: str | None = None
+
+    @classmethod
+    def of(cls, parameters: Parameters) -> Self | None:
+        """Return the selection in a fault's parameters, or None if they have none."""
+        names = [getattr(parameters, name, None) for name in ("service", "dependency", "external_host")]
+        return cls(*names) if any(names) else None
+
+    @property
+    def called(self) -> str | None:
+        """The dependency or external host, or None if all traffic of the service is selected."""
+        return self.dependency or self.external_host
+
+    @property
+    def called_address(self) -> tuple[str, int] | None:
+        """The host and port that are called, or None unless the selection gives an address."""
+        if self.called is not None and ":" in self.called and is_called_host(self.called):
+            return parse_address(self.called)
+        return None if self.external_host is None else (self.external_host, _DEFAULT_PORT)
+
+    @property
+    def label(self) -> str:
+        """The selection as a part of a target's name, such as `service=shop,to=redis`."""
+        parts = (("service", self.service), ("to", self.called))
+        return ",".join(f"{key}={name}" for key, name in parts if name is not None)
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class Cgroup:
+    """A group of the cgroup v2 hierarchy, including its descendants."""
+
+    directory: str
+    level: int
+    """The distance from the root of the hierarchy."""
+    inode: int
+    """What a rule really matches. It changes when a restart creates the directory anew."""
+
+
+@dataclass(frozen=True, slots=True)
+class SocketOwner:
+    """The cgroups, or else the users, that set a service's sockets apart from the others in a network namespace."""
+
+    cgroups: tuple[Cgroup, ...] = ()
+    uids: tuple[int, ...] = ()
+
+    @property
+    def levels(self) -> list[int]:
+        """The distinct levels of the cgroups, in ascending order."""
+        return sorted({cgroup.level for cgroup in self.cgroups})
+
+
+@dataclass(frozen=True, slots=True)
+class Client:
+    """The selected programs of one network namespace."""
+
+    namespace: NetNamespace
+    owner: SocketOwner | None = None
+    """The owner of the selected sockets, or None for all sockets but those of `spared`."""
+    spared: SocketOwner | None = None
+    """The owner of the peer's sockets, if it runs in this namespace and can be told apart from other programs."""
+    pids: frozenset[int] | None = field(default=None, compare=False)
+    """The processes of the service, or None if no service is named."""
+    listeners: frozenset[Endpoint] = frozenset()
+    """The addresses at which the service accepts connections. They are set only if all its traffic is selected."""
+
+
+@dataclass(frozen=True, slots=True)
+class Traffic:
+    """The selected traffic of one network namespace."""
+
+    client: Client
+    destinations: frozenset[Endpoint] | None
+    """The TCP addresses as the client dials them, or None for all of the client's traffic."""

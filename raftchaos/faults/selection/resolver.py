@@ -1,0 +1,182 @@
+"""Resolves a selection to the clients on this node and to the addresses that they dial."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+from functools import partial
+from pathlib import PurePosixPath
+from typing import Final
+
+from raftchaos.common import limits
+from raftchaos.common.errors import NotFound, Refused
+from raftchaos.faults.network import host_resolver, netns, target_resolver
+from raftchaos.faults.network.netns import NetNamespace
+from raftchaos.faults.network.sock_diag import Endpoint
+from raftchaos.faults.process.procfs import oldest_pid, with_descendants
+from raftchaos.faults.results.inventory import OWN_SERVICE, LocalService, NodeInventory, ServiceKind
+from raftchaos.faults.selection import destinations
+from raftchaos.faults.selection.clients import exclusive_owner
+from raftchaos.faults.selection.follower import ChangeHandler, Follower, FoundDestinations
+from raftchaos.faults.selection.lookup import find_instances, unknown_name
+from raftchaos.faults.selection.model import Cgroup, Client, Selection, SocketOwner, Traffic
+from raftchaos.faults.spec.network_parameters import Namespace
+from raftchaos.faults.spec.resolved import Pod
+from raftchaos.faults.stress.cgroups import unified_mount_point
+
+_MAX_FORMER_ADDRESSES: Final = 1_000
+_QUOTABLE_PATH: Final = re.compile(r"[\w/.:@\\+=, -]+", re.ASCII)
+"""The paths that are safe between quotes in a script for `nft`. Unprivileged users can name their own cgroups."""
+_FOLLOWER_THREADS: Final = ThreadPoolExecutor(limits.MAX_TARGET_LOOKUPS, "follow")
+"""A pool of its own, so that a slow lookup cannot delay a revert."""
+
+
+class ServiceResolver:
+    """Resolves and follows selections on one node."""
+
+    def __init__(
+        self, read_local: Callable[[], NodeInventory], read_others: Callable[[], Sequence[NodeInventory]] = tuple
+    ) -> None:
+        """Create a resolver from two blocking functions, which return the inventories of this and the other nodes."""
+        self._read_local = read_local
+        self._read_others = read_others
+
+    def resolve(self, selection: Selection, pods: Sequence[Pod] = ()) -> list[Traffic]:
+        """Return the selected traffic of each network namespace. The call blocks.
+
+        Args:
+            pods: The step's pods on this node. If there are any, only they can be clients, each as a whole.
+
+        Raises:
+            NotFound: The service does not run here, or the dependency has no address.
+            Refused: A name is ambiguous, or the service cannot be told apart from other programs.
+        """
+        inventory = self._read_local()
+        selected = []
+        for client in _find_clients(selection, pods, inventory):
+            endpoints = None
+            if selection.called is not None:
+                endpoints, absence = self._find_destinations(selection, client.namespace, frozenset(), inventory)
+                if absence is not None:
+                    raise absence
+            selected.append(Traffic(client, endpoints))
+        return selected
+
+    def follow(self, selection: Selection, traffic: Traffic, on_change: ChangeHandler) -> Follower:
+        """Start to follow one result of `resolve`, and call `on_change` whenever its rules need other elements."""
+        namespace = traffic.client.namespace
+        # A pod keeps its namespace while its containers restart, and its deletion is noticed elsewhere.
+        follows_client = selection.service is not None and not namespace.pod
+        return Follower(
+            traffic,
+            on_change,
+            _FOLLOWER_THREADS,
+            find_client=partial(self._find_client_again, selection, namespace) if follows_client else None,
+            find_destinations=partial(self._find_destinations, selection, namespace) if selection.called else None,
+        )
+
+    def _find_client_again(self, selection: Selection, namespace: NetNamespace) -> Client:
+        inventory = self._read_local()
+        candidates = [service for service in inventory.services if service.namespace == namespace.inode]
+        instances = find_instances(str(selection.service), candidates)
+        if not instances:
+            raise NotFound(f"the service {selection.service} has stopped")
+        return _service_client(selection, instances[0], namespace, inventory)
+
+    def _find_destinations(
+        self,
+        selection: Selection,
+        namespace: NetNamespace,
+        previous: frozenset[Endpoint],
+        inventory: NodeInventory | None = None,
+    ) -> FoundDestinations:
+        """Look up the called end. Former addresses are kept, since their connections may still be open."""
+        if len(previous) > _MAX_FORMER_ADDRESSES:
+            previous = frozenset()
+        if selection.called_address is not None:
+            host, port = selection.called_address
+            networks, host_names = host_resolver.split_hosts([host])
+            networks += host_resolver.resolve_names_blocking(host_names)
+            return FoundDestinations(previous | {Endpoint(network.network_address, port) for network in networks})
+        name = str(selection.dependency)
+        inventories = [inventory or self._read_local(), *self._read_others()]
+        current, vacated = destinations.dependency_endpoints(name, namespace.inode, inventories, previous)
+        absence = None if current else destinations.unreachable_dependency(name, inventories)
+        return FoundDestinations(current | vacated, absence)
+
+
+def _find_clients(selection: Selection, pods: Sequence[Pod], inventory: NodeInventory) -> list[Client]:
+    if selection.service is None:
+        if pods:
+            return [Client(namespace) for namespace in target_resolver.resolve_namespaces(None, pods)]
+        return [Client(netns.own_namespace(), spared=_peer_owner(inventory))]
+    pods_by_uid = {pod.uid: pod for pod in pods}
+    candidates = [service for service in inventory.services if not pods or service.pod_uid in pods_by_uid]
+    instances = find_instances(selection.service, candidates)
+    if not instances:
+        place = "in the step's pods" if pods else "on this node"
+        raise unknown_name(f"the service {selection.service} does not run {place}", selection.service, candidates)
+    if pods:
+        service_pods = [pods_by_uid[str(instance.pod_uid)] for instance in instances]
+        return [Client(namespace) for namespace in target_resolver.resolve_namespaces(None, service_pods)]
+    return [_service_client(selection, instance, _namespace_of(instance), inventory) for instance in instances]
+
+
+def _namespace_of(service: LocalService) -> NetNamespace:
+    if service.namespace == netns.own_namespace().inode:
+        return netns.own_namespace()
+    return target_resolver.resolve_namespace(Namespace(pid=oldest_pid(service.pids)))
+
+
+def _service_client(
+    selection: Selection, service: LocalService, namespace: NetNamespace, inventory: NodeInventory
+) -> Client:
+    client = Client(namespace, pids=frozenset(service.pids))
+    neighbors = _neighbors(service, inventory)
+    if not neighbors and not namespace.is_own:
+        return client
+    if service.pod_uid is not None:
+        raise Refused(
+            f"the pod of {service.name} shares its network with other programs, as with hostNetwork",
+            hint="choose other pods, or use a process fault",
+        )
+    listeners = frozenset() if selection.called else destinations.listening_endpoints(service, inventory)
+    return replace(client, owner=exclusive_owner(service, neighbors, _find_cgroup), listeners=listeners)
+
+
+def _neighbors(service: LocalService, inventory: NodeInventory) -> list[LocalService]:
+    """Return the other programs in a service's namespace, except for the commands that the service itself runs."""
+    own_pids = with_descendants(service.pids)
+    neighbors = []
+    for other in inventory.services:
+        is_command = other.kind is ServiceKind.PROGRAM and not other.listeners and own_pids.issuperset(other.pids)
+        if other is not service and other.namespace == service.namespace and not is_command:
+            neighbors.append(other)
+    return neighbors
+
+
+def _peer_owner(inventory: NodeInventory) -> SocketOwner | None:
+    """Return what sets the peer's sockets apart, or None if it shares both its cgroup and its user."""
+    for service in inventory.services:
+        if service.name == OWN_SERVICE and service.namespace == netns.own_namespace().inode:
+            with contextlib.suppress(Refused):
+                return exclusive_owner(service, _neighbors(service, inventory), _find_cgroup)
+    return None
+
+
+def _find_cgroup(path: str) -> Cgroup | None:
+    """Return the cgroup at a path of /proc/PID/cgroup, or None if it is the root or the peer cannot see it."""
+    mount_point = unified_mount_point()
+    _, *names = PurePosixPath(path).parts
+    if mount_point is None or not names or ".." in names:
+        return None
+    directory = mount_point.joinpath(*names)
+    if not _QUOTABLE_PATH.fullmatch(str(directory)):
+        return None
+    try:
+        return Cgroup(str(directory), len(names), directory.stat().st_ino)
+    except OSError:
+        return None

@@ -1,0 +1,159 @@
+"""Renders selected traffic as conditions of nftables rules. The module performs no I/O.
+
+Each function returns alternatives, of which each needs its own rule. Whatever can change during a fault is in a named
+set, because refilling a set cannot bring back rules that the reaper has deleted.
+
+The kernel finds the cgroup of a packet in both directions. It knows the user only for outgoing packets, and only until
+the program closes the socket. The connections of a user are therefore recorded in a set as they send packets.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable
+from typing import Final
+
+from raftchaos.common.network.redirect import own_connections
+from raftchaos.faults.network.rule_names import NftScriptBuilder, base_chain_spec
+from raftchaos.faults.network.sock_diag import Endpoint
+from raftchaos.faults.selection.model import SocketOwner, Traffic
+
+_KEYWORDS_BY_IP_VERSION: Final = {4: "ip", 6: "ip6"}
+_NFT_CGROUP_ROOT: Final = "/sys/fs/cgroup"
+"""The directory from which `nft` looks up a cgroup, wherever the hierarchy is mounted."""
+_RECORDING_PRIORITY: Final = -310
+"""Connections are recorded before any fault's chain sees their packets."""
+_CONNECTION_SET_OPTIONS: Final = "flags dynamic,timeout; timeout 10m; size 262144"
+
+
+def outgoing_conditions(builder: NftScriptBuilder, traffic: Traffic) -> list[str]:
+    """Return the conditions for the packets that the client sends. The rules of `sparing_rules` must come first."""
+    return _conditions(builder, traffic, is_outgoing=True)
+
+
+def incoming_conditions(builder: NftScriptBuilder, traffic: Traffic) -> list[str]:
+    """Return the conditions for the packets that the client receives. They need `record_connections`."""
+    return _conditions(builder, traffic, is_outgoing=False)
+
+
+def relayed_conditions(builder: NftScriptBuilder, traffic: Traffic) -> list[str]:
+    """Return the conditions for the packets that the proxy sends to the destinations for a redirected client."""
+    if traffic.destinations is None:
+        return []
+    sets = _endpoint_sets(builder, "destinations", traffic.destinations)
+    return [f"{own_connections().text} {_destination(version)} {name}" for version, name in sets.items()]
+
+
+def sparing_rules(builder: NftScriptBuilder, traffic: Traffic, *, is_outgoing: bool = True) -> list[str]:
+    """Return the rules that let the peer's own packets leave a chain.
+
+    A negated condition would not do, because it matches no socket whose cgroup is above the given level.
+    """
+    spared = traffic.client.spared
+    if spared is None:
+        return []
+    conditions = [
+        condition
+        for version in _KEYWORDS_BY_IP_VERSION
+        for condition in _owner_conditions(builder, spared, version, is_outgoing)
+    ]
+    return [f"{condition} accept" for condition in dict.fromkeys(conditions)]
+
+
+def record_connections(builder: NftScriptBuilder, traffic: Traffic) -> None:
+    """Add the chain that records the TCP connections of the selected or spared users, if there are such users."""
+    owner = traffic.client.owner or traffic.client.spared
+    if owner is None or not owner.uids:
+        return
+    is_live = f"meta nfproto @{builder.qualified_name('live')}"
+    rules = []
+    for version in _KEYWORDS_BY_IP_VERSION:
+        element = f"{_connection_set(builder, version)} {{ {_source(version)} . {_destination(version)} }}"
+        # Another program may reuse the port of a connection that has ended.
+        rules.append(f"{is_live} tcp flags & syn == syn delete {element}")
+        rules.append(f"{is_live} meta skuid {_user_set(builder, owner)} update {element}")
+    builder.add_chain("record", rules, base_chain_spec("filter", "output", _RECORDING_PRIORITY))
+
+
+def render_sets(table: str, name: str, traffic: Traffic) -> str:
+    """Return the script with which `nftables.refill_sets` makes the rules of the injection `name` match `traffic`."""
+    builder = NftScriptBuilder(table, name)
+    _add_changing_sets(builder, traffic)
+    return builder.render()
+
+
+def _add_changing_sets(builder: NftScriptBuilder, traffic: Traffic) -> None:
+    if traffic.destinations is None:
+        _endpoint_sets(builder, "listeners", traffic.client.listeners)
+    else:
+        _endpoint_sets(builder, "destinations", traffic.destinations)
+    if traffic.client.owner is not None:
+        _cgroup_set(builder, traffic.client.owner)
+        _user_set(builder, traffic.client.owner)
+
+
+def _conditions(builder: NftScriptBuilder, traffic: Traffic, is_outgoing: bool) -> list[str]:
+    _add_changing_sets(builder, traffic)
+    owner = traffic.client.owner
+    local_end, remote_end = (_source, _destination) if is_outgoing else (_destination, _source)
+    conditions = []
+    if traffic.destinations is not None:
+        for version, name in _endpoint_sets(builder, "destinations", traffic.destinations).items():
+            is_called = f"{remote_end(version)} {name}"
+            if owner is None:
+                conditions.append(is_called)
+            else:
+                conditions += [f"{is_called} {own}" for own in _owner_conditions(builder, owner, version, is_outgoing)]
+    elif owner is None:
+        # The service has the namespace to itself, so what crosses loopback stays within the service.
+        conditions.append('oifname != "lo"' if is_outgoing else 'iifname != "lo"')
+    else:
+        # A connection has no owner until the service has accepted it.
+        for version, name in _endpoint_sets(builder, "listeners", traffic.client.listeners).items():
+            conditions.append(f"{local_end(version)} {name}")
+            conditions += _owner_conditions(builder, owner, version, is_outgoing)
+    return list(dict.fromkeys(conditions))
+
+
+def _owner_conditions(builder: NftScriptBuilder, owner: SocketOwner, version: int, is_outgoing: bool) -> list[str]:
+    if owner.cgroups:
+        return [f"socket cgroupv2 level {level} {_cgroup_set(builder, owner)}" for level in owner.levels]
+    recorded = _connection_set(builder, version)
+    if is_outgoing:
+        return [f"meta skuid {_user_set(builder, owner)}", f"{_source(version)} . {_destination(version)} {recorded}"]
+    return [f"{_destination(version)} . {_source(version)} {recorded}"]
+
+
+def _source(version: int) -> str:
+    return f"{_KEYWORDS_BY_IP_VERSION[version]} saddr . tcp sport"
+
+
+def _destination(version: int) -> str:
+    return f"{_KEYWORDS_BY_IP_VERSION[version]} daddr . tcp dport"
+
+
+def _endpoint_type(version: int) -> str:
+    return f"ipv{version}_addr . inet_service"
+
+
+def _endpoint_sets(builder: NftScriptBuilder, name: str, endpoints: Iterable[Endpoint]) -> dict[int, str]:
+    """Add one set for each IP version, and return their names by version."""
+    sets = {}
+    for version in _KEYWORDS_BY_IP_VERSION:
+        elements = sorted(f"{address} . {port}" for address, port in endpoints if address.version == version)
+        sets[version] = builder.add_set(f"{name}{version}", f"type {_endpoint_type(version)}", elements)
+    return sets
+
+
+def _cgroup_set(builder: NftScriptBuilder, owner: SocketOwner) -> str:
+    paths = [f'"{os.path.relpath(cgroup.directory, _NFT_CGROUP_ROOT)}"' for cgroup in owner.cgroups]
+    return builder.add_set("cgroups", "type cgroupsv2", paths)
+
+
+def _user_set(builder: NftScriptBuilder, owner: SocketOwner) -> str:
+    return builder.add_set("users", "type uid", [str(uid) for uid in owner.uids])
+
+
+def _connection_set(builder: NftScriptBuilder, version: int) -> str:
+    definition = f"type {_endpoint_type(version)} . {_endpoint_type(version)}; {_CONNECTION_SET_OPTIONS}"
+    return builder.add_set(f"connections{version}", definition, ())
