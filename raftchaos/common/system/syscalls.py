@@ -16,8 +16,16 @@ from typing import Final
 
 # System calls that were added since Linux 5.1 have the same number on x86, Arm, RISC-V, PowerPC and s390.
 _SYS_PIDFD_SEND_SIGNAL: Final = 424
+_SYS_FSOPEN: Final = 430
+_SYS_FSCONFIG: Final = 431
+_SYS_FSMOUNT: Final = 432
 _SYS_PIDFD_OPEN: Final = 434
 _SYS_PIDFD_GETFD: Final = 438
+_SYS_PERF_EVENT_OPEN_BY_MACHINE: Final = {"x86_64": 298, "aarch64": 241, "riscv64": 241}
+_PERF_FLAG_FD_CLOEXEC: Final = 8
+_FSOPEN_CLOEXEC: Final = 1
+_FSMOUNT_CLOEXEC: Final = 1
+_FSCONFIG_CMD_CREATE: Final = 6
 _MFD_CLOEXEC: Final = 1
 _AT_FDCWD: Final = -100
 FALLOC_FL_KEEP_SIZE: Final = 1
@@ -68,6 +76,31 @@ def fanotify_init(flags: int, event_flags: int) -> int:
 def fanotify_mark(fd: int, flags: int, mask: int, path: str) -> None:
     """Change which events at an absolute path a notification group gets, as in fanotify_mark(2). Raises OSError."""
     _call("fanotify_mark", fd, flags, ctypes.c_int64(mask), _AT_FDCWD, os.fsencode(path))
+
+
+def perf_event_open(attributes: bytes, processor: int) -> int:
+    """Return the descriptor of an event for all processes on one processor. Raises OSError.
+
+    Args:
+        attributes: A `struct perf_event_attr`, as in perf_event_open(2).
+    """
+    number = _SYS_PERF_EVENT_OPEN_BY_MACHINE.get(os.uname().machine)
+    if number is None:
+        raise OSError(errno.ENOSYS, os.strerror(errno.ENOSYS))
+    return _call("syscall", number, attributes, -1, processor, -1, ctypes.c_int64(_PERF_FLAG_FD_CLOEXEC))
+
+
+def open_detached_mount(filesystem_type: str) -> int:
+    """Return a descriptor for the root of a virtual file system, as fsmount(2) does. Raises OSError.
+
+    The mount appears in no mount namespace, and ends with the descriptor.
+    """
+    context = _call("syscall", _SYS_FSOPEN, filesystem_type.encode(), _FSOPEN_CLOEXEC)
+    try:
+        _call("syscall", _SYS_FSCONFIG, context, _FSCONFIG_CMD_CREATE, None, None, 0)
+        return _call("syscall", _SYS_FSMOUNT, context, _FSMOUNT_CLOEXEC, 0)
+    finally:
+        os.close(context)
 
 
 def _call(function_name: str, *arguments: int | ctypes.c_int64 | bytes | None) -> int:

@@ -21,7 +21,7 @@ class TcpAddress(ApiObject, frozen=True, order=True):
     @property
     def is_wildcard(self) -> bool:
         """Whether the address stands for all addresses of a network namespace."""
-        return self.host in ("0.0.0.0", "::")  # noqa: S104 - nothing is bound here
+        return self.host in ("0.0.0.0", "::")
 
     @property
     def is_loopback(self) -> bool:

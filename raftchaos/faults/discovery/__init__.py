@@ -1,0 +1,10 @@
+"""Find the services of a node, and which of them calls which. Nothing here changes the machine or reads a payload.
+
+A node's *inventory* lists its services with their processes and addresses. Faults select from the same inventory. The
+*service map* is the join of all nodes' inventories. The types of both are in `raftchaos.faults.results`.
+
+- `naming` decides to which service a process belongs.
+- `inventory` reads the processes, and `sockets` the socket tables and addresses of their network namespaces.
+- `watch` adds the connections of some seconds. It learns of short ones from `tracepoint`.
+- `join` builds the map.
+"""

@@ -1,0 +1,257 @@
+"""Join the inventories of the nodes to a service map, by finding the listener at each address that was dialed.
+
+Nothing here performs I/O.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+from raftchaos.common.network.well_known_services import SERVICES_BY_PORT
+from raftchaos.common.schema.api_body import MissingNode
+from raftchaos.faults.results.inventory import (
+    OWN_SERVICE,
+    AddressTranslation,
+    LocalNamespace,
+    LocalService,
+    NodeInventory,
+    OutboundCall,
+    TcpAddress,
+)
+from raftchaos.faults.results.service_map import (
+    DependencyKind,
+    MappedService,
+    ServiceInstance,
+    ServiceLink,
+    ServiceMap,
+    WatchedNode,
+)
+
+_PORT_FORWARDERS: Final = frozenset({"docker", "docker-proxy"})
+"""The unit and the program that relay a published port. Their calls to containers repeat those of the real clients."""
+_HTTPS_PORTS: Final = frozenset({443, 6443, 8443})
+_HTTP_PORTS: Final = frozenset({80, 3000, 5000, 8000, 8080, 9090, 9093, 9100})
+_PROTOCOLS_BY_PRODUCT: Final = {"Elasticsearch": "http", "RabbitMQ": "amqp", "Redis Sentinel": "redis", "S3": "http"}
+"""The protocols that are not named after their server."""
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class _Network:
+    """A network namespace of a node, with its contents."""
+
+    node: str
+    namespace: LocalNamespace
+    services: list[LocalService]
+    calls: list[OutboundCall]
+
+
+class _Server(NamedTuple):
+    """What a client reaches at an address."""
+
+    name: str
+    kind: DependencyKind
+    port: int
+    network: _Network | None = None
+    product: str | None = None
+
+
+class _ResolvedCall(NamedTuple):
+    node: str
+    call: OutboundCall
+    server: _Server
+
+
+def join_inventories(inventories: Mapping[str, NodeInventory], missing_nodes: Iterable[MissingNode] = ()) -> ServiceMap:
+    """Return the map for the inventories of the nodes, which are given by the node's name.
+
+    A network namespace that several peers of one machine report counts once. The peers' calls to each other are left
+    out, and so are services that neither listen nor call.
+    """
+    networks = _distinct_networks(inventories)
+    index = _AddressIndex(networks, inventories)
+    calls_by_link = defaultdict(list)
+    for network in networks:
+        for call in network.calls:
+            client = _client_of(call, network)
+            for server in index.find_servers(call.destination, network):
+                if _is_dependency(client, call, server):
+                    calls_by_link[client, server.name, server.port].append(_ResolvedCall(network.node, call, server))
+    links = [_describe_link(client, calls) for (client, _, _), calls in calls_by_link.items()]
+    links.sort(key=lambda link: (link.service is None, link.service, link.dependency, link.port))
+    return ServiceMap(
+        watched_seconds=min((inventory.watched_seconds for inventory in inventories.values()), default=0.0),
+        services=_describe_services(networks, {link.service for link in links}),
+        links=tuple(links),
+        nodes=tuple(WatchedNode(name=name, gaps=inventories[name].gaps) for name in sorted(inventories)),
+        missing_nodes=tuple(sorted(missing_nodes, key=lambda node: node.name)),
+    )
+
+
+def listening_addresses(service: LocalService, namespace: LocalNamespace) -> tuple[TcpAddress, ...]:
+    """Return where a service listens. A wildcard becomes the addresses of its namespace, or else loopback."""
+    addresses = []
+    for listener in service.listeners:
+        if listener.address.is_wildcard:
+            candidates = [TcpAddress(host, listener.address.port) for host in namespace.addresses]
+            accepted = [address for address in candidates if _accepts(listener.address, address)]
+            addresses += accepted or [TcpAddress("127.0.0.1", listener.address.port)]
+        else:
+            addresses.append(listener.address)
+    return tuple(dict.fromkeys(addresses))
+
+
+def likely_protocol(product: str | None, port: int) -> str | None:
+    """Guess a server's protocol from the well-known server that its program is, or else from its port."""
+    if port in _HTTPS_PORTS:
+        return "https"
+    product = product or SERVICES_BY_PORT.get(port)
+    if product is None:
+        return "http" if port in _HTTP_PORTS else None
+    return _PROTOCOLS_BY_PRODUCT.get(product, product.lower().replace(" ", ""))
+
+
+class _AddressIndex:
+    """Finds the servers that a client reaches at an address."""
+
+    def __init__(self, networks: Iterable[_Network], inventories: Mapping[str, NodeInventory]) -> None:
+        self._networks_by_host: dict[str, list[_Network]] = defaultdict(list)
+        for network in networks:
+            for host in network.namespace.addresses:
+                self._networks_by_host[host].append(network)
+        self._translations_by_port: dict[int, list[tuple[str, AddressTranslation]]] = defaultdict(list)
+        for node, inventory in sorted(inventories.items()):
+            for translation in inventory.translations:
+                self._translations_by_port[translation.address.port].append((node, translation))
+
+    def find_servers(self, address: TcpAddress, client: _Network) -> list[_Server]:
+        """Return the servers at an address. There are several if the address is that of a load balancer."""
+        is_local = address.is_loopback or address.host in client.namespace.addresses
+        network = client if is_local else self._find_network(address.host, client.node)
+        servers = []
+        translated_name = None
+        for node, translation in self._translations_by_port[address.port]:
+            if not _translates(translation, node, address, network):
+                continue
+            translated_name = translation.name or translated_name
+            for target in translation.targets:
+                server = _server_in(self._find_network(target.host, node), target)
+                if server.kind is DependencyKind.SERVICE:
+                    servers.append(server)
+        if servers:
+            return servers
+        if translated_name is not None:
+            return [_Server(translated_name, DependencyKind.SERVICE, address.port)]
+        return [_server_in(network, address)]
+
+    def _find_network(self, host: str, client_node: str) -> _Network | None:
+        """Return the namespace that has an address, or None if that is not known."""
+        candidates = self._networks_by_host.get(host, [])
+        # The addresses of bridges and their containers repeat on every node.
+        candidates = [network for network in candidates if network.node == client_node] or candidates
+        return candidates[0] if len(candidates) == 1 else None
+
+
+def _translates(translation: AddressTranslation, node: str, address: TcpAddress, network: _Network | None) -> bool:
+    """Return whether a node's translation applies to an address, which belongs to `network`."""
+    if translation.address.is_wildcard or translation.address.is_loopback:
+        is_at_node = network is not None and network.node == node and network.namespace.is_host
+        return is_at_node and _accepts(translation.address, address)
+    return translation.address == address
+
+
+def _server_in(network: _Network | None, address: TcpAddress) -> _Server:
+    if network is None:
+        return _Server(str(address), DependencyKind.EXTERNAL, address.port)
+    servers = {}
+    for unowned in network.namespace.unowned_listeners:
+        if _accepts(unowned, address):
+            servers[unowned] = _Server(str(address), DependencyKind.UNIDENTIFIED, address.port, network)
+    for service in network.services:
+        for listener in service.listeners:
+            if _accepts(listener.address, address):
+                server = _Server(service.name, DependencyKind.SERVICE, address.port, network, listener.product)
+                servers[listener.address] = server
+    if not servers:
+        return _Server(str(address), DependencyKind.NOT_LISTENING, address.port, network)
+    # The kernel prefers the exact address, and then the wildcard of IPv4.
+    return servers[min(servers, key=lambda listener: (listener.is_wildcard, listener.host == "::"))]
+
+
+def _accepts(listener: TcpAddress, address: TcpAddress) -> bool:
+    """Return whether a listener accepts connections to an address of its namespace."""
+    if listener.port != address.port:
+        return False
+    return listener.host in (address.host, "::") or (listener.is_wildcard and ":" not in address.host)
+
+
+def _distinct_networks(inventories: Mapping[str, NodeInventory]) -> list[_Network]:
+    networks: dict[tuple[str, int], _Network] = {}
+    for node in sorted(inventories, key=lambda name: (len(inventories[name].gaps), name)):
+        inventory = inventories[node]
+        by_inode = {namespace.inode: _Network(node, namespace, [], []) for namespace in inventory.namespaces}
+        for service in inventory.services:
+            by_inode[service.namespace].services.append(service)
+        for call in inventory.calls:
+            by_inode[call.namespace].calls.append(call)
+        for inode, network in by_inode.items():
+            networks.setdefault((inventory.boot_id, inode), network)
+    return sorted(networks.values(), key=lambda network: network.node)
+
+
+def _client_of(call: OutboundCall, network: _Network) -> str | None:
+    """Return the client of a call. In a container with a single service, an unseen process belongs to that."""
+    if call.service is None and not network.namespace.is_host and len(network.services) == 1:
+        return network.services[0].name
+    return call.service
+
+
+def _is_dependency(client: str | None, call: OutboundCall, server: _Server) -> bool:
+    if client in _PORT_FORWARDERS and server.network is not None and not server.network.namespace.is_host:
+        return False
+    if server.kind is DependencyKind.NOT_LISTENING:
+        # Without an attempt to connect, this may as well be the accepted end of a connection.
+        return call.new_connections > 0
+    if server.name == OWN_SERVICE:
+        return client not in (OWN_SERVICE, None)
+    return not (client == server.name and call.destination.is_loopback)
+
+
+def _describe_link(client: str | None, resolved_calls: Sequence[_ResolvedCall]) -> ServiceLink:
+    servers = [resolved.server for resolved in resolved_calls]
+    # A call to a load balancer is listed once for each server behind it.
+    calls = {(resolved.node, resolved.call) for resolved in resolved_calls}
+    server = servers[0]
+    return ServiceLink(
+        service=client,
+        nodes=tuple(sorted({node for node, _ in calls})),
+        dependency=server.name,
+        dependency_kind=server.kind,
+        dependency_nodes=tuple(sorted({server.network.node for server in servers if server.network})),
+        port=server.port,
+        addresses=tuple(sorted({call.destination for _, call in calls})),
+        protocol=likely_protocol(server.product, server.port),
+        open_connections=sum(call.open_connections for _, call in calls),
+        new_connections=sum(call.new_connections for _, call in calls),
+    )
+
+
+def _describe_services(networks: Sequence[_Network], clients: set[str | None]) -> tuple[MappedService, ...]:
+    instances_by_name = defaultdict(list)
+    aliases_by_name: dict[str, set[str]] = defaultdict(set)
+    kinds_by_name = {}
+    for network in networks:
+        for service in network.services:
+            if service.listeners or service.name in clients:
+                addresses = listening_addresses(service, network.namespace)
+                instances_by_name[service.name].append(ServiceInstance(node=network.node, addresses=addresses))
+                aliases_by_name[service.name].update(service.aliases)
+                kinds_by_name[service.name] = service.kind
+    return tuple(
+        MappedService(
+            name=name, kind=kind, aliases=tuple(sorted(aliases_by_name[name])), instances=tuple(instances_by_name[name])
+        )
+        for name, kind in sorted(kinds_by_name.items())
+    )

@@ -1,0 +1,155 @@
+"""Decide to which service a process belongs: that of its container, or else its systemd unit, or else its program."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from raftchaos.faults.process.containers import container_ids
+from raftchaos.faults.process.pods import parse_pod_uid
+from raftchaos.faults.results.inventory import OWN_SERVICE, AddressTranslation, DiscoveryGap, ServiceKind
+
+_LAUNCHER_UNITS: Final = frozenset(
+    {"cron", "crond", "getty", "rc-local", "runit", "ssh", "sshd", "supervisor", "supervisord", "user"}
+)
+"""Units that run unrelated programs, so that their name says nothing about a process."""
+_INTERPRETER: Final = re.compile(r"(python|pypy|node|nodejs|bun|ruby|php|perl|java)[\d.]*")
+_SCRIPT: Final = re.compile(r"([\w.-]+)\.(py|js|mjs|cjs|ts|rb|php|pl|jar)")
+_MODULE_OR_CLASS: Final = re.compile(r"[A-Za-z_][\w.]*")
+_OPTIONS_WITH_VALUE: Final = frozenset(
+    {"-W", "-X", "-r", "--require", "--import", "-cp", "-classpath", "--class-path", "--add-opens", "--add-modules"}
+)
+"""Options of interpreters whose value is a separate argument."""
+_OPTIONS_WITH_CODE: Final = frozenset({"-c", "-e", "--eval"})
+_MAX_PROCESS_NAME_LENGTH: Final = 15
+"""The kernel truncates the name of a process to this length."""
+_SHORT_ID_LENGTH: Final = 12
+
+
+@dataclass(frozen=True, slots=True)
+class ServiceName:
+    """The name of a service, its source, and the other names that select the service."""
+
+    name: str
+    kind: ServiceKind
+    aliases: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class ContainerCatalog:
+    """What the container engine and Kubernetes say about a node."""
+
+    names: Mapping[str, ServiceName] = field(default_factory=dict)
+    """The service of each full container ID and of each pod UID."""
+    translations: tuple[AddressTranslation, ...] = ()
+    gaps: tuple[DiscoveryGap, ...] = ()
+
+
+NO_CONTAINERS: Final = ContainerCatalog()
+
+
+@dataclass(frozen=True, slots=True)
+class CgroupMembership:
+    """What the cgroups of a process say about it."""
+
+    path: str | None = None
+    """The path in the cgroup v2 hierarchy."""
+    unit: str | None = None
+    """The systemd service, without `.service`."""
+    container_id: str | None = None
+    pod_uid: str | None = None
+
+
+def parse_cgroups(cgroup_text: str) -> CgroupMembership:
+    """Parse the contents of /proc/PID/cgroup."""
+    paths = {}
+    for line in cgroup_text.splitlines():
+        _, _, controllers_and_path = line.partition(":")
+        controllers, _, path = controllers_and_path.partition(":")
+        paths[controllers] = path
+    return CgroupMembership(
+        path=paths.get(""),
+        unit=_innermost_service(paths.get("", "")) or _innermost_service(paths.get("name=systemd", "")),
+        container_id=max(container_ids(cgroup_text), key=cgroup_text.rfind, default=None),
+        pod_uid=parse_pod_uid(cgroup_text),
+    )
+
+
+def _innermost_service(path: str) -> str | None:
+    for component in reversed(path.split("/")):
+        if component.endswith(".scope"):
+            return None
+        if component.endswith(".service"):
+            return component.removesuffix(".service")
+    return None
+
+
+def name_service(
+    program: str, cgroups: CgroupMembership, own_cgroups: CgroupMembership, containers: ContainerCatalog
+) -> ServiceName:
+    """Return the service of a process.
+
+    Args:
+        program: The result of `program_name`.
+        own_cgroups: Those of raftchaos. A unit or container that it shares, such as that of a terminal or a CI job,
+            is an environment for several programs, and does not name them.
+    """
+    if program == OWN_SERVICE:
+        return ServiceName(program, ServiceKind.PROGRAM)
+    if cgroups.container_id is not None and cgroups.container_id != own_cgroups.container_id:
+        for key in (cgroups.pod_uid, cgroups.container_id):
+            if key is not None and key in containers.names:
+                return containers.names[key]
+        return ServiceName(cgroups.container_id[:_SHORT_ID_LENGTH], ServiceKind.CONTAINER)
+    if cgroups.unit is None or cgroups.unit == own_cgroups.unit:
+        return ServiceName(program, ServiceKind.PROGRAM)
+    template, _, instance = cgroups.unit.partition("@")
+    if template in _LAUNCHER_UNITS:
+        return ServiceName(program, ServiceKind.PROGRAM)
+    # shop@1 and shop@2 are copies of one service, while gunicorn@shop and gunicorn@billing are different services.
+    name = template if instance.isdigit() else cgroups.unit
+    aliases = {template, f"{name}.service"} - {name}
+    return ServiceName(name, ServiceKind.UNIT, tuple(sorted(aliases)))
+
+
+def program_name(process_name: str, argv: Sequence[str] = ()) -> str:
+    """Return the name of a process's program or, for an interpreter, that of its script, module, archive or class.
+
+    No other part of the command line is ever returned, because it may contain secrets.
+    """
+    executable = _base_name(argv[0]) if argv else process_name
+    name = process_name
+    if _INTERPRETER.fullmatch(executable):
+        # The kernel names a process after its script only if the script itself was executed.
+        is_named_after_script = any(_base_name(argument).startswith(process_name) for argument in argv[1:3])
+        name = _entry_point(executable, argv[1:]) or (process_name if is_named_after_script else executable)
+    elif len(process_name) == _MAX_PROCESS_NAME_LENGTH and executable.startswith(process_name):
+        name = executable
+    if name.partition(".")[0] == OWN_SERVICE:
+        return OWN_SERVICE
+    # A process may append its state or its arguments to its name, as in "gunicorn: worker".
+    first_word = re.search(r"[\w.+-]+", name)
+    return first_word[0] if first_word else "unnamed"
+
+
+def _entry_point(interpreter: str, arguments: Sequence[str]) -> str | None:
+    """Return what an interpreter runs, judged by its first argument that is not an option."""
+    for previous, argument in zip((None, *arguments), arguments, strict=False):
+        if argument in _OPTIONS_WITH_CODE:
+            return None
+        if argument.startswith("-") or previous in _OPTIONS_WITH_VALUE:
+            continue
+        if script := _SCRIPT.fullmatch(_base_name(argument)):
+            return script[1]
+        if "/bin/" in argument:
+            return _base_name(argument)
+        if (previous == "-m" or interpreter == "java") and _MODULE_OR_CLASS.fullmatch(argument):
+            return argument
+        return None
+    return None
+
+
+def _base_name(path: str) -> str:
+    return path.rpartition("/")[2]

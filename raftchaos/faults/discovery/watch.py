@@ -1,0 +1,244 @@
+"""Watch for some seconds which service of this node connects to which address.
+
+Open connections come from the socket tables, and new ones from the kernel's tracepoint. Without the right to trace,
+the tables are sampled instead. A short connection then shows only while it is in TIME_WAIT, and without its process.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+import time
+from collections import Counter
+from collections.abc import Mapping
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from raftchaos.faults.discovery.inventory import NamespaceSnapshot, NodeReader, ServiceProcess, add_sockets
+from raftchaos.faults.discovery.naming import NO_CONTAINERS, ContainerCatalog, ServiceName, program_name
+from raftchaos.faults.discovery.tracepoint import (
+    Connected,
+    ConnectionTrace,
+    EnteredNamespace,
+    Executed,
+    Forked,
+    TraceEvent,
+)
+from raftchaos.faults.results.inventory import (
+    DiscoveryGap,
+    DiscoveryGapKind,
+    LocalService,
+    NodeInventory,
+    OutboundCall,
+    TcpAddress,
+)
+
+MAX_CALLS: Final = 4096
+"""The maximum number of pairs of a client and a destination in an inventory."""
+_MAX_REMEMBERED_PROCESSES: Final = 16_384
+_STOP_CHECK_SECONDS: Final = 0.5
+_MIN_TRACE_PAUSE_SECONDS: Final = 0.02
+_MIN_SAMPLE_PAUSE_SECONDS: Final = 0.25
+# Each pause is long enough to keep the watch below these shares of one processor.
+_MAX_TRACE_CPU_SHARE: Final = 0.1
+_MAX_SAMPLE_CPU_SHARE: Final = 0.01
+
+
+class _Call(NamedTuple):
+    namespace: int
+    service: ServiceName | None
+    destination: TcpAddress
+
+
+class _Origin(NamedTuple):
+    """What the trace has said about a process. None means that a property is still that of the ancestor."""
+
+    ancestor: int
+    """The nearest process, itself or above it, that existed before the watch."""
+    process_name: str | None = None
+    namespace: int | None = None
+
+
+def watch_node(
+    seconds: float, containers: ContainerCatalog = NO_CONTAINERS, stop: threading.Event | None = None
+) -> NodeInventory:
+    """Block for some seconds, and return this node's inventory with its open connections and those of that time.
+
+    Args:
+        stop: An event that ends the watch early.
+
+    Raises:
+        HostEnvironmentError: This is not Linux.
+    """
+    return _Watch(NodeReader(containers), seconds, stop or threading.Event()).run()
+
+
+class _Watch:
+    def __init__(self, reader: NodeReader, seconds: float, stop: threading.Event) -> None:
+        self._reader = reader
+        self._seconds = seconds
+        self._stop = stop
+        self._deadline = time.monotonic() + seconds
+        self._new_connections = Counter[_Call]()
+        self._gaps: list[DiscoveryGap] = []
+        self._is_truncated = False
+
+    def run(self) -> NodeInventory:
+        trace = self._start_trace() if self._seconds else None
+        self._deadline = time.monotonic() + self._seconds
+        if trace is None:
+            namespaces = self._sample_tables()
+        else:
+            with contextlib.closing(trace):
+                self._follow(trace)
+            namespaces = self._snapshot()
+        return self._to_inventory(namespaces)
+
+    def _start_trace(self) -> ConnectionTrace | None:
+        try:
+            return ConnectionTrace()
+        except OSError as error:
+            reason = "tracing them needs root" if isinstance(error, PermissionError) else f"tracing failed: {error}"
+            self._gaps.append(DiscoveryGap(DiscoveryGapKind.NO_TRACING, (reason,)))
+            return None
+
+    def _follow(self, trace: ConnectionTrace) -> None:
+        clients = _ClientTracker(self._reader)
+        while True:
+            is_last_round = self._is_over()
+            cpu_before = time.thread_time()
+            for event in trace.read(min(_STOP_CHECK_SECONDS, self._remaining_seconds())):
+                if call := clients.apply(event):
+                    self._count(call)
+            if is_last_round:
+                break
+            self._pause(max(_MIN_TRACE_PAUSE_SECONDS, (time.thread_time() - cpu_before) / _MAX_TRACE_CPU_SHARE))
+        self._is_truncated |= trace.has_lost_events
+
+    def _sample_tables(self) -> dict[int, NamespaceSnapshot]:
+        """Count the connections that appear between snapshots, and return the last snapshot."""
+        previous_sockets = None
+        while True:
+            cpu_before = time.thread_time()
+            namespaces = self._snapshot()
+            current_sockets = set()
+            for inode, namespace in namespaces.items():
+                for client in namespace.table.clients:
+                    key = (inode, client.source, client.destination)
+                    current_sockets.add(key)
+                    if previous_sockets is not None and key not in previous_sockets:
+                        self._count(_Call(inode, _owner(namespace, client.inode), client.destination))
+            if self._is_over():
+                return namespaces
+            previous_sockets = current_sockets
+            self._pause(max(_MIN_SAMPLE_PAUSE_SECONDS, (time.thread_time() - cpu_before) / _MAX_SAMPLE_CPU_SHARE))
+
+    def _snapshot(self) -> dict[int, NamespaceSnapshot]:
+        namespaces = self._reader.read_namespaces()
+        for namespace in namespaces.values():
+            add_sockets(namespace, with_clients=True)
+        return namespaces
+
+    def _count(self, call: _Call) -> None:
+        if call in self._new_connections or len(self._new_connections) < MAX_CALLS:
+            self._new_connections[call] += 1
+        else:
+            self._is_truncated = True
+
+    def _remaining_seconds(self) -> float:
+        return max(0.0, self._deadline - time.monotonic())
+
+    def _is_over(self) -> bool:
+        return self._stop.is_set() or not self._remaining_seconds()
+
+    def _pause(self, seconds: float) -> None:
+        self._stop.wait(min(seconds, self._remaining_seconds()))
+
+    def _to_inventory(self, namespaces: Mapping[int, NamespaceSnapshot]) -> NodeInventory:
+        inventory = self._reader.to_inventory(namespaces)
+        open_connections = Counter[_Call]()
+        for inode, namespace in namespaces.items():
+            for client in namespace.table.clients:
+                if client.is_open:
+                    open_connections[_Call(inode, _owner(namespace, client.inode), client.destination)] += 1
+        # Any other namespace belongs to another node, or to a container that is gone.
+        busiest_first = (open_connections + self._new_connections).most_common()
+        own_calls = [call for call, _ in busiest_first if call.namespace in namespaces]
+        if self._is_truncated or len(own_calls) > MAX_CALLS:
+            self._gaps.append(DiscoveryGap(DiscoveryGapKind.TRUNCATED))
+        services = {(service.namespace, service.name): service for service in inventory.services}
+        calls = []
+        for call in own_calls[:MAX_CALLS]:
+            if call.service is not None and (call.namespace, call.service.name) not in services:
+                services[call.namespace, call.service.name] = _exited_service(call.service, call.namespace)
+            calls.append(
+                OutboundCall(
+                    service=call.service.name if call.service else None,
+                    namespace=call.namespace,
+                    destination=call.destination,
+                    open_connections=open_connections[call],
+                    new_connections=self._new_connections[call],
+                )
+            )
+        return replace(
+            inventory,
+            services=tuple(services.values()),
+            calls=tuple(calls),
+            watched_seconds=self._seconds - self._remaining_seconds(),
+            gaps=(*inventory.gaps, *self._gaps),
+        )
+
+
+class _ClientTracker:
+    """Finds the service of a process that has connected, even if the process has exited by now."""
+
+    def __init__(self, reader: NodeReader) -> None:
+        self._reader = reader
+        self._processes: dict[int, ServiceProcess | None] = {}
+        self._origins: dict[int, _Origin] = {}
+
+    def apply(self, event: TraceEvent) -> _Call | None:
+        """Take note of an event. Return the call if it is a connection whose network namespace is known."""
+        origin = self._origins.get(event.pid) or _Origin(event.pid)
+        match event:
+            case Connected():
+                return self._identify(event, origin)
+            case Forked():
+                origin = self._origins.get(event.parent) or _Origin(event.parent)
+            case Executed():
+                origin = origin._replace(process_name=event.process_name)
+            case EnteredNamespace():
+                origin = origin._replace(namespace=event.namespace)
+        self._processes.pop(event.pid, None)
+        self._origins[event.pid] = origin
+        if len(self._origins) > _MAX_REMEMBERED_PROCESSES:
+            oldest_pid = next(iter(self._origins))
+            del self._origins[oldest_pid]
+            self._processes.pop(oldest_pid, None)
+        return None
+
+    def _identify(self, event: Connected, origin: _Origin) -> _Call | None:
+        if process := self._process(event.pid):
+            return _Call(process.namespace, process.service, event.destination)
+        ancestor = self._process(origin.ancestor)
+        if ancestor is None or origin.namespace not in (None, ancestor.namespace):
+            return None if origin.namespace is None else _Call(origin.namespace, None, event.destination)
+        service = ancestor.service
+        if origin.process_name is not None:
+            service = self._reader.name(program_name(origin.process_name), ancestor.cgroups)
+        return _Call(ancestor.namespace, service, event.destination)
+
+    def _process(self, pid: int) -> ServiceProcess | None:
+        if pid not in self._processes:
+            self._processes[pid] = self._reader.read_process(pid)
+        return self._processes[pid]
+
+
+def _owner(namespace: NamespaceSnapshot, socket_inode: int) -> ServiceName | None:
+    process = namespace.owners.get(socket_inode)
+    return process.service if process else None
+
+
+def _exited_service(service: ServiceName, namespace: int) -> LocalService:
+    return LocalService(name=service.name, kind=service.kind, aliases=service.aliases, namespace=namespace)
