@@ -91,7 +91,7 @@ def risk_warnings(experiment: ResolvedOrchestration) -> Iterator[str]:
     """Yield a warning of at most 120 characters for each risk that the experiment's author may have overlooked."""
     if all(probe.is_recovery_check for probe in experiment.steady_state):
         yield "without spec.steadyState the verdict cannot say whether the service survives"
-    if any(rule.is_default for step in experiment.steps for rule in step.pod_rules):
+    if any(rule.is_default for step in experiment.steps if not step.services for rule in step.pod_rules):
         yield (
             "without targetServices or targetPods, a step acts on all pods here that allow faults, "
             "and is refused if none does"

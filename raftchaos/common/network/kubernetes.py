@@ -32,6 +32,8 @@ NODE_LABEL: Final = "kubernetes-node"
 """The label on a peer whose value is the name of the Kubernetes node that the peer runs on."""
 CONSENT_ANNOTATION: Final = "raftchaos.io/chaos"
 """The annotation that opts a namespace, a pod or a node in to faults. Its value must be `enabled`."""
+STATIC_POD_ANNOTATION: Final = "kubernetes.io/config.hash"
+"""The annotation that holds the ID by which the node knows a static pod. This ID differs from the pod's UID."""
 ACCESS_REVIEWS_PATH: Final = "/apis/authorization.k8s.io/v1/subjectaccessreviews"
 """The path of the SubjectAccessReview API, which checks a user's permissions."""
 FIELD_MANAGER: Final = "raftchaos"
@@ -117,6 +119,16 @@ def controller_of(metadata: Json) -> tuple[str, str] | None:
     """Return the kind and name of the controller that owns and recreates a resource, or None."""
     owners = (owner for owner in metadata.get("ownerReferences", []) if owner.get("controller"))
     return next(((owner["kind"], owner["name"]) for owner in owners), None)
+
+
+def kubelet_uid(pod: Json) -> str:
+    """Return the ID after which the kubelet names a pod's cgroups."""
+    metadata = pod["metadata"]
+    match controller_of(metadata):
+        case ("Node", _):
+            return str((metadata.get("annotations") or {}).get(STATIC_POD_ANNOTATION, metadata["uid"]))
+        case _:
+            return str(metadata["uid"])
 
 
 def build_access_review(impersonation: Impersonation, namespace: str) -> Json:

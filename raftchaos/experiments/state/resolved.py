@@ -195,7 +195,7 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
         """The hexadecimal SHA-256 of the experiment, without the pods and objectives looked up at submission."""
         written = self
         if self.targets_pods:
-            written = replace(written, steps=tuple(replace(step, pods=()) for step in self.steps))
+            written = replace(written, steps=tuple(step.as_written() for step in self.steps))
         if self.names_objectives:
             written = replace(written, steady_state=tuple(probe.as_written() for probe in self.steady_state))
         return hashlib.sha256(written.packed).hexdigest()

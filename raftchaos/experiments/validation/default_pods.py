@@ -2,7 +2,8 @@
 
 In a file, a step without a target acts on all nodes. The author of a resource thinks of the pods in its namespace, and
 often has no rights beyond them. There, a fault that only disturbs traffic therefore acts on those pods if it has no
-target, and any other fault must name one (`Parameters.allows_default_pods`).
+target, and any other fault must name one (`Parameters.allows_default_pods`). A `service` counts as a target,
+because it narrows the default to one workload.
 
 The default is an ordinary `PodRule`, so it passes the same checks as a target that the author has written.
 
@@ -11,7 +12,7 @@ A *raw* document or step is plain data that may still be invalid.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from raftchaos.common.schema.fault_type import LOCATION_PARAMETERS
@@ -37,10 +38,14 @@ def default_pod_rule(document: Mapping[str, Any]) -> PodRule | None:
 
 def names_target_on_node(parameter_sets: Iterable[object]) -> bool:
     """Return whether any of these parameters name a proxy, a container or another target on a node."""
+    return _has_any(parameter_sets, LOCATION_PARAMETERS)
+
+
+def _has_any(parameter_sets: Iterable[object], names: Sequence[str]) -> bool:
     return any(
         isinstance(parameters, Mapping) and parameters.get(name) is not None
         for parameters in parameter_sets
-        for name in LOCATION_PARAMETERS
+        for name in names
     )
 
 
@@ -53,8 +58,9 @@ def expand_step_with_default(
     faults = _faults_of(step, scenarios)
     if names_target_on_node([step.get("parameters"), *(parameters for _, parameters in faults)]):
         return expand_step(context, step, scenarios)
-    for type_, _ in faults:
-        if expected := _required_target(type_):
+    for type_, parameters in faults:
+        names_service = _has_any([step.get("parameters"), parameters], ["service"])
+        if expected := _required_target(type_, names_service=names_service):
             context.problems.add(context.origin, context.path, f"{type_} without a target", FieldConflict(expected))
             return None
     return expand_step(context, {**step, "targetPods": {"namespace": default_rule.namespace}}, scenarios)
@@ -78,12 +84,12 @@ def _faults_of(step: Mapping[str, Any], scenarios: ScenarioTable) -> list[tuple[
             return []
 
 
-def _required_target(type_: str) -> str | None:
+def _required_target(type_: str, *, names_service: bool) -> str | None:
     """Describe the target that a fault needs, or return None if it can act on the default pods."""
     parameters = FAULTS[type_].parameters
     if not parameters.supports_pods:
         return "targetNodes, because this fault cannot act on the pods of targetServices or targetPods"
-    if parameters.allows_default_pods:
+    if parameters.allows_default_pods or names_service:
         return None
     alternative = "" if parameters.requires_pods else " (or targetNodes for nodes)"
     return f"targetServices or targetPods{alternative}, because this fault is too destructive for a whole namespace"

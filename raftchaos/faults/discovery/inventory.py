@@ -12,7 +12,7 @@ import pwd
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from raftchaos.common.errors import HostEnvironmentError
@@ -115,6 +115,11 @@ class NodeReader:
         self._hidden_user_ids: set[int] = set()
         self.own_namespace = os.stat("/proc/self/ns/net").st_ino
 
+    def update_containers(self, containers: ContainerCatalog) -> None:
+        """Use a newer catalog, but remember the addresses of the containers that have ended."""
+        networks = sorted({*self._containers.networks, *containers.networks})
+        self._containers = replace(containers, networks=tuple(networks))
+
     def name(self, program: str, cgroups: CgroupMembership) -> ServiceName:
         """Return the service of a program that runs in these cgroups."""
         return name_service(program, cgroups, self._own_cgroups, self._containers)
@@ -192,6 +197,7 @@ class NodeReader:
             services=tuple(sorted(services, key=lambda service: (service.name, service.namespace))),
             namespaces=tuple(described_namespaces),
             translations=self._containers.translations,
+            container_networks=self._containers.networks,
             gaps=tuple(gaps),
         )
 
@@ -235,6 +241,7 @@ def _describe_service(processes: Sequence[ServiceProcess], listeners: Iterable[S
         user_ids=tuple(sorted({process.user_id for process in processes})),
         cgroups=tuple(sorted({cgroups.path for cgroups in memberships if cgroups.path})),
         container_ids=tuple(sorted({cgroups.container_id for cgroups in memberships if cgroups.container_id})),
+        container=first.service.container,
         pod_uid=first.cgroups.pod_uid,
         listeners=tuple(sorted(listeners, key=lambda listener: listener.address)),
     )

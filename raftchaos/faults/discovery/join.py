@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from ipaddress import ip_address, ip_network
 from typing import Final, NamedTuple
 
 from raftchaos.common.network.well_known_services import SERVICES_BY_PORT
@@ -15,6 +16,7 @@ from raftchaos.common.schema.api_body import MissingNode
 from raftchaos.faults.results.inventory import (
     OWN_SERVICE,
     AddressTranslation,
+    DiscoveryGapKind,
     LocalNamespace,
     LocalService,
     NodeInventory,
@@ -125,6 +127,12 @@ class _AddressIndex:
         for node, inventory in sorted(inventories.items()):
             for translation in inventory.translations:
                 self._translations_by_port[translation.address.port].append((node, translation))
+        self._container_networks = {
+            ip_network(text)
+            for inventory in inventories.values()
+            if _sees_all_processes(inventory)
+            for text in inventory.container_networks
+        }
 
     def find_servers(self, address: TcpAddress, client: _Network) -> list[_Server]:
         """Return the servers at an address. There are several if the address is that of a load balancer."""
@@ -144,7 +152,14 @@ class _AddressIndex:
             return servers
         if translated_name is not None:
             return [_Server(translated_name, DependencyKind.SERVICE, address.port)]
-        return [_server_in(network, address)]
+        return [] if self._is_of_former_container(address.host) else [_server_in(network, address)]
+
+    def _is_of_former_container(self, host: str) -> bool:
+        """Return whether an address is one of those for containers and pods, but none has it now."""
+        if host in self._networks_by_host:
+            return False
+        address = ip_address(host)
+        return any(address in network for network in self._container_networks)
 
     def _find_network(self, host: str, client_node: str) -> _Network | None:
         """Return the namespace that has an address, or None if that is not known."""
@@ -152,6 +167,10 @@ class _AddressIndex:
         # The addresses of bridges and their containers repeat on every node.
         candidates = [network for network in candidates if network.node == client_node] or candidates
         return candidates[0] if len(candidates) == 1 else None
+
+
+def _sees_all_processes(inventory: NodeInventory) -> bool:
+    return all(gap.kind is not DiscoveryGapKind.HIDDEN_USERS for gap in inventory.gaps)
 
 
 def _translates(translation: AddressTranslation, node: str, address: TcpAddress, network: _Network | None) -> bool:
@@ -246,7 +265,8 @@ def _describe_services(networks: Sequence[_Network], clients: set[str | None]) -
         for service in network.services:
             if service.listeners or service.name in clients:
                 addresses = listening_addresses(service, network.namespace)
-                instances_by_name[service.name].append(ServiceInstance(node=network.node, addresses=addresses))
+                instance = ServiceInstance(node=network.node, addresses=addresses, container=service.container)
+                instances_by_name[service.name].append(instance)
                 aliases_by_name[service.name].update(service.aliases)
                 kinds_by_name[service.name] = service.kind
     return tuple(

@@ -35,6 +35,8 @@ class ServiceName:
     name: str
     kind: ServiceKind
     aliases: tuple[str, ...] = ()
+    container: str | None = None
+    """The alias that selects only this container of a Compose service."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,6 +46,8 @@ class ContainerCatalog:
     names: Mapping[str, ServiceName] = field(default_factory=dict)
     """The service of each full container ID and of each pod UID."""
     translations: tuple[AddressTranslation, ...] = ()
+    networks: tuple[str, ...] = ()
+    """The IP addresses and ranges that only this node's containers use."""
     gaps: tuple[DiscoveryGap, ...] = ()
 
 

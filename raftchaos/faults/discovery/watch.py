@@ -15,8 +15,9 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from raftchaos.faults.discovery.containers import ContainerReader
 from raftchaos.faults.discovery.inventory import NamespaceSnapshot, NodeReader, ServiceProcess, add_sockets
-from raftchaos.faults.discovery.naming import NO_CONTAINERS, ContainerCatalog, ServiceName, program_name
+from raftchaos.faults.discovery.naming import ServiceName, program_name
 from raftchaos.faults.discovery.tracepoint import (
     Connected,
     ConnectionTrace,
@@ -61,22 +62,24 @@ class _Origin(NamedTuple):
 
 
 def watch_node(
-    seconds: float, containers: ContainerCatalog = NO_CONTAINERS, stop: threading.Event | None = None
+    seconds: float, containers: ContainerReader | None = None, stop: threading.Event | None = None
 ) -> NodeInventory:
     """Block for some seconds, and return this node's inventory with its open connections and those of that time.
 
     Args:
+        containers: The source of the containers' names. By default, it is the container engine.
         stop: An event that ends the watch early.
 
     Raises:
         HostEnvironmentError: This is not Linux.
     """
-    return _Watch(NodeReader(containers), seconds, stop or threading.Event()).run()
+    return _Watch(containers or ContainerReader(), seconds, stop or threading.Event()).run()
 
 
 class _Watch:
-    def __init__(self, reader: NodeReader, seconds: float, stop: threading.Event) -> None:
-        self._reader = reader
+    def __init__(self, containers: ContainerReader, seconds: float, stop: threading.Event) -> None:
+        self._containers = containers
+        self._reader = NodeReader(containers.read())
         self._seconds = seconds
         self._stop = stop
         self._deadline = time.monotonic() + seconds
@@ -135,6 +138,7 @@ class _Watch:
             self._pause(max(_MIN_SAMPLE_PAUSE_SECONDS, (time.thread_time() - cpu_before) / _MAX_SAMPLE_CPU_SHARE))
 
     def _snapshot(self) -> dict[int, NamespaceSnapshot]:
+        self._reader.update_containers(self._containers.read())
         namespaces = self._reader.read_namespaces()
         for namespace in namespaces.values():
             add_sockets(namespace, with_clients=True)
@@ -171,6 +175,8 @@ class _Watch:
         calls = []
         for call in own_calls[:MAX_CALLS]:
             if call.service is not None and (call.namespace, call.service.name) not in services:
+                if call.service.kind.is_containerized:  # It is gone, and another may have its namespace's inode.
+                    continue
                 services[call.namespace, call.service.name] = _exited_service(call.service, call.namespace)
             calls.append(
                 OutboundCall(

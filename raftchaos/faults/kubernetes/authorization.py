@@ -22,6 +22,7 @@ from raftchaos.common.identity.impersonation import Impersonation
 from raftchaos.common.network.kubernetes import (
     ACCESS_REVIEWS_PATH,
     CONSENT_ANNOTATION,
+    STATIC_POD_ANNOTATION,
     Json,
     Kubernetes,
     build_access_review,
@@ -39,8 +40,6 @@ from raftchaos.faults.runtime.targets import Authorizer
 from raftchaos.faults.spec.resolved import ResolvedStep
 
 _NARROW_TARGET_HINT: Final = "narrow the selection"
-_STATIC_POD_ANNOTATION: Final = "kubernetes.io/config.hash"
-"""The annotation that holds the ID by which the node knows a static pod. This ID differs from the pod's UID."""
 
 
 def build_authorizer(kubernetes_node: str) -> Authorizer | None:
@@ -160,7 +159,7 @@ def _affected_pods(server: Kubernetes, radius: TargetBlastRadius, node: str, ste
     for resource in _list_pods_on_node(server, node):
         uids = {
             resource["metadata"]["uid"],
-            (resource["metadata"].get("annotations") or {}).get(_STATIC_POD_ANNOTATION, ""),
+            (resource["metadata"].get("annotations") or {}).get(STATIC_POD_ANNOTATION, ""),
         }
         addresses = [ip_address(pod_ip["ip"]) for pod_ip in resource["status"].get("podIPs") or ()]
         has_own_network = not resource["spec"].get("hostNetwork")  # Otherwise the pod has the node's address.

@@ -5,6 +5,7 @@ A container name is first resolved to an ID through the API of a container *engi
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Iterable, Sequence
 from pathlib import Path
@@ -37,7 +38,7 @@ def container_pids(name: str, candidates: Iterable[ProcessStatus]) -> frozenset[
             if any(container_id.startswith(name) for container_id in container_ids(cgroup_text))
         }
     if not pids:
-        container_id = find_container(name, _running_containers()).id
+        container_id = find_container(name, running_containers()).id
         pids = {
             pid for pid, cgroup_text in cgroup_text_by_pid.items() if belongs_to_container(cgroup_text, container_id)
         }
@@ -86,19 +87,23 @@ def belongs_to_container(cgroup_text: str, container: str) -> bool:
     return False
 
 
-def _running_containers() -> list[RunningContainer]:
+def engine_sockets() -> list[str]:
+    """Return the sockets of the engines that this node has."""
+    # `is_socket` alone would raise an error for a folder that only root may enter, such as that of Podman.
+    return [path for path in ENGINE_SOCKETS if os.path.exists(path) and Path(path).is_socket()]
+
+
+def running_containers() -> list[RunningContainer]:
     """Return the running containers of all engines. Raises `Refused` if no engine answers."""
     running: list[RunningContainer] = []
     errors: list[str] = []
-    engine_count = 0
-    for socket_path in ENGINE_SOCKETS:
-        if Path(socket_path).is_socket():
-            engine_count += 1
-            try:
-                running += list_engine_containers(socket_path)
-            except (OSError, ValueError) as error:
-                errors.append(f"{socket_path}: {error}")
-    if engine_count == len(errors):
+    socket_paths = engine_sockets()
+    for socket_path in socket_paths:
+        try:
+            running += list_engine_containers(socket_path)
+        except (OSError, ValueError) as error:
+            errors.append(f"{socket_path}: {error}")
+    if len(socket_paths) == len(errors):
         reason = "; ".join(errors) or "neither Docker nor Podman was found"
         raise Refused(
             f"the containers of this node cannot be listed: {reason}",

@@ -46,6 +46,11 @@ class ServiceKind(StrEnum):
     PROGRAM = "program"
     """A program, or the script that an interpreter runs."""
 
+    @property
+    def is_containerized(self) -> bool:
+        """Whether the name is that of a container or a pod, and covers all programs in it."""
+        return self in (ServiceKind.COMPOSE, ServiceKind.WORKLOAD, ServiceKind.CONTAINER)
+
 
 class ServiceListener(ApiObject, frozen=True):
     """An address at which a service accepts connections."""
@@ -70,6 +75,8 @@ class LocalService(ApiObject, frozen=True, kw_only=True):
     cgroups: tuple[str, ...] = ()
     """The paths of the processes in the cgroup v2 hierarchy."""
     container_ids: tuple[str, ...] = ()
+    container: str | None = None
+    """The alias that selects only this container of a Compose service."""
     pod_uid: str | None = None
     listeners: tuple[ServiceListener, ...] = ()
 
@@ -143,6 +150,8 @@ class NodeInventory(ApiResponse, frozen=True, kw_only=True):
     """All visible processes, including those without a socket."""
     namespaces: tuple[LocalNamespace, ...]
     translations: tuple[AddressTranslation, ...] = ()
+    container_networks: tuple[str, ...] = ()
+    """The IP addresses and ranges of the node's containers, including those that ended during the watch."""
     calls: tuple[OutboundCall, ...] = ()
     watched_seconds: float = 0.0
     gaps: tuple[DiscoveryGap, ...] = ()

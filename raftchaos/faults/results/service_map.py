@@ -18,6 +18,8 @@ class ServiceInstance(ApiObject, frozen=True, kw_only=True):
     node: str
     addresses: tuple[TcpAddress, ...]
     """The addresses at which it listens. A wildcard is replaced by the addresses of its network namespace."""
+    container: str | None = None
+    """The name that selects only this container of a Compose service."""
 
 
 class MappedService(ApiObject, frozen=True, kw_only=True):

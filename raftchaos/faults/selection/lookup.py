@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from raftchaos.common.errors import NotFound, Refused
 from raftchaos.common.hints import InspectWith
 from raftchaos.common.text import join_names
-from raftchaos.faults.results.inventory import OWN_SERVICE, LocalService
+from raftchaos.faults.results.inventory import OWN_SERVICE, LocalService, ServiceKind
 
 
 def find_instances(name: str, services: Sequence[LocalService]) -> list[LocalService]:
@@ -20,11 +20,17 @@ def find_instances(name: str, services: Sequence[LocalService]) -> list[LocalSer
     instances = [service for service in services if service.name == name]
     instances = instances or [service for service in services if service.has_name(name)]
     full_names = sorted({instance.name for instance in instances})
-    if len(full_names) > 1:
+    if len(full_names) > 1 and not _are_behind_one_kubernetes_service(instances):
         raise Refused(f"the name {name} fits several services: {join_names(full_names)}", hint="use one of these names")
     if full_names == [OWN_SERVICE]:
         raise Refused(f"the service {name} is raftchaos itself", hint="choose another service")
     return instances
+
+
+def _are_behind_one_kubernetes_service(instances: Sequence[LocalService]) -> bool:
+    """Return whether instances with a common alias are workloads of one namespace, such as a release and its canary."""
+    namespaces = {instance.name.partition("/")[0] for instance in instances}
+    return len(namespaces) == 1 and all(instance.kind is ServiceKind.WORKLOAD for instance in instances)
 
 
 def unknown_name(problem: str, name: str, services: Sequence[LocalService]) -> NotFound:

@@ -109,19 +109,14 @@ class ServiceResolver:
 
 
 def _find_clients(selection: Selection, pods: Sequence[Pod], inventory: NodeInventory) -> list[Client]:
+    if pods:  # The lookup of the pods has already narrowed them to those of the service.
+        return [Client(namespace) for namespace in target_resolver.resolve_namespaces(None, pods)]
     if selection.service is None:
-        if pods:
-            return [Client(namespace) for namespace in target_resolver.resolve_namespaces(None, pods)]
         return [Client(netns.own_namespace(), spared=_peer_owner(inventory))]
-    pods_by_uid = {pod.uid: pod for pod in pods}
-    candidates = [service for service in inventory.services if not pods or service.pod_uid in pods_by_uid]
-    instances = find_instances(selection.service, candidates)
+    instances = find_instances(selection.service, inventory.services)
     if not instances:
-        place = "in the step's pods" if pods else "on this node"
-        raise unknown_name(f"the service {selection.service} does not run {place}", selection.service, candidates)
-    if pods:
-        service_pods = [pods_by_uid[str(instance.pod_uid)] for instance in instances]
-        return [Client(namespace) for namespace in target_resolver.resolve_namespaces(None, service_pods)]
+        problem = f"the service {selection.service} does not run on this node"
+        raise unknown_name(problem, selection.service, inventory.services)
     return [_service_client(selection, instance, _namespace_of(instance), inventory) for instance in instances]
 
 
@@ -134,15 +129,15 @@ def _namespace_of(service: LocalService) -> NetNamespace:
 def _service_client(
     selection: Selection, service: LocalService, namespace: NetNamespace, inventory: NodeInventory
 ) -> Client:
+    if service.pod_uid is not None and service.kind.is_containerized:
+        raise Refused(
+            f"the service {service.name} runs in a pod whose opt-in was not checked",
+            hint="name its workload, in a cluster with the peers of deploy/kubernetes/nodes",
+        )
     client = Client(namespace, pids=frozenset(service.pids))
     neighbors = _neighbors(service, inventory)
     if not neighbors and not namespace.is_own:
         return client
-    if service.pod_uid is not None:
-        raise Refused(
-            f"the pod of {service.name} shares its network with other programs, as with hostNetwork",
-            hint="choose other pods, or use a process fault",
-        )
     listeners = frozenset() if selection.called else destinations.listening_endpoints(service, inventory)
     return replace(client, owner=exclusive_owner(service, neighbors, _find_cgroup), listeners=listeners)
 

@@ -11,6 +11,7 @@ from functools import cached_property
 from typing import Annotated, Any, Final
 
 from msgspec import Meta, field
+from msgspec.structs import replace
 
 from raftchaos.common import limits
 from raftchaos.common.identity.impersonation import Impersonation
@@ -48,7 +49,7 @@ class PodRule(Record, frozen=True, omit_defaults=True):
     port: Annotated[int, Meta(ge=0, le=65_535)] = 0
     """The port to target, or 0 for the ports that the service or the pod declares."""
     is_default: bool = False
-    """Whether the rule stands in for the missing target of a step in a Kubernetes resource.
+    """Whether the rule stands in for the missing target of a step in a resource, or of one with `service`.
 
     Such a rule has only a `namespace`, and selects as many of its eligible pods as the blast radius allows.
     """
@@ -162,6 +163,16 @@ class ResolvedStep(Record, frozen=True):
     def nodes(self) -> tuple[str, ...]:
         """The sorted names of the raftchaos nodes that can reach the step's pods. Empty if the step targets nodes."""
         return tuple(sorted({pod.node for pod in self.pods}))
+
+    @property
+    def services(self) -> list[str]:
+        """The sorted names that the faults give as `service`. Of the pods that a rule selects, only theirs count."""
+        return sorted({fault.common.service for fault in self.faults if fault.common.service})
+
+    def as_written(self) -> ResolvedStep:
+        """Return the step without its pods, and without the rule that follows from its `service`."""
+        written_rules = tuple(rule for rule in self.pod_rules if not (rule.is_default and self.services))
+        return replace(self, pod_rules=written_rules, pods=())
 
     @property
     def affects_calls_at_random(self) -> bool:

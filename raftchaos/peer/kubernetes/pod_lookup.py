@@ -40,7 +40,8 @@ from raftchaos.common.network.kubernetes import (
 from raftchaos.common.records.record import pack
 from raftchaos.experiments.state.nodes import Node
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
-from raftchaos.experiments.state.targeting import max_nodes, schedulable_nodes, selection_size, sort_by_hash
+from raftchaos.experiments.state.targeting import matches, max_nodes, schedulable_nodes, selection_size, sort_by_hash
+from raftchaos.faults.discovery.workloads import pods_named
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.faults.spec.resolved import Pod, PodRule, ResolvedStep
 from raftchaos.peer.kubernetes.request_authorization import authorize_requests
@@ -78,7 +79,7 @@ async def resolve_pods(orchestration: ResolvedOrchestration, nodes: Mapping[str,
     try:
         server = Kubernetes(in_cluster_url())
     except UsageError:
-        if all(rule.is_default for step in orchestration.steps for rule in step.pod_rules):
+        if all(rule.is_default and not step.services for step in orchestration.steps for rule in step.pod_rules):
             raise Refused(
                 "a step without a target acts on pods, but this peer does not run in Kubernetes",
                 hint="set targetNodes, or name a proxy in the step's parameters",
@@ -108,7 +109,7 @@ def _resolve_steps(
     authorize_requests(server, orchestration)
     peers = _peer_by_kubernetes_node(nodes)
     fetch_workloads = cache(partial(_fetch_workloads, server))
-    pods_by_rule: dict[tuple[bytes, bool], list[Pod]] = {}
+    pods_by_rule: dict[tuple[bytes, bool, tuple[str, ...]], list[Pod]] = {}
     preferred_uids = frozenset(pod.uid for step in orchestration.steps for pod in step.pods)
     steps = []
     for step in orchestration.steps:
@@ -122,11 +123,16 @@ def _resolve_steps(
                 default_pods = choose_default_pods(orchestration, step, fetch_workloads(rule.namespace), nodes)
                 pods_by_uid |= {pod.uid: pod for pod in default_pods}
                 continue
-            key = pack(rule), one_per_owner
+            key = pack(rule), one_per_owner, tuple(step.services)
             if key not in pods_by_rule:
+                namespace, candidates, ports = _fetch_candidates(server, rule)
+                if step.services:
+                    candidates = _narrow_to_services(step, rule, candidates, fetch_workloads(rule.namespace).services)
                 pods_by_rule[key] = choose_pods(
                     rule,
-                    *_fetch_candidates(server, rule),
+                    namespace,
+                    candidates,
+                    ports,
                     orchestration.seed,
                     peers,
                     preferred_uids,
@@ -177,6 +183,21 @@ def _fetch_candidates(server: Kubernetes, rule: PodRule) -> tuple[Json, Sequence
     return namespace, pods, ports
 
 
+def _narrow_to_services(
+    step: ResolvedStep, rule: PodRule, pods: Sequence[Json], services: Sequence[Json]
+) -> Sequence[Json]:
+    """Return those of a rule's pods that each `service` of the step names. Raises `Refused` if that leaves none."""
+    for name in step.services:
+        pods = pods_named(name, pods, services)
+        if not pods:
+            raise Refused(
+                f"the step {step.name!r} targets no pod of {' and '.join(step.services)} "
+                f"in the namespace {rule.namespace}",
+                hint="name one workload or Service in each step; for another namespace, set targetPods.namespace",
+            )
+    return pods
+
+
 def _target_port(service_port: Json) -> int | str:
     """Return the number or name of the pods' port to which a port of a service forwards."""
     target_port: int | str = service_port.get("targetPort") or service_port["port"]
@@ -195,7 +216,8 @@ def choose_default_pods(
 
     A pod is eligible if it allows faults, is ready, and runs on a node whose peer accepts runs. For a fault on
     incoming connections, it also needs a port that it declares or that a service forwards to. The pods of raftchaos
-    are never eligible, nor are pods in the node's network, where a fault would affect the whole node.
+    are never eligible, nor are pods in the node's network, where a fault would affect the whole node. With
+    `service`, only its pods are eligible, and only on the nodes that `targetNodes` selects.
 
     Raises:
         Refused: If no pod is eligible.
@@ -203,17 +225,24 @@ def choose_default_pods(
     (rule,) = step.pod_rules
 
     def refusal(reason: str, hint: str) -> Refused:
-        message = f"the step {step.name!r} has no targetServices or targetPods, and {reason}"
-        return Refused(message, hint=hint)
+        if step.services:
+            return Refused(f"the step {step.name!r} names a service in pods, but {reason}", hint=hint)
+        return Refused(f"the step {step.name!r} has no targetServices or targetPods, and {reason}", hint=hint)
 
+    scope = f"of {step.services[0]}" if step.services else f"in the namespace {rule.namespace}"
     namespace_consent = consent_annotation(workloads.namespace)
     manifests = [
         pod
-        for pod in workloads.pods
+        for pod in _narrow_to_services(step, rule, workloads.pods, workloads.services)
         if _labels(pod).get(_NAME_LABEL) not in _OWN_POD_NAMES
         and not pod["spec"].get("hostNetwork")
         and is_pod_ready(pod)
     ]
+    if not manifests and step.services:
+        raise refusal(
+            f"no pod {scope} is ready and has a network of its own",
+            "wait until one is ready; with hostNetwork, use a process fault",
+        )
     if not manifests:
         raise refusal(
             f"no application has a ready pod in the namespace {rule.namespace}",
@@ -226,7 +255,7 @@ def choose_default_pods(
         if all(map(consent_annotation, manifests)):
             annotated = f"-n {rule.namespace} pod {_metadata(manifests[0])['name']}"
         raise refusal(
-            f"no ready pod in the namespace {rule.namespace} allows faults",
+            f"no ready pod {scope} allows faults",
             f"kubectl annotate --overwrite {annotated} {CONSENT_ANNOTATION}=enabled",
         )
     peers = _peer_by_kubernetes_node({name: node for name, node in nodes.items() if node.schedulable})
@@ -244,6 +273,9 @@ def choose_default_pods(
             f"no pod in the namespace {rule.namespace} that allows faults has a known TCP port",
             "set one of those fields, with a `port`",
         )
+    pods = [pod for pod in pods if matches(nodes[pod.node], orchestration.targets)]
+    if not pods:
+        raise refusal(f"no pod {scope} that allows faults is on the selected nodes", "correct targetNodes")
     return _limit_to_blast_radius(orchestration, pods, nodes)
 
 
@@ -265,6 +297,8 @@ def _limit_to_blast_radius(
     # Admission explains a limit of 0, so at least one pod is chosen.
     pod_limit = min(orchestration.limits.max_pods or limits.MAX_STEP_PODS, limits.MAX_STEP_PODS)
     node_limit = max(1, max_nodes(orchestration.limits, len(schedulable_nodes(nodes))))
+    requested_nodes = selection_size(orchestration.targets, len({pod.node for pod in pods}))
+    node_limit = min(node_limit, requested_nodes or node_limit)
     targeted_uids = {pod.uid for step in orchestration.steps for pod in step.pods}
     pods_by_name = {pod.name: pod for pod in pods}
     shuffled_pods = [pods_by_name[name] for name in sort_by_hash(orchestration.seed, list(pods_by_name))]

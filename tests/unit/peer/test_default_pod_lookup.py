@@ -19,6 +19,7 @@ from raftchaos.experiments.validation.loader import parse_submission
 from raftchaos.faults.spec.resolved import Pod
 from raftchaos.operator.documents import format_refusal, to_document
 from raftchaos.peer.kubernetes.pod_lookup import Workloads, choose_default_pods, resolve_pods
+from raftchaos.peer.kubernetes.workload_targets import target_workloads
 from tests.support.core.state_machine_driver import StateMachineDriver
 
 MANIFESTS = Path(__file__).parents[3] / "deploy" / "kubernetes"
@@ -145,3 +146,52 @@ async def test_a_peer_outside_kubernetes_asks_for_nodes_or_a_proxy(monkeypatch: 
     with pytest.raises(Refused) as refusal:
         await resolve_pods(experiment(), {})
     assert "set targetNodes, or name a proxy" in format_refusal(refusal.value)
+
+
+def web_pod(name: str, node: str = "n1", **metadata: Any) -> Json:
+    owner = {"kind": "StatefulSet", "name": "web", "controller": True}
+    return pod(name, node, namespace="shop", labels={"app": "web"}, ownerReferences=[owner], **metadata)
+
+
+def cut_off(service: str, *other_steps: Json, **spec: Any) -> ResolvedOrchestration:
+    """Return an experiment from a file that partitions a service."""
+    steps = [{"name": "cut", "scenario": "partition", "parameters": {"service": service}}, *other_steps]
+    document = {"apiVersion": "raftchaos.io/v1", "kind": "ChaosOrchestration", "metadata": {"name": "a"}}
+    return parse_submission({**document, "spec": {"steps": steps, **spec}}, "a")
+
+
+@pytest.mark.parametrize("name", ["web", "shop/web", "front"])
+def test_a_service_selects_those_of_its_pods_that_allow_faults(name: str) -> None:
+    exempt = web_pod("c", annotations={CONSENT_ANNOTATION: "disabled"})
+    pods = [web_pod("a"), web_pod("b", "n2"), exempt, pod("other", namespace="shop")]
+    services = [{"metadata": {"name": "front", "namespace": "shop"}, "spec": {"selector": {"app": "web"}}}]
+    orchestration = target_workloads(cut_off(name), {name: "shop/web"})
+    assert names(choose(pods, orchestration, services=services)) == ["a", "b"]
+    with pytest.raises(Refused, match=f"no ready pod of {name} allows faults"):
+        choose(pods, orchestration, services=services, annotations={})
+    assert orchestration.digest == cut_off(name).digest
+
+
+def test_target_nodes_narrow_the_pods_of_a_service() -> None:
+    def chosen_with(**target_nodes: Any) -> list[str]:
+        orchestration = target_workloads(cut_off("web", targetNodes=target_nodes), {"web": "shop/web"})
+        return names(choose([web_pod("a"), web_pod("b"), web_pod("c", "n2")], orchestration))
+
+    assert chosen_with(names=["n2"]) == ["c"]
+    assert chosen_with(count=1) in (["a", "b"], ["c"])
+    with pytest.raises(Refused, match="on the selected nodes"):
+        chosen_with(names=["n3"])
+
+
+def test_a_service_in_pods_has_the_restrictions_of_pods() -> None:
+    with pytest.raises(Refused, match="never injects faults into kube-system"):
+        target_workloads(cut_off("coredns"), {"coredns": "kube-system/coredns"})
+    with pytest.raises(Refused, match="has a fault on nodes"):
+        target_workloads(cut_off("web", {"name": "load", "scenario": "cpu_load"}), {"web": "shop/web"})
+
+
+def test_a_service_in_a_resource_stays_in_its_namespace() -> None:
+    spec = {"steps": [{"name": "cut", "scenario": "partition", "parameters": {"service": "bank/web"}}]}
+    document = to_document("ChaosOrchestration", {"metadata": {"name": "a", "namespace": "shop"}, "spec": spec})
+    with pytest.raises(Refused, match="no pod of bank/web in the namespace shop"):
+        choose([web_pod("a")], parse_submission(document, "a"))

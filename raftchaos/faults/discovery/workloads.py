@@ -1,0 +1,129 @@
+"""Derive the names of pods, and the addresses that lead to them, from Kubernetes resources.
+
+A *workload* is the controller whose name outlasts its pods, such as a Deployment. It is not a Kubernetes Service:
+several Services can lead to one workload, and one Service to several. Nothing here performs I/O.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final
+
+from raftchaos.common.network.kubernetes import Json, controller_of, long_running_containers
+from raftchaos.faults.discovery.naming import ServiceName
+from raftchaos.faults.results.inventory import AddressTranslation, ServiceKind, TcpAddress
+
+_SERVICE_NAME_LABEL: Final = "kubernetes.io/service-name"
+_SCHEDULED_MINUTE: Final = re.compile(r"-\d{8}$")
+"""The suffix that a CronJob gives to each of its Jobs: the minutes since 1970."""
+_ALL_ADDRESSES: Final = "::"
+
+
+def name_pod(pod: Json, services: Iterable[Json]) -> ServiceName:
+    """Return the name NAMESPACE/WORKLOAD of a pod. Its aliases are the bare workload and its Services."""
+    namespace = pod["metadata"]["namespace"]
+    labels = pod["metadata"].get("labels") or {}
+    workload = _workload_of(pod)
+    aliases = {workload}
+    for service in services:
+        selector = service["spec"].get("selector")
+        if service["metadata"]["namespace"] == namespace and selector and selector.items() <= labels.items():
+            service_name = service["metadata"]["name"]
+            aliases |= {service_name, f"{namespace}/{service_name}", f"{service_name}.{namespace}"}
+    name = f"{namespace}/{workload}"
+    return ServiceName(name, ServiceKind.WORKLOAD, tuple(sorted(aliases - {name})))
+
+
+def pods_named(name: str, pods: Sequence[Json], services: Sequence[Json]) -> list[Json]:
+    """Return those pods of one namespace that have a name, or else have it as an alias."""
+    named_pods = [(name_pod(pod, services), pod) for pod in pods]
+    of_workload = [pod for names, pod in named_pods if name == names.name]
+    return of_workload or [pod for names, pod in named_pods if name in names.aliases]
+
+
+def _workload_of(pod: Json) -> str:
+    """Return a pod's workload. The owner's name reveals it, so the peer needs no right to read controllers."""
+    metadata = pod["metadata"]
+    pod_name: str = metadata["name"]
+    template_hash = (metadata.get("labels") or {}).get("pod-template-hash")
+    match controller_of(metadata):
+        case ("ReplicaSet", owner) if template_hash:
+            return owner.removesuffix(f"-{template_hash}")
+        case ("Job", owner):
+            return _SCHEDULED_MINUTE.sub("", owner)
+        case ("Node", node):  # A static pod.
+            return pod_name.removesuffix(f"-{node}")
+        case (_, owner):
+            return owner
+        case _:
+            return pod_name
+
+
+def pod_addresses(pod: Json) -> list[str]:
+    """Return a pod's own IP addresses. A finished pod still lists its last ones, but another may have them by now."""
+    if pod["spec"].get("hostNetwork") or pod["status"].get("phase") in ("Succeeded", "Failed"):
+        return []
+    return [entry["ip"] for entry in pod["status"].get("podIPs") or ()]
+
+
+def host_port_translations(pod: Json) -> Iterator[AddressTranslation]:
+    """Yield the ports that a pod publishes on its node."""
+    for container in long_running_containers(pod["spec"]).values():
+        for port in _tcp_ports(container):
+            targets = tuple(TcpAddress(host, port["containerPort"]) for host in pod_addresses(pod))
+            if targets and port.get("hostPort"):
+                address = TcpAddress(port.get("hostIP") or _ALL_ADDRESSES, port["hostPort"])
+                yield AddressTranslation(address=address, targets=targets)
+
+
+def service_translations(services: Iterable[Json], endpoint_slices: Iterable[Json]) -> Iterator[AddressTranslation]:
+    """Yield each address of each Service with its current endpoints.
+
+    Endpoints that are not ready count too, because they keep their open connections. Connection tracking would be no
+    substitute for the EndpointSlices, since it remembers pods that are gone.
+    """
+    endpoints_by_port = _index_endpoints(endpoint_slices)
+    for service in services:
+        name = f"{service['metadata']['namespace']}/{service['metadata']['name']}"
+        for port in _tcp_ports(service["spec"]):
+            endpoints = tuple(sorted(endpoints_by_port.get((name, port.get("name", "")), ())))
+            if service["spec"].get("clusterIP") == "None":
+                # The clients of a headless Service dial its endpoints, which may be on a node without a peer.
+                for endpoint in endpoints:
+                    yield AddressTranslation(address=endpoint, targets=(endpoint,), name=name)
+            else:
+                for address in _virtual_addresses(service, port):
+                    yield AddressTranslation(address=address, targets=endpoints, name=name)
+
+
+def _index_endpoints(endpoint_slices: Iterable[Json]) -> dict[tuple[str, str], set[TcpAddress]]:
+    """Return the endpoints by NAMESPACE/SERVICE and the name of the Service's port."""
+    endpoints_by_port: dict[tuple[str, str], set[TcpAddress]] = defaultdict(set)
+    for endpoint_slice in endpoint_slices:
+        metadata = endpoint_slice["metadata"]
+        service = (metadata.get("labels") or {}).get(_SERVICE_NAME_LABEL)
+        if service is None or endpoint_slice["addressType"] == "FQDN":
+            continue
+        hosts = [host for endpoint in endpoint_slice.get("endpoints") or () for host in endpoint["addresses"]]
+        for port in _tcp_ports(endpoint_slice):
+            if port.get("port"):
+                key = f"{metadata['namespace']}/{service}", port.get("name", "")
+                endpoints_by_port[key].update(TcpAddress(host, port["port"]) for host in hosts)
+    return endpoints_by_port
+
+
+def _virtual_addresses(service: Json, port: Json) -> list[TcpAddress]:
+    """Return the cluster, external and load balancer addresses of a Service's port, and its NodePort."""
+    hosts = [*service["spec"].get("clusterIPs", ()), *service["spec"].get("externalIPs", ())]
+    ingresses = service.get("status", {}).get("loadBalancer", {}).get("ingress", ())
+    hosts += [ingress["ip"] for ingress in ingresses if "ip" in ingress]
+    addresses = [TcpAddress(host, port["port"]) for host in hosts]
+    if port.get("nodePort"):
+        addresses.append(TcpAddress(_ALL_ADDRESSES, port["nodePort"]))
+    return addresses
+
+
+def _tcp_ports(resource: Json) -> list[Json]:
+    return [port for port in resource.get("ports") or () if port.get("protocol", "TCP") == "TCP"]
