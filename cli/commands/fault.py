@@ -147,6 +147,13 @@ def list_(nodes: tuple[str, ...], peers: str, output: str) -> int:
     metavar="NAME",
     help="A safeguard to switch off, as in `safety: {disableSafeguards: [selfHarm]}`; repeatable.",
 )
+@click.option(
+    "--allow",
+    "consents",
+    multiple=True,
+    metavar="NAME",
+    help="A side effect that a redirect may have: closeDatabaseConnections or disableTls; repeatable.",
+)
 @click.option("--environment", metavar="NAME", help="The environment of the nodes, if their peers have one.")
 @click.option(
     "--duration", type=duration_seconds, metavar="TIME", help="Duration of the fault, such as 90s or 5m; default 60s."
@@ -159,6 +166,7 @@ def inject(
     nodes: tuple[str, ...],
     settings: tuple[str, ...],
     disabled_safeguards: tuple[str, ...],
+    consents: tuple[str, ...],
     environment: str | None,
     duration: float | None,
     wait: bool,
@@ -180,6 +188,8 @@ def inject(
     spec: Json = {"targetNodes": {"names": list(nodes)}, "steps": [step]}
     if disabled_safeguards:
         spec["safety"] = {"disableSafeguards": list(disabled_safeguards)}
+    if consents:
+        spec.setdefault("safety", {})["allow"] = list(consents)
     if environment:
         spec["environment"] = environment
     document = {

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from enum import StrEnum
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from raftchaos.common.errors import UsageError
 from raftchaos.common.records.record import Count
+
+REDIRECT_ITERATION: Final = 0
+"""The iteration in the ID of a redirect's run, which lasts through all iterations of its task."""
 
 
 class RunId(NamedTuple):
@@ -20,6 +23,11 @@ class RunId(NamedTuple):
 
     def __str__(self) -> str:
         return f"{self.task}/{self.iteration}/{self.step}/{self.node}/{self.attempt}"
+
+    @property
+    def is_redirect(self) -> bool:
+        """Whether the run holds a redirect. `step` is then an index into the task's redirects."""
+        return self.iteration == REDIRECT_ITERATION
 
     @classmethod
     def parse(cls, text: str) -> RunId:

@@ -74,7 +74,7 @@ class LiveEvents:
         step_key = (run.iteration, run.step)
         failed_steps = self._failed_steps.get(run.task, set())
         ended_steps = self._ended_steps.get(run.task, set())
-        if task is None or step_key in ended_steps:
+        if task is None or run.is_redirect or step_key in ended_steps:
             return
         step_runs = [
             step_run

@@ -18,6 +18,7 @@ While a task runs:
 - `modes` plans the next runs according to the task's coordination mode, such as parallel or sequential.
 - `conditions` evaluates a step's `when` condition.
 - `hooks` schedules the calls to external systems at a task's start and end.
+- `redirects` begins the redirects before the baseline, and ends them after the verdict.
 - `blast_radius` decides whether a planned run may start.
 - `estimate` computes the progress that users see.
 """

@@ -53,6 +53,7 @@ _DEPENDENCY_CALLS_BYTES = limits.MAX_NAME_LENGTH + limits.MAX_PROXY_NAME_LENGTH 
 """The size of the calls of one probe or load to one dependency."""
 _REACH_BYTES = 8 * limits.MAX_NAME_LENGTH
 """The size of the reason about a fault's reach, which holds at most six names."""
+_SWITCH_BYTES = limits.MAX_SERVICE_REASON_BYTES + 32
 _SERVICE_NAMES_BYTES = limits.MAX_TASK_SERVICES * (limits.MAX_PROXY_NAME_LENGTH + 2)
 
 
@@ -131,7 +132,7 @@ def admit(state: ClusterState, task_id: str, orchestration: ResolvedOrchestratio
         deadline_ms=wall_ms + int(orchestration.deadline_seconds * 1000),
         first_stages=tuple(first_stage_by_node.values()),
     )
-    refusals += _check_blast_radius(task, active_node_count)
+    refusals += _check_blast_radius(task, active_node_count) or _check_redirects(task)
     reserved_bytes = max_task_bytes(task, state.nodes)
     refusals += _check_capacity(state, reserved_bytes)
     only_lacks_capabilities = only_lacks_capabilities and refusals == capability_refusals
@@ -189,7 +190,17 @@ def max_task_bytes(task: Task, nodes: dict[str, Node]) -> int:
         + sum(len(name) + 3 for name in task.targets)
         + iteration_bytes * task.iterations
         + proxy_bytes
+        + _max_redirects_bytes(task)
     )
+
+
+def _max_redirects_bytes(task: Task) -> int:
+    """Return the worst-case size of the runs of a task's redirects, and of the outcomes of their start and end."""
+    run_count = 0
+    for redirect in task.orchestration.redirects:
+        attempts = 1 + limits.MAX_RETARGETS if redirect.retarget else 1
+        run_count += attempts * len(task.nodes_of(redirect))
+    return run_count * max_redirect_bytes(task) + 2 * _SWITCH_BYTES if run_count else 0
 
 
 def _max_dependency_calls_bytes(task: Task, nodes: dict[str, Node]) -> int:
@@ -203,7 +214,15 @@ def _max_dependency_calls_bytes(task: Task, nodes: dict[str, Node]) -> int:
 
 def max_run_bytes(task: Task, step: int) -> int:
     """Return the worst-case snapshot size of a run of this step, excluding the names of the resources it affects."""
-    fault_count = len(task.orchestration.steps[step].faults)
+    return _run_bytes(task, len(task.orchestration.steps[step].faults))
+
+
+def max_redirect_bytes(task: Task) -> int:
+    """Return the worst-case snapshot size of a run of a redirect, excluding the names of its targets."""
+    return _run_bytes(task, fault_count=1)
+
+
+def _run_bytes(task: Task, fault_count: int) -> int:
     name_bytes = 2 * max((len(name) for name in task.targets), default=0)
     return _RUN_BYTES + name_bytes + fault_count * limits.MAX_EFFECT_COUNTERS * (limits.MAX_EFFECT_NAME_LENGTH + 10)
 
@@ -318,6 +337,35 @@ def _check_blast_radius(task: Task, active_nodes: int) -> list[CommandResult]:
     return []
 
 
+def _check_redirects(task: Task) -> list[CommandResult]:
+    """Refuse a task whose redirects, which all last from its baseline to its verdict, would exceed its own limits."""
+    orchestration = task.orchestration
+    if not orchestration.redirects:
+        return []
+    is_parallel = orchestration.mode is CoordinationMode.PARALLEL
+    if len(task.targets) > 1 and (orchestration.rollout or not is_parallel):
+        setting = "a rollout" if is_parallel else f"the mode {orchestration.mode}"
+        message = (
+            f"a redirect lasts for the whole task, so {len(task.targets)} nodes would be affected at once, "
+            f"which {setting} does not allow"
+        )
+        hint = "choose one node, as in `targetNodes: {count: 1}`, or use the mode parallel without a rollout"
+        return [results.refuse(results.REFUSED, message, hint=hint)]
+    max_pods = orchestration.limits.max_pods
+    redirected_nodes = {node for redirect in orchestration.redirects for node in task.nodes_of(redirect)}
+    redirected_pods = {pod.uid for redirect in orchestration.redirects for pod in redirect.pods}
+    for step in orchestration.steps:
+        node_count = len(redirected_nodes.union(task.nodes_of(step)))
+        pod_count = len(redirected_pods.union(pod.uid for pod in step.pods))
+        if node_count > task.max_nodes or (max_pods is not None and pod_count > max_pods):
+            message = (
+                f"a redirect lasts for the whole task, so the step {results.quoted(step.name)} would exceed the limits "
+                f"(nodes: {node_count}, pods: {pod_count})"
+            )
+            return [results.refuse(results.REFUSED, message, hint="give all steps the same pods, or raise the limits")]
+    return []
+
+
 def _check_named_nodes(targets: targeting.NodeSelection) -> list[CommandResult]:
     refusals: list[CommandResult] = []
     if targets.unknown:
@@ -393,7 +441,7 @@ def _check_capabilities(
     and peerToPeer, each step needs only one capable node, and nodes that cannot run any step are removed from the
     targets.
     """
-    steps = orchestration.steps
+    steps = (*orchestration.steps, *orchestration.redirects)
     if orchestration.mode not in ASSIGNED_MODES:
         reasons_by_node = capability.unsupported_reasons_by_node(nodes, names, steps)
         if not reasons_by_node:

@@ -42,12 +42,10 @@ def fault_keys(state: ClusterState, run: Run) -> frozenset[str]:
     the key is the type alone.
     """
     task = state.tasks.get(run.id.task)
-    if task is None:
+    if task is None or not task.orchestration.has_step_of(run.id):
         return frozenset()
-    matching_steps = task.orchestration.steps[run.id.step : run.id.step + 1]  # The slice is empty for an unknown step.
-    return frozenset(
-        fault.type if step.pod_rules else _key_with_matcher(fault) for step in matching_steps for fault in step.faults
-    )
+    step = task.orchestration.step_of(run.id)
+    return frozenset(fault.type if step.pod_rules else _key_with_matcher(fault) for fault in step.faults)
 
 
 def faults_conflict(keys: frozenset[str], other_keys: frozenset[str]) -> bool:
@@ -67,7 +65,7 @@ def pods_of(state: ClusterState, runs: Iterable[Run]) -> set[str]:
         pod.uid
         for run, task in runs_with_tasks
         if task is not None
-        for pod in task.orchestration.steps[run.id.step].pods_on(run.node)
+        for pod in task.orchestration.step_of(run.id).pods_on(run.node)
     }
 
 
@@ -77,10 +75,23 @@ class BlastRadius:
     def __init__(self, state: ClusterState) -> None:
         self.state = state
         self._runs = runs_in_blast_radius(state)
-        running_tasks = [task for task in state.tasks.values() if task.status is TaskStatus.RUNNING]
+        self._live_task_ids = {run.id.task for run in self._runs if run.live}
+        self._redirecting_task_ids = {run.id.task for run in self._runs if run.live and run.id.is_redirect}
+        running_tasks = [
+            task
+            for task in state.tasks.values()
+            if task.status is TaskStatus.RUNNING or task.id in self._redirecting_task_ids
+        ]
         self._running_tasks = sorted(running_tasks, key=lambda task: task.id)
-        pod_limits = [task.orchestration.limits.max_pods for task in running_tasks]
-        self._strictest_pod_limit = min((limit for limit in pod_limits if limit is not None), default=None)
+
+    def _limiting_tasks(self, task: Task) -> list[Task]:
+        """Return the tasks whose limits a run of `task` must respect.
+
+        A task keeps its redirects until it ends, so it must not wait for a task that is itself waiting for them.
+        """
+        if task.id not in self._redirecting_task_ids:
+            return self._running_tasks
+        return [other_task for other_task in self._running_tasks if other_task.id in self._live_task_ids]
 
     def wait_reason(self, task: Task, run: Run, node: str, targets: Sequence[str]) -> str | None:
         """Return why a run has to wait before starting on this node, or None if it can start now.
@@ -93,21 +104,22 @@ class BlastRadius:
         - A sequential task is on one node at a time.
         - A node has at most one live run of each step.
         """
+        limiting_tasks = self._limiting_tasks(task)
         affected_nodes = nodes_of(self._runs) | {node}
         limiting_task = next(
-            (other_task for other_task in self._running_tasks if len(affected_nodes) > other_task.max_nodes), None
+            (other_task for other_task in limiting_tasks if len(affected_nodes) > other_task.max_nodes), None
         )
         if limiting_task is not None:
             return (
                 f"limit: {len(affected_nodes)} nodes would have faults, "
                 f"but the task {limiting_task.id} allows {limiting_task.max_nodes}"
             )
-        if self._strictest_pod_limit is not None:
+        pod_limits = [other_task.orchestration.limits.max_pods for other_task in limiting_tasks]
+        pod_limit = min((limit for limit in pod_limits if limit is not None), default=None)
+        if pod_limit is not None:
             pods = pods_of(self.state, [*self._runs, replace(run, node=node)])
-            if len(pods) > self._strictest_pod_limit:
-                return (
-                    f"limit: {len(pods)} pods would have faults, but a running task allows {self._strictest_pod_limit}"
-                )
+            if len(pods) > pod_limit:
+                return f"limit: {len(pods)} pods would have faults, but a running task allows {pod_limit}"
         keys = fault_keys(self.state, run)
         # An unreverted run of an ended task has no known keys, so it is assumed to conflict with every fault.
         busy_targets = {
@@ -125,7 +137,10 @@ class BlastRadius:
         if task.orchestration.mode is CoordinationMode.SEQUENTIAL and other_nodes:
             return f"sequential: the task still has a run on {other_nodes[0]}"
         if any(
-            other_run.id.step == run.id.step and other_run.node == node and other_run.live for other_run in task_runs
+            (other_run.id.step, other_run.id.is_redirect) == (run.id.step, run.id.is_redirect)
+            and other_run.node == node
+            and other_run.live
+            for other_run in task_runs
         ):
             return f"{node} already has a run of this step"
         return None

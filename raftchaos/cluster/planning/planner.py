@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.cluster.planning import modes
+from raftchaos.cluster.planning import modes, redirects
 from raftchaos.cluster.planning.blast_radius import runs_in_blast_radius
 from raftchaos.cluster.planning.hooks import gate_on_hooks
 from raftchaos.cluster.planning.modes import PlanningRound, next_commands, plan_finish, skip_reason
@@ -70,15 +70,17 @@ def _plan_task(round_: PlanningRound, progress: Progress) -> list[Command]:
     task = progress.task
     if task.hook_phase is HookAt.END:
         return gate_on_hooks(round_, progress, [FinishTask(round_.state.term, task.id, task.evaluation)])
+    if task.redirect is not None and task.redirect.ending_since_ms:
+        return gate_on_hooks(round_, progress, redirects.plan_end(round_, progress, task.redirect))
     if task.status in (TaskStatus.REVERTING, TaskStatus.RECOVERING):
-        return gate_on_hooks(round_, progress, plan_finish(round_, progress))
+        return gate_on_hooks(round_, progress, redirects.gate_on_end(progress, plan_finish(round_, progress)))
     if round_.now_ms >= task.deadline_ms:
         return [_wind_down(round_, task, TaskStatus.FAILED, _explain_deadline(round_, progress))]
     if task.status in (TaskStatus.PAUSED, TaskStatus.AWAITING_APPROVAL):
         return []
     if _is_halt_in_flight(round_, progress):
         return []
-    unreverted_runs = [run for run in progress.runs if run.status is RunStatus.REVERT_FAILED]
+    unreverted_runs = [run for run in progress.all_runs if run.status is RunStatus.REVERT_FAILED]
     unreverted_runs += [
         record.run
         for run_id, record in sorted(round_.state.unreverted_runs.items())
@@ -87,13 +89,24 @@ def _plan_task(round_: PlanningRound, progress: Progress) -> list[Command]:
     if unreverted_runs:
         explanation = Explanation.of(ReasonCategory.STEP_FAILED, not_reverted(unreverted_runs[0]))
         return [_wind_down(round_, task, TaskStatus.REVERT_FAILED, explanation)]
+    if task.redirect is not None:
+        commands = _plan_skips(round_, task, progress.redirects) or redirects.supervise(round_, progress, task.redirect)
+        if commands is not None:
+            return commands
+    return _plan_steps(round_, progress)
+
+
+def _plan_steps(round_: PlanningRound, progress: Progress) -> list[Command]:
+    """Return the next commands for a task whose steps may proceed as far as the health of its service allows."""
+    task = progress.task
     if (evaluations := _plan_step_evaluations(round_, progress)) is not None:
         return evaluations
     breach = round_.evaluator.assess_health(task).breach
     if breach:
         return [_wind_down(round_, task, TaskStatus.ABORTED, breach.extended(progress.rollout_position))]
-    commands = gate_on_hooks(round_, progress, _plan_skips(round_, progress) + next_commands(round_, progress))
-    return _gate_on_baselines(round_, task, commands)
+    commands = _plan_skips(round_, task, progress.runs) + next_commands(round_, progress)
+    commands = gate_on_hooks(round_, progress, redirects.gate_on_end(progress, commands))
+    return _gate_on_baselines(round_, task, redirects.gate_on_start(round_, progress, commands))
 
 
 def _gate_on_baselines(round_: PlanningRound, task: Task, commands: list[Command]) -> list[Command]:
@@ -183,20 +196,20 @@ def _is_halt_in_flight(round_: PlanningRound, progress: Progress) -> bool:
     since_ms = round_.now_ms - int(HALT_COMMIT_TIMEOUT * 1000)
     return any(
         run.status is RunStatus.INTERRUPTED and run.reason == run_reasons.HALTED and run.ended_ms > since_ms
-        for run in progress.runs
+        for run in progress.all_runs
     )
 
 
-def _plan_skips(round_: PlanningRound, progress: Progress) -> list[Command]:
+def _plan_skips(round_: PlanningRound, task: Task, runs: list[Run]) -> list[Command]:
     """Skip each planned run whose node is unavailable, or that no node has asked to start in time."""
     commands: list[Command] = []
-    is_leader_assigned = progress.task.orchestration.mode is CoordinationMode.LEADER_ASSIGNED
-    for run in progress.runs:
+    is_leader_assigned = task.orchestration.mode is CoordinationMode.LEADER_ASSIGNED
+    for run in runs:
         if run.status is not RunStatus.PLANNED:
             continue
         reason = None if is_leader_assigned or run.node == ANY_NODE else skip_reason(round_.state.nodes, run.node)
         if reason is None and modes.is_offer_expired(round_.state, round_.now_ms, run):
-            step = progress.task.orchestration.steps[run.id.step]
+            step = task.orchestration.step_of(run.id)
             may_retarget = step.retarget and step.pods and run.id.attempt <= limits.MAX_RETARGETS
             reason = early_end_reasons.TARGET_REPLACED if may_retarget else run_reasons.NOT_REQUESTED
         if reason:
@@ -217,7 +230,7 @@ def _explain_deadline(round_: PlanningRound, progress: Progress) -> Explanation:
         return explanation.extended(HealthNeverEstablished(wait_reason))
     if task.status is TaskStatus.AWAITING_APPROVAL:
         return explanation.extended(NeverApproved())
-    for run in progress.runs:
+    for run in (*progress.runs, *progress.redirects):
         if not run.ended:
             return explanation.extended(RunUnfinished(str(run.id), str(run.status), run.reason))
     return explanation

@@ -38,6 +38,7 @@ from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.steady_state import SteadyStateReason
 from raftchaos.experiments.state.evaluation import BreachLocation, Evaluation
 from raftchaos.experiments.state.probe_counts import CountsDuringFaults
+from raftchaos.experiments.state.redirects import SwitchOutcome
 from raftchaos.experiments.state.resolved import HookAt, ResolvedOrchestration
 from raftchaos.experiments.state.runs import Survival
 from raftchaos.experiments.state.schedules import EpochMs, Freeze, Schedule
@@ -261,6 +262,29 @@ class RecordStepEvaluation(LeaderCommand, frozen=True):
     """Whether the service has to recover before the next fault."""
     breach_location: BreachLocation | None = None
     """The step and the time at which the service broke. The field is set only if that breach ends the task."""
+
+
+class PlanRedirects(LeaderCommand, frozen=True):
+    """Add the planned runs with these IDs to a task's redirects. They last until the cluster ends them."""
+
+    id: str
+    runs: list[str]
+
+
+class EndRedirects(LeaderCommand, frozen=True):
+    """End a task's redirects, after the runs of all its steps have ended."""
+
+    id: str
+    evaluation: Evaluation = Evaluation()
+    """The final evaluation. It is recorded first, because the end of a redirect closes connections."""
+
+
+class RecordSwitch(LeaderCommand, frozen=True):
+    """Record what the start or the end of a task's redirects did to its service."""
+
+    id: str
+    at_end: bool
+    outcome: SwitchOutcome
 
 
 class FinishScan(Command, frozen=True):

@@ -19,7 +19,7 @@ from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.common import limits
 from raftchaos.common.runs import RunStatus
 from raftchaos.experiments.state.nodes import NodeStatus
-from raftchaos.experiments.state.progress import slot_of
+from raftchaos.experiments.state.progress import Progress, slot_of
 from raftchaos.experiments.state.runs import ANY_NODE, Run
 from raftchaos.experiments.state.statuses import CoordinationMode, TaskStatus
 from raftchaos.experiments.state.tasks import Task
@@ -80,7 +80,7 @@ def _check_references(state: ClusterState) -> Iterator[str]:
         task = state.tasks.get(key.task)
         if task is None:
             yield f"the run {key} belongs to no unfinished task"
-        elif not 0 <= key.step < len(task.orchestration.steps):
+        elif not task.orchestration.has_step_of(key):
             yield f"the run {key} belongs to no step"
         elif run.node != ANY_NODE and run.node not in task.targets:
             yield f"the run {key} is on {run.node}, which is not a target"
@@ -132,10 +132,10 @@ def _check_blast_radius(state: ClusterState) -> Iterator[str]:
         task = state.tasks[key]
         task_runs = [run for run in runs if run.id.task == key]
         has_started = any(run.status in _STARTED_STATUSES for run in task_runs)
-        if task.status is TaskStatus.RUNNING and has_started and len(affected_nodes) > task.max_nodes:
+        if has_started and len(affected_nodes) > task.max_nodes:
             yield f"{len(affected_nodes)} nodes have faults, but the task {key} allows {task.max_nodes}"
         max_pods = task.orchestration.limits.max_pods
-        if max_pods is not None and task.status is TaskStatus.RUNNING and has_started and len(affected_pods) > max_pods:
+        if max_pods is not None and has_started and len(affected_pods) > max_pods:
             yield f"{len(affected_pods)} pods have faults, but the task {key} allows {max_pods}"
         if task.orchestration.mode is CoordinationMode.SEQUENTIAL and len(nodes_of(task_runs)) > 1:
             yield f"the sequential task {key} is on several nodes at once: {sorted(nodes_of(task_runs))}"
@@ -161,7 +161,22 @@ def _check_tasks(state: ClusterState) -> Iterator[str]:
     for run in state.runs.values():
         runs_by_task.get(run.id.task, []).append(run)
     for key in sorted(state.tasks):
-        yield from _check_task(state.tasks[key], sorted(runs_by_task[key], key=lambda run: run.id))
+        progress = Progress(state.tasks[key], runs_by_task[key])
+        yield from _check_task(progress.task, progress.runs)
+        yield from _check_redirects(progress, is_halted=state.halted)
+
+
+def _check_redirects(progress: Progress, *, is_halted: bool) -> Iterator[str]:
+    """Check that a task's redirects begin before its faults, and last no longer than its verdict needs them."""
+    task = progress.task
+    if task.orchestration.redirects and task.may_have_injected and not task.baseline_since_ms:
+        yield f"the task {task.id} has injected a fault before its service had recovered from the redirect"
+    are_needed = task.redirect and not task.redirect.ending_since_ms and task.awaits_verdict and not is_halted
+    for run in progress.redirects:
+        if run.status in (RunStatus.PLANNED, *_STARTED_STATUSES) and not are_needed:
+            yield f"the redirect {run.id} is {run.status}, although its task no longer needs it"
+        if not run.ended and run != progress.last_redirect(run.id.step, run.node):
+            yield f"the redirect {run.id} is {run.status}, although a later run has replaced it"
 
 
 def _check_task(task: Task, runs: list[Run]) -> Iterator[str]:

@@ -23,6 +23,7 @@ from raftchaos.common.schema.reason import Abridged
 from raftchaos.common.text import clip, shorten_message
 from raftchaos.experiments.reasons.explanation import AnyReason, Explanation
 from raftchaos.experiments.state.evaluation import Evaluation
+from raftchaos.experiments.state.redirects import SwitchOutcome
 
 _MIN_STRING_BYTES: Final = limits.MAX_NAME_LENGTH
 """Strings are never truncated below this size, so that the names of probes, steps and nodes stay intact."""
@@ -59,6 +60,11 @@ def abridge_evaluation(evaluation: Evaluation, max_bytes: int = limits.MAX_SERVI
         alternative_cause=_fit(evaluation.alternative_cause, max_bytes),
         assertions=tuple(replace(result, reason=_fit(result.reason, max_bytes)) for result in evaluation.assertions),
     )
+
+
+def abridge_switch(outcome: SwitchOutcome) -> SwitchOutcome:
+    """Return the outcome, with its evidence shortened to `limits.MAX_SERVICE_REASON_BYTES`."""
+    return replace(outcome, evidence=_fit(outcome.evidence, limits.MAX_SERVICE_REASON_BYTES))
 
 
 def _fit(reason: OptionalReason, max_bytes: int) -> OptionalReason | Abridged:

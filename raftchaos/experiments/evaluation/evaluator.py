@@ -46,6 +46,7 @@ from raftchaos.experiments.evaluation.recovery import (
     evaluate_one_shot_recovery,
     evaluate_recovery,
 )
+from raftchaos.experiments.evaluation.redirects import Switch, current_switch, evaluate_switch
 from raftchaos.experiments.evaluation.response_times import response_times
 from raftchaos.experiments.evaluation.retry_analysis import FaultPeriod
 from raftchaos.experiments.evaluation.samples import ClientTrafficSource, TaskSample
@@ -90,6 +91,7 @@ from raftchaos.experiments.state.nodes import NodeStatus
 from raftchaos.experiments.state.probe_assignment import ProbeAssignmentCache
 from raftchaos.experiments.state.probe_counts import CountsDuringFaults
 from raftchaos.experiments.state.progress import Progress
+from raftchaos.experiments.state.redirects import SwitchOutcome
 from raftchaos.experiments.state.resolved import AssertionKind
 from raftchaos.experiments.state.runs import Run, Survival
 from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus
@@ -133,6 +135,10 @@ class Evaluator:
     def window_outcome(self, task: Task, window: FaultWindow) -> WindowOutcome | None:
         """Return the outcome of a fault window, or None if it is not decided yet."""
         return WindowOutcome(Survival.SURVIVED) if window.has_ended else None
+
+    def switch_outcome(self, task: Task, switch: Switch) -> SwitchOutcome | None:
+        """Return what the start or the end of a task's redirects did to the service, or None if that is undecided."""
+        return SwitchOutcome()
 
     def has_samples_until(self, until_ms: int) -> bool:
         """Return whether the nodes have reported their clients' traffic up to this time, or the wait has timed out."""
@@ -181,7 +187,7 @@ class SteadyStateEvaluator(Evaluator):
             elif task is not None and not _missed_baseline(task, task_sample):
                 monitor = self._monitor_for(task)
                 monitor.on_sample(now_ms, node, task_sample)
-                if task.collects_baselines:
+                if task.collects_baselines and task_sample.sample.at_ms >= monitor.baseline_since_ms:
                     monitor.baselines.on_sample(task_sample)
 
     def update(self, now_ms: int, state: ExecutionState) -> None:
@@ -193,16 +199,21 @@ class SteadyStateEvaluator(Evaluator):
         runs_by_task: dict[str, list[Run]] = {task_id: [] for task_id in self._monitors}
         if runs_by_task:
             for run in state.runs.values():
-                if run.id.task in runs_by_task:
+                if run.id.task in runs_by_task and not run.id.is_redirect:
                     runs_by_task[run.id.task].append(run)
-        for task_id, monitor in self._monitors.items():
+        for task_id, runs in runs_by_task.items():
             task = state.tasks[task_id]
-            runs = runs_by_task[task_id]
+            monitor = self._monitor_for(task)
             if task.status is TaskStatus.PAUSED:
                 monitor.assertions.on_pause(now_ms)
             monitor.adopt_timeouts(task)
             monitor.phase_and_start = current_phase(task, runs)
             monitor.first_fault_ms = min((run.active_ms for run in runs if run.active_ms), default=MAX_INT64)
+            redirects = state.redirects_of(task_id) if task.redirect else []
+            if switch := current_switch(task, redirects):
+                monitor.phase_and_start = ProbePhase.AFTER, switch.completed_ms
+                if not task.baseline_since_ms:  # The service is compared with the time before the redirects.
+                    monitor.first_fault_ms = min(run.granted_ms or MAX_INT64 for run in redirects)
             monitor.one_shot_window = window_since_one_shot(task, runs)
             monitor.parallel_windows = parallel_steps_windows(task, runs)
             monitor.update(now_ms, unevaluated_windows(Progress(task, runs)) if task.may_have_injected else [])
@@ -284,6 +295,17 @@ class SteadyStateEvaluator(Evaluator):
             return None
         return evidence.outcome(Survival.UNCLEAR, reason) if reason else evidence.outcome(Survival.SURVIVED)
 
+    def switch_outcome(self, task: Task, switch: Switch) -> SwitchOutcome | None:
+        if not task.orchestration.steady_state:
+            return SwitchOutcome()
+        if not self.has_samples_until(switch.completed_ms):
+            return None
+        outcome = evaluate_switch(self._now_ms, task, switch, self._monitor_for(task).probe_series)
+        if outcome is None or outcome.survival is not Survival.BROKE:
+            return outcome
+        confounder = self._find_confounder(task, (), switch.began_ms)
+        return replace(outcome, survival=Survival.UNCLEAR, evidence=confounder) if confounder else outcome
+
     def _outcome_if_breached(
         self, task: Task, fault_window: FaultWindow, evidence: WindowEvidence
     ) -> WindowOutcome | None:
@@ -353,7 +375,7 @@ class SteadyStateEvaluator(Evaluator):
         """
         runs = self._state.runs_of(task.id)
         summaries = self._summarize_probes(task, runs)
-        if not task.started_ms:
+        if not task.started_ms or (task.redirect and not runs):
             return Evaluation(probes=summaries)
         faults_started_ms = min((run.active_ms for run in runs if run.active_ms), default=task.started_ms)
         faults_ended_ms = max((run.ended_ms for run in runs), default=self._now_ms)
@@ -624,6 +646,8 @@ class SteadyStateEvaluator(Evaluator):
         monitor = self._monitors.get(task.id)
         if monitor is None:
             monitor = self._monitors[task.id] = TaskMonitor(task)
+        elif task.baseline_since_ms > monitor.baseline_since_ms:
+            monitor.begin_baseline(task)
         return monitor
 
 

@@ -119,8 +119,12 @@ def timed_sources(orchestration: ResolvedOrchestration) -> frozenset[int]:
 
 
 def _proxy_faults(step: ResolvedStep) -> dict[int, ResolvedFault]:
-    """Return a step's faults on the nodes' proxies by index. Pods are left out: their proxies have no baseline."""
-    return {index: fault for index, fault in enumerate(step.faults) if fault.type in PROXY_FAULTS and not step.pods}
+    """Return a step's faults on the nodes' proxies by index. The proxies of pods and redirects do not time calls."""
+    return {
+        index: fault
+        for index, fault in enumerate(step.faults)
+        if fault.type in PROXY_FAULTS and not (step.pods or fault.is_redirected)
+    }
 
 
 def _injected_faults(task: Task, active_runs: Sequence[Run], nodes: Mapping[str, Node]) -> Iterator[_InjectedFault]:

@@ -63,7 +63,7 @@ def current_phase(task: Task, runs: Sequence[Run]) -> tuple[ProbePhase, int]:
     The time between two steps also belongs to `ProbePhase.AFTER`.
     """
     if not task.may_have_injected:
-        return ProbePhase.BEFORE, max(task.approved_ms, task.awaiting_health_since_ms)
+        return ProbePhase.BEFORE, max(task.approved_ms, task.awaiting_health_since_ms, task.baseline_since_ms)
     since_ms = task.recovering_since_ms or max([task.awaiting_health_since_ms, *(run.ended_ms for run in runs)])
     if not task.recovering_since_ms and any(run.live for run in runs):
         return ProbePhase.CHAOS, since_ms
@@ -86,20 +86,25 @@ class TaskMonitor:
         }
         # The traffic probes divide the significance level among them (Bonferroni correction).
         self._alpha = ALPHA / max(1, sum(probe.type == "traffic" for probe in orchestration.steady_state))
-        self.probe_series: list[ProbeSeries] = [
-            _series_for(probe, self._objective_factory(probe)) for probe in task.probes
-        ]
+        self.begin_baseline(task)
         self.assertions = AssertionEvaluator(orchestration, task.approved_ms or task.submitted_ms)
-        self.baselines = BaselineCollector(orchestration)
         self.reach = ReachEvaluator(orchestration)
         self.reach_analysis: ReachAnalysis | None = None
         """The latest analysis of the data in `reach`, which may still be running."""
-        self.phase_and_start = current_phase(task, ())
-        self.first_fault_ms = MAX_INT64
         self.one_shot_window = window_since_one_shot(task, ())
         self.parallel_windows: list[FaultWindow] = []
         self.last_healthy_ms = 0
         """The last time at which the service was healthy while no fault was active."""
+
+    def begin_baseline(self, task: Task) -> None:
+        """Begin the baseline, and forget any earlier results of the probes."""
+        self.baseline_since_ms = task.baseline_since_ms
+        self.probe_series: list[ProbeSeries] = [
+            _series_for(probe, self._objective_factory(probe)) for probe in task.probes
+        ]
+        self.baselines = BaselineCollector(task.orchestration)
+        self.phase_and_start = current_phase(task, ())
+        self.first_fault_ms = MAX_INT64
 
     def _objective_factory(self, probe: ResolvedProbe) -> ObjectiveFactory:
         return partial(objectives_for, probe, self._allowed_error_shares.get(probe.name), self._alpha)
@@ -115,6 +120,8 @@ class TaskMonitor:
         self.assertions.on_sample(node, task_sample)
         if (timings := task_sample.sample.call_timings) is not None:
             self.reach.on_timings(node, timings, now_ms - task_sample.sample.at_ms)
+        if task_sample.sample.at_ms < self.baseline_since_ms:
+            return  # A new leader receives the errors of a redirect's start again.
         if isinstance(task_sample.source, ProbeSource) and task_sample.source.index < len(self.probe_series):
             self.probe_series[task_sample.source.index].on_sample(now_ms, node, task_sample.sample)
 

@@ -22,6 +22,7 @@ from raftchaos.experiments.evaluation.exposure import (
     first_unreplaced_target,
 )
 from raftchaos.experiments.evaluation.fault_coverage import shortfall
+from raftchaos.experiments.evaluation.redirects import first_failed_redirect, verdict_with_switches
 from raftchaos.experiments.reasons import scan
 from raftchaos.experiments.reasons.execution import (
     AmountNotReached,
@@ -48,6 +49,7 @@ from raftchaos.experiments.state.resolved import AssertionKind
 from raftchaos.experiments.state.runs import ANY_NODE, Run
 from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus, Verdict
 from raftchaos.experiments.state.tasks import Task
+from raftchaos.faults.spec.redirect_steps import selection_of
 from raftchaos.faults.spec.resolved import ResolvedStep
 from raftchaos.probes.spec.resolved import ProbePhase
 from raftchaos.proxy.results.coverage import CAUSES_WITH_SOURCES
@@ -81,15 +83,30 @@ def conclude(progress: Progress, evaluation: Evaluation) -> Conclusion:
     The verdict is *failed* if the service broke in any fault window, *passed* if it survived all of them, and otherwise
     *inconclusive*. Whatever the verdict is, its explanation mentions if a fault has lost its target.
     """
-    conclusion = _conclude(progress, evaluation)
+    conclusion = _with_redirects(progress, _conclude(progress, evaluation))
     if any(isinstance(reason, TargetLost) for reason in conclusion.explanation.reasons):
         return conclusion
     lost_target = first_lost_target(progress.task, progress.runs)
     return conclusion._replace(explanation=conclusion.explanation.extended(lost_target))
 
 
+def _with_redirects(progress: Progress, conclusion: Conclusion) -> Conclusion:
+    """Add what the task's redirects did. One that fails breaks connections, so errors then prove nothing."""
+    task = progress.task
+    if task.redirect is None or conclusion.status is TaskStatus.REVERT_FAILED:
+        return conclusion
+    if failure := first_failed_redirect(progress.redirects):
+        status = TaskStatus.FAILED if conclusion.status is TaskStatus.COMPLETED else conclusion.status
+        was_stopped = status in (TaskStatus.CANCELLED, TaskStatus.HALTED)
+        explanation = conclusion.explanation if was_stopped else Explanation(ReasonCategory.STEP_FAILED)
+        return Conclusion(status, Verdict.INCONCLUSIVE, explanation.extended(failure))
+    return Conclusion(
+        conclusion.status, *verdict_with_switches(task, task.redirect, conclusion.verdict, conclusion.explanation)
+    )
+
+
 def _conclude(progress: Progress, evaluation: Evaluation) -> Conclusion:
-    for run in progress.runs:
+    for run in progress.all_runs:
         if run.status is RunStatus.REVERT_FAILED:
             return Conclusion(TaskStatus.REVERT_FAILED, Verdict.FAILED, Explanation.of(None, not_reverted(run)))
     early_end_status = progress.task.final_status
@@ -332,6 +349,8 @@ def _had_no_connection_to_end(step: ResolvedStep, runs: list[Run], fault_index: 
         return False
     for other_index, other in enumerate(step.faults):
         refuses_same_clients = other.type == "connection_refused" and other.common.proxies == fault.common.proxies
+        if fault.is_redirected or other.is_redirected:
+            refuses_same_clients = refuses_same_clients and selection_of(other) == selection_of(fault)
         if refuses_same_clients and effect_count(runs, other_index) > 0:
             return True
     return False

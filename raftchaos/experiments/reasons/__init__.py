@@ -11,6 +11,7 @@ of reasons is in `raftchaos.common.schema.reason`.
 | `steady_state` | how the service behaved under faults and after them |
 | `assertions` | what was measured for an assertion |
 | `execution` | how the steps were executed, and who or what ended the task |
+| `redirect` | what the start and the end of a redirect did to the service |
 | `scan` | the result of a scan, or why it has none |
 | `explanation` | the union of all reasons, and the explanation of a task |
 | `sentences` | the English text for each reason; no other module formats reasons |

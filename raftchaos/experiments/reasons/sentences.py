@@ -15,7 +15,7 @@ from collections.abc import Iterable
 from typing import Final, assert_never
 
 from raftchaos.common.schema.reason import Abridged, NameSample
-from raftchaos.experiments.reasons import assertions, execution, observations, scan, steady_state
+from raftchaos.experiments.reasons import assertions, execution, observations, redirect, scan, steady_state
 from raftchaos.experiments.reasons.explanation import AnyReason, Explanation
 from raftchaos.experiments.results.explanations import CATEGORY_HEADINGS, explain_run_reason
 from raftchaos.experiments.state.nodes import PROXY_PROCESS_LOST
@@ -85,6 +85,8 @@ def describe(reason: AnyReason | None, *, plain: bool = False) -> str:
         return _assertion(reason)
     if isinstance(reason, execution.ExecutionReason):
         return _execution(reason, plain)
+    if isinstance(reason, redirect.RedirectReason):
+        return _redirect(reason, plain)
     return _scan(reason, plain)
 
 
@@ -544,6 +546,40 @@ def _defective_writes(defect: str, writes: assertions.DefectiveWrites) -> str:
         numbers.append("…")
     times = dict.fromkeys(f"{sent_ms / 1000:+.1f}" for sent_ms in (writes.first_sent_ms, writes.last_sent_ms))
     return f"{writes.count} {defect} ({', '.join(numbers)} at {' to '.join(times)} s)"
+
+
+# ---- Redirects
+
+
+def _redirect(reason: redirect.RedirectReason, plain: bool) -> str:
+    match reason:
+        case redirect.RedirectFailed(node, was_active, run_reason):
+            outcome = "ended before the verdict" if was_active else "could not begin"
+            return f"the redirect on {node} {outcome}: {_run_reason(run_reason, plain)}"
+        case redirect.NotRecoveredFromRedirect(at_end, limit_seconds, evidence):
+            detail = f": {describe(evidence, plain=plain)}" if evidence else ""
+            return (
+                f"the service did not recover within {limit_seconds:g} s after {_switch(at_end)} closed its "
+                f"connections{detail}; make its client replace connections that are closed"
+            )
+        case redirect.RedirectRecoveryUnknown(at_end, evidence):
+            detail = f": {describe(evidence, plain=plain)}" if evidence else ""
+            return f"it is unknown whether the service recovers from {_switch(at_end)}{detail}"
+        case redirect.HealthyOnlyWithoutRedirect():
+            return (
+                "the service failed while it was redirected and recovered afterward, so no fault was injected; "
+                "its client may require TLS, and network_delay and packet_reject need no redirect"
+            )
+        case redirect.RedirectErrorsIgnored(at_start, at_end):
+            counts = {_switch(at_end=False): at_start, _switch(at_end=True): at_end}
+            errors = [f"{_count(count, 'error')} at {switch}" for switch, count in counts.items() if count]
+            return f"{' and '.join(errors)} did not count"
+        case _:
+            assert_never(reason)
+
+
+def _switch(at_end: bool) -> str:
+    return "the end of the redirect" if at_end else "the start of the redirect"
 
 
 # ---- Execution

@@ -535,3 +535,5 @@ class PreviewResponse(ApiResponse, frozen=True):
     """
     metric_probes: tuple[PlannedMetricProbe, ...] = ()
     """The lag of each `prometheus` probe. Only a dry run by a caller with the operator role runs their queries."""
+    redirects: tuple[dict[str, str], ...] = ()
+    """For each redirect, what it would do on each node, such as how many connections it would close."""

@@ -6,7 +6,7 @@ snapshots, so their fields are part of the storage format. Fields that end in `_
 milliseconds since the Unix epoch.
 
 - `resolved` defines the resolved experiment. Start reading here.
-- `tasks` and `runs` record the progress of an experiment.
+- `tasks` and `runs` record the progress of an experiment, and `redirects` that of its redirects.
 - `statuses` has the statuses, verdicts and exit codes of tasks.
 - `evaluation` records what the probes have shown about the service, and `dependency_calls` which of its dependencies
   their requests use.

@@ -28,8 +28,12 @@ class ExecutionState(Struct, frozen=True):
 
     def fault_types_of(self, run: RunId) -> tuple[str, ...]:
         """Return the types of the faults of a run of an unfinished task."""
-        return tuple(fault.type for fault in self.tasks[run.task].orchestration.steps[run.step].faults)
+        return tuple(fault.type for fault in self.tasks[run.task].orchestration.step_of(run).faults)
 
     def runs_of(self, task: str) -> list[Run]:
-        """Return the runs of a task, sorted by ID."""
-        return [self.runs[key] for key in sorted(key for key in self.runs if key.task == task)]
+        """Return the runs of a task's steps, sorted by ID."""
+        return [self.runs[key] for key in sorted(key for key in self.runs if key.task == task and not key.is_redirect)]
+
+    def redirects_of(self, task: str) -> list[Run]:
+        """Return the runs of a task's redirects, sorted by ID."""
+        return [self.runs[key] for key in sorted(key for key in self.runs if key.task == task and key.is_redirect)]

@@ -23,13 +23,14 @@ from enum import StrEnum
 from typing import Final
 
 from raftchaos.common import limits
-from raftchaos.common.runs import RunId, RunStatus
+from raftchaos.common.runs import REDIRECT_ITERATION, RunId, RunStatus
 from raftchaos.experiments.reasons.execution import RolloutPosition
 from raftchaos.experiments.state import run_reasons
 from raftchaos.experiments.state.runs import ANY_NODE, Run
 from raftchaos.experiments.state.statuses import CoordinationMode
 from raftchaos.experiments.state.targeting import selection_size
 from raftchaos.experiments.state.tasks import Task
+from raftchaos.faults.results.early_end_reasons import TARGET_REPLACED
 from raftchaos.faults.spec.resolved import Pod, ResolvedStep
 
 MIN_REMAINING_SECONDS: Final = 0.1
@@ -117,7 +118,10 @@ class Progress:
 
     def __init__(self, task: Task, runs: Iterable[Run]) -> None:
         self.task = task
-        self.runs = sorted(runs, key=lambda run: run.id)
+        self.all_runs = sorted(runs, key=lambda run: run.id)
+        self.runs = [run for run in self.all_runs if not run.id.is_redirect]
+        """The runs of the steps. Unless it says otherwise, each query is about these."""
+        self.redirects = [run for run in self.all_runs if run.id.is_redirect]
         # An iteration whose pods have been looked up may have no runs yet.
         self.iteration = max((task.pod_lookup_iteration, *(run.id.iteration for run in self.runs)))
         self._slots: dict[tuple[int, int, str], list[Run]] = {}
@@ -206,13 +210,32 @@ class Progress:
         return max((run.ended_ms for run in self.runs), default=0)
 
     @property
+    def pods_changed_ms(self) -> int:
+        """The last time at which pods may have been replaced, which is when a step's or a redirect's run ended."""
+        return max((run.ended_ms for run in self.all_runs), default=0)
+
+    def last_redirect(self, index: int, node: str) -> Run | None:
+        """Return the latest run of one of the task's redirects on a node, or None if there is none."""
+        return next((run for run in reversed(self.redirects) if (run.id.step, run.node) == (index, node)), None)
+
+    def next_redirect(self, index: int, node: str) -> RunId | None:
+        """Return the ID of a redirect's next run on a node, or None. Only a replaced client is redirected again."""
+        last_run = self.last_redirect(index, node)
+        if last_run is None:
+            return RunId(self.task.id, REDIRECT_ITERATION, index, node, 1)
+        if last_run.ended and last_run.reason == TARGET_REPLACED:
+            return last_run.id._replace(attempt=last_run.id.attempt + 1)
+        return None
+
+    @property
     def needs_pod_lookup(self) -> bool:
         """Whether pods may have been replaced, and so must be looked up again before the next runs."""
         task = self.task
         return (
             task.orchestration.targets_pods
             and task.orchestration.steps[0].retarget  # The setting belongs to the experiment, so all steps agree.
-            and self.last_ended_ms > task.pods_refreshed_after_ms
+            and self.pods_changed_ms > task.pods_refreshed_after_ms
+            and not (task.redirect and task.redirect.ending_since_ms)
         )
 
     def pods_after_replacement(self, step: int, current_pods: Sequence[Pod]) -> tuple[Pod, ...]:

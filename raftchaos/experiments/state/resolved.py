@@ -23,7 +23,9 @@ from raftchaos.common import limits
 from raftchaos.common.identity.impersonation import Impersonation
 from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.records.record import Count, Integer, Record, is_plain, pack
+from raftchaos.common.runs import RunId
 from raftchaos.experiments.state.statuses import CoordinationMode
+from raftchaos.faults.spec.redirect_steps import redirect_steps
 from raftchaos.faults.spec.resolved import MAX_SEED, DelaySeconds, ResolvedStep
 from raftchaos.probes.spec.resolved import BoundedName, ResolvedLoad, ResolvedProbe
 from raftchaos.proxy.catalog import SCAN
@@ -156,6 +158,8 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
     """The Kubernetes user on whose behalf the experiment was submitted, if any."""
     namespace: BoundedName = ""
     """The Kubernetes namespace of the experiment's document, or "" if it has none."""
+    consents: tuple[BoundedName, ...] = ()
+    """The side effects that the experiment's redirects may have, as values of `Consent`."""
 
     def __post_init__(self) -> None:
         if not is_plain(self.variables, limits.MAX_DOCUMENT_DEPTH):
@@ -169,6 +173,19 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
             if self.impersonation
             else self.steps
         )
+
+    @cached_property
+    def redirects(self) -> tuple[ResolvedStep, ...]:
+        """The redirects that the steps need, each as the step that a node receives."""
+        return redirect_steps(self.steps_for_nodes, self.consents)
+
+    def step_of(self, run: RunId) -> ResolvedStep:
+        """Return the step or the redirect that a run executes. Raises `IndexError` unless `has_step_of(run)`."""
+        return (self.redirects if run.is_redirect else self.steps_for_nodes)[run.step]
+
+    def has_step_of(self, run: RunId) -> bool:
+        """Return whether the experiment has the step or the redirect that a run's ID names."""
+        return 0 <= run.step < len(self.redirects if run.is_redirect else self.steps)
 
     @property
     def is_scan(self) -> bool:

@@ -12,8 +12,10 @@ from raftchaos.common.records.record import Count, Record
 from raftchaos.experiments.evaluation.scan_verdict import ScanCounts
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.state.evaluation import Evaluation
+from raftchaos.experiments.state.redirects import RedirectState
 from raftchaos.experiments.state.resolved import HookAt, ResolvedOrchestration
 from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES, TaskStatus
+from raftchaos.faults.spec.resolved import ResolvedStep
 from raftchaos.probes.results.probe_failures import ProbeFailure
 from raftchaos.probes.results.response_shapes import TaskBaselines
 from raftchaos.probes.spec.resolved import ResolvedProbe
@@ -90,6 +92,8 @@ class Task(Record, frozen=True):
     """The shapes of the good HTTP responses before the first fault, or None if none have been recorded."""
     scan_counts: ScanCounts | None = None
     """The summary of a scan's result, once its client has delivered it."""
+    redirect: RedirectState | None = None
+    """The progress of the task's redirects, or None if none has been planned."""
 
     def is_submitted_by(self, name: str, token_id: str) -> bool:
         """Return whether the caller with this name and token has submitted the task."""
@@ -107,6 +111,22 @@ class Task(Record, frozen=True):
         return tuple(
             name for name, first_stage in zip(self.targets, self.first_stages, strict=True) if first_stage <= iteration
         )
+
+    def nodes_of(self, step: ResolvedStep) -> tuple[str, ...]:
+        """Return the nodes on which a step or a redirect may run."""
+        return step.nodes or self.targets
+
+    @property
+    def baseline_since_ms(self) -> int:
+        """The time at which the baseline began anew because of a redirect, or 0."""
+        return 0 if self.redirect is None else self.redirect.baseline_since_ms
+
+    @property
+    def awaits_verdict(self) -> bool:
+        """Whether the service is still being judged. After an abort it is, unless the task was then cancelled too."""
+        if self.status is not TaskStatus.REVERTING:
+            return True
+        return self.final_status is TaskStatus.ABORTED and not self.recovering_since_ms
 
     @property
     def may_have_injected(self) -> bool:

@@ -517,6 +517,7 @@ def _build_experiment(
         steps_in_parallel=spec.steps_in_parallel,
         reporting_enabled=spec.enable_reporting,
         require_approval=spec.safety.require_approval,
+        consents=tuple(sorted(spec.safety.allow)),
         rollout=None if spec.rollout is None else spec.rollout.resolve(),
     )
 

@@ -145,7 +145,15 @@ def resolve_step_faults(
         _check_selection(context, path, fault.type, fault_parameters)
         complete_parameters = _validate_parameters(context, path, fault.type, fault_parameters)
         if complete_parameters is not None and check_serializable(context, path, complete_parameters):
-            resolved.append(ResolvedFault(fault.type, complete_parameters, FAULTS[fault.type].kind == "oneShot"))
+            names_server = any(complete_parameters.get(name) for name in ("dependency", "externalHost"))
+            resolved.append(
+                ResolvedFault(
+                    fault.type,
+                    complete_parameters,
+                    one_shot=FAULTS[fault.type].kind == "oneShot",
+                    is_redirected=fault.type in PROXY_FAULTS and names_server,
+                )
+            )
     return tuple(resolved) if len(context.problems.recorded) == initial_problem_count else None
 
 

@@ -85,6 +85,8 @@ class ResolvedFault(Record, frozen=True, omit_defaults=True, dict=True):
 
     The flag is copied from the fault catalog, so that the replicated state machine does not depend on the catalog.
     """
+    is_redirected: bool = False
+    """Whether the fault acts on connections that its task has to redirect to a proxy."""
 
     def __post_init__(self) -> None:
         if not is_plain(self.parameters, limits.MAX_DOCUMENT_DEPTH):

@@ -103,7 +103,7 @@ def _newest_active_tasks(state: ClusterState) -> list[Task]:
 def _runs_by_task(state: ClusterState, tasks: list[Task]) -> dict[str, list[Run]]:
     runs: dict[str, list[Run]] = {task.id: [] for task in tasks}
     for run in state.runs.values():
-        if run.id.task in runs:
+        if run.id.task in runs and not run.id.is_redirect:
             runs[run.id.task].append(run)
     return runs
 

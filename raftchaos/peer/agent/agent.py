@@ -474,7 +474,8 @@ class Agent:
         also helps if the step targets pods, because the leader repeats its pod lookup if no run starts on the pods that
         it found.
         """
-        runs = self._peer.state.runs_of(run.task)
+        state = self._peer.state
+        runs = state.redirects_of(run.task) if run.is_redirect else state.runs_of(run.task)
         target_was_replaced = any(
             other.id.step == run.step and other.reason == early_end_reasons.TARGET_REPLACED for other in runs
         )
@@ -506,9 +507,9 @@ class Agent:
     def _step_and_seed(self, run: RunId) -> tuple[ResolvedStep | None, int]:
         """Return the step of a run and the seed of its task, or `(None, 0)` if the task has left the state."""
         task = self._peer.state.tasks.get(run.task)
-        if task is None or run.step >= len(task.orchestration.steps):
+        if task is None or not task.orchestration.has_step_of(run):
             return None, 0
-        return task.orchestration.steps_for_nodes[run.step], task.orchestration.seed
+        return task.orchestration.step_of(run), task.orchestration.seed
 
     def _spawn(self, run: RunId, coroutine: Coroutine[Any, Any, Any]) -> None:
         assert self._group is not None

@@ -125,14 +125,15 @@ class CapabilityChecker:
 
         In the `ASSIGNED_MODES`, the cluster chooses a node for each step, so one capable node per step is enough. In
         the other modes, all target nodes must be capable. For a step that targets pods, only the nodes that host those
-        pods count.
+        pods count. The experiment's redirects are checked too, and follow its steps in the result.
 
         Raises:
             Refused: If too few nodes can run a step. The message gives their reasons.
         """
-        capabilities = await self.query(orchestration.steps_for_nodes, nodes)
+        steps = (*orchestration.steps_for_nodes, *orchestration.redirects)
+        capabilities = await self.query(steps, nodes)
         needs_every_target = orchestration.mode not in ASSIGNED_MODES
-        for step_index, step in enumerate(orchestration.steps):
+        for step_index, step in enumerate(steps):
             by_node = {
                 node: capabilities[node][step_index]
                 for node in sorted(step.nodes or capabilities)
@@ -149,8 +150,8 @@ class CapabilityChecker:
                     target_count=len(nodes),
                 )
         return tuple(
-            {node: steps[index].actions for node, steps in sorted(capabilities.items()) if steps[index].actions}
-            for index in range(len(orchestration.steps))
+            {node: answer[index].actions for node, answer in sorted(capabilities.items()) if answer[index].actions}
+            for index in range(len(steps))
         )
 
     async def query(self, steps: Sequence[ResolvedStep], nodes: Sequence[str]) -> dict[str, tuple[StepCapability, ...]]:

@@ -62,7 +62,9 @@ class PodReplacementFinder:
         state = self._peer.state
         running_tasks = [task for _, task in sorted(state.tasks.items()) if task.status is TaskStatus.RUNNING]
         progresses = (
-            Progress(task, state.runs_of(task.id)) for task in running_tasks if task.orchestration.targets_pods
+            Progress(task, state.runs_of(task.id) + state.redirects_of(task.id))
+            for task in running_tasks
+            if task.orchestration.targets_pods
         )
         return [progress for progress in progresses if progress.needs_pod_lookup]
 
@@ -70,7 +72,7 @@ class PodReplacementFinder:
         """Look up a task's current pods and write them to the replicated log, unless more pods may still appear."""
         task = progress.task
         steps = progress.task.orchestration.steps
-        waited_seconds = self._peer.clock.wall() - progress.last_ended_ms / 1000
+        waited_seconds = self._peer.clock.wall() - progress.pods_changed_ms / 1000
         pods_by_step = [step.pods for step in steps]
         try:
             pods_by_step = [step.pods for step in (await self._resolve_pods(task.orchestration)).steps]
@@ -88,6 +90,6 @@ class PodReplacementFinder:
         ):
             return
         try:
-            await self._peer.write(ReplacePods(term, task.id, pods_by_step, progress.last_ended_ms))
+            await self._peer.write(ReplacePods(term, task.id, pods_by_step, progress.pods_changed_ms))
         except RaftchaosError as error:  # The next iteration or the next leader retries.
             LOGGER.warning("the pods of task=%s could not be replaced: %s", task.id, error)

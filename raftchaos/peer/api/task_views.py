@@ -125,7 +125,7 @@ def page_of_tasks(state: ClusterState, limit: int, after: str, now_ms: int) -> t
     page = task_ids[:limit]
     runs_by_task: dict[str, list[Run]] = {task_id: [] for task_id in page}
     for run in state.runs.values():
-        if run.id.task in runs_by_task:
+        if run.id.task in runs_by_task and not run.id.is_redirect:
             runs_by_task[run.id.task].append(run)
     next_cursor = page[-1] if len(task_ids) > limit else ""
     return tuple(_rows(state, runs_by_task, now_ms)), next_cursor

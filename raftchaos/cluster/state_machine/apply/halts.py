@@ -6,7 +6,7 @@ A *halt* is an emergency stop: every fault is reverted, and no new one starts un
 from __future__ import annotations
 
 from raftchaos.cluster.state_machine import commands, results
-from raftchaos.cluster.state_machine.apply.tasks import wind_down
+from raftchaos.cluster.state_machine.apply.tasks import stop_redirects, wind_down
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
 from raftchaos.cluster.state_machine.results import CommandResult
 from raftchaos.cluster.state_machine.state import HaltRecord
@@ -45,6 +45,7 @@ def halt(transaction: Transaction, command: commands.Halt) -> CommandResult:
         task = transaction.tasks[task_id]
         if task.status is not TaskStatus.REVERTING:
             wind_down(transaction, task, command.kind, TaskStatus.HALTED, explanation, run_reasons.HALTED)
+        stop_redirects(transaction, task_id, command.kind)  # An aborted task still has them.
     return results.ok(id=command.id)
 
 

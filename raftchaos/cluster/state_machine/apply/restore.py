@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from raftchaos.cluster.state_machine import commands, snapshot
 from raftchaos.cluster.state_machine.access import Access
 from raftchaos.cluster.state_machine.apply import objectives, outbox, reverts
-from raftchaos.cluster.state_machine.apply.tasks import finish, wind_down
+from raftchaos.cluster.state_machine.apply.tasks import finish, stop_redirects, wind_down
 from raftchaos.cluster.state_machine.apply.transaction import EntryContext, Transaction
 from raftchaos.cluster.state_machine.dedup import ResultCache
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
@@ -91,6 +91,7 @@ def _halt_task(transaction: Transaction, task_id: str) -> None:
     task = transaction.tasks[task_id]
     if task.status is not TaskStatus.REVERTING:
         wind_down(transaction, task, commands.Halt.kind, TaskStatus.HALTED, _RESTORED_EXPLANATION, run_reasons.HALTED)
+    stop_redirects(transaction, task_id, commands.Halt.kind)
     for run in transaction.runs_of(task_id):
         if run.live:
             transaction.transition_run(

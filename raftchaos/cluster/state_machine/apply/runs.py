@@ -42,6 +42,8 @@ _MAX_TARGET_LENGTH: Final = 256  # A target can be a path, a network or a comman
 # Error messages truncate the IDs and names that they quote from a command.
 _MAX_QUOTED_ID_BYTES: Final = 120
 _MAX_QUOTED_NODE_BYTES: Final = 80
+_SUCCESSFUL_STOPS: Final = (run_reasons.SCAN_FINISHED, run_reasons.REDIRECT_ENDED)
+"""The reasons with which the cluster ends the runs that have no duration of their own."""
 
 
 def plan_runs(transaction: Transaction, command: commands.PlanRuns | commands.OmitRuns) -> CommandResult:
@@ -78,6 +80,10 @@ def plan_runs(transaction: Transaction, command: commands.PlanRuns | commands.Om
         seconds_by_run[run_id] = float(seconds)
     if not seconds_by_run:
         return results.refuse(results.REFUSED, "the command names no runs")
+    if task.redirect is not None and not progress.runs:
+        # Reports and baselines take the start of a task for that of its first step.
+        task = replace(task, started_ms=transaction.context.wall_ms)
+        transaction.tasks.put(task.id, task)
     if task.status is TaskStatus.PENDING:
         started_ms = task.started_ms or transaction.context.wall_ms
         transaction.transition_task(task, transitions.PLAN, TaskStatus.RUNNING, started_ms=started_ms)
@@ -136,7 +142,7 @@ def start_run(transaction: Transaction, command: commands.StartRun) -> CommandRe
         reason="",
     )
     services = _affected_services(task, command)
-    if services != task.services:
+    if services != task.services and not run.id.is_redirect:
         transaction.tasks.put(task.id, replace(task, services=services))
     return results.ok(granted=True, run=str(run.id), durationSeconds=run.duration_seconds)
 
@@ -205,7 +211,7 @@ def run_finished(transaction: Transaction, command: commands.RunFinished) -> Com
         was_stopped_by_cluster = run.status is RunStatus.REVERTING and run.reason
         if was_stopped_by_cluster and status in (RunStatus.INTERRUPTED, RunStatus.DONE):
             reason = run.reason
-        if status is RunStatus.INTERRUPTED and reason == run_reasons.SCAN_FINISHED and run.active_ms:
+        if status is RunStatus.INTERRUPTED and reason in _SUCCESSFUL_STOPS and run.active_ms:
             status = RunStatus.SUCCEEDED
         target_loss = _bounded_loss(run, command.target_loss)
         ended_run = transaction.transition_run(
@@ -255,7 +261,7 @@ def _check_start_request(
 
 
 def _check_node_capability(node: Node, task: Task, run: Run) -> CommandResult | None:
-    unsupported_reasons = capability.unsupported_reasons(node, [task.orchestration.steps[run.id.step]])
+    unsupported_reasons = capability.unsupported_reasons(node, [task.orchestration.step_of(run.id)])
     if unsupported_reasons:
         return results.refuse(results.REFUSED, f"{node.name} cannot run the step: {join_names(unsupported_reasons, 3)}")
     # The node's environment, such as staging or production, may have changed since the task was submitted.
@@ -298,7 +304,7 @@ def _bounded_loss(run: Run, reported: TargetLoss | None) -> TargetLoss | None:
 def _bounded_effects(transaction: Transaction, run: Run, command: commands.RunFinished) -> tuple[Effect, ...]:
     """Return the reported effects, at most one per fault, each within the limits for counters."""
     task = transaction.tasks.get(run.id.task)
-    fault_count = 0 if task is None else len(task.orchestration.steps[run.id.step].faults)
+    fault_count = 0 if task is None else len(task.orchestration.step_of(run.id).faults)
     return tuple(map(_bounded_effect, command.effects[:fault_count]))
 
 

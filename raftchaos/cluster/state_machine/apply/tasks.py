@@ -34,7 +34,7 @@ from raftchaos.experiments.state.evaluation import Evaluation, StoredProbeSummar
 from raftchaos.experiments.state.probe_counts import CountsDuringFaults
 from raftchaos.experiments.state.progress import Progress
 from raftchaos.experiments.state.resolved import HookAt, ResolvedOrchestration
-from raftchaos.experiments.state.runs import Survival
+from raftchaos.experiments.state.runs import Run, Survival
 from raftchaos.experiments.state.schedules import Schedule
 from raftchaos.experiments.state.statuses import TaskStatus
 from raftchaos.experiments.state.tasks import HookCall, Task
@@ -141,6 +141,7 @@ def cancel_task(transaction: Transaction, command: commands.CancelTask) -> Comma
             transaction.tasks.put(
                 task.id, replace(task, recovering_since_ms=task.recovering_since_ms or transaction.context.wall_ms)
             )
+            stop_redirects(transaction, task.id, command.kind)
     else:
         explanation = Explanation.of(None, CancelRequested(clip(command.reason, limits.MAX_REASON_LENGTH)))
         wind_down(transaction, task, command.kind, TaskStatus.CANCELLED, explanation, run_reasons.CANCELLED)
@@ -155,6 +156,12 @@ def pause_task(transaction: Transaction, command: commands.PauseTask) -> Command
     if task.orchestration.is_scan:
         return results.refuse(
             results.REFUSED, f"the task {task.id} is a scan, which cannot be paused", hint="cancel it instead"
+        )
+    if task.redirect is not None:
+        return results.refuse(
+            results.REFUSED,
+            f"the task {task.id} cannot be paused, because its redirect would close the service's connections again",
+            hint="cancel it instead",
         )
     if task.status is TaskStatus.PAUSED:
         return results.ok(task=task.id, status=str(task.status), existing=True)
@@ -223,6 +230,7 @@ def replace_pods(transaction: Transaction, command: commands.ReplacePods) -> Com
     )
     # Reserve space for the existing runs, and also for the maximum number of new runs on each node.
     existing_run_bytes = sum(admission.max_run_bytes(updated, run.id.step) for run in progress.runs)
+    existing_run_bytes += len(progress.redirects) * admission.max_redirect_bytes(updated)
     extra_bytes = max(
         admission.max_task_bytes(updated, transaction.base.nodes) + existing_run_bytes - task.reserved_bytes, 0
     )
@@ -283,7 +291,7 @@ def record_step_evaluation(transaction: Transaction, command: commands.RecordSte
     if task.status is not TaskStatus.RUNNING or command.step >= len(steps):
         return results.refuse(results.REFUSED, f"the task {task.id} is {task.status}, or has no such step")
     should_stop_runs = command.survival is Survival.BROKE and steps[command.step].stage is not None
-    runs = transaction.runs_of(task.id)
+    runs = transaction.base.runs_of(task.id)
     for run in runs:
         if (run.id.iteration, run.id.step) == (command.iteration, command.step) and command.node in ("", run.id.node):
             is_complete = (
@@ -398,7 +406,7 @@ def finish_task(transaction: Transaction, command: commands.FinishTask) -> Comma
     if task is None:
         return results.task_not_found(command.id)
     progress = Progress(task, transaction.runs_of(task.id))
-    if task.status not in _FINISHABLE_STATUSES or not progress.all_ended:
+    if task.status not in _FINISHABLE_STATUSES or not all(run.ended for run in progress.all_runs):
         return results.refuse(results.REFUSED, f"the task {task.id} is {task.status} and has not ended")
     status = finish(transaction, task, command.kind, abridge_evaluation(command.evaluation))
     return results.ok(task=task.id, status=str(status))
@@ -423,19 +431,33 @@ def wind_down(
     if task.final_status is not None:
         final_status = task.final_status
         explanation = task.explanation
-    transaction.transition_task(
+    task = transaction.transition_task(
         task, cause, TaskStatus.REVERTING, final_status=final_status, explanation=abridge_explanation(explanation)
     )
     stop_runs(transaction, task.id, cause, run_reason)
+    if not task.awaits_verdict:
+        stop_redirects(transaction, task.id, cause)
 
 
 def stop_runs(transaction: Transaction, task: str, cause: str, reason: str) -> None:
-    """Skip a task's planned runs, and begin to revert its live ones."""
+    """Skip the planned runs of a task's steps, and begin to revert the live ones."""
     for run in transaction.runs_of(task):
-        if run.status is RunStatus.PLANNED:
-            transaction.transition_run(run, cause, RunStatus.SKIPPED, reason=reason)
-        elif run.status in (RunStatus.GRANTED, RunStatus.ACTIVE):
-            transaction.transition_run(run, cause, RunStatus.REVERTING, reason=reason)
+        if not run.id.is_redirect:
+            _stop_run(transaction, run, cause, reason)
+
+
+def stop_redirects(transaction: Transaction, task: str, cause: str) -> None:
+    """Skip a task's planned redirects, and begin to end its live ones."""
+    for run in transaction.runs_of(task):
+        if run.id.is_redirect:
+            _stop_run(transaction, run, cause, run_reasons.REDIRECT_ENDED)
+
+
+def _stop_run(transaction: Transaction, run: Run, cause: str, reason: str) -> None:
+    if run.status is RunStatus.PLANNED:
+        transaction.transition_run(run, cause, RunStatus.SKIPPED, reason=reason)
+    elif run.status in (RunStatus.GRANTED, RunStatus.ACTIVE):
+        transaction.transition_run(run, cause, RunStatus.REVERTING, reason=reason)
 
 
 def finish(transaction: Transaction, task: Task, cause: str, evaluation: Evaluation = _EMPTY_EVALUATION) -> TaskStatus:
@@ -456,7 +478,7 @@ def finish(transaction: Transaction, task: Task, cause: str, evaluation: Evaluat
         task.id, task_summary.summarize(progress, conclusion, evaluation, transaction.context.wall_ms)
     )
     transaction.tasks.drop(task.id)
-    for run in progress.runs:
+    for run in progress.all_runs:
         transaction.runs.drop(run.id)
     outcome = str(conclusion.verdict) if conclusion.status is TaskStatus.COMPLETED else str(conclusion.status)
     outcome_key = f"{outcome}/{task.orchestration.mode}"

@@ -149,7 +149,7 @@ class Transaction:
         )
 
     def runs_of(self, task: str) -> list[Run]:
-        """Return the current runs of a task, sorted by ID."""
+        """Return the current runs of a task's steps and redirects, sorted by ID."""
         return [self.runs[key] for key in sorted(key for key in self.runs if key.task == task)]
 
     def plan_run(self, run: Run) -> None:

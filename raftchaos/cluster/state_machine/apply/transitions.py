@@ -37,8 +37,9 @@ EVALUATE_STEP = commands.RecordStepEvaluation.kind
 """The command that records the evaluation of a step."""
 FINISH_SCAN = commands.FinishScan.kind
 ABANDON_SCAN = commands.AbandonScan.kind
+END_REDIRECTS = commands.EndRedirects.kind
 
-STOPPING_CAUSES = (CANCEL, PAUSE, WIND_DOWN, HALT, EVALUATE_STEP, ABANDON_SCAN)
+STOPPING_CAUSES = (CANCEL, PAUSE, WIND_DOWN, HALT, EVALUATE_STEP, ABANDON_SCAN, END_REDIRECTS)
 """The commands that can stop a task's runs: they skip the planned runs and revert the live ones."""
 
 

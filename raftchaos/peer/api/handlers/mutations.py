@@ -138,6 +138,7 @@ async def preview(context: Context, request: web.Request) -> web.StreamResponse:
             steps = [
                 replace(step, actions=dict(actions)) for step, actions in zip(view.steps, actions_by_step, strict=False)
             ]
+            view = replace(view, redirects=tuple(map(dict, actions_by_step[len(view.steps) :])))
             metric_probes = await context.services.preview_metrics(orchestration)
             view = replace(view, steps=tuple(steps) or view.steps, checked_by_nodes=True, metric_probes=metric_probes)
         except Refused as error:
