@@ -47,6 +47,7 @@ REQUEST_PLANS = "unit/probes/test_http_requests.py"
 SESSIONS = "unit/probes/test_http_session.py"
 BASELINES = "unit/experiments/evaluation/test_response_baselines.py"
 SHAPES = "unit/probes/test_response_baseline.py"
+REDIRECTS = "unit/cluster/planning/test_redirects.py"
 SCAN_TASKS = "unit/cluster/state_machine/test_scan_tasks.py"
 SCAN_FAULT = "unit/proxy/test_scan_fault.py"
 SCAN_PEER = "system/scan/test_scan_tasks.py"
@@ -60,6 +61,67 @@ def correction(name: str, function: str, body: str) -> Mutant:
 
 
 MUTANTS = (
+    # ---- the redirects of a task
+    Mutant(
+        "a halt ends the redirect of an aborted task",
+        "cluster.state_machine.apply.halts:halt",
+        "stop_redirects",
+        REDIRECTS,
+        "pass",
+    ),
+    Mutant(
+        "a cancelled task ends its redirect at once",
+        "cluster.state_machine.apply.tasks:wind_down",
+        "awaits_verdict",
+        REDIRECTS,
+    ),
+    Mutant(
+        "redirects must fit the mode and the limits of their task",
+        "cluster.planning.admission:_check_redirects",
+        "",
+        REDIRECTS,
+        "return []",
+    ),
+    Mutant(
+        "the limits of a task apply for as long as its redirect",
+        "cluster.planning.blast_radius:BlastRadius.__init__",
+        "_redirecting_task_ids is_redirect",
+        REDIRECTS,
+        "self._redirecting_task_ids = set()",
+    ),
+    Mutant(
+        "a redirect begins before its faults",
+        "cluster.planning.redirects:gate_on_start",
+        "",
+        REDIRECTS,
+        "return commands",
+    ),
+    Mutant(
+        "a task that holds a redirect does not wait forever for another",
+        "cluster.planning.redirects:supervise",
+        "GRANT_TIMEOUT_SECONDS",
+        REDIRECTS,
+    ),
+    Mutant(
+        "a failed redirect is not blamed on the service",
+        "experiments.evaluation.redirects:first_failed_redirect",
+        "",
+        REDIRECTS,
+        "return None",
+    ),
+    Mutant(
+        "a service must recover from the start and the end of a redirect",
+        "experiments.evaluation.redirects:explain_switch",
+        "",
+        REDIRECTS,
+        "return None",
+    ),
+    Mutant(
+        "the errors at the start of a redirect do not count",
+        "experiments.evaluation.task_monitor:TaskMonitor.on_sample",
+        "baseline_since_ms",
+        REDIRECTS,
+    ),
     # ---- leases
     Mutant(
         "lease rule 1: replies from earlier terms do not count",

@@ -12,6 +12,8 @@ from raftchaos.common.errors import InjectionFailed
 from raftchaos.common.schema.fault_type import FaultParameters
 from raftchaos.faults.base import EndedInjections, NodeContext
 from raftchaos.faults.journal.records import UndoStep
+from raftchaos.faults.spec.redirect_steps import REDIRECT
+from raftchaos.faults.spec.resolved import ResolvedFault
 
 if TYPE_CHECKING:
     from tests.simulation.machine import Machine
@@ -21,6 +23,9 @@ BURN = "burn"
 
 STRIKE = "strike"
 """A one-shot fault, which cannot be reverted and must never happen twice."""
+
+REDIRECTED_BURN = ResolvedFault(BURN, {"part": "calls"}, is_redirected=True)
+"""A fault for which its task needs a redirect."""
 
 
 @dataclass
@@ -117,6 +122,16 @@ class BurnFault:
     async def observe(self) -> list[tuple[str, str]] | None:
         """Return None. The simulation does not query this."""
         return None
+
+
+class RedirectFault(BurnFault):
+    """A task's redirect, to which the checks apply as they do to any fault."""
+
+    type = REDIRECT
+
+    def decode(self, parameters: Mapping[str, Any]) -> BurnParameters:
+        """Ignore the parameters, since a simulated machine has only one dependency."""
+        return BurnParameters(part=REDIRECT)
 
 
 class StrikeFault(BurnFault):

@@ -42,7 +42,7 @@ from raftchaos.peer.api.survey import Survey
 from raftchaos.peer.lifecycle.membership import PeerReplica, wait_for_membership
 from raftchaos.peer.lifecycle.shutdown import ShutdownMonitor
 from raftchaos.peer.wiring import HANDOVER_TIMEOUT
-from tests.simulation.effects import BURN, STRIKE, BurnFault, StrikeFault
+from tests.simulation.effects import BURN, STRIKE, BurnFault, RedirectFault, StrikeFault
 from tests.simulation.joining import Settings, ask_to_join
 from tests.simulation.process_loop import ProcessLoop
 from tests.simulation.proxy_process import PROXIES, ProxyLink
@@ -194,6 +194,7 @@ class PeerProcess:
             **{name: build_fault(host, name) for name in sorted(PROXY_FAULT_TYPES)},
             BURN: BurnFault(machine),
             STRIKE: StrikeFault(machine),
+            RedirectFault.type: RedirectFault(machine),
         }
         self.executor = FaultExecutor(
             host,

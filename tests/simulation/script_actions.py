@@ -13,7 +13,7 @@ from raftchaos.experiments.state.resolved import ResolvedOrchestration, Resolved
 from raftchaos.experiments.state.statuses import CoordinationMode
 from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
 from tests.simulation.cluster import Cluster
-from tests.simulation.effects import BURN, STRIKE
+from tests.simulation.effects import BURN, REDIRECTED_BURN, STRIKE
 from tests.simulation.machine import Machine
 from tests.simulation.nemesis import pairs_between
 from tests.simulation.peer import PeerProcess
@@ -271,7 +271,10 @@ def _rollout(counts: str, hold: float) -> ResolvedRollout | None:
 def _step(name: str, word: str, retries: tuple[int, float | None], continue_on_failure: bool) -> ResolvedStep:
     kinds, _, times = word.partition(":")
     seconds, _, delay = times.partition("@")
-    faults = tuple(ResolvedFault(kind, PARAMETERS[kind], kind == STRIKE) for kind in kinds.split("+"))
+    faults = tuple(
+        REDIRECTED_BURN if kind == "redirected" else ResolvedFault(kind, PARAMETERS[kind], kind == STRIKE)
+        for kind in kinds.split("+")
+    )
     return ResolvedStep(name, kinds, faults, float(seconds), float(delay or 0), continue_on_failure, *retries)
 
 

@@ -27,7 +27,7 @@ from raftchaos.experiments.state.statuses import ConcurrencyPolicy, Coordination
 from raftchaos.faults.spec.resolved import Condition, ResolvedFault, ResolvedStep
 from tests.simulation.checks.history_check import Session
 from tests.simulation.cluster import Cluster
-from tests.simulation.effects import BURN, STRIKE
+from tests.simulation.effects import BURN, REDIRECTED_BURN, STRIKE
 from tests.simulation.peer import PeerProcess
 from tests.simulation.service import PROBE
 
@@ -69,6 +69,7 @@ class Workload:
         self._rng = cluster.world.rng("users")
         self._probe_rng = cluster.world.rng("probes")
         self._strike_rng = cluster.world.rng("strikes")
+        self._redirect_rng = cluster.world.rng("redirects")
         self._flow_rng = cluster.world.rng("flows")
         self._condition_rng = cluster.world.rng("conditions")
         self._schedule_rng = cluster.world.rng("schedules")
@@ -246,6 +247,8 @@ class Workload:
             faults.append(ResolvedFault("latency", {"proxy": [rng.choice(("api", "db"))], "latencyMs": 50.0}))
         if self._strike_rng.random() < 0.25:
             faults = [ResolvedFault(STRIKE, {}, True)]
+        elif self._redirect_rng.random() < 0.15:
+            faults[0] = REDIRECTED_BURN
         return ResolvedStep(
             name,
             "simulated",

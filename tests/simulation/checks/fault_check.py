@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from raftchaos.common import limits
 from raftchaos.common.runs import RunId, RunStatus
 from raftchaos.experiments.state.progress import slot_of
-from raftchaos.experiments.state.statuses import CoordinationMode, TaskStatus
+from raftchaos.experiments.state.statuses import CoordinationMode
 from raftchaos.peer.agent.run_status import LocalRunPhase
 
 if TYPE_CHECKING:
@@ -97,12 +97,12 @@ class FaultCheck:
     def _check_limits(self, active: dict[Machine, list[Effect]]) -> None:
         """Check each task's limit on the number of affected nodes.
 
-        A limit applies while its task is running and has started a run. A task that is only reverting may overlap with
+        A limit applies while its task has a started run or redirect. A task that is only reverting may overlap with
         others that were granted while it was paused.
         """
         state = self._cluster.checks.state.state
         for name, task in state.tasks.items():
-            if len(active) <= task.max_nodes or task.status is not TaskStatus.RUNNING:
+            if len(active) <= task.max_nodes:
                 continue
             started = {run.node for run in state.runs.values() if run.id.task == name and run.status in STARTED}
             if started & {machine.name for machine in active}:

@@ -36,7 +36,7 @@ class VerdictCheck:
         for name, task in state.tasks.items():
             if task.orchestration.steady_state:
                 self._started_at.setdefault(name, world.now)
-                if task.status is TaskStatus.RUNNING:
+                if task.status is TaskStatus.RUNNING and state.runs_of(name):
                     self._fault_windows[name] = self._fault_windows.get(name, (world.now, 0.0))[0], world.now
         for name in sorted(self._started_at.keys() & state.finished_tasks.keys()):
             self._check_verdict(name, self._started_at.pop(name), self._fault_windows.pop(name, (0.0, 0.0)))

@@ -182,7 +182,7 @@ class StateMachineDriver:
     def start(self, run: Run | RunId | str, name: str) -> dict[str, Any]:
         """Ask to start a run on the node `name`, and return the result."""
         record = run if isinstance(run, Run) else self.run(str(run))
-        run_step = self.state.tasks[record.id.task].orchestration.steps[record.id.step]
+        run_step = self.state.tasks[record.id.task].orchestration.step_of(record.id)
         named_proxies = [proxy for fault in run_step.faults for proxy in fault.parameters.get("proxy", ())]
         targets = [f"proxy:{proxy}" for proxy in named_proxies or self.state.nodes[name].proxies]
         node = self.nodes[name]
@@ -326,7 +326,7 @@ class StateMachineDriver:
     def _go_on(self, run: Run, name: str) -> bool:
         node = self.nodes[name]
         effect = [{"affected": node.affected * (run.id.step not in node.untouched)}] * len(
-            self.state.tasks[run.id.task].orchestration.steps[run.id.step].faults
+            self.state.tasks[run.id.task].orchestration.step_of(run.id).faults
         )
 
         def report(status: str, reason: str = "") -> bool:

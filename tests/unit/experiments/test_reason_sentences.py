@@ -8,7 +8,7 @@ import pytest
 
 from raftchaos.common.records.record import pack, unpack
 from raftchaos.common.schema.reason import Abridged, NameSample
-from raftchaos.experiments.reasons import assertions, execution, observations, scan, steady_state
+from raftchaos.experiments.reasons import assertions, execution, observations, redirect, scan, steady_state
 from raftchaos.experiments.reasons.explanation import AnyReason, Explanation
 from raftchaos.experiments.reasons.sentences import describe, describe_explanation
 from raftchaos.experiments.state.statuses import ReasonCategory
@@ -403,6 +403,22 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     (execution.SubmitterTokenRevoked("ci"), "the token of ci, who submitted the task, was revoked"),
     (execution.ReplacedBySchedule(), "replaced"),
     (execution.RestoredFromBackup(), "halted: the cluster was restored from a backup"),
+    (redirect.RedirectFailed("n1", True, "leaseEnded"), "the redirect on n1 ended before the verdict: leaseEnded"),
+    (
+        redirect.NotRecoveredFromRedirect(False, 60.0),
+        "the service did not recover within 60 s after the start of the redirect closed its connections; "
+        "make its client replace connections that are closed",
+    ),
+    (redirect.RedirectRecoveryUnknown(True), "it is unknown whether the service recovers from the end of the redirect"),
+    (
+        redirect.HealthyOnlyWithoutRedirect(),
+        "the service failed while it was redirected and recovered afterward, so no fault was injected; "
+        "its client may require TLS, and network_delay and packet_reject need no redirect",
+    ),
+    (
+        redirect.RedirectErrorsIgnored(4, 1),
+        "4 errors at the start of the redirect and 1 error at the end of the redirect did not count",
+    ),
     (execution.RolloutPosition(2, 3, 2), "in stage 2 of 3 (2 nodes)"),
     (execution.ContinuedWithoutNodes(NODES), "the task continued without n1, n2 and 1 more (continueOnFailure)"),
     (execution.BreakingPoint("slow", "latencyMs", survives=60, breaks=70), "slow: survives latencyMs 60, breaks at 70"),

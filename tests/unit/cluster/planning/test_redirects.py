@@ -1,0 +1,286 @@
+"""Tests of a redirect's life in a task, with the real planner, state machine and evaluator."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from raftchaos.cluster.state_machine import commands
+from raftchaos.common.node_selection import TargetRule
+from raftchaos.common.runs import RunStatus
+from raftchaos.experiments.evaluation.evaluator import SteadyStateEvaluator
+from raftchaos.experiments.evaluation.recovery import CONFIRMATION_SECONDS
+from raftchaos.experiments.evaluation.samples import ProbeSample, ProbeSource, TaskSample
+from raftchaos.experiments.reasons.execution import FaultAffectedNothing
+from raftchaos.experiments.reasons.redirect import (
+    HealthyOnlyWithoutRedirect,
+    NotRecoveredFromRedirect,
+    RedirectErrorsIgnored,
+    RedirectFailed,
+)
+from raftchaos.experiments.state.progress import Progress
+from raftchaos.experiments.state.resolved import ResolvedOrchestration, ResolvedRollout, SafetyLimits
+from raftchaos.experiments.state.runs import Run
+from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus
+from raftchaos.faults.results.early_end_reasons import TARGET_REPLACED
+from raftchaos.faults.spec.redirect_steps import REDIRECT
+from raftchaos.faults.spec.resolved import Pod, PodRule, ResolvedFault, ResolvedStep
+from tests.support.core.state_machine_driver import (
+    CAPABILITIES,
+    PROBE_FAILED,
+    PROBE_PASSED,
+    StateMachineDriver,
+    orchestration,
+    probe,
+    step,
+)
+from tests.support.probe_results import STATUS_503
+from tests.support.reasons import assert_reason
+
+N1 = TargetRule(names=("n1",))
+N2 = TargetRule(names=("n2",))
+BOTH = TargetRule(names=("n1", "n2"))
+
+
+@pytest.fixture
+def driver() -> StateMachineDriver:
+    driver = StateMachineDriver()
+    for name, node in driver.nodes.items():
+        node.incarnation += 1
+        driver.must(driver.registration(name, capabilities=[*CAPABILITIES, REDIRECT], version="0.3.0"))
+    driver.pass_time(20)  # The restarts are no longer confounders.
+    return driver
+
+
+def redirected(name: str = "errors", fault: str = "http_error", server: str = "pay", **changes: Any) -> ResolvedStep:
+    return step(name, faults=(ResolvedFault(fault, {"dependency": server}, is_redirected=True),), **changes)
+
+
+def on_pod(name: str, node: str, **changes: Any) -> ResolvedStep:
+    return redirected(
+        name, pod_rules=(PodRule("shop", names=(name,)),), pods=(Pod("shop", name, name, "", node),), **changes
+    )
+
+
+def experiment(mode: str = "parallel", **changes: Any) -> ResolvedOrchestration:
+    defaults = {"steps": (redirected(),), "targets": N1, "steady_state": (probe(),), "recovery_timeout_seconds": 15.0}
+    return orchestration(mode, **(defaults | changes))
+
+
+def live_redirects(driver: StateMachineDriver) -> list[Run]:
+    return [run for run in driver.state.redirects_of("t") if run.live]
+
+
+STAGES: dict[str, Callable[[StateMachineDriver], object]] = {
+    "start": live_redirects,
+    "baseline": lambda driver: driver.state.tasks["t"].baseline_since_ms,
+    "fault": lambda driver: driver.state.runs_of("t"),
+    "recovery": lambda driver: driver.state.tasks["t"].recovering_since_ms,
+    "end": lambda driver: driver.state.redirects_of("t") and not live_redirects(driver),
+}
+
+
+def advance_to(driver: StateMachineDriver, stage: str, **changes: Any) -> None:
+    """Submit the task "t" unless it exists, and advance until it reaches a stage."""
+    if "t" not in driver.state.tasks:
+        driver.accept("t", experiment(**changes))
+    driver.until(lambda: bool(STAGES[stage](driver)))
+
+
+def fail_for(driver: StateMachineDriver, seconds: float) -> None:
+    driver.answers["answers"] = PROBE_FAILED
+    driver.pass_time(seconds)
+    driver.answers["answers"] = PROBE_PASSED
+
+
+def activations(driver: StateMachineDriver) -> list[str]:
+    return list(map(str, driver.activated_runs))
+
+
+def test_steps_share_a_redirect_if_they_select_the_same_connections() -> None:
+    steps = (redirected(), step("plain"), redirected("b", "latency"), redirected("c", server="mail"))
+    redirects = experiment(steps=steps, consents=("disableTls",)).redirects
+    assert [redirect.faults[0].parameters for redirect in redirects] == [
+        {"dependency": "pay", "faults": ["http_error", "latency"], "allow": ["disableTls"]},
+        {"dependency": "mail", "faults": ["http_error"], "allow": ["disableTls"]},
+    ]
+
+
+@pytest.mark.parametrize("mode", ["parallel", "sequential", "leaderAssigned", "peerToPeer"])
+def test_one_redirect_lasts_through_all_steps_and_the_recovery(driver: StateMachineDriver, mode: str) -> None:
+    advance_to(driver, "recovery", mode=mode, steps=(redirected("a"), redirected("b")), iterations=2)
+    assert live_redirects(driver)
+    result = driver.finish("t")
+    assert [run.is_redirect for run in driver.activated_runs] == [True, False, False, False, False]
+    assert (result.verdict, len(result.runs)) == ("passed", 4)
+
+
+def test_a_task_without_probes_waits_for_no_recovery(driver: StateMachineDriver) -> None:
+    driver.accept("t", experiment(steady_state=()))
+    assert driver.finish("t", seconds=15).verdict == "observed"
+
+
+def test_an_unhealthy_service_is_not_redirected(driver: StateMachineDriver) -> None:
+    driver.answers["answers"] = PROBE_FAILED
+    driver.accept("t", experiment())
+    assert driver.finish("t").explanation.category is ReasonCategory.UNHEALTHY_BASELINE
+    assert activations(driver) == []
+
+
+def test_errors_of_both_switches_are_reported_and_count_for_no_task(driver: StateMachineDriver) -> None:
+    advance_to(driver, "start")
+    fail_for(driver, 7)
+    advance_to(driver, "end")
+    fail_for(driver, 3)
+    result = driver.finish("t")
+    assert (result.verdict, result.evaluation.probes[0].failed) == ("passed", 0)
+    assert_reason(result.explanation, RedirectErrorsIgnored, at_start=14, at_end=6)
+    driver.accept("next", experiment())
+    assert driver.finish("next").verdict == "passed"
+
+
+@pytest.mark.parametrize("stage", ["start", "end"])
+def test_a_service_that_does_not_recover_from_a_switch_fails(driver: StateMachineDriver, stage: str) -> None:
+    advance_to(driver, stage)
+    driver.answers["answers"] = PROBE_FAILED
+    result = driver.finish("t")
+    assert (result.verdict, bool(result.runs)) == ("failed", stage == "end")
+    assert_reason(result.explanation, NotRecoveredFromRedirect, at_end=stage == "end")
+
+
+def test_a_service_that_works_only_without_the_proxy_is_not_blamed(driver: StateMachineDriver) -> None:
+    advance_to(driver, "start")
+    driver.answers["answers"] = PROBE_FAILED
+    advance_to(driver, "end")
+    driver.answers["answers"] = PROBE_PASSED
+    result = driver.finish("t")
+    assert result.verdict == "inconclusive"
+    assert_reason(result.explanation, HealthyOnlyWithoutRedirect)
+
+
+def test_an_abort_keeps_the_redirect_until_the_recovery_is_judged(driver: StateMachineDriver) -> None:
+    advance_to(driver, "fault")
+    driver.answers["answers"] = PROBE_FAILED
+    advance_to(driver, "recovery")
+    driver.answers["answers"] = PROBE_PASSED
+    assert live_redirects(driver)
+    result = driver.finish("t")
+    assert (result.status, result.verdict, result.evaluation.recovery_failure) == ("aborted", "failed", None)
+
+
+def test_a_fault_that_reached_nothing_does_not_pass(driver: StateMachineDriver) -> None:
+    advance_to(driver, "fault")
+    driver.nodes["n1"].affected = 0
+    advance_to(driver, "recovery")
+    driver.nodes["n1"].affected = 5  # The counters of the redirect are no effect of the fault.
+    result = driver.finish("t")
+    assert result.verdict == "inconclusive"
+    assert_reason(result.explanation, FaultAffectedNothing)
+
+
+@pytest.mark.parametrize("stop", [commands.Halt("h", "", "n1"), commands.CancelTask("t")], ids=["halt", "cancel"])
+@pytest.mark.parametrize("stage", [*STAGES, "abort"])
+def test_a_stop_ends_the_redirect_at_once(driver: StateMachineDriver, stage: str, stop: commands.Command) -> None:
+    advance_to(driver, "fault" if stage == "abort" else stage)
+    if stage == "abort":
+        driver.must(commands.WindDownTask(driver.term, "t", TaskStatus.ABORTED))
+    driver.must(stop)
+    assert all(run.status is RunStatus.REVERTING for run in live_redirects(driver))
+    assert driver.finish("t", seconds=4).verdict == "inconclusive"
+
+
+@pytest.mark.parametrize("stage", ["start", "baseline", "fault", "recovery"])
+def test_errors_after_a_failed_redirect_prove_nothing(driver: StateMachineDriver, stage: str) -> None:
+    advance_to(driver, stage, targets=BOTH)
+    driver.must(commands.RunFinished("t/0/0/n2/1", "n2", 2, "failed", "the proxy died"))
+    driver.answers["answers"] = PROBE_FAILED
+    result = driver.finish("t")
+    assert (result.status, result.verdict) == ("failed", "inconclusive")
+    assert_reason(result.explanation, RedirectFailed, node="n2", was_active=True)
+
+
+def test_the_redirect_of_a_lost_node_stays_listed(driver: StateMachineDriver) -> None:
+    advance_to(driver, "baseline")
+    driver.fail("n1")
+    assert driver.finish("t", seconds=1).verdict == "inconclusive"
+    assert [record.fault_types for record in driver.state.unreverted_runs.values()] == [(REDIRECT,)]
+
+
+def test_a_redirect_that_cannot_be_reverted_is_not_hidden_by_a_pass(driver: StateMachineDriver) -> None:
+    advance_to(driver, "recovery")
+    driver.nodes["n1"].stuck = True
+    assert driver.finish("t").status is TaskStatus.REVERT_FAILED
+
+
+@pytest.mark.parametrize("stage", STAGES)
+def test_a_new_leader_continues_and_ignores_the_errors_of_the_start(driver: StateMachineDriver, stage: str) -> None:
+    advance_to(driver, "start")
+    error = TaskSample("t", ProbeSource(0), ProbeSample(driver.now_ms, (PROBE_FAILED,), STATUS_503))
+    advance_to(driver, stage)
+    driver.term += 1
+    driver.must(commands.LeaderStarted(driver.term, "n3"))
+    driver.services = SteadyStateEvaluator()
+    driver.services.on_samples(driver.now_ms, driver.state, "n2", [error])
+    result = driver.finish("t")
+    assert (result.verdict, result.evaluation.probes[0].failed) == ("passed", 0)
+    assert activations(driver) == ["t/0/0/n1/1", "t/1/0/n1/1"]
+
+
+def test_a_redirect_is_neither_planned_twice_nor_paused_nor_left_behind(driver: StateMachineDriver) -> None:
+    advance_to(driver, "baseline")
+    assert not driver.do(commands.PlanRedirects(driver.term, "t", ["t/0/0/n1/1"]))["ok"]
+    assert not driver.do(commands.PlanRedirects(driver.term, "t", ["t/0/0/n1/2"]))["ok"]
+    assert not driver.do(commands.PauseTask("t"))["ok"]
+    assert not driver.do(commands.FinishTask(driver.term, "t"))["ok"]
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"mode": "sequential"},
+        {"mode": "leaderAssigned"},
+        {"rollout": ResolvedRollout((TargetRule(count=1), TargetRule(count=2)), 1.0)},
+        {"steps": (on_pod("a", "n1"), on_pod("b", "n2")), "limits": SafetyLimits(max_nodes=1)},
+        {"steps": (on_pod("a", "n1"), on_pod("b", "n1")), "limits": SafetyLimits(max_pods=1)},
+    ],
+)
+def test_redirects_beyond_the_blast_radius_are_refused(driver: StateMachineDriver, changes: dict[str, Any]) -> None:
+    assert "a redirect lasts for the whole task" in driver.submit("t", experiment(targets=BOTH, **changes))["error"]
+
+
+@pytest.mark.parametrize("stage", ["start", "recovery"])
+def test_a_limit_applies_for_as_long_as_the_redirect(driver: StateMachineDriver, stage: str) -> None:
+    advance_to(driver, stage, limits=SafetyLimits(max_nodes=1))
+    driver.accept("other", orchestration(targets=N2))
+    driver.until(lambda: "other/1/0/n2/1" in activations(driver))
+    assert not live_redirects(driver)
+
+
+def test_a_task_that_waits_for_the_redirects_does_not_block_their_faults(driver: StateMachineDriver) -> None:
+    advance_to(driver, "start", targets=BOTH)
+    driver.accept("other", orchestration(targets=N2, limits=SafetyLimits(max_nodes=1)))
+    assert driver.finish("t", seconds=70).verdict == "passed"
+    assert driver.finish("other").status is TaskStatus.COMPLETED
+
+
+def test_a_task_does_not_hold_one_redirect_while_it_waits_long_for_another(driver: StateMachineDriver) -> None:
+    long_step = replace(redirected(), duration_seconds=500.0)
+    driver.accept("other", experiment(targets=N2, steps=(long_step,), steady_state=()))
+    driver.accept("t", experiment(targets=BOTH))
+    assert_reason(driver.finish("t", seconds=80).explanation, RedirectFailed, node="n2", was_active=False)
+
+
+@pytest.mark.parametrize("stage", ["start", "baseline", "fault"])
+def test_a_replacement_is_redirected_before_it_gets_the_fault(driver: StateMachineDriver, stage: str) -> None:
+    advance_to(driver, stage, steps=(on_pod("old", "n1", retarget=True),))
+    for run in list(driver.state.runs):
+        driver.must(commands.RunFinished(str(run), "n1", 2, "interrupted", TARGET_REPLACED, [{"affected": 1}]))
+    progress = Progress(driver.state.tasks["t"], driver.state.runs.values())
+    assert progress.needs_pod_lookup
+    driver.must(commands.ReplacePods(driver.term, "t", [on_pod("new", "n2").pods], progress.pods_changed_ms))
+    driver.until(lambda: "t/1/0/n2/1" in activations(driver))
+    assert driver.now_ms - driver.run("t/0/0/n2/1").active_ms >= 1000 * CONFIRMATION_SECONDS
+    assert driver.finish("t").verdict == "passed"
