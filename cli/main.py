@@ -40,6 +40,7 @@ EXIT_OUTPUT_CLOSED = 141  # Shells report 128 + SIGPIPE when the reader of a pro
 
 COMMON_COMMANDS: dict[str, str] = {
     "scan": "Find the weaknesses of your service, without any configuration.",
+    "discover": "Show the running services, and which of them calls which.",
     "init": "Write the first experiments for your service.",
     "peer": "Run a peer on this machine, alone or in a cluster.",
     "run": "Run experiments from files.",

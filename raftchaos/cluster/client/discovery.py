@@ -28,3 +28,13 @@ class DiscoveryCalls(ClientBase):
         timeout = seconds + _RESPONSE_TIMEOUT_SECONDS
         service_map: ServiceMap = await self._transport.call(request, timeout=timeout, attempt_timeout=timeout)
         return service_map
+
+    async def raw_inventory(self, seconds: int, *, peer: str, max_bytes: int, timeout: float) -> bytes:
+        """Return one peer's undecoded inventory, for callers that join several.
+
+        The request is not retried. A response of more than `max_bytes` raises TooLarge.
+        """
+        query = {"seconds": str(seconds)}
+        request = ApiRequest("GET", f"{PREFIX}/discovery/node", query, raw=True, max_bytes=max_bytes)
+        data: bytes = await self._transport.call_once(request, peer, timeout)
+        return data

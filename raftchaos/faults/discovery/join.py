@@ -80,8 +80,9 @@ def join_inventories(inventories: Mapping[str, NodeInventory], missing_nodes: It
             client = _client_of(call, network)
             for server in index.find_servers(call.destination, network):
                 if _is_dependency(client, call, server):
-                    calls_by_link[client, server.name, server.port].append(_ResolvedCall(network.node, call, server))
-    links = [_describe_link(client, calls) for (client, _, _), calls in calls_by_link.items()]
+                    link_key = (client, server.name, server.kind, server.port)
+                    calls_by_link[link_key].append(_ResolvedCall(network.node, call, server))
+    links = [_describe_link(client, calls) for (client, *_), calls in calls_by_link.items()]
     links.sort(key=lambda link: (link.service is None, link.service, link.dependency, link.port))
     return ServiceMap(
         watched_seconds=min((inventory.watched_seconds for inventory in inventories.values()), default=0.0),
@@ -233,9 +234,7 @@ def _is_dependency(client: str | None, call: OutboundCall, server: _Server) -> b
     if server.kind is DependencyKind.NOT_LISTENING:
         # Without an attempt to connect, this may as well be the accepted end of a connection.
         return call.new_connections > 0
-    if server.name == OWN_SERVICE:
-        return client not in (OWN_SERVICE, None)
-    return not (client == server.name and call.destination.is_loopback)
+    return server.name != OWN_SERVICE or client not in (OWN_SERVICE, None)
 
 
 def _describe_link(client: str | None, resolved_calls: Sequence[_ResolvedCall]) -> ServiceLink:

@@ -49,6 +49,7 @@ from raftchaos.peer.api.events import EventFeed
 from raftchaos.peer.api.fanout import PeerFanout
 from raftchaos.peer.api.interface import ProxyRecord, raise_for_result
 from raftchaos.peer.api.metric_preview import preview_metric_probes
+from raftchaos.peer.discovery import Discovery
 from raftchaos.peer.health.drift_check import DriftChecker
 from raftchaos.peer.health.processes import PeerProcesses
 from raftchaos.peer.health.readiness import ReadinessMonitor
@@ -112,6 +113,7 @@ class PeerBackend:
         self.insecure = self.identity is None
         self.access = AccessManager(self.peer, self.identity)
         self.peers = PeerFanout(self.peer, self.identity)
+        self.discovery = Discovery()
         self.status = self.replica.status
         self.replication_lag = self.replica.replication_lag
         self.replica_metrics = self.replica.replica_metrics

@@ -6,7 +6,7 @@ The cluster state records each peer as a node, with its name and address.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from typing import Final
 
 from raftchaos.cluster.client import Client, Credentials
@@ -28,7 +28,11 @@ FANOUT_CONCURRENCY: Final = 32
 """The maximum number of peers that are queried at the same time."""
 MAX_FANOUT_QUERIES: Final = 3
 """The maximum number of queries to all peers that one peer runs at the same time."""
-# A failure reason is truncated to this length, because its text may come from another peer.
+_INVENTORY_TIMEOUT_SECONDS: Final = 10.0
+"""The time that a node gets beyond its watch, to name its containers and to read its sockets."""
+
+_Fetch = Callable[[Client, str], Awaitable[bytes]]
+"""A request to the peer at an address."""
 
 
 class PeerFanout:
@@ -60,6 +64,16 @@ class PeerFanout:
             self._polls[key].add_done_callback(lambda _: self._polls.pop(key))
         return await asyncio.shield(self._polls[key])
 
+    async def inventories(self, seconds: int) -> FanoutResult:
+        """Let all other nodes watch their connections during the same seconds, and return their inventories."""
+        timeout = seconds + _INVENTORY_TIMEOUT_SECONDS
+
+        async def fetch(client: Client, address: str) -> bytes:
+            return await client.raw_inventory(seconds, peer=address, max_bytes=MAX_PEER_RESPONSE_BYTES, timeout=timeout)
+
+        recipients = self._other_addresses()
+        return await self._gather(fetch, recipients, timeout, concurrency=len(recipients))
+
     async def forward(self, node: str, method: str, target: str, body: bytes) -> bytes:
         """Forward a request to one node and return the body of its response. `target` is the path and query string."""
         address = self._peer.state.nodes[node].api_address
@@ -80,41 +94,43 @@ class PeerFanout:
             return Credentials(insecure=True)
         return Credentials(context=self._identity.contexts.api_client_context())
 
-    async def _query(
-        self, path: str, query: Mapping[str, str], nodes: Collection[str] | None, timeout: float
-    ) -> FanoutResult:
+    def _other_addresses(self) -> dict[str, str]:
         nodes_with_failed_last = sorted(
             self._peer.state.nodes.values(), key=lambda node: node.status is NodeStatus.FAILED
         )
-        addresses = {node.name: node.api_address for node in nodes_with_failed_last if node.name != self._peer.name}
+        return {node.name: node.api_address for node in nodes_with_failed_last if node.name != self._peer.name}
+
+    async def _query(
+        self, path: str, query: Mapping[str, str], nodes: Collection[str] | None, timeout: float
+    ) -> FanoutResult:
+        async def fetch(client: Client, address: str) -> bytes:
+            return await client.raw_analytics(
+                path, query, peer=address, max_bytes=MAX_PEER_RESPONSE_BYTES, timeout=timeout
+            )
+
+        addresses = self._other_addresses()
         unknown_nodes = [name for name in nodes or () if name not in addresses and name != self._peer.name]
         recipients = {name: address for name, address in addresses.items() if nodes is None or name in nodes}
-        result = await self._gather(path, query, recipients, timeout)
+        result = await self._gather(fetch, recipients, timeout, FANOUT_CONCURRENCY)
         return FanoutResult(
             result.answers,
             {**result.unanswered, **dict.fromkeys(unknown_nodes, "the node is no longer in the cluster")},
         )
 
     async def _gather(
-        self, path: str, query: Mapping[str, str], recipients: Mapping[str, str], timeout: float
+        self, fetch: _Fetch, recipients: Mapping[str, str], timeout: float, concurrency: int
     ) -> FanoutResult:
         if not recipients:
             return FanoutResult({}, {})
         answers: dict[str, bytes] = {}
         failure_reasons = dict.fromkeys(recipients, f"the node was not contacted within {timeout:g} s")
-        concurrency_limit = asyncio.Semaphore(FANOUT_CONCURRENCY)
+        concurrency_limit = asyncio.Semaphore(concurrency)
 
         async def query_node(client: Client, name: str, address: str) -> None:
             async with concurrency_limit:
                 failure_reasons[name] = f"the node did not respond within {timeout:g} s"
                 try:
-                    body = await client.raw_analytics(
-                        path,
-                        query,
-                        peer=address,
-                        max_bytes=MAX_PEER_RESPONSE_BYTES,
-                        timeout=timeout,
-                    )
+                    body = await fetch(client, address)
                 except RaftchaosError as error:
                     failure_reasons[name] = _printable_reason(error)
                     return

@@ -38,6 +38,7 @@ from raftchaos.common.hints import HINT_KEYS, decode_hint
 from raftchaos.common.network.address import HTTPS_PREFIX
 from raftchaos.experiments.results.tasks import PlannedMetricProbe
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
+from raftchaos.faults.results.inventory import NodeInventory
 from raftchaos.faults.results.observed_faults import ObservedFault
 from raftchaos.faults.runtime.interface import DryRunDetails
 from raftchaos.monitoring.peer_health import PeerHealth
@@ -234,6 +235,14 @@ class TemporaryProxyServices(Protocol):
         ...
 
 
+class DiscoveryServices(Protocol):
+    """The discovery of this node's services."""
+
+    async def watch(self, seconds: int) -> NodeInventory:
+        """Return the inventory with the connections of the next seconds. Raises Busy or HostEnvironmentError."""
+        ...
+
+
 class CollectorServices(Protocol):
     """The peer's collector, which fetches the readings of objectives."""
 
@@ -300,6 +309,10 @@ class OtherPeers(Protocol):
 
         This is for requests that are cheap to answer. It never raises `Busy`, because concurrent callers share a round.
         """
+        ...
+
+    async def inventories(self, seconds: int) -> FanoutResult:
+        """Let all other peers watch their connections for some seconds, and return their inventories."""
         ...
 
     async def forward(self, node: str, method: str, target: str, body: bytes) -> bytes:
@@ -370,6 +383,11 @@ class PeerServices(Protocol):
     @property
     def temporary_proxies(self) -> TemporaryProxyServices:
         """The proxies of programs whose connections are captured."""
+        ...
+
+    @property
+    def discovery(self) -> DiscoveryServices:
+        """The component that finds this node's services and their connections."""
         ...
 
     @property

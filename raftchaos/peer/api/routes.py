@@ -26,6 +26,8 @@ from raftchaos.common import limits
 from raftchaos.common.identity.roles import Role
 from raftchaos.experiments.results import tasks
 from raftchaos.experiments.results.report import TaskReport
+from raftchaos.faults.results.inventory import NodeInventory
+from raftchaos.faults.results.service_map import DEFAULT_WATCH_SECONDS, MAX_WATCH_SECONDS, ServiceMap
 from raftchaos.peer.api import events, openapi
 from raftchaos.peer.api.context import Context
 from raftchaos.peer.api.forward import forward_to_analyzing_node, forward_to_node
@@ -34,6 +36,7 @@ from raftchaos.peer.api.handlers import (
     analytics,
     backups,
     console,
+    discovery,
     documents,
     mutations,
     objectives,
@@ -62,6 +65,9 @@ _STATUS_QUERY: Final = {
 }
 _LIMIT_QUERY: Final = {"limit": f"the maximum number of results, 1 to {limits.MAX_PAGE_SIZE}"}
 _PAGE_QUERY: Final = {**_LIMIT_QUERY, "after": "the id of the last task on the previous page", **_CONSISTENCY_QUERY}
+_DISCOVERY_QUERY: Final = {
+    "seconds": f"how long to watch, from 0 to {MAX_WATCH_SECONDS} (default: {DEFAULT_WATCH_SECONDS})"
+}
 _EVENTS_QUERY: Final = {"task": "only the events of this task", "after": "start after this event id or Raft index"}
 _REVERTS_QUERY: Final = {"task": "only the faults of this task", **_CONSISTENCY_QUERY}
 _AUDIT_QUERY: Final = {**_LIMIT_QUERY, "after": "start after this Raft index"}
@@ -211,6 +217,9 @@ ROUTES: Final[tuple[Route, ...]] = (
         body=objective_types.ObjectivesBody,
     ),
     _api("DELETE", "/objectives/{name}", Role.OPERATOR, objectives.remove_objective, cluster.RemovalResponse),
+    # Discovery makes every node work, and shows programs that no experiment has named, so viewers may not start it.
+    _api("GET", "/discovery", Role.OPERATOR, discovery.service_map, ServiceMap, query=_DISCOVERY_QUERY),
+    _api("GET", "/discovery/node", Role.OPERATOR, discovery.node_inventory, NodeInventory, query=_DISCOVERY_QUERY),
     _api("GET", "/events", Role.VIEWER, events.events, query=_EVENTS_QUERY, media_type="text/event-stream"),
     _api("GET", "/audit", Role.ADMIN, queries.audit, access_types.AuditTrail, query=_AUDIT_QUERY),
     _api("POST", "/halt", Role.OPERATOR, mutations.halt, cluster.HaltResponse, body=cluster.HaltBody),

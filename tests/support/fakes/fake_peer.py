@@ -47,6 +47,7 @@ from raftchaos.peer.api.events import EventFeed
 from raftchaos.peer.api.interface import AnalystServices, EventGap, EventId, FanoutResult, ProxyRecord, raise_for_result
 from raftchaos.peer.api.server import ApiServer
 from raftchaos.peer.api.survey import own_warnings
+from raftchaos.peer.discovery import Discovery
 from raftchaos.peer.objectives.collector import uncollected_states
 from raftchaos.probes.traffic.traffic_totals import TrafficTotals
 from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
@@ -159,6 +160,7 @@ class FakePeer:
         self.feed = EventFeed(self.machine.events)
         self.analyst: AnalystServices = UnavailableAnalyst()
         self.collector = FakeCollector(log, self.machine, name)
+        self.discovery = Discovery()
         self.scans = FakeScans()
         self.quorum = True
         self.lagging = False
@@ -318,6 +320,9 @@ class FakePeer:
     @property
     def peers(self) -> FakePeer:
         return self
+
+    async def inventories(self, seconds: int) -> FanoutResult:
+        return FanoutResult({}, {})
 
     async def query_all(
         self, path: str, query: Mapping[str, str], nodes: Collection[str] | None = None

@@ -9,6 +9,7 @@ before the handler runs. The first paragraph of a handler's docstring is publish
 - `mutations` submits and controls tasks, changes the membership and the proxies, and handles emergency stops.
 - `scans` starts, drives and finishes scans.
 - `objectives` lists, saves and removes objectives.
+- `discovery` finds the services of the nodes and their dependencies.
 - `schedules` manages schedules and freezes (periods in which no task is accepted).
 - `access` manages tokens, client certificates and certificate authorities.
 - `analytics` passes queries to the analyst, the child process that records and analyzes metrics.

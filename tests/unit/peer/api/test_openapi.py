@@ -86,6 +86,8 @@ def example_requests(document: dict[str, Any]) -> dict[tuple[str, str], tuple[st
         ("GET", "/freezes"): ("", None),
         ("DELETE", "/freezes/{id}"): ("sale", None),
         ("POST", "/objectives"): ("", {"objectives": [to_plain(objective("disks"))], "check": False}),
+        ("GET", "/discovery"): ("?seconds=0", None),
+        ("GET", "/discovery/node"): ("?seconds=0", None),
         ("GET", "/objectives"): ("", None),
         ("GET", "/analytics/objectives/{metric}"): ("disks", None),
         ("DELETE", "/objectives/{name}"): ("disks", None),

@@ -1,0 +1,63 @@
+"""`raftchaos discover`: which services run on the nodes, and which of them calls which."""
+
+from __future__ import annotations
+
+import socket
+import sys
+
+import click
+
+from raftchaos.cli import AUTO_PEER
+from raftchaos.cli.connection import call_peer
+from raftchaos.cli.contexts import credentials_for
+from raftchaos.cli.options import client_options
+from raftchaos.cli.views.output import print_note, show
+from raftchaos.cli.views.service_map import service_map_view
+from raftchaos.common.errors import Unreachable
+from raftchaos.faults.results.service_map import DEFAULT_WATCH_SECONDS, MAX_WATCH_SECONDS, ServiceMap
+
+
+@click.command("discover")
+@click.option(
+    "--seconds",
+    type=click.IntRange(0, MAX_WATCH_SECONDS),
+    default=DEFAULT_WATCH_SECONDS,
+    show_default=True,
+    help="How long to watch for new connections.",
+)
+@client_options
+def command(seconds: int, peers: str, output: str) -> None:
+    """Show the services of all nodes, and which of them calls which.
+
+    Every peer watches the TCP connections of its host, containers and pods. It reads no payload and changes nothing.
+    Without a peer or a login, this shows the services of this machine.
+
+    \b
+    Example:
+      raftchaos discover --seconds 60
+    """
+    if sys.stderr.isatty():
+        print_note(f"Watching connections for {seconds} s ...")
+    try:
+        service_map = call_peer(peers, lambda client: client.discover(seconds))
+    except Unreachable:
+        if not _has_no_cluster(peers):
+            raise
+        print_note("No peer is running here, so this shows only this machine. For a cluster, use `raftchaos login`.")
+        service_map = _discover_this_machine(seconds)
+    show(output, service_map, *service_map_view(service_map))
+
+
+def _has_no_cluster(peers: str) -> bool:
+    """Return whether the user has named no peer, runs none, and has no token or login for one."""
+    from raftchaos.common.identity.unix_socket import find_socket
+
+    addresses, credentials = credentials_for(peers)
+    return peers == AUTO_PEER and credentials is None and find_socket(addresses[0]) is None
+
+
+def _discover_this_machine(seconds: int) -> ServiceMap:
+    from raftchaos.faults.discovery.join import join_inventories
+    from raftchaos.faults.discovery.watch import watch_node
+
+    return join_inventories({socket.gethostname(): watch_node(seconds)})
