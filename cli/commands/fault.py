@@ -130,7 +130,7 @@ def list_(nodes: tuple[str, ...], peers: str, output: str) -> int:
     multiple=True,
     metavar="NODE",
     shell_complete=complete_node,
-    help="Node to inject it on; default: the only one. Repeatable.",
+    help="Node to inject it on; default: the only one, or one that runs the fault's `service`. Repeatable.",
 )
 @click.option(
     "--set",
@@ -179,13 +179,18 @@ def inject(
     \b
     Examples:
       raftchaos fault inject latency --set latencyMs=300 --set proxy=payments --duration 30
+      raftchaos fault inject network_delay --set service=shop --set dependency=redis
       raftchaos fault inject http_error --node node-1 --set pulse.activeSeconds=5 --set pulse.dormantSeconds=5
     """
-    nodes = nodes or call_peer(peers, _only_node)
-    step: Json = {"name": type_, "scenario": type_, "parameters": _parse_parameters(settings)}
+    parameters = _parse_parameters(settings)
+    if "service" in parameters and not nodes:
+        targets: Json = {"count": 1}
+    else:
+        targets = {"names": list(nodes or call_peer(peers, _only_node))}
+    step: Json = {"name": type_, "scenario": type_, "parameters": parameters}
     if duration is not None:
         step["durationSeconds"] = duration
-    spec: Json = {"targetNodes": {"names": list(nodes)}, "steps": [step]}
+    spec: Json = {"targetNodes": targets, "steps": [step]}
     if disabled_safeguards:
         spec["safety"] = {"disableSafeguards": list(disabled_safeguards)}
     if consents:

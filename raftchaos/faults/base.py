@@ -24,9 +24,11 @@ from raftchaos.common.errors import InvalidDocument, UsageError
 from raftchaos.common.schema.fault_type import FaultType, Parameters
 from raftchaos.common.schema.validator import parse_model_or_raise
 from raftchaos.common.system.files import directory_id
+from raftchaos.faults.discovery.inventory import read_inventory
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.kubernetes.port_state import PodPort
 from raftchaos.faults.runtime import capabilities
+from raftchaos.faults.selection.resolver import ServiceResolver
 from raftchaos.faults.spec.resolved import Pod
 from raftchaos.proxy.control.interface import ProxyControl
 
@@ -84,6 +86,8 @@ class Host:
     """Returns a mapping from each proxy whose upstream is a cluster to the proxies for that cluster's servers."""
     proxy_route: Callable[[str], tuple[str, str] | None] = lambda name: None
     """Returns the listen address and the upstream of a proxy, or None unless the proxy was configured with both."""
+    services: ServiceResolver = field(default_factory=lambda: ServiceResolver(read_inventory))
+    """Resolves the parameters `service`, `dependency` and `externalHost`. By default, it knows only this node."""
     meter: Meter = field(default_factory=Meter)
     kubernetes_node: str = ""
     """The name of the Kubernetes node on which this peer runs, or "" outside of Kubernetes."""

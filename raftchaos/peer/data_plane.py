@@ -21,6 +21,7 @@ from raftchaos.common.system.clock import Clock
 from raftchaos.faults.base import Host
 from raftchaos.faults.reaper.supervisor import ReaperSupervisor, reaper_command, reaper_lock_path
 from raftchaos.faults.runtime.executor import FaultExecutor
+from raftchaos.faults.selection.resolver import ServiceResolver
 from raftchaos.peer.agent.agent import Agent
 from raftchaos.peer.agent.data_directory import StoredIdentity
 from raftchaos.peer.agent.proxy_manager import ProxyManager
@@ -48,6 +49,7 @@ class DataPlane:
         agent: Callable[[], Agent],
         own_pids: Callable[[], frozenset[int]],
         cluster_addresses: Callable[[], tuple[str, ...]],
+        services: ServiceResolver,
         raise_if_faults_forbidden: Callable[[], None],
         proxies_changed: Callable[[], None],
     ) -> None:
@@ -82,6 +84,7 @@ class DataPlane:
             proxies_with_own_certificate=lambda: self.proxies.names_with_own_certificate(),
             upstream_cluster_proxies=lambda: self.proxies.clusters(),
             proxy_route=lambda name: self.proxies.route(name),
+            services=services,
             meter=meter,
             kubernetes_node=settings.label.get(NODE_LABEL, ""),
         )

@@ -163,7 +163,7 @@ def _step_exposure(step: ResolvedStep, runs: Sequence[Run], now_ms: int = 0) -> 
     fault_types = sorted({fault.type for fault in step.faults})
     # Read the proxy names from the fault's parameters, because a finished run no longer records its targets.
     common_parameters = step.faults[0].common  # The parameters that every type of fault has.
-    proxies = (common_parameters.external_host,) if common_parameters.external_host else common_parameters.proxies
+    proxies = (common_parameters.called,) if common_parameters.called else common_parameters.proxies
     if proxies and len(step.faults) == 1 and fault_types[0] in PROXY_FAULTS:
         return ProxyFaultExposure(fault_types[0], NameSample.from_names(sorted(proxies)), duration_ms)
     nodes = sorted({run.node for run in runs if run.active_ms})

@@ -144,7 +144,7 @@ def _faulted_names(report: TaskReport) -> tuple[str, ...]:
         stated_names = [
             name
             for fault in step.faults
-            for name in ((fault.common.external_host,) if fault.common.external_host else fault.common.proxies)
+            for name in ((fault.common.called,) if fault.common.called else fault.common.proxies)
         ]
         targets = (target for run in step.runs for target in run.targets if target.startswith(PROXY_TARGET_PREFIX))
         names += stated_names or [target.removeprefix(PROXY_TARGET_PREFIX) for target in targets]

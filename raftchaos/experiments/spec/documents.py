@@ -138,7 +138,8 @@ class OrchestrationSpec(SpecModel):
         "What happens if a process or pod exits while a fault affects it. never (the default): the fault ends too; "
         "replacements: the fault moves to the replacement process or pod for the remaining time, at most "
         f"{limits.MAX_RETARGETS} "
-        "times on each node. Not available in peerToPeer mode, where any node could claim the rest of the step.",
+        "times on each node. Not available in peerToPeer mode, where any node could claim the rest of the step. "
+        "In the other modes, a fault with `service` or `dependency` implies replacements.",
     ] = "never"
     seed: Annotated[
         Annotated[int, Meta(ge=0, le=MAX_SEED)] | None,

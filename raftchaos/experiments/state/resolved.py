@@ -160,6 +160,8 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
     """The Kubernetes namespace of the experiment's document, or "" if it has none."""
     consents: tuple[BoundedName, ...] = ()
     """The side effects that the experiment's redirects may have, as values of `Consent`."""
+    service_nodes: Annotated[tuple[str, ...], Meta(max_length=limits.MAX_NODES)] | None = None
+    """The nodes that ran all `services` at submission, among which the targets are chosen. None if it names none."""
 
     def __post_init__(self) -> None:
         if not is_plain(self.variables, limits.MAX_DOCUMENT_DEPTH):
@@ -198,6 +200,11 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
         return any(step.pod_rules for step in self.steps)
 
     @property
+    def services(self) -> list[str]:
+        """The sorted names of the running services that the faults select."""
+        return sorted({fault.common.service for step in self.steps for fault in step.faults if fault.common.service})
+
+    @property
     def disabled_safeguards(self) -> list[str]:
         """The sorted names of the safeguards that are switched off."""
         return sorted({name for step in self.steps for name in step.disabled_safeguards})
@@ -209,8 +216,8 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
 
     @cached_property
     def digest(self) -> str:
-        """The hexadecimal SHA-256 of the experiment, without the pods and objectives looked up at submission."""
-        written = self
+        """The hexadecimal SHA-256 of the experiment, without the nodes, pods and objectives looked up at submission."""
+        written = self if self.service_nodes is None else replace(self, service_nodes=None)
         if self.targets_pods:
             written = replace(written, steps=tuple(step.as_written() for step in self.steps))
         if self.names_objectives:

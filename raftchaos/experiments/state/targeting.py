@@ -47,6 +47,8 @@ def select_nodes(nodes: Mapping[str, Node], orchestration: ResolvedOrchestration
     if rule.names:
         return _select_by_name(nodes, rule.names)
     names = [name for name in schedulable_nodes(nodes) if matches(nodes[name], rule)]
+    if orchestration.service_nodes is not None:
+        names = [name for name in names if name in orchestration.service_nodes]
     count = selection_size(rule, len(names))
     if count is not None and orchestration.mode is not CoordinationMode.PEER_TO_PEER:
         names = sort_by_hash(orchestration.seed, names)[:count]

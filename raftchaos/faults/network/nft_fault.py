@@ -13,6 +13,7 @@ packets.
 
 from __future__ import annotations
 
+import asyncio
 import os
 import socket
 import time
@@ -42,6 +43,10 @@ from raftchaos.faults.network.nftables import NamespacedScript, install_rules, r
 from raftchaos.faults.network.ruleset import Network, PacketAction, PacketMatch
 from raftchaos.faults.runtime import counters
 from raftchaos.faults.runtime.target_cache import TargetCache
+from raftchaos.faults.selection import rules as selection_rules
+from raftchaos.faults.selection.follower import Follower
+from raftchaos.faults.selection.model import Selection, Traffic
+from raftchaos.faults.selection.wording import describe_traffic
 from raftchaos.faults.spec.network_parameters import NamespaceParameters, NetworkParameters, port_range
 from raftchaos.faults.spec.safeguards import SELF_HARM
 
@@ -82,15 +87,20 @@ class NetworkInjection:
     lost_reason: str | None = None
     """The reason why the injection ended without being reverted, or None."""
     namespace_fd: int | None = None
-    """An open file descriptor of a pod's network namespace.
+    """An open file descriptor of the network namespace of a pod or a named service.
 
-    It keeps the namespace alive, so that the rules' counters can still be read if the pod is deleted.
+    It keeps the namespace alive, so that the rules' counters can still be read if the pod is deleted, and so that
+    its replacement cannot get the same inode.
     """
     uses_qdisc: bool = False
     """Whether the injection relies on a queueing discipline (qdisc) that the peer installed on the interface."""
     effect: dict[str, int] = field(default_factory=lambda: {"affected": 0})
     host_watcher: host_resolver.HostWatcher | None = None
     """The watcher that adds new addresses to the rules when the remote hosts' names resolve differently."""
+    follower: Follower | None = None
+    """The follower of the traffic that was selected by name. It keeps running between the beats of a pulse."""
+    install_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+    """Keeps the follower's changes from being lost while the rules are installed."""
 
 
 class NftFault(CatalogFault[P], Generic[P]):
@@ -108,6 +118,7 @@ class NftFault(CatalogFault[P], Generic[P]):
         )
         self._delete_batcher = Batcher(_delete_rules_batch)
         self._resolved: TargetCache[TargetLocation] = TargetCache()
+        self._resolved_traffic: TargetCache[Traffic] = TargetCache()
         self._injections: dict[tuple[str, str], NetworkInjection] = {}
 
     # ---- Hooks for subclasses
@@ -152,6 +163,9 @@ class NftFault(CatalogFault[P], Generic[P]):
             packet_match, own=is_own_namespace, cluster=cluster, ephemeral=target_resolver.ephemeral_ports()
         )
 
+    def check_followed(self, parameters: P, original: Traffic, changed: Traffic) -> None:
+        """Raise `Refused` if what was prepared for `original` cannot affect `changed`. The call may block."""
+
     async def prepare(self, injection: NetworkInjection, parameters: P) -> None:
         """Set up anything that must exist before the rules are installed."""
 
@@ -162,17 +176,35 @@ class NftFault(CatalogFault[P], Generic[P]):
         networks, host_names = host_resolver.split_hosts(parameters.remote_hosts or ())
         networks += host_resolver.resolve_names_blocking(host_names)
         locations: dict[str, TargetLocation] = {}
-        for namespace in target_resolver.resolve_namespaces(parameters.namespace, node.pods):
-            locations |= self.locate_targets(parameters, namespace, SELF_HARM in node.disabled_safeguards, networks)
+        traffic_by_target: dict[str, Traffic] = {}
+        allows_self_harm = SELF_HARM in node.disabled_safeguards
+        if selection := Selection.of(parameters):
+            for traffic in self._host.services.resolve(selection, node.pods):
+                remote_networks = target_resolver.remote_networks(traffic)
+                found = self.locate_targets(parameters, traffic.client.namespace, allows_self_harm, remote_networks)
+                locations |= found
+                for target in found:
+                    traffic_by_target[target] = traffic
+                    self._resolved_traffic[_traffic_key(target, selection)] = traffic
+        else:
+            for namespace in target_resolver.resolve_namespaces(parameters.namespace, node.pods):
+                locations |= self.locate_targets(parameters, namespace, allows_self_harm, networks)
         cluster_endpoints, cluster_names = self_isolation_check.split_cluster_addresses(self._host.cluster_addresses())
         if any(location.namespace.is_own and not location.allows_self_harm for location in locations.values()):
             cluster_endpoints += host_resolver.resolve_endpoints_blocking(cluster_names)
-        for location in locations.values():
+        for target, location in locations.items():
             # This call is made only for its safety check, which may raise `Refused`.
-            self._checked_match(parameters, location, networks, cluster_endpoints)
+            self._checked_match(parameters, location, networks, cluster_endpoints, traffic_by_target.get(target))
         for target, location in locations.items():
             self._resolved[target] = location
         return tuple(sorted(locations))
+
+    def dry_run(self, parameters: P, target: str) -> str | None:
+        """Say to which programs and addresses the names in the parameters lead."""
+        selection = Selection.of(parameters)
+        if selection is None:
+            return None
+        return f"affects {describe_traffic(selection, self._resolved_traffic[_traffic_key(target, selection)])}"
 
     def undo_steps(self, key: str, target: str) -> list[UndoStep]:
         """Register the injection and return the steps that delete its rules."""
@@ -214,21 +246,34 @@ class NftFault(CatalogFault[P], Generic[P]):
         await authorize(networks)
         cluster_endpoints, cluster_names = self_isolation_check.split_cluster_addresses(self._host.cluster_addresses())
         cluster_endpoints += await host_resolver.resolve_endpoints(cluster_names)
+        selection = Selection.of(parameters)
+        if selection is not None and injection.follower is None:
+            resolved = self._resolved_traffic[_traffic_key(target, selection)]
+            on_change = partial(self._apply_followed, injection, parameters, cluster_endpoints, resolved)
+            injection.follower = self._host.services.follow(selection, resolved, on_change)
+        traffic = None if injection.follower is None else injection.follower.traffic
         packet_match = replace(
-            self._checked_match(parameters, injection.location, networks, cluster_endpoints),
+            self._checked_match(parameters, injection.location, networks, cluster_endpoints, traffic),
             has_host_names=bool(host_names),
         )
         comment = ruleset.format_comment(key, self.type)
         injection.may_be_active = True
         injection.lost_reason = None
-        if injection.location.namespace.pod and injection.namespace_fd is None:
+        namespace = injection.location.namespace
+        is_replaceable = bool(namespace.pod) or (selection is not None and not namespace.is_own)
+        if is_replaceable and injection.namespace_fd is None:
             await self._translate_errors(run_blocking(_pin_namespace, injection))
         await self.prepare(injection, parameters)
-        rule_spec = ruleset.RuleSpec(self._table, injection.name, comment, packet_match, self.packet_action(parameters))
-        rules_script = ruleset.render_rules(rule_spec, _remaining_lease_seconds(lease_end))
-        await self._translate_errors(self._install_batcher.submit((injection.location.namespace, rules_script)))
-        injection.expires_at = lease_end
-        injection.is_installed = True
+        async with injection.install_lock:
+            if injection.follower is not None:
+                packet_match = replace(packet_match, traffic=injection.follower.traffic)
+            rule_spec = ruleset.RuleSpec(
+                self._table, injection.name, comment, packet_match, self.packet_action(parameters)
+            )
+            rules_script = ruleset.render_rules(rule_spec, _remaining_lease_seconds(lease_end))
+            await self._translate_errors(self._install_batcher.submit((injection.location.namespace, rules_script)))
+            injection.expires_at = lease_end
+            injection.is_installed = True
         if host_names:
 
             async def add_addresses(addresses: list[Network]) -> None:
@@ -242,17 +287,38 @@ class NftFault(CatalogFault[P], Generic[P]):
 
             injection.host_watcher = host_resolver.HostWatcher(host_names, networks, add_addresses)
 
+    async def _apply_followed(
+        self,
+        injection: NetworkInjection,
+        parameters: P,
+        cluster: Sequence[tuple[self_isolation_check.Address, int]],
+        original: Traffic,
+        changed: Traffic,
+    ) -> None:
+        """Repeat the safety checks for traffic that has changed, and make the rules match it."""
+        self._checked_match(parameters, injection.location, (), cluster, changed)
+        await run_blocking(self.check_followed, parameters, original, changed)
+        async with injection.install_lock:
+            if injection.is_installed:
+                script = selection_rules.render_sets(self._table, injection.name, changed)
+                await self._translate_errors(run_blocking(refill_sets, injection.location.namespace, script))
+
     def _checked_match(
         self,
         parameters: P,
         location: TargetLocation,
         networks: Sequence[Network],
         cluster: Sequence[tuple[self_isolation_check.Address, int]],
+        traffic: Traffic | None = None,
     ) -> PacketMatch:
         """Return the complete packet match, including hosts. Raises `Refused` if it would isolate the peer."""
         packet_match = self.packet_match(parameters, location.interface or None)
         if parameters.remote_hosts is not None:
             packet_match = replace(packet_match, hosts=tuple(networks))
+        if traffic is not None:
+            if not location.allows_self_harm:
+                self_isolation_check.check_traffic(traffic, cluster)
+            return replace(packet_match, traffic=traffic)
         # The check is skipped for pods, because isolating a pod completely is allowed.
         if not location.allows_self_harm and not location.namespace.pod:
             self.check_self_isolation(parameters, packet_match, location.namespace.is_own, cluster)
@@ -311,7 +377,7 @@ class NftFault(CatalogFault[P], Generic[P]):
             raise InjectionFailed(f"cannot extend the lease of the nftables rules: {error_message}")
 
     async def ended_early(self) -> EndedInjections:
-        """Return the injections whose namespace, interface or rules are gone."""
+        """Return the injections whose namespace, interface, service or rules are gone."""
         injections = dict(self._injections)
         ended: dict[tuple[str, str], str | TargetGone] = {
             key_and_target: injection.lost_reason
@@ -323,6 +389,8 @@ class NftFault(CatalogFault[P], Generic[P]):
         for key_and_target, injection in injections.items():
             if gone := gone_by_location.get(injection.original_location):
                 ended[key_and_target] = gone
+            elif injection.follower is not None and injection.follower.loss is not None:
+                ended[key_and_target] = TargetGone(injection.follower.loss)
         return ended
 
     async def effects(self, key: str, target: str) -> dict[str, int]:
@@ -343,6 +411,8 @@ class NftFault(CatalogFault[P], Generic[P]):
         injection = self._injections.pop((key, target), None)
         if injection is not None:
             await self._stop_host_watcher(injection)
+            if injection.follower is not None:
+                await injection.follower.stop()
             if injection.namespace_fd is not None:
                 os.close(injection.namespace_fd)
 
@@ -371,6 +441,11 @@ class NftFault(CatalogFault[P], Generic[P]):
         if injection.host_watcher is not None:
             await injection.host_watcher.stop()
             injection.host_watcher = None
+
+
+def _traffic_key(target: str, selection: Selection) -> str:
+    """Return the key of resolved traffic. The target does not suffice, since it may name only an interface."""
+    return f"{target} {selection.label}"
 
 
 def _find_gone_locations(locations: Iterable[TargetLocation]) -> dict[TargetLocation, TargetGone]:

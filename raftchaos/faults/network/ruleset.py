@@ -26,6 +26,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from raftchaos.faults.network.rule_names import NftScriptBuilder, base_chain_spec
+from raftchaos.faults.selection import rules as selection_rules
+from raftchaos.faults.selection.model import Traffic
 
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 Ports = tuple[tuple[int, int], ...]
@@ -87,6 +89,10 @@ class PacketMatch:
     outgoing: bool = True
     loopback: bool = False
     """Whether to match loopback traffic even if no interface or host is specified."""
+    traffic: Traffic | None = None
+    """The traffic of local programs that was selected by name, also on loopback. It takes the place of `hosts`."""
+    includes_relayed: bool = False
+    """Whether `traffic` includes the proxy's connections for a redirected client, whose own reach no interface."""
 
     @property
     def is_unrestricted(self) -> bool:
@@ -216,13 +222,16 @@ def render_rules(spec: RuleSpec, timeout: float) -> str:
     for name in COUNTERS:
         if f"counter name {name} " in f"{all_statements} ":
             builder.add_counter(name)
+    if packet_match.traffic is not None:
+        selection_rules.record_connections(builder, packet_match.traffic)
     if packet_match.outgoing and action.outgoing:
         _add_outgoing_chains(builder, packet_match, action)
     if packet_match.incoming and action.incoming:
         statement = _action_statement(builder, "do_incoming", action.incoming)
         incoming_rules = _matching_rules(builder, packet_match, INCOMING, statement)
         builder.add_chain("input", incoming_rules, base_chain_spec("filter", "input", LATE_PRIORITY))
-        builder.add_chain("forward_in", incoming_rules, base_chain_spec("filter", "forward", LATE_PRIORITY))
+        if packet_match.traffic is None:
+            builder.add_chain("forward_in", incoming_rules, base_chain_spec("filter", "forward", LATE_PRIORITY))
     return builder.render()
 
 
@@ -268,6 +277,8 @@ def _add_outgoing_chains(builder: NftScriptBuilder, packet_match: PacketMatch, a
         _matching_rules(builder, packet_match, OUTGOING, output_statement),
         base_chain_spec(chain_type, "output", EARLY_PRIORITY),
     )
+    if packet_match.traffic is not None:  # A forwarded packet belongs to no local program.
+        return
     builder.add_chain(
         "forward_out",
         _matching_rules(builder, packet_match, OUTGOING, forward_statement),
@@ -315,7 +326,7 @@ def _matching_rules(builder: NftScriptBuilder, packet_match: PacketMatch, direct
     interface_field = "oifname" if is_outgoing else "iifname"
     if packet_match.interface is not None:
         conditions.append(f'{interface_field} "{packet_match.interface}"')
-    elif packet_match.hosts is None and not packet_match.loopback:
+    elif packet_match.hosts is None and packet_match.traffic is None and not packet_match.loopback:
         conditions.append(f'{interface_field} != "lo"')
     conditions += _protocol_conditions(builder, packet_match)
     local_field, remote_field = ("sport", "dport") if is_outgoing else ("dport", "sport")
@@ -325,6 +336,15 @@ def _matching_rules(builder: NftScriptBuilder, packet_match: PacketMatch, direct
     ):
         if ports:
             conditions.append(f"th {port_field} {_ports_expression(builder, name, ports)}")
+    if (traffic := packet_match.traffic) is not None:
+        find_selected = selection_rules.outgoing_conditions if is_outgoing else selection_rules.incoming_conditions
+        has_relayed = is_outgoing and packet_match.includes_relayed
+        relayed = selection_rules.relayed_conditions(builder, traffic) if has_relayed else []
+        return [
+            *(" ".join([*conditions, alternative, statement]) for alternative in relayed),
+            *selection_rules.sparing_rules(builder, traffic, is_outgoing=is_outgoing),
+            *(" ".join([*conditions, alternative, statement]) for alternative in find_selected(builder, traffic)),
+        ]
     if packet_match.hosts is None:
         return [" ".join([*conditions, statement])]
     address_field = "daddr" if is_outgoing else "saddr"

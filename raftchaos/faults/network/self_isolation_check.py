@@ -18,6 +18,7 @@ from typing import Final
 from raftchaos.common.errors import Refused
 from raftchaos.common.network.address import parse_address
 from raftchaos.faults.network.ruleset import PacketMatch, Ports
+from raftchaos.faults.selection.model import Traffic
 from raftchaos.faults.spec.safeguards import DISABLE_SAFEGUARD_HINT
 
 _LOOPBACK: Final = (ipaddress.ip_network("127.0.0.0/8"), ipaddress.ip_network("::1/128"))
@@ -75,6 +76,15 @@ def check_packet_match(
                 f"(port {port})",
                 hint=SELF_ISOLATION_HINT,
             )
+
+
+def check_traffic(traffic: Traffic, cluster: Sequence[tuple[Address, int]]) -> None:
+    """Raise `Refused` if traffic that was selected by name may include this peer's calls to another peer."""
+    if traffic.client.owner is not None or not traffic.client.namespace.is_own:
+        return
+    for address, port in cluster:
+        if (address, port) in (traffic.destinations or ()):
+            raise Refused(f"{address} (port {port}) is a peer of this cluster", hint=SELF_ISOLATION_HINT)
 
 
 def check_peer_names(unresolvable: Iterable[str]) -> None:

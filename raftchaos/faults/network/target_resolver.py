@@ -6,6 +6,7 @@ A *target name*, such as `network:eth0,port=80`, identifies what a fault affects
 from __future__ import annotations
 
 import contextlib
+import ipaddress
 import json
 import socket
 from collections.abc import Sequence
@@ -21,6 +22,7 @@ from raftchaos.faults.process import containers, pods
 from raftchaos.faults.process.procfs import iter_processes, oldest_pid
 from raftchaos.faults.process.selector import make_target_name
 from raftchaos.faults.runtime import capabilities
+from raftchaos.faults.selection.model import Selection, Traffic
 from raftchaos.faults.spec.network_parameters import Namespace, NamespaceParameters
 from raftchaos.faults.spec.resolved import Pod
 
@@ -114,6 +116,17 @@ def is_veth(namespace: NetNamespace, interface: str) -> bool:
     )
 
 
+def remote_networks(traffic: Traffic) -> list[Network]:
+    """Return the networks to which selected traffic may go, for `egress_interfaces`."""
+    if traffic.destinations is not None:
+        return [ipaddress.ip_network(address) for address in {address for address, _ in traffic.destinations}]
+    # Unlike the whole address space, which stands for the default routes, its parts include every unicast route.
+    networks = ["0.0.0.0/1", "128.0.0.0/1", "2000::/3", "fc00::/7"]
+    if traffic.client.owner is not None:
+        networks.append("127.0.0.1")
+    return list(map(ipaddress.ip_network, networks))
+
+
 def egress_interfaces(namespace: NetNamespace, hosts: Sequence[Network]) -> list[str]:
     """Return the interfaces through which packets to `hosts` leave the namespace.
 
@@ -173,6 +186,8 @@ def target_name(
     if parameters.interface:
         labels.append(parameters.interface)
     labels += hosts or ()
+    if selection := Selection.of(parameters):
+        labels.append(selection.label)
     for attribute, label in (("ports", "port"), ("local_ports", "localPort")):
         labels += [f"{label}={port}" for port in getattr(parameters, attribute, None) or ()]
     if protocol := getattr(parameters, "protocol", None):

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from abc import abstractmethod
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Generic, TypeVar
 
 from raftchaos.common.errors import InjectionFailed, NotFound, Refused
@@ -23,6 +24,7 @@ from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, Net
 from raftchaos.faults.network.nft_fault import NetworkInjection, NftFault, TargetLocation, build_packet_match
 from raftchaos.faults.network.ruleset import Network, PacketMatch
 from raftchaos.faults.network.tc import ForeignQdiscError
+from raftchaos.faults.selection.model import Traffic
 from raftchaos.faults.spec.network_parameters import NetworkParameters
 
 P = TypeVar("P", bound=NetworkParameters)
@@ -52,7 +54,21 @@ class TcFault(NftFault[P], Generic[P]):
 
     def packet_match(self, parameters: P, interface: str | None) -> PacketMatch:
         """Return the conditions that the parameters specify, restricted to one interface."""
-        return build_packet_match(parameters, interface, self.direction(parameters))
+        return replace(build_packet_match(parameters, interface, self.direction(parameters)), includes_relayed=True)
+
+    def check_followed(self, parameters: P, original: Traffic, changed: Traffic) -> None:
+        """Raise `Refused` if a new destination lies behind an interface that has no qdisc of this fault."""
+        if (
+            parameters.interface is not None
+            or not changed.destinations
+            or changed.destinations == original.destinations
+        ):
+            return
+        namespace = original.client.namespace
+        shaped = target_resolver.egress_interfaces(namespace, target_resolver.remote_networks(original))
+        for interface in target_resolver.egress_interfaces(namespace, target_resolver.remote_networks(changed)):
+            if interface not in shaped:
+                raise Refused(f"the dependency has moved behind the interface {interface}")
 
     def locate_targets(
         self, parameters: P, namespace: NetNamespace, allows_self_harm: bool, networks: Sequence[Network]

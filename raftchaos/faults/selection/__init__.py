@@ -6,5 +6,5 @@ sockets a firewall rule can recognize, and to *destinations*, the addresses and 
 - `model` defines these types.
 - `lookup`, `clients` and `destinations` derive them from the nodes' inventories, and perform no I/O.
 - `resolver` reads the inventories, and `follower` repeats that while a fault is active.
-- `rules` renders the result as conditions for nftables.
+- `rules` renders the result as conditions for nftables, and `wording` describes it for a dry run.
 """
