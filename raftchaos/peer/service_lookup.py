@@ -3,20 +3,25 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+import logging
+import time
+from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from raftchaos.common import limits
-from raftchaos.common.errors import NotFound, Refused
+from raftchaos.common.errors import NotFound, RaftchaosError, Refused
 from raftchaos.common.hints import InspectWith
+from raftchaos.common.records.record import PeerMessage
 from raftchaos.common.text import join_names
-from raftchaos.experiments.state.nodes import Node
+from raftchaos.experiments.state.nodes import Node, NodeStatus
 from raftchaos.experiments.state.resolved import OnNoTargets, ResolvedOrchestration
 from raftchaos.experiments.state.targeting import matches
 from raftchaos.faults.results.inventory import NodeInventory
 from raftchaos.faults.selection.lookup import find_instances, unknown_name
+from raftchaos.faults.selection.resolver import ServiceResolver
+from raftchaos.peer.agent.context import PeerContext
 
 _FRESH_SECONDS: Final = 0.9
 """All faults of a node share an answer for this long, which is slightly less than their refresh interval."""
@@ -24,6 +29,12 @@ _MAX_AGE_SECONDS: Final = 30.0
 """A silent node's last answer is used for this long, by which time the cluster has found out whether it has failed."""
 _REFRESH_WAIT_SECONDS: Final = 1.0
 """How long a lookup waits for a node whose earlier answer it can use instead."""
+_TIMEOUT_SECONDS: Final = 4.0
+_POLL_SECONDS: Final = 0.03
+_READING_PAUSE_SECONDS: Final = 0.25
+"""The pause after each reading of this node, which bounds its load however many nodes ask."""
+
+log = logging.getLogger(__name__)
 
 
 def with_service_nodes(
@@ -54,60 +65,139 @@ def with_service_nodes(
     return replace(orchestration, service_nodes=tuple(sorted(candidates)))
 
 
+class InventoryRequest(PeerMessage, frozen=True):
+    """A request for the inventory of the node `to`."""
+
+    requester: str
+    to: str
+
+
+class InventoryResponse(PeerMessage, frozen=True):
+    """The names and addresses of the services of `node`."""
+
+    node: str
+    to: str
+    inventory: NodeInventory
+
+
 class _Answer(NamedTuple):
     received_at: float
     inventory: NodeInventory
 
 
-class InventoryCache:
-    """The recent inventories of the cluster's nodes. Concurrent lookups share one request to each node."""
+class ServiceLookup:
+    """Exchanges inventories with the other peers on demand. The leader relays between peers that are not connected."""
 
-    def __init__(self, fetch: Callable[[Collection[str]], Awaitable[Mapping[str, NodeInventory]]]) -> None:
-        """Create the cache in the peer's event loop. `fetch` asks some nodes, and omits those that do not answer."""
-        self._fetch = fetch
-        self._loop = asyncio.get_running_loop()
+    def __init__(self, peer: PeerContext, read_inventory: Callable[[], NodeInventory]) -> None:
+        """Create the lookup. `read_inventory` returns the inventory of this node, and blocks."""
+        self._peer = peer
+        self._read_inventory = read_inventory
+        self._loop: asyncio.AbstractEventLoop | None = None
         self._answers: dict[str, _Answer] = {}
-        self._refresh: asyncio.Task[None] | None = None
+        self._asked_at: dict[str, float] = {}
+        self._requesters: set[str] = set()
+        self._has_requesters = asyncio.Event()
+        self.resolver = ServiceResolver(read_inventory, self._read_others)
+        """Resolves the names in this node's faults."""
+        peer.bus.register(InventoryRequest, self._on_request)
+        peer.bus.register(InventoryResponse, self._on_response)
 
-    async def get(self, nodes: Sequence[str]) -> dict[str, NodeInventory]:
+    async def resolve_nodes(self, orchestration: ResolvedOrchestration) -> ResolvedOrchestration:
+        """Return the experiment with the nodes that run its services now. Raises `Refused`."""
+        if not orchestration.services or orchestration.targets_pods:
+            return orchestration
+        try:
+            inventories = await self._collect(self._live_nodes())
+        except NotFound as error:
+            raise Refused(error.message, hint=error.hint) from None
+        return with_service_nodes(orchestration, self._peer.state.nodes, inventories)
+
+    async def run(self) -> None:
+        """Answer requests until cancelled. All requests that are waiting share one reading."""
+        self._loop = asyncio.get_running_loop()
+        thread = ThreadPoolExecutor(1, "inventory")
+        try:
+            while await self._has_requesters.wait():
+                try:
+                    inventory = _without_processes(await self._loop.run_in_executor(thread, self._read_inventory))
+                except (RaftchaosError, OSError) as error:
+                    log.warning("could not list the services of this node: %s", error)
+                else:
+                    self._answers[self._peer.name] = _Answer(time.monotonic(), inventory)
+                    for requester in self._requesters - {self._peer.name}:
+                        response = InventoryResponse(self._peer.name, requester, inventory)
+                        self._peer.bus.send_or_relay(requester, response)
+                self._requesters.clear()
+                self._has_requesters.clear()
+                await asyncio.sleep(_READING_PAUSE_SECONDS)
+        finally:
+            thread.shutdown(wait=False)
+
+    def _live_nodes(self) -> list[str]:
+        return [name for name, node in self._peer.state.nodes.items() if node.status is not NodeStatus.FAILED]
+
+    def _read_others(self) -> list[NodeInventory]:
+        """Return the inventories of the other nodes to a worker thread."""
+
+        async def collect() -> dict[str, NodeInventory]:
+            return await self._collect([name for name in self._live_nodes() if name != self._peer.name])
+
+        if self._loop is None:
+            raise NotFound("the services of other nodes cannot be listed while this peer is starting")
+        try:
+            return list(asyncio.run_coroutine_threadsafe(collect(), self._loop).result(2 * _TIMEOUT_SECONDS).values())
+        except TimeoutError:
+            raise NotFound("this peer was too busy to list the services of other nodes") from None
+
+    async def _collect(self, nodes: Sequence[str]) -> dict[str, NodeInventory]:
         """Return the inventory of each node. Raises `NotFound` if one is unknown, since it may hide an instance."""
-        if self._refresh is not None and self._older_than(_MAX_AGE_SECONDS, nodes):
-            await asyncio.wait([self._refresh])  # It may have been started for other nodes.
-        if outdated := self._older_than(_FRESH_SECONDS, nodes):
-            if self._refresh is None or self._refresh.done():
-                self._refresh = asyncio.create_task(self._ask(outdated))
-            refresh = self._refresh
-            has_fallback = not self._older_than(_MAX_AGE_SECONDS, nodes)
-            await asyncio.wait([refresh], timeout=_REFRESH_WAIT_SECONDS if has_fallback else None)
-            if refresh.done():
-                refresh.result()
-        if silent := self._older_than(_MAX_AGE_SECONDS, nodes):
-            raise _silent_nodes_error(silent)
+        started_at = time.monotonic()
+        for removed_node in self._asked_at.keys() - self._peer.state.nodes.keys():
+            del self._asked_at[removed_node]
+            self._answers.pop(removed_node, None)
+        while outdated := self._silent_since(started_at - _FRESH_SECONDS, nodes):
+            unknown = self._silent_since(started_at - _MAX_AGE_SECONDS, nodes)
+            waited_seconds = time.monotonic() - started_at
+            if not unknown and waited_seconds > _REFRESH_WAIT_SECONDS:
+                break
+            if waited_seconds > _TIMEOUT_SECONDS:
+                raise NotFound(
+                    f"the services of {join_names(unknown)} could not be listed within {_TIMEOUT_SECONDS:g} s",
+                    hint=InspectWith("raftchaos discover", "what each node reports"),
+                )
+            for node in outdated:
+                self._ask(node)
+            await asyncio.sleep(_POLL_SECONDS)
         return {node: self._answers[node].inventory for node in nodes}
 
-    def get_blocking(self, nodes: Sequence[str]) -> list[NodeInventory]:
-        """Do what `get` does from a worker thread."""
-        lookup = asyncio.run_coroutine_threadsafe(self.get(nodes), self._loop)
-        try:
-            return list(lookup.result(limits.FANOUT_TIMEOUT).values())
-        except TimeoutError:
-            lookup.cancel()
-            raise _silent_nodes_error(self._older_than(_FRESH_SECONDS, nodes)) from None
+    def _silent_since(self, moment: float, nodes: Sequence[str]) -> list[str]:
+        return [node for node in nodes if node not in self._answers or self._answers[node].received_at < moment]
 
-    async def _ask(self, nodes: Sequence[str]) -> None:
-        inventories = await self._fetch(nodes)
-        expired = self._older_than(_MAX_AGE_SECONDS, list(self._answers))
-        kept = {node: answer for node, answer in self._answers.items() if node not in expired}
-        self._answers = kept | {node: _Answer(self._loop.time(), found) for node, found in inventories.items()}
+    def _ask(self, node: str) -> None:
+        if node in self._asked_at and time.monotonic() - self._asked_at[node] < _FRESH_SECONDS:
+            return
+        self._asked_at[node] = time.monotonic()
+        request = InventoryRequest(self._peer.name, node)
+        if node == self._peer.name:
+            self._on_request(node, request)
+        else:
+            self._peer.bus.send_or_relay(node, request)
 
-    def _older_than(self, seconds: float, nodes: Sequence[str]) -> list[str]:
-        answers = self._answers
-        oldest = self._loop.time() - seconds
-        return [node for node in nodes if node not in answers or answers[node].received_at < oldest]
+    def _on_request(self, sender: str, message: InventoryRequest) -> None:
+        if message.to != self._peer.name:
+            self._peer.bus.relay(message.to, message)
+        elif message.requester in self._peer.state.nodes:
+            self._requesters.add(message.requester)
+            self._has_requesters.set()
+
+    def _on_response(self, sender: str, message: InventoryResponse) -> None:
+        if message.to != self._peer.name:
+            self._peer.bus.relay(message.to, message)
+        elif message.node in self._asked_at:
+            self._answers[message.node] = _Answer(time.monotonic(), message.inventory)
 
 
-def _silent_nodes_error(nodes: Sequence[str]) -> NotFound:
-    return NotFound(
-        f"the services of {join_names(nodes)} could not be listed",
-        hint=InspectWith("raftchaos discover", "the reason"),
-    )
+def _without_processes(inventory: NodeInventory) -> NodeInventory:
+    """Leave out what only the node itself needs, since the message shares a connection with Raft."""
+    services = (replace(service, pids=(), user_ids=(), cgroups=(), container_ids=()) for service in inventory.services)
+    return replace(inventory, services=tuple(services))

@@ -25,6 +25,7 @@ from raftchaos.common.identity.usage_lock import TaskOwners
 from raftchaos.common.network.address import parse_address
 from raftchaos.common.network.kubernetes import NODE_LABEL
 from raftchaos.common.system.clock import Clock
+from raftchaos.faults.discovery.inventory import read_inventory
 from raftchaos.monitoring.metrics.counts import PeerCounters
 from raftchaos.monitoring.metrics.exposition import MetricsExporter
 from raftchaos.peer.agent.agent import Agent
@@ -62,6 +63,7 @@ from raftchaos.peer.observation.probe_manager import Monitoring
 from raftchaos.peer.observation.reporting import Reporting
 from raftchaos.peer.security.cert_rotation import CertificateManager
 from raftchaos.peer.security.identity import PeerIdentity
+from raftchaos.peer.service_lookup import ServiceLookup
 
 HANDOVER_TIMEOUT: Final = 1.0
 """A stopping leader gives its successor this long to take over."""
@@ -111,6 +113,9 @@ class Peer:
             clock=log_clock,
             meter=self.counts,
         )
+        self.service_lookup = ServiceLookup(
+            peer_context, lambda: read_inventory(self._api_backend.discovery.containers())
+        )
         self.data_plane = data_plane = DataPlane(
             settings,
             self._identity,
@@ -119,6 +124,7 @@ class Peer:
             agent=lambda: self.agent,
             own_pids=lambda: self.processes.pids(),
             cluster_addresses=self._cluster_addresses,
+            services=self.service_lookup.resolver,
             raise_if_faults_forbidden=self._raise_if_faults_forbidden,
             proxies_changed=lambda: self.registration.proxies_changed(),
         )
@@ -196,6 +202,7 @@ class Peer:
             proxy_manager=self.proxies,
             membership=self.membership,
             capability_checker=self.capability_checker,
+            service_lookup=self.service_lookup,
             executor=self.executor,
             feed=self.feed,
             readiness=self.readiness,
@@ -337,6 +344,7 @@ class Peer:
                 *self.data_plane.background_tasks(),
                 *self.monitoring.background_tasks(),
                 self.capability_checker.run(),
+                self.service_lookup.run(),
                 self.halts.run(),
                 self.agent.run(),
                 self.lease_renewer.run(),

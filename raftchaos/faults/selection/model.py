@@ -1,17 +1,19 @@
-"""A selection of traffic by names, and the clients and destinations to which it is resolved."""
+"""A selection of traffic by names, and the clients and destinations to which it is resolved.
+
+The reaper imports this module, so it must use no third-party libraries.
+"""
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass, field
 from typing import Final, Self
 
-from raftchaos.common.network.address import parse_address
-from raftchaos.common.schema.fault_type import Parameters
-from raftchaos.common.schema.values import is_called_host
 from raftchaos.faults.network.netns import NetNamespace
 from raftchaos.faults.network.sock_diag import Endpoint
 
 _DEFAULT_PORT: Final = 443
+_HOST_AND_PORT: Final = re.compile(r"([\w.-]+|\[[0-9A-Fa-f:]+\]):([0-9]{1,5})")
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,7 +25,7 @@ class Selection:
     external_host: str | None = None
 
     @classmethod
-    def of(cls, parameters: Parameters) -> Self | None:
+    def of(cls, parameters: object) -> Self | None:
         """Return the selection in a fault's parameters, or None if they have none."""
         names = [getattr(parameters, name, None) for name in ("service", "dependency", "external_host")]
         return cls(*names) if any(names) else None
@@ -36,8 +38,8 @@ class Selection:
     @property
     def called_address(self) -> tuple[str, int] | None:
         """The host and port that are called, or None unless the selection gives an address."""
-        if self.called is not None and ":" in self.called and is_called_host(self.called):
-            return parse_address(self.called)
+        if address := _HOST_AND_PORT.fullmatch(self.called or ""):
+            return address[1].strip("[]"), int(address[2])
         return None if self.external_host is None else (self.external_host, _DEFAULT_PORT)
 
     @property
@@ -79,7 +81,7 @@ class Client:
     owner: SocketOwner | None = None
     """The owner of the selected sockets, or None for all sockets but those of `spared`."""
     spared: SocketOwner | None = None
-    """The owner of the peer's sockets, if it runs in this namespace and can be told apart from other programs."""
+    """The owner of the peer's sockets, if every other program of its namespace is selected."""
     pids: frozenset[int] | None = field(default=None, compare=False)
     """The processes of the service, or None if no service is named."""
     listeners: frozenset[Endpoint] = frozenset()

@@ -13,6 +13,7 @@ from typing import Final
 
 from raftchaos.common import limits
 from raftchaos.common.errors import NotFound, Refused
+from raftchaos.common.subprocesses.sandbox import SANDBOX_UID
 from raftchaos.faults.network import host_resolver, netns, target_resolver
 from raftchaos.faults.network.netns import NetNamespace
 from raftchaos.faults.network.sock_diag import Endpoint
@@ -153,13 +154,16 @@ def _neighbors(service: LocalService, inventory: NodeInventory) -> list[LocalSer
     return neighbors
 
 
-def _peer_owner(inventory: NodeInventory) -> SocketOwner | None:
-    """Return what sets the peer's sockets apart, or None if it shares both its cgroup and its user."""
+def _peer_owner(inventory: NodeInventory) -> SocketOwner:
+    """Return the peer's own cgroup or user, or else the user of its probes, loads and queries."""
     for service in inventory.services:
         if service.name == OWN_SERVICE and service.namespace == netns.own_namespace().inode:
             with contextlib.suppress(Refused):
-                return exclusive_owner(service, _neighbors(service, inventory), _find_cgroup)
-    return None
+                owner = exclusive_owner(service, _neighbors(service, inventory), _find_cgroup)
+                # Programs of root come and go, even if none is running now.
+                if 0 not in owner.uids:
+                    return owner
+    return SocketOwner(uids=(SANDBOX_UID,))
 
 
 def _find_cgroup(path: str) -> Cgroup | None:

@@ -21,8 +21,6 @@ def describe_traffic(selection: Selection, traffic: Traffic) -> str:
 def _describe_client(selection: Selection, client: Client) -> str:
     if client.namespace.pod:
         return f"the pod {client.namespace.pod}"
-    if selection.service is None and client.spared is None:
-        return "every program (including the peer's probes, since the peer has no cgroup or user of its own)"
     if selection.service is None:
         return "every program but the peer"
     if client.owner is None:

@@ -63,6 +63,7 @@ from raftchaos.peer.observation.report_store import ReportStore
 from raftchaos.peer.security.access import AccessManager
 from raftchaos.peer.security.identity import PeerIdentity
 from raftchaos.peer.security.join import check_reachable
+from raftchaos.peer.service_lookup import ServiceLookup
 from raftchaos.probes.runtime.query_process import QueryProcess
 from raftchaos.probes.traffic.traffic_totals import TrafficTotals
 
@@ -83,6 +84,7 @@ class PeerBackend:
     proxy_manager: ProxyManager
     membership: MembershipManager
     capability_checker: CapabilityChecker
+    service_lookup: ServiceLookup
     executor: FaultExecutor
     feed: EventFeed
     readiness: ReadinessMonitor
@@ -222,8 +224,8 @@ class PeerBackend:
     # ---- Writes
 
     async def resolve_pods(self, orchestration: ResolvedOrchestration) -> ResolvedOrchestration:
-        """Return the experiment with the Kubernetes pods that its selectors match now."""
-        return await resolve_pods(orchestration, self.state.nodes)
+        """Return the experiment with the pods that its selectors match now, or the nodes that run its services."""
+        return await self.service_lookup.resolve_nodes(await resolve_pods(orchestration, self.state.nodes))
 
     async def check_targets(self, task: str, orchestration: ResolvedOrchestration) -> DryRunDetails:
         """Dry-run a task on its target nodes, and return the actions that each step would take.

@@ -124,6 +124,8 @@ async def preview(context: Context, request: web.Request) -> web.StreamResponse:
             orchestration = await context.services.resolve_pods(orchestration)
         elif orchestration.targets_pods:
             raise Refused("only an operator can look up pods", hint="use a token with the role operator")
+        elif orchestration.services:
+            raise Refused("only an operator can look up services", hint="use a token with the role operator")
     except Refused as error:
         lookup_error = error
     packed_state = pack_dry_run_state(context.services.state)

@@ -1,0 +1,276 @@
+"""Packet faults that name a service and its dependency, on two hosts with real peers. The programs measure them."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import math
+import re
+import secrets
+import sys
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any, Final
+
+import pytest
+
+from tests.support.host import echo_program
+from tests.support.host.simulated_hosts import Host, simulated_hosts
+from tests.support.processes.cluster_driver import wait_until
+from tests.support.requirements import require_programs
+
+pytestmark = [pytest.mark.root, pytest.mark.timeout(400)]
+
+A: Final = "10.78.0.1"
+B: Final = "10.78.0.2"
+TIMEOUT: Final = 60
+STOP_PROGRAMS: Final = "for pid in $PROGRAMS; do kill $pid; wait $pid; done; PROGRAMS="
+SHOP_TO_CACHE: Final = {"service": "shop", "dependency": "cache"}
+STORE_PROBE: Final = {"name": "store", "type": "tcp", "parameters": {"address": f"{A}:7001"}}
+
+
+class Program:
+    """A running copy of the echo program."""
+
+    def __init__(self, host: Host, name: str, arguments: str, *, uid: int = 0, launcher: str = "") -> None:
+        self._host = host
+        self._log = host.folder / f"{name}-{secrets.token_hex(4)}.log"
+        self._log.touch()
+        # The user may read the interpreter even in root's home.
+        rights = "--securebits=+no_setuid_fixup --inh-caps=+dac_override --ambient-caps=+dac_override"
+        command = f"{launcher} setpriv --reuid={uid} {rights} {sys.executable} -S /run/{name}.py {arguments}"
+        host.run(f"cp -n {echo_program.__file__} /run/{name}.py")
+        self._pid = int(host.run(f'{command} > {self._log} & PROGRAMS="$PROGRAMS $!"; echo $!'))
+
+    def stop(self) -> None:
+        self._host.attempt(f"kill {self._pid}; wait {self._pid}")
+
+    def durations(self, since: float = 0) -> list[float]:
+        rows = [line.split() for line in self._log.read_text().split("\n")[:-1]]
+        return [float(seconds) for started_at, seconds in rows if float(started_at) > since]
+
+    def next_durations(self) -> list[float]:
+        now = time.time()
+        wait_until(lambda: len(self.durations(now)) >= 3, TIMEOUT, "three calls end")
+        return self.durations(now)
+
+    def wait_until_calls(self, condition: Callable[[float], bool]) -> None:
+        wait_until(lambda: all(map(condition, self.next_durations())), TIMEOUT, f"calls meet {condition.__name__}")
+
+
+def is_fast(seconds: float) -> bool:
+    return seconds < 0.3
+
+
+def is_slow(seconds: float) -> bool:
+    return 0.3 <= seconds < math.inf
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Host]]:
+    """The hosts a and b. On b, `in-unit NAME COMMAND` runs a command in a new cgroup, as systemd does."""
+    require_programs("ip", "nft", "setpriv")
+    with simulated_hosts(tmp_path_factory.mktemp("hosts"), "ab") as (a, b):
+        for number, host in enumerate((a, b), 1):
+            host.run(f"cd {host.folder}", f"export PATH={Path(sys.executable).parent}:$PATH OPENBLAS_NUM_THREADS=1")
+            host.run(f"ip address add fd78::{number}/64 dev wire nodad")
+        b.run(
+            "mkdir /run/cgroup && mount -t cgroup2 none /run/cgroup",
+            f"export SLICE=/run/cgroup/test-{secrets.token_hex(4)}.slice",
+            "echo 'unit=$SLICE/$1.service; shift; rmdir $unit; mkdir -p $unit; echo 0 > $unit/cgroup.procs; "
+            'exec "$@"\' > /usr/local/bin/in-unit; chmod +x /usr/local/bin/in-unit',
+        )
+        peer = "raftchaos peer --advertise $(hostname).example --listen 0.0.0.0:7480 --raft-listen 0.0.0.0:7481"
+        await_peer = "timeout 180 sh -c 'until raftchaos status --wait; do sleep 2; done'"
+        a.run(f"{peer} --name a &> peer.log &", await_peer)
+        (token,) = re.findall(r"RAFTCHAOS_JOIN_TOKEN=\S+", a.run("raftchaos token create --join"))
+        b.run(f"{token} {peer} --name b --join a.example:7480 &> peer.log &", await_peer)
+        yield [a, b]
+
+
+@pytest.fixture
+def a(cluster: list[Host]) -> Iterator[Host]:
+    """The host of the dependencies, on which `store` is running."""
+    Program(cluster[0], "store", "serve :: 7001")
+    yield cluster[0]
+    cluster[0].attempt(STOP_PROGRAMS)
+
+
+@pytest.fixture
+def b(cluster: list[Host]) -> Iterator[Host]:
+    """The host of the clients."""
+    yield cluster[1]
+    cluster[1].attempt(STOP_PROGRAMS)
+    cluster[1].run("while [ -d $SLICE ]; do rmdir $SLICE/*.service $SLICE; sleep 0.1; done")
+
+
+def inject_command(fault: str, **parameters: object) -> str:
+    settings = " ".join(f"--set {name}={value}" for name, value in parameters.items())
+    return f"COLUMNS=500 raftchaos fault inject {fault} {settings}"
+
+
+@contextlib.contextmanager
+def injected(host: Host, fault: str, **parameters: object) -> Iterator[None]:
+    """Keep a fault active on whichever node the cluster chooses, and check that it leaves no rules on this host."""
+    task = json.loads(host.run(f"{inject_command(fault, **parameters)} --duration 300 -o json"))["id"]
+    try:
+        yield
+    finally:
+        host.run(f"raftchaos fault revert {task}")
+    wait_until(lambda: not host.run("nft list ruleset"), TIMEOUT, "the rules are gone", 0.3)
+
+
+def write_experiment(host: Host, parameters: dict[str, str], seconds: int, **spec: object) -> None:
+    step = {"name": "down", "scenario": "packet_reject", "parameters": parameters, "durationSeconds": seconds}
+    document = {
+        "apiVersion": "raftchaos.io/v1",
+        "kind": "ChaosOrchestration",
+        "metadata": {"name": "down"},
+        "spec": {"targetNodes": {"count": 1}, "steadyState": [STORE_PROBE], "steps": [step], **spec},
+    }
+    (host.folder / "experiment.json").write_text(json.dumps(document))
+
+
+@pytest.mark.parametrize(
+    ("fault", "direction", "address", "identity"),
+    [
+        ("partition", "both", A, {"uid": 2001}),
+        ("partition", "incoming", "127.0.0.1", {"uid": 2001}),
+        ("partition", "incoming", "fd78::1", {"launcher": "in-unit shop"}),
+        ("packet_reject", "both", "::1", {"launcher": "in-unit shop"}),
+    ],
+)
+def test_only_the_calls_from_the_service_to_its_dependency_fail(
+    a: Host, b: Host, fault: str, direction: str, address: str, identity: dict[str, Any]
+) -> None:
+    Program(b if address in ("127.0.0.1", "::1") else a, "cache", "serve :: 7000")
+    shop = Program(b, "shop", f"call {address} 7000", **identity)
+    spared = [Program(b, "billing", f"call {address} 7000"), Program(b, "shop", f"call {A} 7001", **identity)]
+    for program in (shop, *spared):
+        program.wait_until_calls(is_fast)
+    started_at = time.time()
+    with injected(b, fault, **SHOP_TO_CACHE, direction=direction):
+        shop.wait_until_calls(math.isinf)
+    shop.wait_until_calls(is_fast)
+    assert [math.inf in program.durations(started_at) for program in spared] == [False, False]
+
+
+@pytest.mark.parametrize("address", [A, "127.0.0.1"])
+def test_a_delay_reaches_an_open_connection_without_closing_it(a: Host, b: Host, address: str) -> None:
+    Program(a if address == A else b, "cache", "serve :: 7000")
+    shop = Program(b, "shop", f"call {address} 7000", uid=2001)
+    billing = Program(b, "billing", f"call {address} 7000")
+    shop.wait_until_calls(is_fast)
+    started_at = time.time()
+    with injected(b, "network_delay", **SHOP_TO_CACHE, delayMs=300):
+        shop.wait_until_calls(is_slow)
+        billing.wait_until_calls(is_fast)
+    shop.wait_until_calls(is_fast)
+    assert math.inf not in shop.durations(started_at)
+
+
+def test_both_ends_are_followed(a: Host, b: Host) -> None:
+    cache = Program(a, "cache", f"serve {A} 7000")
+    shop = Program(b, "shop", f"call {A} 7000", launcher="in-unit shop")
+    shop.wait_until_calls(is_fast)
+    with injected(b, "packet_reject", **SHOP_TO_CACHE):
+        shop.wait_until_calls(math.isinf)
+        shop.stop()
+        shop = Program(b, "shop", f"call {A} 7000", launcher="in-unit shop")
+        shop.wait_until_calls(math.isinf)
+
+        cache.stop()
+        Program(a, "cache", "serve fd78::1 7002")
+        Program(a, "successor", f"serve {A} 7000")
+        Program(b, "billing", "call fd78::1 7002").wait_until_calls(is_fast)
+        moved_shop = Program(b, "shop", "call fd78::1 7002", launcher="in-unit shop")
+        moved_shop.wait_until_calls(math.isinf)
+        shop.wait_until_calls(is_fast)
+    moved_shop.wait_until_calls(is_fast)
+
+
+def test_a_service_is_followed_into_a_new_network_namespace(b: Host) -> None:
+    (b.folder / "in-namespace").write_text(
+        "ip link add inner type veth peer outer$1 netns 1; ip address add 10.79.$1.2/24 dev inner\n"
+        'nsenter -t 1 -n sh -c "ip address add 10.79.$1.1/24 dev outer$1; ip link set outer$1 up"\n'
+        'ip link set inner up; ip link set lo up; ip route add default via 10.79.$1.1; shift; exec "$@"'
+    )
+    Program(b, "cache", f"serve {B} 7000")
+    shop = Program(b, "shop", f"call {B} 7000", launcher="unshare --net sh in-namespace 1")
+    shop.wait_until_calls(is_fast)
+    with injected(b, "packet_reject", **SHOP_TO_CACHE):
+        shop.wait_until_calls(math.isinf)
+        shop.stop()
+        shop = Program(b, "shop", f"call {B} 7000", launcher="unshare --net sh in-namespace 2")
+        shop.wait_until_calls(math.isinf)
+    shop.wait_until_calls(is_fast)
+
+
+@pytest.mark.parametrize("identity", [{"uid": 2001}, {"launcher": "in-unit shop"}])
+def test_a_service_without_a_dependency_is_cut_off(a: Host, b: Host, identity: dict[str, Any]) -> None:
+    Program(b, "shop", "serve :: 8000", **identity)
+    affected = [
+        Program(b, "shop", f"call {A} 7001", **identity),
+        Program(a, "browser", f"call {B} 8000"),
+        Program(b, "gateway", "call 127.0.0.1 8000"),
+    ]
+    billing = Program(b, "billing", f"call {A} 7001")
+    for program in (*affected, billing):
+        program.wait_until_calls(is_fast)
+    started_at = time.time()
+    with injected(b, "partition", service="shop"):
+        for program in affected:
+            program.wait_until_calls(math.isinf)
+    assert math.inf not in billing.durations(started_at)
+
+
+def test_an_external_host_fails_for_every_program_but_the_peer(a: Host, b: Host) -> None:
+    programs = [Program(a, "billing", f"call {A} 7001"), Program(b, "shop", f"call {A} 7001", uid=2001)]
+    for program in programs:
+        program.wait_until_calls(is_fast)
+    started_at = time.time()
+    everywhere = {"targetNodes": {"names": ["a", "b"]}, "coordinationMode": "parallel"}
+    write_experiment(b, {"externalHost": f"{A}:7001"}, 8, **everywhere)
+    assert "passed" in b.run("raftchaos run experiment.json --wait")
+    assert [math.inf in program.durations(started_at) for program in programs] == [True, True]
+
+
+def test_a_dry_run_says_what_the_names_select_or_why_they_do_not(a: Host, b: Host) -> None:
+    Program(b, "billing", f"call {A} 7001")
+    Program(b, "shop", f"call {A} 7001", uid=2001).wait_until_calls(is_fast)
+    for service, dependency, expected in [
+        ("shop", "store", f"the calls of shop (user 2001) to {A}:7001"),
+        ("shopp", "store", "no node runs the service shopp (did you mean shop?)"),
+        ("shop", "stor", "no node runs the dependency stor (did you mean store?)"),
+        ("billing", "store", "the traffic of billing cannot be told apart from that of"),
+    ]:
+        result = a.attempt(f"{inject_command('partition', service=service, dependency=dependency)} --dry-run")
+        assert expected in result.output
+        assert (result.exit_code == 0) is ((service, dependency) == ("shop", "store"))
+
+
+@pytest.mark.parametrize("event", ["no calls", "service stops", "dependency stops", "neighbor starts"])
+def test_a_fault_that_reaches_nothing_or_loses_an_end_does_not_pass(a: Host, b: Host, event: str) -> None:
+    cache = Program(a, "cache", "serve :: 7000")
+    shop = Program(b, "shop", f"call {A} {7001 if event == 'no calls' else 7000}", uid=2001)
+    shop.wait_until_calls(is_fast)
+    write_experiment(b, SHOP_TO_CACHE, 5 if event == "no calls" else 15)
+    b.run("COLUMNS=500 raftchaos run experiment.json --wait &> verdict & RUN=$!")
+    expected = "nothing was affected"
+    if event != "no calls":
+        shop.wait_until_calls(math.isinf)
+    if event == "service stops":
+        shop.stop()
+        expected = "the service shop has stopped"
+    elif event == "dependency stops":
+        cache.stop()
+        expected = "no node runs the dependency cache"
+    elif event == "neighbor starts":
+        Program(b, "billing", f"call {A} 7000", uid=2001).wait_until_calls(is_fast)
+        assert b.run("nft list tables")
+        expected = "cannot be told apart"
+    assert b.attempt("wait $RUN").exit_code != 0
+    verdict = b.run("cat verdict")
+    assert "inconclusive" in verdict
+    assert expected in verdict
