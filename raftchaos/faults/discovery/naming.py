@@ -22,7 +22,7 @@ _OPTIONS_WITH_VALUE: Final = frozenset(
     {"-W", "-X", "-r", "--require", "--import", "-cp", "-classpath", "--class-path", "--add-opens", "--add-modules"}
 )
 """Options of interpreters whose value is a separate argument."""
-_OPTIONS_WITH_CODE: Final = frozenset({"-c", "-e", "--eval"})
+_OPTIONS_WITH_CODE: Final = frozenset({"-", "-c", "-e", "--eval"})
 _MAX_PROCESS_NAME_LENGTH: Final = 15
 """The kernel truncates the name of a process to this length."""
 _SHORT_ID_LENGTH: Final = 12

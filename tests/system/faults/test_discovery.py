@@ -1,0 +1,166 @@
+"""`raftchaos discover` on hosts that are made of namespaces."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from raftchaos.faults.discovery.watch import MAX_CALLS
+from raftchaos.faults.results.inventory import DiscoveryGapKind
+from raftchaos.faults.results.service_map import DependencyKind, ServiceMap
+from tests.support.host.simulated_hosts import Host, simulated_hosts
+from tests.support.requirements import require_programs
+
+pytestmark = [pytest.mark.root, pytest.mark.timeout(600)]
+
+SECRET = "swordfish"
+AS_NOBODY = "setpriv --reuid=nobody --clear-groups --inh-caps=+dac_read_search --ambient-caps=+dac_read_search"
+"""The capability lets the user run an interpreter in root's home."""
+SERVER = """
+server = socket.create_server(("::", {port}), family=socket.AF_INET6, dualstack_ipv6=True)
+print("ready", flush=True)
+connections = []
+while True:
+    connections.append(server.accept())
+"""
+POOL = """
+pool = [socket.create_connection({address}) for _ in range(3)]
+print("ready", flush=True)
+time.sleep(600)
+"""
+SHORT_CALLS = """
+while True:
+    socket.create_connection({address}).close()
+    print("ready", flush=True)
+    time.sleep(1)
+"""
+BURST = """
+print("ready", flush=True)
+while True:
+    for port in range(1, 20_000):
+        with socket.socket() as client:
+            client.connect_ex(("127.0.0.1", port))
+        time.sleep(0 if port % 5000 else 0.5)
+"""
+
+
+@pytest.fixture
+def hosts(tmp_path: Path) -> Iterator[list[Host]]:
+    """Provide the hosts a, b and c, at 10.78.0.N and fd78::N."""
+    require_programs("ip", "nft", "curl", "setpriv")
+    with simulated_hosts(tmp_path, "abc") as started:
+        for number, host in enumerate(started, 1):
+            host.run(
+                f"cd {host.folder} && export PATH={Path(sys.executable).parent}:$PATH",
+                f"ip address add fd78::{number}/64 dev wire nodad",
+            )
+        yield started
+
+
+def wait_for(host: Host, command: str) -> None:
+    host.run(f"timeout 180 bash -c {shlex.quote(f'until {command}; do sleep 0.5; done')}")
+
+
+def start(host: Host, name: str, source: str, prefix: str = "") -> None:
+    (host.folder / f"{name}.py").write_text(f"import socket, time\n{source}")
+    host.run(f"{prefix} python {name}.py --password {SECRET} > {name}.log &")
+    wait_for(host, f"grep ready {name}.log")
+
+
+def discover(host: Host, prefix: str = "") -> ServiceMap:
+    host.run(f"{prefix} raftchaos discover --seconds 3 -o json > map.json")
+    text = (host.folder / "map.json").read_text()
+    assert SECRET not in text
+    return msgspec.json.decode(text, type=ServiceMap)
+
+
+def pairs(service_map: ServiceMap) -> set[tuple[str | None, str]]:
+    return {(link.service, link.dependency) for link in service_map.links}
+
+
+def test_a_cluster_is_mapped_from_a_peer_and_from_a_workstation(hosts: list[Host]) -> None:
+    a, b, workstation = hosts
+    start(a, "cache", SERVER.format(port=6379))
+    start(workstation, "provider", SERVER.format(port=443))
+    start(b, "shop", POOL.format(address=("10.78.0.1", 6379)))
+    start(b, "reports", SHORT_CALLS.format(address=("fd78::1", 6379)))
+    start(b, "billing", SHORT_CALLS.format(address=("10.78.0.3", 443)))
+    peer = "raftchaos peer --advertise $(hostname).example --listen 0.0.0.0:7480 --raft-listen 0.0.0.0:7481"
+    a.run(f"{peer} &> peer.log &")
+    wait_for(a, "raftchaos status --wait")
+    (join_token,) = re.findall(r"RAFTCHAOS_JOIN_TOKEN=\S+", a.run("raftchaos token create --join"))
+    b.run(f"{join_token} {peer} --join a.example:7480 &> peer.log &")
+    wait_for(b, "raftchaos status --wait")
+
+    service_map = discover(a)
+    assert pairs(service_map) == {("billing", "10.78.0.3:443"), ("reports", "cache"), ("shop", "cache")}
+    billing, reports, shop = service_map.links
+    assert billing.dependency_kind is DependencyKind.EXTERNAL
+    assert [str(address) for address in reports.addresses] == ["[fd78::1]:6379"]
+    assert (shop.nodes, shop.dependency_nodes, shop.protocol, shop.open_connections) == (("b",), ("a",), "redis", 3)
+    assert [(node.name, node.gaps) for node in service_map.nodes] == [("a", ()), ("b", ())]
+
+    tokens = {}
+    for role in ("viewer", "operator"):
+        tokens[role] = re.findall(r"[^\s=]+@\S+", a.run(f"raftchaos token create {role} --role {role}"))[0]
+    refusal = workstation.attempt(f"RAFTCHAOS_TOKEN={tokens['viewer']} raftchaos discover --peer a.example:7480")
+    assert refusal.exit_code != 0
+    assert "operator" in refusal.output
+    workstation.run(f"echo {tokens['operator']} | raftchaos login a.example:7480")
+    assert pairs(discover(workstation)) == pairs(service_map)
+
+    b.power_off()
+    assert "Could not see the node b" in a.run("raftchaos discover --seconds 0")
+    a.power_off()
+    assert workstation.attempt("raftchaos discover").exit_code != 0, "a login must not fall back to this machine"
+
+
+def test_other_namespaces_and_processes_that_have_exited(hosts: list[Host]) -> None:
+    host = hosts[0]
+    host.run("ip netns add private", "ip -n private link set lo up")
+    start(host, "outer", SERVER.format(port=8000))
+    start(host, "inner", SERVER.format(port=8000), "ip netns exec private")
+    start(host, "worker", SHORT_CALLS.format(address=("::1", 8000)), "ip netns exec private")
+    host.run("while sleep 0.5; do curl -s 127.0.0.1:81; (: < /dev/tcp/127.0.0.1/8000); done &")
+    assert pairs(discover(host)) == {("worker", "inner"), ("curl", "127.0.0.1:81"), ("bash", "outer")}
+
+
+def test_without_root_it_shows_what_is_visible_and_names_the_rest(hosts: list[Host]) -> None:
+    host = hosts[0]
+    start(host, "database", SERVER.format(port=5432))
+    start(host, "cache", SERVER.format(port=6379), AS_NOBODY)
+    start(host, "shop", POOL.format(address=("127.0.0.1", 5432)), AS_NOBODY)
+    start(host, "reports", SHORT_CALLS.format(address=("127.0.0.1", 6379)))
+    service_map = discover(host, f"HOME=/nonexistent {AS_NOBODY}")
+    assert pairs(service_map) == {("shop", "127.0.0.1:5432"), (None, "cache")}
+    assert service_map.links[0].dependency_kind is DependencyKind.UNIDENTIFIED
+    gaps = {gap.kind: gap.details for gap in service_map.nodes[0].gaps}
+    assert gaps.keys() == {DiscoveryGapKind.HIDDEN_USERS, DiscoveryGapKind.NO_TRACING}
+    assert gaps[DiscoveryGapKind.HIDDEN_USERS] == ("root",)
+
+
+def test_too_many_destinations_are_reported_as_such(hosts: list[Host]) -> None:
+    start(hosts[0], "crawler", BURST)
+    service_map = discover(hosts[0])
+    assert 0 < len(service_map.links) <= MAX_CALLS
+    assert {link.service for link in service_map.links} == {"crawler"}
+    assert [gap.kind for gap in service_map.nodes[0].gaps] == [DiscoveryGapKind.TRUNCATED]
+
+
+def test_the_host_is_unchanged_during_a_watch_and_after_sigkill(hosts: list[Host]) -> None:
+    host = hosts[0]
+    describe_host = "nft list ruleset; ip rule; ls /proc/sys/net/ipv4/conf /run; cat /proc/mounts"
+    list_subscriptions = "ls -l /proc/[0-9]*/fd 2> /dev/null | grep perf_event"
+    before = host.run(describe_host)
+    host.run("raftchaos discover --seconds 300 &")
+    wait_for(host, list_subscriptions)
+    assert host.run(describe_host) == before
+    host.run("kill -KILL $!; wait")
+    assert host.run(describe_host) == before
+    host.run(list_subscriptions, exit_code=1)

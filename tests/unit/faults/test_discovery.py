@@ -1,0 +1,133 @@
+"""The names of services, and the join of inventories."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+import pytest
+from msgspec.structs import replace
+
+from raftchaos.faults.discovery.join import join_inventories, likely_protocol
+from raftchaos.faults.discovery.naming import NO_CONTAINERS, name_service, parse_cgroups, program_name
+from raftchaos.faults.results.inventory import (
+    AddressTranslation,
+    LocalNamespace,
+    LocalService,
+    NodeInventory,
+    OutboundCall,
+    ServiceKind,
+    ServiceListener,
+    TcpAddress,
+)
+from raftchaos.faults.results.service_map import DependencyKind
+
+HOST = 1
+CONTAINER = 2
+
+
+@pytest.mark.parametrize(
+    ("process_name", "command_line", "expected"),
+    [
+        ("nginx", "nginx: worker process", "nginx"),
+        ("gunicorn: worke", "gunicorn: worker [shop]", "gunicorn"),
+        ("gunicorn", "/opt/bin/python3.11 /opt/bin/gunicorn shop:app", "gunicorn"),
+        ("shop", "/usr/bin/python3 ./shop", "shop"),
+        ("python3", "python3 -X dev /srv/shop.py --password secret", "shop"),
+        ("python3", "python3 -m http.server", "http.server"),
+        ("python3", "python3 -c secret.py", "python3"),
+        ("python3", "python3 - secret.py", "python3"),
+        ("python", "python -P -m raftchaos.proxy", "raftchaos"),
+        ("MainThread", "node -r tracing.js dist/cart.js", "cart"),
+        ("node", "node --unknown secret cart.js", "node"),
+        ("java", "java -Dpassword=secret -jar /srv/orders.jar", "orders"),
+        ("java", "java -cp library.jar kafka.Kafka", "kafka.Kafka"),
+        ("prometheus-node", "/usr/bin/prometheus-node-exporter", "prometheus-node-exporter"),
+    ],
+)
+def test_the_name_of_a_program(process_name: str, command_line: str, expected: str) -> None:
+    assert program_name(process_name, command_line.split()) == expected
+
+
+@pytest.mark.parametrize(
+    ("cgroups", "expected"),
+    [
+        ("0::/system.slice/shop.service/workers", "shop"),
+        ("1:name=systemd:/system.slice/shop.service\n0::/", "shop"),
+        ("0::/system.slice/system-shop.slice/shop@2.service", "shop"),
+        ("0::/system.slice/gunicorn@billing.service", "gunicorn@billing"),
+        ("0::/user.slice/user@1000.service/app.slice/terminal.scope", "program"),
+        ("0::/system.slice/cron.service", "program"),
+        ("0::/system.slice/runner.service", "program"),
+        (f"0::/system.slice/docker-{'a' * 64}.scope", "a" * 12),
+    ],
+)
+def test_the_name_of_a_service(cgroups: str, expected: str) -> None:
+    own_cgroups = parse_cgroups("0::/system.slice/runner.service")
+    assert name_service("program", parse_cgroups(cgroups), own_cgroups, NO_CONTAINERS).name == expected
+
+
+@pytest.mark.parametrize(
+    ("product", "port", "expected"),
+    [("Redis", 5432, "redis"), (None, 5672, "amqp"), ("HTTP", 443, "https"), (None, 80, "http"), (None, 81, None)],
+)
+def test_the_likely_protocol(product: str | None, port: int, expected: str | None) -> None:
+    assert likely_protocol(product, port) == expected
+
+
+def server(name: str, host: str = "0.0.0.0", namespace: int = HOST) -> LocalService:
+    listener = ServiceListener(TcpAddress(host, 80))
+    return LocalService(name=name, kind=ServiceKind.PROGRAM, namespace=namespace, listeners=(listener,))
+
+
+def call(client: str | None, host: str, port: int = 80, namespace: int = HOST) -> OutboundCall:
+    return OutboundCall(service=client, namespace=namespace, destination=TcpAddress(host, port), new_connections=1)
+
+
+def node(number: int, services: Sequence[LocalService] = (), calls: Sequence[OutboundCall] = ()) -> NodeInventory:
+    namespaces = (
+        LocalNamespace(inode=HOST, is_host=True, addresses=(f"10.0.0.{number}", f"fd00::{number}")),
+        LocalNamespace(inode=CONTAINER, is_host=False, addresses=("172.17.0.2",)),
+    )
+    return NodeInventory(boot_id=str(number), services=tuple(services), namespaces=namespaces, calls=tuple(calls))
+
+
+def links(inventories: Mapping[str, NodeInventory]) -> list[tuple[str | None, str, tuple[str, ...]]]:
+    return [(link.service, link.dependency, link.dependency_nodes) for link in join_inventories(inventories).links]
+
+
+def test_the_instances_of_a_dependency_share_one_link() -> None:
+    balancer = node(1, calls=[call("nginx", "10.0.0.2"), call("nginx", "fd00::3")])
+    inventories = {"a": balancer, "b": node(2, [server("shop")]), "c": node(3, [server("shop", "::")])}
+    assert links(inventories) == [("nginx", "shop", ("b", "c"))]
+
+
+@pytest.mark.parametrize(("listens_at", "dialed"), [("127.0.0.1", "10.0.0.1"), ("0.0.0.0", "fd00::1")])
+def test_a_listener_at_another_address_is_not_the_server(listens_at: str, dialed: str) -> None:
+    (link,) = join_inventories({"a": node(1, [server("shop", listens_at)], [call("nginx", dialed)])}).links
+    assert link.dependency_kind is DependencyKind.NOT_LISTENING
+
+
+def test_an_address_that_repeats_on_each_node_is_that_of_the_clients_node() -> None:
+    first = node(1, [server("blog", namespace=CONTAINER)])
+    second = node(2, [server("shop", namespace=CONTAINER)], [call("nginx", "172.17.0.2")])
+    assert links({"a": first, "b": second}) == [("nginx", "shop", ("b",))]
+
+
+def test_a_published_port_leads_to_the_container_and_its_relay_is_no_client() -> None:
+    published = AddressTranslation(address=TcpAddress("0.0.0.0", 8080), targets=(TcpAddress("172.17.0.2", 80),))
+    engine = node(2, [server("shop", namespace=CONTAINER)], [call("docker-proxy", "172.17.0.2")])
+    client = node(1, calls=[call("nginx", "10.0.0.2", 8080)])
+    assert links({"a": client, "b": replace(engine, translations=(published,))}) == [("nginx", "shop", ("b",))]
+
+
+def test_an_unseen_client_is_named_only_in_a_container() -> None:
+    calls = [call(None, "192.0.2.1"), call(None, "192.0.2.2", namespace=CONTAINER)]
+    inventory = node(1, [server("nginx"), server("shop", namespace=CONTAINER)], calls)
+    assert links({"a": inventory}) == [("shop", "192.0.2.2:80", ()), (None, "192.0.2.1:80", ())]
+
+
+def test_peers_on_one_machine_do_not_multiply_its_services() -> None:
+    inventory = node(1, [server("shop")], [call("nginx", "127.0.0.1")])
+    service_map = join_inventories({"a": inventory, "b": inventory})
+    assert [link.new_connections for link in service_map.links] == [1]
+    assert [service.nodes for service in service_map.services] == [("a",)]
