@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
 from raftchaos.common.errors import Busy
-from raftchaos.faults.discovery.naming import NO_CONTAINERS, ContainerCatalog
+from raftchaos.faults.discovery.containers import ContainerReader
 from raftchaos.faults.discovery.watch import watch_node
 from raftchaos.faults.results.inventory import NodeInventory
 
@@ -19,12 +19,9 @@ MAX_WATCHES: Final = 3
 class Discovery:
     """Watches the connections of this node on request, and keeps nothing afterwards."""
 
-    def __init__(self) -> None:
+    def __init__(self, containers: ContainerReader | None = None) -> None:
+        self._containers = containers
         self._slots = asyncio.Semaphore(MAX_WATCHES)
-
-    def containers(self) -> ContainerCatalog:
-        """Return the names of this node's containers. This is blocking."""
-        return NO_CONTAINERS
 
     async def watch(self, seconds: int) -> NodeInventory:
         """Return this node's inventory with the connections of the next seconds. Cancelling ends the watch.
@@ -39,7 +36,7 @@ class Discovery:
         thread = ThreadPoolExecutor(1, "discovery")
         async with self._slots:
             try:
-                return await asyncio.wrap_future(thread.submit(lambda: watch_node(seconds, self.containers(), stop)))
+                return await asyncio.wrap_future(thread.submit(watch_node, seconds, self._containers, stop))
             finally:
                 stop.set()
                 thread.shutdown(wait=False)
