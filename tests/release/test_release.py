@@ -132,7 +132,7 @@ def test_the_image_has_what_each_fault_needs() -> None:
 
     expected = {}
     for fault_type, parameters in inject_in_image.CASES:
-        kernel_needs = [need for need in FAULTS[fault_type].needs if need in ("netem", "trafficControl")]
+        kernel_needs = [need for need in FAULTS[fault_type].needs if need in ("packetDelay", "trafficControl")]
         kernel_problem = capabilities.unsupported_reason(kernel_needs)
         outcome = inject_in_image.UNAVAILABLE + kernel_problem if kernel_problem else inject_in_image.WORKS
         expected[inject_in_image.case_name(fault_type, parameters)] = outcome

@@ -11,7 +11,7 @@ from raftchaos.faults.spec.network_parameters import NetworkParameters
 
 
 class NetworkDelayParameters(NetworkParameters):
-    """Delays, duplicates, reorders or corrupts outgoing packets with the kernel's netem."""
+    """Delays, duplicates, reorders or corrupts outgoing packets, with netem or else through a TUN device."""
 
     delay_ms: Annotated[Milliseconds, "Delay of the packets, in milliseconds, 0 to 600000; default 100."] = 100.0
     jitter_ms: Annotated[
@@ -22,7 +22,7 @@ class NetworkDelayParameters(NetworkParameters):
     duplicate_percent: Annotated[
         Percent,
         "Percentage of the packets that are duplicated; default 0. If a network_bandwidth fault is active on the same "
-        "interface, packets that match both faults are slowed but not duplicated.",
+        "interface, packets that match both faults are slowed, but netem does not duplicate them.",
     ] = 0.0
     reorder_percent: Annotated[
         Percent, "Percentage of the packets that skip the delay and so overtake earlier packets; default 0."
@@ -45,7 +45,7 @@ FAULT = FaultType(
     parameters=NetworkDelayParameters,
     summary="packets to hosts are delayed, duplicated, reordered or corrupted",
     symptom="slow",
-    needs=("netAdmin", "nftables", "netem"),
+    needs=("netAdmin", "nftables", "packetDelay"),
     revert_seconds=1.4,
     activity_phrase="while its packets were delayed",
     example={"ports": 5432, "delayMs": 100},

@@ -51,8 +51,18 @@ class GenerationChangedError(CommandError):
     """A transaction was rejected because the ruleset's *generation* (version number) was not the expected one."""
 
 
-def transact(groups: Sequence[Sequence[NetlinkMessage]], generation: bytes = b"") -> dict[int, int]:
+def transact(
+    groups: Sequence[Sequence[NetlinkMessage]],
+    generation: bytes = b"",
+    *,
+    family: int = _NFPROTO_INET,
+    owner: socket.socket | None = None,
+) -> dict[int, int]:
     """Send groups of messages as one atomic transaction. If the kernel rejects any message, nothing is changed.
+
+    Args:
+        family: The NFPROTO_* number of the tables' family.
+        owner: The socket to use. A table that is created with the flag `owner` lasts until that socket is closed.
 
     Returns:
         A dictionary that maps the index of each rejected group to its first error number (errno).
@@ -72,11 +82,11 @@ def transact(groups: Sequence[Sequence[NetlinkMessage]], generation: bytes = b""
     # The messages of a group share a sequence number, by which an error reply identifies the group.
     for sequence_number, group in enumerate(groups, 1):
         batch += [
-            _encode_message(_NFNL_SUBSYS_NFTABLES << 8 | kind, flags, sequence_number, body)
+            _encode_message(_NFNL_SUBSYS_NFTABLES << 8 | kind, flags, sequence_number, body, family=family)
             for kind, flags, body in group
         ]
     errors: dict[int, int] = {}
-    with _open_socket() as sock:
+    with contextlib.nullcontext(owner) if owner else open_socket() as sock:
         try:
             sock.send(
                 b"".join([*batch, _encode_message(_NFNL_MSG_BATCH_END, 0, 0, b"", subsystem=_NFNL_SUBSYS_NFTABLES)])
@@ -126,7 +136,7 @@ def _request(kind: int, flags: int, body: bytes) -> tuple[bool, list[bytes]]:
     """
     is_consistent = True
     replies = list[bytes]()
-    with _open_socket() as sock:
+    with open_socket() as sock:
         sock.settimeout(_TIMEOUT_SECONDS)
         try:
             sock.send(_encode_message(_NFNL_SUBSYS_NFTABLES << 8 | kind, flags, 1, body))
@@ -144,7 +154,8 @@ def _request(kind: int, flags: int, body: bytes) -> tuple[bool, list[bytes]]:
 
 
 @contextlib.contextmanager
-def _open_socket() -> Iterator[socket.socket]:
+def open_socket() -> Iterator[socket.socket]:
+    """Open a netlink socket for nftables, and close it afterwards."""
     try:
         sock = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, _NETLINK_NETFILTER)
     except OSError as error:
@@ -167,12 +178,13 @@ def kernel_error(error_number: int) -> CommandError:
 # ---- Encoding and decoding
 
 
-def _encode_message(kind: int, flags: int, sequence: int, body: bytes, subsystem: int = 0) -> bytes:
+def _encode_message(
+    kind: int, flags: int, sequence: int, body: bytes, subsystem: int = 0, family: int = _NFPROTO_INET
+) -> bytes:
     """Encode a message. `subsystem` is given only for the messages that begin and end a batch."""
     length = _MESSAGE_HEADER.size + _NETFILTER_HEADER.size + len(body)
     header = _MESSAGE_HEADER.pack(length, kind, flags | _NLM_F_REQUEST, sequence, 0)
-    family = socket.AF_UNSPEC if subsystem else _NFPROTO_INET
-    return header + _NETFILTER_HEADER.pack(family, 0, subsystem) + body
+    return header + _NETFILTER_HEADER.pack(socket.AF_UNSPEC if subsystem else family, 0, subsystem) + body
 
 
 def parse_messages(data: bytes) -> Iterator[tuple[int, int, int, bytes]]:

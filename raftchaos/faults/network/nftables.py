@@ -21,8 +21,9 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
+import socket
 import struct
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Final
 
@@ -80,7 +81,19 @@ _OBJECT_DATA = 4
 _COUNTER_BYTES = 1
 _COUNTER_PACKETS = 2
 _GENERATION_ID = 1
+_TABLE_FLAGS = 2
+_CHAIN_HOOK = 4
 
+_NFPROTO_INET: Final = 1
+_NFPROTO_NETDEV: Final = 5
+_NF_INET_LOCAL_OUT: Final = 3
+_NF_IP_PRI_RAW: Final = -300
+_NFT_META_MARK: Final = 3
+_NF_NETDEV_EGRESS: Final = 1
+_NFT_TABLE_F_OWNER: Final = 2
+_NFT_META_PRIORITY: Final = 2
+_NFT_CMP_EQ: Final = 0
+_NFT_REG_1: Final = 1
 _NFT_OBJECT_COUNTER: Final = 1
 _PROTOCOLS: Final = (2, 10)
 """NFPROTO_IPV4 and NFPROTO_IPV6, the elements of an injection's `live` set."""
@@ -233,6 +246,59 @@ def renew(table: str, names: Sequence[str], timeout: float) -> dict[str, str]:
 def expire(table: str, name: str) -> None:
     """Deactivate an injection as if it had expired. A missing injection is not an error."""
     netlink.transact([[(_DELETE_ELEMENT, 0, _live_set_attributes(table, name) + _live_elements(b""))]])
+
+
+def forward_classes(owner: socket.socket, table: str, interface: str, device_index_by_class: Mapping[int, int]) -> None:
+    """Create a table that passes the packets of some traffic classes to other devices as they leave an interface.
+
+    Each rule is `meta priority CLASS fwd to DEVICE`. The kernel deletes the table when the netlink socket `owner` is
+    closed, which is why `nft` cannot create it.
+    """
+    rules = []
+    for traffic_class, device_index in device_index_by_class.items():
+        forward = _expression("immediate", _NFT_REG_1, _register_value(device_index)) + _expression("fwd", _NFT_REG_1)
+        rules.append(_meta_equals(_NFT_META_PRIORITY, traffic_class) + forward)
+    _create_owned_table(owner, _NFPROTO_NETDEV, table, _numbered_attributes(_NF_NETDEV_EGRESS, 0, interface), rules)
+
+
+def untrack_mark(owner: socket.socket, table: str, mark: int) -> None:
+    """Create a table with the output rule `meta mark MARK notrack`, which lasts until the socket `owner` is closed."""
+    rule = _meta_equals(_NFT_META_MARK, mark) + _expression("notrack")
+    _create_owned_table(owner, _NFPROTO_INET, table, _numbered_attributes(_NF_INET_LOCAL_OUT, _NF_IP_PRI_RAW), [rule])
+
+
+def _create_owned_table(owner: socket.socket, family: int, table: str, hook: bytes, rules: Sequence[bytes]) -> None:
+    """Create a table with one base chain. `hook` holds the attributes of its hook, and each rule its expressions."""
+    table_name = encode_attribute(_TABLE_NAME, table)
+    flags = encode_attribute(_TABLE_FLAGS, struct.pack(">I", _NFT_TABLE_F_OWNER))
+    chain = encode_attribute(_CHAIN_NAME, "packets") + encode_attribute(_CHAIN_HOOK, hook, nested=True)
+    messages = [(_NEW_TABLE, _NLM_F_CREATE, table_name + flags), (_NEW_CHAIN, _NLM_F_CREATE, table_name + chain)]
+    for expressions in rules:
+        rule = encode_attribute(_RULE_CHAIN, "packets") + encode_attribute(_RULE_EXPRESSIONS, expressions, nested=True)
+        messages.append((_NEW_RULE, _NLM_F_CREATE | _NLM_F_APPEND, table_name + rule))
+    for error_number in netlink.transact([messages], family=family, owner=owner).values():
+        raise netlink.kernel_error(error_number)
+
+
+def _meta_equals(key: int, value: int) -> bytes:
+    return _expression("meta", _NFT_REG_1, key) + _expression("cmp", _NFT_REG_1, _NFT_CMP_EQ, _register_value(value))
+
+
+def _expression(name: str, *arguments: int | bytes) -> bytes:
+    return encode_attribute(_LIST_ITEM, _numbered_attributes(name, _numbered_attributes(*arguments)), nested=True)
+
+
+def _register_value(number: int) -> bytes:
+    return encode_attribute(_DATA_VALUE, struct.pack("=I", number))
+
+
+def _numbered_attributes(*values: int | str | bytes) -> bytes:
+    """Encode values as the attributes 1, 2 and so on. Bytes stand for nested attributes."""
+    attributes = b""
+    for number, value in enumerate(values, 1):
+        data = struct.pack(">i", value) if isinstance(value, int) else value
+        attributes += encode_attribute(number, data, nested=isinstance(value, bytes))
+    return attributes
 
 
 def export_ruleset() -> list[NetlinkMessage]:

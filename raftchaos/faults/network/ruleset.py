@@ -47,6 +47,8 @@ LATE_PRIORITY: Final = 300
 """The priority of chains for incoming packets, which makes them run after all of the machine's own rules."""
 DISCARD_MARK: Final = 0x72616674
 """The packet mark that means: drop this packet when it arrives on loopback. See `_silent_drop_statements`."""
+DELAYED_MARK: Final = 0x72616664
+"""The mark of a packet that returns to loopback from a TUN device, and so passes the output hook a second time."""
 _FAMILIES: Final = (("ip", 4, "127.0.0.1"), ("ip6", 6, "::1"))
 """For each IP version: its nftables keyword, its number and its loopback address."""
 COUNTERS: Final = (INCOMING, OUTGOING, PASSED_COUNTER, "dropped")
@@ -109,6 +111,8 @@ class PacketAction:
     outgoing: tuple[str, ...] = ()
     drops_silently: bool = False
     """Whether outgoing packets are dropped without reporting an error to the local sender."""
+    delay_classes: tuple[str, ...] = ()
+    """The traffic classes in which the packets are delayed, if the action is a delay."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -202,7 +206,19 @@ def classifying_statements(transitions: Sequence[tuple[str, str]]) -> tuple[str,
     Each transition is a pair of the packet's current class ("" for any) and its new class. The class is stored in the
     packet's `meta priority` field.
     """
-    statements = [f"counter name {OUTGOING}"]
+    return (f"counter name {OUTGOING}", *_class_statements(transitions))
+
+
+def delay_action(transitions: Sequence[tuple[str, str]]) -> PacketAction:
+    """Return the action that assigns packets to the classes that delay them. See `classifying_statements`."""
+    return PacketAction(
+        outgoing=(f"meta mark {DELAYED_MARK} accept", *_class_statements(transitions)),
+        delay_classes=tuple(new_class for _, new_class in transitions),
+    )
+
+
+def _class_statements(transitions: Sequence[tuple[str, str]]) -> tuple[str, ...]:
+    statements = []
     for current_class, new_class in transitions:
         condition = f"meta priority {current_class} " if current_class else ""
         statements.append(f"{condition}meta priority set {new_class} accept")
@@ -226,6 +242,8 @@ def render_rules(spec: RuleSpec, timeout: float) -> str:
         selection_rules.record_connections(builder, packet_match.traffic)
     if packet_match.outgoing and action.outgoing:
         _add_outgoing_chains(builder, packet_match, action)
+    if action.delay_classes:
+        _add_delay_chains(builder, packet_match, action)
     if packet_match.incoming and action.incoming:
         statement = _action_statement(builder, "do_incoming", action.incoming)
         incoming_rules = _matching_rules(builder, packet_match, INCOMING, statement)
@@ -272,10 +290,13 @@ def _add_outgoing_chains(builder: NftScriptBuilder, packet_match: PacketMatch, a
     if action.drops_silently:
         output_statement = _action_statement(builder, "do_own", _silent_drop_statements(builder, action.outgoing))
     chain_type = "route" if action.drops_silently else "filter"
+    # A redirected call crosses loopback on its way to the proxy. After NAT, only the proxy's own call still matches,
+    # so the call is delayed once.
+    is_loopback_delay = bool(action.delay_classes) and packet_match.interface == "lo"
     builder.add_chain(
         "output",
         _matching_rules(builder, packet_match, OUTGOING, output_statement),
-        base_chain_spec(chain_type, "output", EARLY_PRIORITY),
+        base_chain_spec(chain_type, "output", LATE_PRIORITY if is_loopback_delay else EARLY_PRIORITY),
     )
     if packet_match.traffic is not None:  # A forwarded packet belongs to no local program.
         return
@@ -284,6 +305,14 @@ def _add_outgoing_chains(builder: NftScriptBuilder, packet_match: PacketMatch, a
         _matching_rules(builder, packet_match, OUTGOING, forward_statement),
         base_chain_spec("filter", "forward", EARLY_PRIORITY),
     )
+
+
+def _add_delay_chains(builder: NftScriptBuilder, packet_match: PacketMatch, action: PacketAction) -> None:
+    """Count the delayed packets as they leave, because NAT may send a matched packet through another interface."""
+    builder.add_counter(OUTGOING)
+    count = f"counter name {builder.qualified_name(OUTGOING)}"
+    rules = [f'oifname "{packet_match.interface}" meta priority {name} {count}' for name in action.delay_classes]
+    builder.add_chain("count", rules, base_chain_spec("filter", "postrouting", LATE_PRIORITY))
 
 
 def _silent_drop_statements(builder: NftScriptBuilder, statements: Sequence[str]) -> list[str]:

@@ -83,6 +83,11 @@ def handle_of(owner: str) -> str:
     return f"{0x8000 + number % 0x7F00:x}:"
 
 
+def class_id(handle: str, minor: str) -> int:
+    """Return the number by which the kernel knows a class, and which a packet of the class has as its priority."""
+    return int(handle.removesuffix(":"), 16) << 16 | int(minor, 16)
+
+
 def class_transitions(handle: str, part: str) -> list[tuple[str, str]]:
     """Return how the nftables rules of `part` (`LIMIT` or `DELAY`) reclassify packets.
 

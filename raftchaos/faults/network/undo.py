@@ -13,11 +13,14 @@ import contextlib
 import shutil
 from collections.abc import Sequence
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 from raftchaos.common.errors import RevertFailed
 from raftchaos.faults.network import netns, nftables, ruleset, sock_diag, tc
 from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, NetNamespace
+from raftchaos.faults.stress import process_tree
+
+_KILL_TIMEOUT_SECONDS: Final = 0.7
 
 
 def delete_rules(steps: Sequence[dict[str, Any]]) -> list[dict[str, int] | RevertFailed]:
@@ -98,6 +101,13 @@ def expire_rules(step: dict[str, Any]) -> None:
             netns.call_in(namespace_of_step(step), partial(nftables.expire, str(step["table"]), str(step["name"])))
     except CommandError as error:
         raise RevertFailed(f"the rules {step['name']} cannot be deactivated: {error}") from None
+
+
+def kill_delay_worker(step: dict[str, Any]) -> dict[str, int]:
+    """Kill the process with the step's `token`, whose TUN devices and tables end with it. Raises `RevertFailed`."""
+    if survivors := process_tree.kill_stressor(str(step["token"]), _KILL_TIMEOUT_SECONDS):
+        raise RevertFailed(f"the process {survivors[0]}, which delays packets, did not exit")
+    return {}
 
 
 def remove_qdisc(step: dict[str, Any]) -> dict[str, int]:

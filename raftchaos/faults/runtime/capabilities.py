@@ -7,6 +7,7 @@ cached for the life of the process.
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import os
 import subprocess
@@ -17,10 +18,10 @@ from typing import Final
 
 from raftchaos.common.network.kubernetes import SERVICE_ACCOUNT
 from raftchaos.common.subprocesses import spawn
-from raftchaos.faults.network import netns
+from raftchaos.faults.network import netns, tun
 
 CHECK_TIMEOUT_SECONDS: Final = 5.0
-_CAPABILITY_BITS: Final = {"CAP_KILL": 5, "CAP_NET_ADMIN": 12, "CAP_SYS_ADMIN": 21}
+_CAPABILITY_BITS: Final = {"CAP_KILL": 5, "CAP_NET_ADMIN": 12, "CAP_NET_RAW": 13, "CAP_SYS_ADMIN": 21}
 """The capability numbers from linux/capability.h."""
 
 
@@ -112,12 +113,35 @@ def _try_in_new_netns(*command: str) -> str | None:
         return str(error)
 
 
-def _check_netem() -> str | None:
-    problem = _check_traffic_control()
+@functools.cache
+def has_netem() -> bool:
+    """Return whether to delay packets with netem, the kernel's network emulator, rather than through a TUN device."""
+    if _try_in_new_netns("tc", "qdisc", "add", "dev", "lo", "root", "netem", "delay", "1ms"):
+        return False
+    # Without CAP_SYS_ADMIN, netem was not really tried. It is then used if it is loaded or is the only chance.
+    return has_capability("CAP_SYS_ADMIN") or Path("/sys/module/sch_netem").exists() or _check_tun() is not None
+
+
+def _check_packet_delay() -> str | None:
+    problem = None if has_netem() else _check_tun()
     if problem:
-        return problem
-    failure = _try_in_new_netns("tc", "qdisc", "add", "dev", "lo", "root", "netem", "delay", "1ms")
-    return "this kernel cannot delay packets; use the proxy" if failure else None
+        return f"netem is not available, and a TUN device cannot replace it: {problem}"
+    return _program_check("ip")()
+
+
+def _check_tun() -> str | None:
+    if not has_capability("CAP_NET_RAW"):
+        return "the peer lacks the capability CAP_NET_RAW"
+    if not os.access(tun.CONTROL_DEVICE, os.R_OK | os.W_OK):
+        return f"the peer cannot open {tun.CONTROL_DEVICE}"
+    if not has_capability("CAP_SYS_ADMIN"):
+        return None
+    try:
+        with contextlib.ExitStack() as stack:
+            netns.call_in_empty_namespace(lambda: tun.attach(stack, "raftchaos", "lo", {1: 0}))
+    except (OSError, netns.CommandError) as error:
+        return str(error)
+    return None
 
 
 def _check_traffic_control() -> str | None:
@@ -201,10 +225,10 @@ REQUIREMENTS: Final[dict[str, Requirement]] = {
             "trafficControl", "tbf in the kernel, and tc", "install the package iproute2", _check_traffic_control
         ),
         Requirement(
-            "netem",
-            "netem in the kernel, and tc",
-            "load sch_netem, e.g. from linux-modules-extra",
-            _check_netem,
+            "packetDelay",
+            "iproute2, and netem in the kernel or else Linux 5.17 with /dev/net/tun and CAP_NET_RAW",
+            "install the package iproute2, and load sch_netem or tun",
+            _check_packet_delay,
         ),
         Requirement(
             "cgroup2",

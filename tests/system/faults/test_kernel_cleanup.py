@@ -12,7 +12,6 @@ from pathlib import Path
 import pytest
 
 from raftchaos.common import limits
-from raftchaos.faults.runtime import capabilities
 from tests.support.host.disk_writer import DiskWriter
 from tests.support.host.network_namespaces import PORT, TwoHosts, missing_namespace_requirement
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, command_line_of, orchestration, wait_until
@@ -83,7 +82,6 @@ class KernelTargets:
 def stage(small_disk: Path, writer: tuple[Path, DiskWriter]) -> Iterator[KernelTargets]:
     """The network link and the writer."""
     require(not missing_namespace_requirement(), missing_namespace_requirement())
-    require(not capabilities.check_requirement("netem"), "netem in the kernel")
     hosts = TwoHosts()
     try:
         yield KernelTargets(hosts, small_disk, *writer)

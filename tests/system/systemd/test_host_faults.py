@@ -117,8 +117,6 @@ def test_every_fault_of_a_host_has_a_case() -> None:
 @pytest.mark.parametrize("name", CASES)
 def test_a_fault_works_under_the_unit(host: SystemdHost, name: str) -> None:
     fault, parameters, symptom = CASES[name]
-    if "netem" in FAULTS[fault].needs:
-        require(not capabilities.check_requirement("netem"), "netem in the kernel")
     if "ioController" in FAULTS[fault].needs:
         require(not capabilities.check_requirement("ioController"), "the io controller of cgroup v2")
     assert fault in json.loads(host.run(f"raftchaos node show {NODE} -o json"))["capabilities"]

@@ -8,12 +8,9 @@ from typing import Any
 import pytest
 
 from raftchaos.common.errors import Refused, UsageError
-from raftchaos.faults.runtime import capabilities
-from tests.support.host.fault_driver import FaultDriver
 from tests.support.host.netem_checks import NetemChecks
-from tests.support.host.network_namespaces import PORT, TwoHosts, missing_namespace_requirement
+from tests.support.host.network_namespaces import PORT, TwoHosts
 from tests.support.host.network_observations import SERVER_IPV4, SERVER_IPV6, FaultFactory, connects, measure_network
-from tests.support.requirements import require
 
 pytestmark = pytest.mark.root
 
@@ -110,15 +107,5 @@ async def test_the_interface_is_chosen_by_the_route_to_the_hosts(hosts: TwoHosts
 
 @pytest.mark.parametrize("check", NetemChecks.NAMES)
 async def test_netem(hosts: TwoHosts, tmp_path: Path, check: str) -> None:
-    require(not capabilities.check_requirement("netem"), "netem in the kernel")
+    """Where the kernel lacks netem, the TUN device must pass the same checks."""
     await getattr(NetemChecks(hosts, tmp_path), check)()
-
-
-def test_without_netem_an_alternative_is_suggested(tmp_path: Path) -> None:
-    require(not missing_namespace_requirement(), missing_namespace_requirement())
-    problem = FaultDriver("network_delay", {}, tmp_path).fault.unsupported_reason()
-    if capabilities.check_requirement("netem"):
-        assert problem is not None
-        assert problem.startswith("this kernel cannot delay packets; use the proxy")
-    else:
-        assert problem is None
