@@ -30,6 +30,7 @@ from raftchaos.faults.kubernetes.port_state import PodPort
 from raftchaos.faults.runtime import capabilities
 from raftchaos.faults.selection.resolver import ServiceResolver
 from raftchaos.faults.spec.resolved import Pod
+from raftchaos.faults.spec.verdict_traffic import VerdictTraffic
 from raftchaos.proxy.control.interface import ProxyControl
 
 P = TypeVar("P", bound=Parameters)
@@ -62,6 +63,8 @@ class NodeContext:
     """The targeted pods on this node. If there are none, the fault applies to the node itself."""
     protected_namespaces: tuple[str, ...] = ()
     """The Kubernetes namespaces whose pods the experiment must not affect."""
+    verdict_traffic: VerdictTraffic | None = None
+    """The destinations of the task's probes, by which a packet fault decides what it spares."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -27,6 +27,7 @@ from raftchaos.common.runs import RunId
 from raftchaos.experiments.state.statuses import CoordinationMode
 from raftchaos.faults.spec.redirect_steps import redirect_steps
 from raftchaos.faults.spec.resolved import MAX_SEED, DelaySeconds, ResolvedStep
+from raftchaos.faults.spec.verdict_traffic import find_verdict_traffic
 from raftchaos.probes.spec.resolved import BoundedName, ResolvedLoad, ResolvedProbe
 from raftchaos.proxy.catalog import SCAN
 
@@ -169,12 +170,14 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
 
     @cached_property
     def steps_for_nodes(self) -> tuple[ResolvedStep, ...]:
-        """The steps, each with a copy of `impersonation`, because a node receives only its step."""
-        return (
-            tuple(replace(step, impersonation=self.impersonation) for step in self.steps)
-            if self.impersonation
-            else self.steps
-        )
+        """The steps, each with what it needs to know of the experiment, because a node receives only its step."""
+        steps = self.steps
+        if self.impersonation:
+            steps = tuple(replace(step, impersonation=self.impersonation) for step in steps)
+        if any(step.has_packet_fault for step in steps):
+            traffic = find_verdict_traffic(self.steady_state, self.load)
+            steps = tuple(replace(step, verdict_traffic=traffic) if step.has_packet_fault else step for step in steps)
+        return steps
 
     @cached_property
     def redirects(self) -> tuple[ResolvedStep, ...]:

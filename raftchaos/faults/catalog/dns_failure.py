@@ -2,13 +2,20 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal, Self
+from typing import Annotated, Final, Literal, Self
 
+from msgspec import Meta
 from msgspec.structs import replace
 
+from raftchaos.common.schema.base import ONE_OR_MORE, Constraint
 from raftchaos.common.schema.fault_type import FaultType
 from raftchaos.common.schema.values import PositivePercent
-from raftchaos.faults.spec.network_parameters import Hosts, NamespaceParameters
+from raftchaos.faults.spec.network_parameters import MAX_DNS_NAME_LENGTH, Hosts, NamespaceParameters, is_dns_name
+
+_MAX_NAMES: Final = 16
+_Name = Annotated[
+    str, Constraint(is_dns_name, f"a host name such as db.example.com, of at most {MAX_DNS_NAME_LENGTH} characters")
+]
 
 
 class DnsFailureParameters(NamespaceParameters):
@@ -19,6 +26,11 @@ class DnsFailureParameters(NamespaceParameters):
         "How lookups fail. timeout (the default): responses are dropped; refused: the server's port appears closed, "
         "so lookups fail immediately.",
     ] = "timeout"
+    names: Annotated[
+        Annotated[list[_Name], Meta(min_length=1, max_length=_MAX_NAMES), ONE_OR_MORE] | None,
+        "The name whose lookups fail, or a list; if omitted, all names. Give the full name, including a search domain "
+        "that the client appends. Encrypted lookups are not affected then.",
+    ] = None
     servers: Annotated[
         Hosts | None,
         "Name servers: an IP address, a network, or a list; if omitted, all name servers, including those on loopback.",

@@ -14,7 +14,8 @@ They build on these modules:
 - `nft_fault` and `tc_fault` contain the base classes.
 - `target_resolver` turns parameters into namespaces and interfaces, and `host_resolver` resolves host names.
 - `self_isolation_check` refuses faults that would cut the peer off from its cluster.
-- `ruleset` and `rule_names` generate the text of the rules.
+- `exemption_policy` decides which traffic a fault spares.
+- `ruleset`, `exemptions`, `payload_match` and `rule_names` generate the text of the rules.
 - `nftables`, `netlink`, `tc`, `sock_diag` and `netns` talk to the kernel.
 - `tun`, `delay_worker` and `delay_process` delay packets where the kernel lacks netem.
 - `live_rules` reads the active rules back, and `undo` reverts the faults.

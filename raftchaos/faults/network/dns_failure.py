@@ -11,7 +11,7 @@ from typing import Final
 
 from raftchaos.faults.base import Host
 from raftchaos.faults.catalog.dns_failure import FAULT, DnsFailureParameters
-from raftchaos.faults.network import self_isolation_check
+from raftchaos.faults.network import payload_match, self_isolation_check
 from raftchaos.faults.network.nft_fault import NftFault
 from raftchaos.faults.network.ruleset import PacketAction, PacketMatch, drop_action, reject_action
 
@@ -33,7 +33,18 @@ class DnsFailure(NftFault[DnsFailureParameters]):
         would notice at once and would give up without waiting.
         """
         is_timeout = parameters.mode == "timeout"
-        return PacketMatch(interface, ports=DNS_PORTS, incoming=is_timeout, outgoing=not is_timeout, loopback=True)
+        questions = []
+        for name in parameters.names or ():
+            conditions = payload_match.dns_question(name)
+            questions += conditions["udp"] + conditions["tcp"]
+        return PacketMatch(
+            interface,
+            ports=DNS_PORTS,
+            incoming=is_timeout,
+            outgoing=not is_timeout,
+            loopback=True,
+            payloads=tuple(questions),
+        )
 
     def packet_action(self, parameters: DnsFailureParameters) -> PacketAction:
         """Drop the packets if the mode is `timeout`. Otherwise, reject them as a closed port would."""
@@ -57,8 +68,15 @@ class DnsFailure(NftFault[DnsFailureParameters]):
         super().check_self_isolation(parameters, packet_match, is_own_namespace, cluster)
         _, named_endpoints = self_isolation_check.split_cluster_addresses(self._host.cluster_addresses())
         static_names = _HOSTS_FILE.read_text().split() if _HOSTS_FILE.exists() else []
+        peer_names = {name for name, _ in named_endpoints} - set(static_names)
         if is_own_namespace:
-            self_isolation_check.check_peer_names({name for name, _ in named_endpoints} - set(static_names))
+            self_isolation_check.check_peer_names(name for name in peer_names if _may_block(parameters.names, name))
+
+
+def _may_block(failing_names: Sequence[str] | None, name: str) -> bool:
+    """Return whether `name` is among the failing names, with or without a search domain. None stands for all names."""
+    prefix = f"{name.lower().removesuffix('.')}."
+    return failing_names is None or any(f"{failing.lower()}.".startswith(prefix) for failing in failing_names)
 
 
 def make(host: Host) -> DnsFailure:

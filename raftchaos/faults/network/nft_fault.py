@@ -29,6 +29,7 @@ from raftchaos.common.system.threads import Batcher, run_blocking
 from raftchaos.faults.base import CatalogFault, EndedInjections, Host, NodeContext, TargetGone, check_discovered_target
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.network import (
+    exemption_policy,
     host_resolver,
     live_rules,
     netns,
@@ -65,6 +66,7 @@ class TargetLocation:
     """Whether the experiment has turned off `selfHarm`, the safety check against isolating this peer."""
     interface_index: int = 0
     """The index of the interface, which survives a rename, or 0 if the fault does not need it."""
+    verdict: exemption_policy.VerdictEndpoints = field(default_factory=exemption_policy.VerdictEndpoints)
 
 
 @dataclass(slots=True)
@@ -195,8 +197,9 @@ class NftFault(CatalogFault[P], Generic[P]):
         for target, location in locations.items():
             # This call is made only for its safety check, which may raise `Refused`.
             self._checked_match(parameters, location, networks, cluster_endpoints, traffic_by_target.get(target))
+        verdict = exemption_policy.look_up(parameters, node.verdict_traffic)
         for target, location in locations.items():
-            self._resolved[target] = location
+            self._resolved[target] = replace(location, verdict=verdict)
         return tuple(sorted(locations))
 
     def dry_run(self, parameters: P, target: str) -> str | None:
@@ -256,6 +259,16 @@ class NftFault(CatalogFault[P], Generic[P]):
             self._checked_match(parameters, injection.location, networks, cluster_endpoints, traffic),
             has_host_names=bool(host_names),
         )
+        if isinstance(parameters, NetworkParameters):
+            packet_match = exemption_policy.with_exemptions(
+                packet_match,
+                parameters,
+                injection.location.verdict,
+                peers=cluster_endpoints,
+                peer_names=[name for name, _ in cluster_names],
+                spares_peers=not injection.location.allows_self_harm,
+                is_pod=bool(injection.location.namespace.pod),
+            )
         comment = ruleset.format_comment(key, self.type)
         injection.may_be_active = True
         injection.lost_reason = None

@@ -21,10 +21,12 @@ from __future__ import annotations
 
 import hashlib
 import ipaddress
+import itertools
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
+from raftchaos.faults.network.exemptions import Endpoint, Exemptions, LeadingRules, add_exemptions
 from raftchaos.faults.network.rule_names import NftScriptBuilder, base_chain_spec
 from raftchaos.faults.selection import rules as selection_rules
 from raftchaos.faults.selection.model import Traffic
@@ -95,12 +97,12 @@ class PacketMatch:
     """The traffic of local programs that was selected by name, also on loopback. It takes the place of `hosts`."""
     includes_relayed: bool = False
     """Whether `traffic` includes the proxy's connections for a redirected client, whose own reach no interface."""
-
-    @property
-    def is_unrestricted(self) -> bool:
-        """Whether the match is restricted neither by host nor by port."""
-        matches_any_host = self.hosts is None or any(network.prefixlen == 0 for network in self.hosts)
-        return matches_any_host and not self.ports and not self.local_ports
+    payloads: tuple[str, ...] = ()
+    """Conditions from `payload_match`. If there are any, a packet must meet one of them."""
+    exemptions: Exemptions = field(default_factory=Exemptions)
+    """The packets that are spared although they meet the conditions."""
+    probed_servers: tuple[Endpoint, ...] = ()
+    """Servers that are matched on loopback too, so that a probe on this host sees what remote clients see."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -240,16 +242,19 @@ def render_rules(spec: RuleSpec, timeout: float) -> str:
             builder.add_counter(name)
     if packet_match.traffic is not None:
         selection_rules.record_connections(builder, packet_match.traffic)
+    spared = add_exemptions(builder, packet_match.exemptions)
     if packet_match.outgoing and action.outgoing:
-        _add_outgoing_chains(builder, packet_match, action)
+        _add_outgoing_chains(builder, packet_match, action, spared)
     if action.delay_classes:
         _add_delay_chains(builder, packet_match, action)
     if packet_match.incoming and action.incoming:
         statement = _action_statement(builder, "do_incoming", action.incoming)
-        incoming_rules = _matching_rules(builder, packet_match, INCOMING, statement)
-        builder.add_chain("input", incoming_rules, base_chain_spec("filter", "input", LATE_PRIORITY))
+        incoming_rules = _fault_rules(builder, packet_match, INCOMING, statement)
+        builder.add_chain("input", spared.input + incoming_rules, base_chain_spec("filter", "input", LATE_PRIORITY))
         if packet_match.traffic is None:
-            builder.add_chain("forward_in", incoming_rules, base_chain_spec("filter", "forward", LATE_PRIORITY))
+            builder.add_chain(
+                "forward_in", spared.forward + incoming_rules, base_chain_spec("filter", "forward", LATE_PRIORITY)
+            )
     return builder.render()
 
 
@@ -283,7 +288,9 @@ def effect_from_counters(counters: Mapping[str, tuple[int, int]]) -> dict[str, i
     return effect
 
 
-def _add_outgoing_chains(builder: NftScriptBuilder, packet_match: PacketMatch, action: PacketAction) -> None:
+def _add_outgoing_chains(
+    builder: NftScriptBuilder, packet_match: PacketMatch, action: PacketAction, spared: LeadingRules
+) -> None:
     forward_statement = output_statement = _action_statement(builder, "do_outgoing", action.outgoing)
     # For a silent drop, locally sent packets are redirected to loopback. The output chain then needs the type "route",
     # so that the kernel routes each packet again after its destination has changed.
@@ -295,14 +302,14 @@ def _add_outgoing_chains(builder: NftScriptBuilder, packet_match: PacketMatch, a
     is_loopback_delay = bool(action.delay_classes) and packet_match.interface == "lo"
     builder.add_chain(
         "output",
-        _matching_rules(builder, packet_match, OUTGOING, output_statement),
+        spared.output + _fault_rules(builder, packet_match, OUTGOING, output_statement),
         base_chain_spec(chain_type, "output", LATE_PRIORITY if is_loopback_delay else EARLY_PRIORITY),
     )
     if packet_match.traffic is not None:  # A forwarded packet belongs to no local program.
         return
     builder.add_chain(
         "forward_out",
-        _matching_rules(builder, packet_match, OUTGOING, forward_statement),
+        spared.forward + _fault_rules(builder, packet_match, OUTGOING, forward_statement),
         base_chain_spec("filter", "forward", EARLY_PRIORITY),
     )
 
@@ -343,6 +350,19 @@ def _action_statement(builder: NftScriptBuilder, name: str, statements: Sequence
         statement.replace("counter name ", f"counter name {builder.qualified_name('')}") for statement in statements
     ]
     return qualified[0] if len(qualified) == 1 else f"goto {builder.add_chain(name, qualified)}"
+
+
+def _fault_rules(builder: NftScriptBuilder, packet_match: PacketMatch, direction: str, statement: str) -> list[str]:
+    """Return the rules of `_matching_rules` for each of the match's payloads and probed servers."""
+    matches = [packet_match]
+    for address, port in packet_match.probed_servers:
+        hosts = (ipaddress.ip_network(address),)
+        matches.append(PacketMatch("lo", packet_match.protocol, ports=((port, port),), hosts=hosts))
+    statements = [f"{payload} {statement}" for payload in packet_match.payloads] or [statement]
+    rules = []
+    for alternative, ending in itertools.product(matches, statements):
+        rules += _matching_rules(builder, alternative, direction, ending)
+    return rules
 
 
 def _matching_rules(builder: NftScriptBuilder, packet_match: PacketMatch, direction: str, statement: str) -> list[str]:

@@ -2,9 +2,10 @@
 
 A fault is refused in any of these cases:
 
-- It is restricted neither by host nor by port.
 - It matches loopback traffic on all ports.
-- It matches connections between this peer and another peer, in either direction.
+- It names ports that match connections between this peer and another peer, in either direction.
+
+A fault that names no port spares those connections instead (see `exemption_policy`).
 
 An experiment can turn the check off with `safety.disableSafeguards: [selfHarm]`. The module performs no I/O.
 """
@@ -61,14 +62,15 @@ def check_packet_match(
         cluster: The addresses and ports of all peers, with host names resolved.
         ephemeral: The lowest and highest ephemeral port. Outgoing connections take their source port from this range.
     """
-    if packet_match.is_unrestricted:
-        raise Refused(
-            "the fault names neither a host nor a port, so it would cut off everything", hint=SELF_ISOLATION_HINT
-        )
     if not own:
         return
-    if not packet_match.ports and not packet_match.local_ports and _matches_loopback(packet_match):
-        raise Refused("the fault would cut this peer off from loopback", hint=SELF_ISOLATION_HINT)
+    if not packet_match.ports and not packet_match.local_ports:
+        if _matches_loopback(packet_match):
+            raise Refused(
+                "the fault would cut this peer off from loopback",
+                hint=f"omit `hosts` and `interface` to affect everything but loopback, {SELF_ISOLATION_HINT}",
+            )
+        return
     for address, port in cluster:
         if _matches_peer_traffic(packet_match, address, port, {cluster_port for _, cluster_port in cluster}, ephemeral):
             raise Refused(

@@ -188,8 +188,8 @@ def target_name(
     labels += hosts or ()
     if selection := Selection.of(parameters):
         labels.append(selection.label)
-    for attribute, label in (("ports", "port"), ("local_ports", "localPort")):
-        labels += [f"{label}={port}" for port in getattr(parameters, attribute, None) or ()]
+    for attribute, label in (("ports", "port"), ("local_ports", "localPort"), ("names", "name")):
+        labels += [f"{label}={value}" for value in getattr(parameters, attribute, None) or ()]
     if protocol := getattr(parameters, "protocol", None):
         labels.append(protocol)
     return make_target_name(kind, ",".join(labels) or "all")

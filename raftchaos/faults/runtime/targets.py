@@ -84,6 +84,7 @@ class TargetResolver:
             passthrough_proxies,
             pods,
             protected_namespaces=step.impersonation.protected_namespaces if step.impersonation else (),
+            verdict_traffic=step.verdict_traffic,
         )
 
         def resolve_all() -> list[tuple[str, ...]]:

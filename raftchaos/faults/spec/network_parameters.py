@@ -30,6 +30,9 @@ _INTERFACE: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.@:-]{0,14}")
 _NAMESPACE: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,63}")
 _HOST_NAME: Final = re.compile(r"(?=.{1,253}\Z)(?:[A-Za-z0-9_](?:[A-Za-z0-9_-]{0,61}[A-Za-z0-9])?\.)*[A-Za-z][A-Za-z0-9_-]{0,62}\.?")  # fmt: skip # noqa: E501
 _PORT_RANGE: Final = re.compile(r"(\d{1,5})-(\d{1,5})")
+_SCRAPE_PATH: Final = re.compile(r"/[A-Za-z0-9_./~-]{0,99}")
+MAX_DNS_NAME_LENGTH: Final = 200
+"""The longest name that a rule can match. Many kernels cannot compare bytes at an offset above 255."""
 _MAX_PORT: Final = 65_535
 
 
@@ -65,6 +68,17 @@ def _validate_host(text: str) -> Violation | None:
     )
 
 
+def _validate_network(text: str) -> Violation | None:
+    if _HOST_NAME.fullmatch(text):
+        return InvalidValue("an IP address, or a network such as 10.1.0.0/16")
+    return _validate_host(text)
+
+
+def is_dns_name(text: str) -> bool:
+    """Return whether the text is a host name whose lookups a rule can match."""
+    return len(text) <= MAX_DNS_NAME_LENGTH and _HOST_NAME.fullmatch(text) is not None
+
+
 def _is_port(value: int | str) -> bool:
     first, last = port_range(value)
     return 1 <= first <= last <= _MAX_PORT
@@ -82,6 +96,11 @@ Hosts = Annotated[
     list[Annotated[str, Validator(_validate_host)]], Meta(min_length=1, max_length=_MAX_HOSTS), ONE_OR_MORE
 ]
 """One or more addresses, networks or host names. After validation, it is always a list."""
+
+Networks = Annotated[
+    list[Annotated[str, Validator(_validate_network)]], Meta(min_length=1, max_length=_MAX_HOSTS), ONE_OR_MORE
+]
+"""One or more addresses or networks. After validation, it is always a list."""
 
 Ports = Annotated[
     list[Annotated[int | str, Constraint(_is_port, PORT_RULE), ErrorMessage(PORT_RULE)]],
@@ -182,6 +201,30 @@ class NetworkParameters(NamespaceParameters):
         Literal["tcp", "udp", "icmp"] | None,
         "The protocol whose packets are affected (icmp includes ICMPv6); if omitted, any protocol.",
     ] = None
+    exclude_hosts: Annotated[
+        Networks | None, "Remote hosts that are spared: an IP address, a network (10.1.0.0/16), or a list."
+    ] = None
+    exclude_ports: Annotated[
+        Ports | None, "Ports that are spared, whether local or remote: a number, a range (8000-8010), or a list."
+    ] = None
+    spare_ssh: Annotated[
+        bool, "Whether a fault that names no port and no dependency spares the node's port 22; default true."
+    ] = True
+    spare_scrapes: Annotated[
+        bool,
+        "Whether a fault that names no port and no dependency spares the queries of the task's `prometheus` and "
+        "`alert` probes, and the scrapes that they need; default true.",
+    ] = True
+    scrape_path: Annotated[
+        Annotated[str, Constraint(_SCRAPE_PATH.fullmatch, "a path of at most 100 characters, such as /metrics")],
+        "The path by which a scrape over plain HTTP is recognized; default /metrics. For HTTPS, use `excludePorts`.",
+    ] = "/metrics"
+
+    @property
+    def selects_all_ports(self) -> bool:
+        """Whether the fault affects TCP or UDP without naming a port, and so could cut off a whole host."""
+        names_ports = self.ports or self.local_ports or self.dependency or self.external_host
+        return not names_ports and self.protocol != "icmp"
 
     @property
     def remote_hosts(self) -> list[str] | None:

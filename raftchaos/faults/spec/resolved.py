@@ -17,6 +17,7 @@ from raftchaos.common import limits
 from raftchaos.common.identity.impersonation import Impersonation
 from raftchaos.common.records.record import Count, Finite, Record, is_plain
 from raftchaos.faults.spec.common_parameters import CommonParameters
+from raftchaos.faults.spec.verdict_traffic import VerdictTraffic
 from raftchaos.proxy.spec.kubelet_probes import KubeletProbe
 
 MAX_SEED: Final = 2**53 - 1  # The largest integer that every JSON parser represents exactly.
@@ -160,6 +161,13 @@ class ResolvedStep(Record, frozen=True):
     """Whether a fault moves to the replacement process or pod if the original one exits."""
     impersonation: Impersonation | None = None
     """The Kubernetes user on whose behalf the step runs. Only `ResolvedOrchestration.steps_for_nodes` sets this."""
+    verdict_traffic: VerdictTraffic | None = None
+    """The destinations of the task's probes, if the step has a packet fault. It is set like `impersonation`."""
+
+    @property
+    def has_packet_fault(self) -> bool:
+        """Whether any of the step's faults selects packets, and can spare some."""
+        return any("spareScrapes" in fault.parameters for fault in self.faults)
 
     @property
     def nodes(self) -> tuple[str, ...]:

@@ -10,8 +10,9 @@ SELF_HARM: Final = "selfHarm"
 It rejects:
 
 - faults that would cut the peer off from its cluster or from the loopback interface,
-- network faults that name neither a host nor a port,
 - faults that would fill the root file system, or a file system that holds the peer's data or logs.
+
+It also makes a network fault that names no port spare the peers' own traffic.
 """
 DISABLE_SAFEGUARD_HINT: Final = (
     f"set `safety: {{disableSafeguards: [{SELF_HARM}]}}` (or pass `--disable-safeguard {SELF_HARM}`) if "

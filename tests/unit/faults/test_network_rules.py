@@ -196,8 +196,6 @@ def test_two_peers_have_two_handles() -> None:
 @pytest.mark.parametrize(
     "traffic",
     [
-        PacketMatch(hosts=(ipaddress.ip_network("192.0.2.0/24"),)),
-        PacketMatch(hosts=(ipaddress.ip_network("2001:db8::/32"),), protocol="tcp"),
         PacketMatch(ports=((7000, 8000),)),
         PacketMatch(local_ports=((7481, 7481),)),
         PacketMatch(hosts=(ipaddress.ip_network("0.0.0.0/0"),), ports=((7480, 7480),)),
@@ -215,6 +213,8 @@ def test_traffic_of_the_peers_own_cluster_is_refused(traffic: PacketMatch) -> No
 @pytest.mark.parametrize(
     "traffic",
     [
+        PacketMatch(),
+        PacketMatch(hosts=(ipaddress.ip_network("192.0.2.0/24"),)),
         PacketMatch(hosts=SINGLE_HOST),
         PacketMatch(hosts=(ipaddress.ip_network("192.0.2.0/24"),), ports=((5432, 5432),)),
         PacketMatch(hosts=(ipaddress.ip_network("192.0.2.0/24"),), protocol="udp"),
@@ -228,17 +228,7 @@ def test_other_traffic_is_allowed(traffic: PacketMatch) -> None:
     self_isolation_check.check_packet_match(traffic, own=True, cluster=CLUSTER, ephemeral=EPHEMERAL)
 
 
-@pytest.mark.parametrize(
-    "traffic",
-    [PacketMatch(), PacketMatch(interface="eth0", protocol="udp"), PacketMatch(hosts=(ipaddress.ip_network("::/0"),))],
-)
-@pytest.mark.parametrize("own", [True, False])
-def test_matching_all_traffic_is_always_refused(traffic: PacketMatch, own: bool) -> None:
-    with pytest.raises(Refused, match="neither a host nor a port"):
-        self_isolation_check.check_packet_match(traffic, own=own, cluster=[], ephemeral=EPHEMERAL)
-
-
-@pytest.mark.parametrize("text", ["127.0.0.0/8", "127.0.0.53", "::1"])
+@pytest.mark.parametrize("text", ["127.0.0.0/8", "127.0.0.53", "::1", "::/0"])
 def test_loopback_is_not_cut_off(text: str) -> None:
     with pytest.raises(Refused, match="loopback"):
         self_isolation_check.check_packet_match(

@@ -149,24 +149,10 @@ async def test_missing_interfaces_namespaces_and_hosts_are_refused(hosts: TwoHos
         make("partition", hosts="nowhere.invalid").resolve()
 
 
-async def test_a_fault_on_all_traffic_requires_disarming_self_harm(hosts: TwoHosts, tmp_path: Path) -> None:
-    parameters = {"namespace": {"name": hosts.here}, "interface": "wire"}
-    with pytest.raises(Refused, match="neither a host nor a port") as refused:
-        FaultDriver("partition", parameters, tmp_path).resolve()
-    assert "safety: {disableSafeguards: [selfHarm]}" in refused.value.hint
-    before = hosts.look()
-    unguarded = FaultDriver("partition", parameters, tmp_path, node=NodeContext("here", (), ("selfHarm",)))
-    await unguarded.inject()
-    assert not await connects(hosts)
-    assert not await connects(hosts, SERVER_IPV6)
-    await unguarded.revert()
-    assert hosts.look() == before
-
-
 def test_the_peer_is_not_cut_off_from_its_own_cluster(tmp_path: Path) -> None:
     require(not missing_namespace_requirement(), missing_namespace_requirement())
     cluster = ("192.0.2.7:7480", "192.0.2.7:7481", "[2001:db8::7]:7481")
-    for parameters in ({"hosts": "192.0.2.0/24"}, {"ports": [80, 7481]}, {"localPorts": "7000-7999"}):
+    for parameters in ({"ports": [80, 7481]}, {"localPorts": "7000-7999"}):
         with pytest.raises(Refused, match="cut this peer off from its own cluster"):
             FaultDriver("partition", parameters, tmp_path, cluster=cluster).resolve()
     with pytest.raises(Refused, match="loopback"):
@@ -186,8 +172,8 @@ def test_a_dry_run_protects_peers_that_are_known_by_their_names(
     monkeypatch.setattr(socket, "getaddrinfo", resolve)
     cluster = ("unknown.test:7481", "node-2.test:7481")
     with pytest.raises(Refused, match="cut this peer off from its own cluster"):
-        FaultDriver("partition", {"hosts": "192.0.2.7"}, tmp_path, cluster=cluster).resolve()
-    FaultDriver("partition", {"hosts": "192.0.2.8"}, tmp_path, cluster=cluster).resolve()
+        FaultDriver("partition", {"hosts": "192.0.2.7", "ports": 7481}, tmp_path, cluster=cluster).resolve()
+    FaultDriver("partition", {"hosts": "192.0.2.8", "ports": 7481}, tmp_path, cluster=cluster).resolve()
 
 
 def test_a_tool_run_by_an_injection_inherits_the_journal_lock(hosts: TwoHosts, tmp_path: Path) -> None:
