@@ -55,13 +55,17 @@ class FaultDriver:
 
     async def inject(self, lease: float = 60.0, seed: int = 7) -> None:
         """Resolve the targets, build the undo plan, and inject the fault."""
+        self.plan_undo()
+        await self.again(lease, seed)
+
+    def plan_undo(self) -> None:
+        """Resolve the targets and build the undo plan."""
         self.targets = self.resolve()
         self.plan = [
             {**step, "use": number}
             for number, target in enumerate(self.targets)
             for step in self.fault.undo_steps(INJECTION_KEY, target)
         ]
-        await self.again(lease, seed)
 
     async def again(self, lease: float = 60.0, seed: int = 7) -> None:
         """Inject the fault under the existing undo plan, as a pulse or a repetition does."""

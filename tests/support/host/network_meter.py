@@ -163,18 +163,18 @@ def copies(host: str, port: int, count: int, timeout: float = 0.7) -> dict[str, 
     return {"back": received, "overtaken": overtaken}
 
 
-def round_trips(host: str, port: int, count: int) -> list[float]:
-    """Return the durations in seconds of `count` echoes on one TCP connection.
+def round_trips(host: str, port: int, count: int, size: int = 1) -> list[float]:
+    """Return the durations in seconds of `count` echoes of `size` bytes on one TCP connection.
 
     With packet loss, an echo can take several seconds.
     """
     durations = []
-    with socket.create_connection((host, port), 60) as connection:
+    with socket.create_connection((host, port), 60) as connection, connection.makefile("rb") as echo:
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         for _ in range(count):
             started_at = time.monotonic()
-            connection.sendall(b"x")
-            connection.recv(16)
+            connection.sendall(bytes(size))
+            echo.read(size)
             durations.append(time.monotonic() - started_at)
     return durations
 

@@ -97,9 +97,11 @@ class TwoHosts:
         return json.loads(result_line)
 
     def look(self, name: str | None = None) -> str:
-        """Return the nftables rules and queuing disciplines of a namespace, including those of other programs."""
+        """Return a namespace's nftables rules, queuing disciplines, devices, routing rules and routes."""
         namespace = name or self.here
-        return self.nft(namespace) + self._call("ip", "netns", "exec", namespace, "tc", "qdisc", "show")
+        # Link-local addresses appear by themselves, a moment after the link is up.
+        script = "tc qdisc show; ls /sys/class/net; ip rule; ip -6 rule; ip route show table all | grep -v fe80::"
+        return self.nft(namespace) + self._call("ip", "netns", "exec", namespace, "sh", "-ec", script)
 
     @property
     def inode(self) -> int:

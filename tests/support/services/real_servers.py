@@ -76,6 +76,7 @@ def postgres(
     tls: Sequence[Path] = (),
     programs: Path | None = None,
     primary: int = 0,
+    addresses: str = "127.0.0.1",
 ) -> Iterator[int]:
     """Run a PostgreSQL server that trusts all local clients, and yield its port.
 
@@ -87,6 +88,7 @@ def postgres(
         tls: A certificate and its key, if the server should offer TLS.
         programs: The folder of the server's programs. The default is Debian's.
         primary: The port of a server of which this one is a standby.
+        addresses: The addresses to listen on.
     """
     bin_directories = [programs] if programs else sorted(Path("/usr/lib/postgresql").glob("*/bin"))
     require(bool(bin_directories), "PostgreSQL: apt-get install postgresql")
@@ -108,7 +110,7 @@ def postgres(
         subprocess.run([*switch_user, *creation], cwd=folder, check=True, capture_output=True)
         options = [
             f"--port={port}",
-            "--listen_addresses=127.0.0.1",
+            f"--listen_addresses={addresses}",
             f"--unix_socket_directories={folder}",
             "--fsync=off",
         ]
