@@ -1236,10 +1236,10 @@ spec:
                     type: boolean
                     default: false
                   disableSafeguards:
-                    description: 'Safeguards to switch off. selfHarm: rejects faults that would cut a peer off from its own
-                      cluster or from loopback, network faults that name neither a host nor a port, and faults that fill the
-                      file system that holds /, the peer''s data or its logs; kubeletProbes: exempts the kubelet''s probes
-                      from proxy faults, so that pods stay in their service.'
+                    description: 'Safeguards to switch off. selfHarm: spares the peers'' own traffic when a host is cut off,
+                      and rejects other faults that would cut a peer off from its cluster or from loopback, and faults that
+                      fill the file system that holds /, the peer''s data or its logs; kubeletProbes: exempts the kubelet''s
+                      probes from proxy faults, so that pods stay in their service.'
                     type: array
                     x-kubernetes-list-type: set
                     items:
@@ -1247,6 +1247,17 @@ spec:
                       enum:
                       - selfHarm
                       - kubeletProbes
+                  allow:
+                    description: 'Side effects that the redirect for a proxy fault with `dependency` or `externalHost` may
+                      have. closeDatabaseConnections: closes the open connections to a database, which can lose a transaction;
+                      disableTls: makes a database''s clients connect without TLS, so that their statements can be read.'
+                    type: array
+                    x-kubernetes-list-type: set
+                    items:
+                      type: string
+                      enum:
+                      - closeDatabaseConnections
+                      - disableTls
               schedule:
                 description: 'When the cluster runs the experiment automatically: a cron expression, or {cron, at, meanSecondsBetween,
                   …}.'
@@ -1297,7 +1308,8 @@ spec:
               retarget:
                 description: 'What happens if a process or pod exits while a fault affects it. never (the default): the fault
                   ends too; replacements: the fault moves to the replacement process or pod for the remaining time, at most
-                  5 times on each node. Not available in peerToPeer mode, where any node could claim the rest of the step.'
+                  5 times on each node. Not available in peerToPeer mode, where any node could claim the rest of the step.
+                  In the other modes, a fault with `service` or `dependency` implies replacements.'
                 type: string
                 enum:
                 - never
