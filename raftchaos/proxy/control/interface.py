@@ -10,6 +10,7 @@ from typing import Protocol
 from raftchaos.proxy.control.scan_messages import ScanCommand, ScanReply
 from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.spec.proxy_spec import NODE_LEASE, FaultSpec, ProxySpec
+from raftchaos.proxy.spec.redirects import RedirectRules, RedirectSpec, RedirectStatus
 
 
 class HasFileno(Protocol):
@@ -102,6 +103,19 @@ class ProxyControl(Protocol):
         Raises:
             Refused: If the data plane rejects the proxy.
         """
+        ...
+
+    async def add_redirect(self, spec: RedirectSpec, nat_table: HasFileno, *listeners: HasFileno) -> None:
+        """Start the proxy of a redirect on copies of the sockets. It ends with its last fault or with its process."""
+        ...
+
+    async def set_redirect_rules(self, rules: RedirectRules, owner: HasFileno) -> None:
+        """Replace the rules of a redirect that has a fault. The caller must then close its copy of their socket."""
+        ...
+
+    @property
+    def redirects(self) -> list[RedirectStatus]:
+        """The active redirects and those that still drain, as last reported. A revert updates them."""
         ...
 
     async def remove_proxy(self, name: str) -> None:

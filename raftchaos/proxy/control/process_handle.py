@@ -59,6 +59,12 @@ class ProxyProcessHandle:
         state, _ticks = self._read_stat()
         return state in "Tt"
 
+    @property
+    def is_runnable(self) -> bool:
+        """Whether the process is using a CPU or waiting for one."""
+        state, _ticks = self._read_stat()
+        return state == "R"
+
     def cpu_ticks(self) -> int:
         """Return the CPU time that the process has used, in clock ticks."""
         _state, ticks = self._read_stat()

@@ -34,6 +34,7 @@ from raftchaos.proxy.control.messages import ControlRequest, ControlResponse, Le
 from raftchaos.proxy.control.scan_messages import ScanCommand
 from raftchaos.proxy.runtime.data_plane import DataPlane
 from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec
+from raftchaos.proxy.spec.redirects import RedirectRules, RedirectSpec
 
 _MAX_CLIENTS: Final = 16
 
@@ -187,6 +188,29 @@ class ControlServer:
                 sockets.append(stack.enter_context(sock))
             stack.pop_all()
         return await self._data_plane.add_proxy(argument, *sockets), []
+
+    async def _do_add_redirect(self, argument: RedirectSpec, fds: list[int]) -> HandlerResult:
+        """Start the proxy of a redirect. `fds` holds the owner of its NAT table, and then its listening sockets."""
+        if not fds[1:]:
+            raise UsageError(f"received {len(fds)} file descriptors, expected a netlink socket and listening sockets")
+        with contextlib.ExitStack() as stack:
+            sockets = [stack.enter_context(socket.socket(fileno=fds.pop(0)))]
+            while fds:
+                sockets.append(stack.enter_context(listening_socket(fds.pop(0))))
+            stack.pop_all()
+        await self._data_plane.add_redirect(argument, *sockets)
+        return None, []
+
+    async def _do_set_redirect_rules(self, argument: RedirectRules, fds: list[int]) -> HandlerResult:
+        """Replace the rules of a redirect by those that the netlink socket in `fds` owns."""
+        if len(fds) != 1:
+            raise UsageError(f"received {len(fds)} file descriptors, expected one (the netlink socket)")
+        self._data_plane.set_redirect_rules(argument, socket.socket(fileno=fds.pop()))
+        return None, []
+
+    async def _do_redirects(self, argument: None, fds: list[int]) -> HandlerResult:
+        """Return the active redirects, and those that still drain."""
+        return self._data_plane.redirects(), []
 
     async def _do_remove_proxy(self, argument: str, fds: list[int]) -> HandlerResult:
         """Stop the proxy with the given name, along with its connections and faults."""

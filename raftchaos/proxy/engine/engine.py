@@ -32,6 +32,7 @@ from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.engine.toxic import ShapeFunction, TimedChunks, Toxic, TrafficFault
 from raftchaos.proxy.engine.toxic_chain import ToxicChain
 from raftchaos.proxy.measurement.counters import ProxyCounters
+from raftchaos.proxy.protocols.base import SessionState
 from raftchaos.proxy.protocols.http1.filter import Http1Filter
 from raftchaos.proxy.protocols.opaque import OpaqueExchangeTimer
 from raftchaos.proxy.results.calls import CONNECT_CALL, CallKind, CallProtocol
@@ -241,6 +242,12 @@ class Engine:
         """End the engine because the caller has closed both sockets on its own initiative."""
         if not self.is_ended:
             self._finish(Reset(), [])
+
+    @property
+    def session_state(self) -> SessionState:
+        """Whether a call or a transaction is in progress."""
+        has_queued_data = self._pipeline.has_queued_data(UPSTREAM) or self._pipeline.has_queued_data(DOWNSTREAM)
+        return SessionState.IN_USE if has_queued_data else self._http_filter.session_state
 
     @property
     def may_respond(self) -> bool:

@@ -7,10 +7,20 @@ relayed without parsing. Methods do no I/O: they append commands, such as "send 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from enum import Enum, auto
 
 from raftchaos.proxy.engine.commands import CloseMode, Command
 from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.toxic import Toxic
+
+
+class SessionState(Enum):
+    """Whether closing a connection would interrupt its client's work."""
+
+    IDLE = auto()
+    IN_USE = auto()
+    """A call or a transaction is in progress."""
+    UNKNOWN = auto()
 
 
 class ProtocolFilter:
@@ -60,6 +70,11 @@ class ProtocolFilter:
 
     def on_close(self) -> None:
         """Finish the bookkeeping of a connection that has closed."""
+
+    @property
+    def session_state(self) -> SessionState:
+        """Whether a call or a transaction is in progress."""
+        return SessionState.UNKNOWN
 
     @property
     def has_pending_work(self) -> bool:

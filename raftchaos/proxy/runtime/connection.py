@@ -39,6 +39,7 @@ from raftchaos.proxy.engine.engine import Engine
 from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.measurement.calls import CallDetector
 from raftchaos.proxy.measurement.counters import ProxyCounters
+from raftchaos.proxy.protocols.base import SessionState
 from raftchaos.proxy.runtime.endpoints import (
     PAUSED_BY_UNREAD_RESPONSES,
     PAUSED_BY_WRITE_BUFFER,
@@ -301,6 +302,14 @@ class ProxyConnection:
         """Return how many seconds the oldest request has been waiting for a response. Call this once per second."""
         self.catch_up()
         return self.engine.poll_unanswered(now)
+
+    def session_state(self) -> SessionState:
+        """Return whether a call or a transaction is in progress. That includes connecting, closing and unsent data."""
+        self.catch_up()
+        for endpoint in self._endpoints:
+            if endpoint.transport is None or endpoint.transport.get_write_buffer_size():
+                return SessionState.IN_USE
+        return self.engine.session_state
 
     def catch_up(self) -> None:
         """Bring the engine and the counters up to date with the fast path."""

@@ -16,6 +16,7 @@ import asyncio
 import socket
 from collections import deque
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import Final
 
 from raftchaos.common import limits
@@ -36,10 +37,12 @@ from raftchaos.proxy.runtime.fast_path import ExchangeBatch
 from raftchaos.proxy.runtime.fault_table import FaultTable
 from raftchaos.proxy.runtime.listener import TcpResetCounter
 from raftchaos.proxy.runtime.proxy import ProxyServer
+from raftchaos.proxy.runtime.redirects import HostedRedirect
 from raftchaos.proxy.runtime.scans import ScanTarget, execute_scan_command
 from raftchaos.proxy.runtime.splice import SplicePoller
 from raftchaos.proxy.runtime.timers import create_timer_heap
 from raftchaos.proxy.spec.proxy_spec import NODE_LEASE, FaultSpec, ProxySpec
+from raftchaos.proxy.spec.redirects import RedirectRules, RedirectSpec, RedirectStatus
 from raftchaos.proxy.tls.sni import PassthroughRelay
 
 _MAX_BUCKET_BYTES_PER_RESPONSE: Final = limits.MAX_CONTROL_FRAME_BYTES - limits.MAX_BUCKET_BYTES
@@ -70,6 +73,8 @@ class DataPlane:
         self._bucket_timer = asyncio.get_running_loop().call_later(1.0, self._close_bucket)
         self._lease_timer: asyncio.TimerHandle | None = None
         self._pulse_timers: dict[str, asyncio.TimerHandle] = {}
+        self._redirects: dict[str, HostedRedirect] = {}
+        self._ended_redirects: dict[asyncio.Task[None], HostedRedirect] = {}  # By the task that drains each.
         self._is_draining = False
         self._has_closed_last_bucket = False
 
@@ -113,6 +118,7 @@ class DataPlane:
 
     async def remove_proxy(self, name: str) -> None:
         """Stop a proxy, its connections and its faults. Idempotent."""
+        self._end_redirect(name)
         proxy = self.proxies.get(name)
         if proxy is not None:
             # Remove the faults first, so that they also end on the connections that stay open.
@@ -120,6 +126,43 @@ class DataPlane:
             del self.proxies[name]
             self.aggregator.remove_proxy(name)
             await proxy.stop()
+
+    async def add_redirect(self, spec: RedirectSpec, nat_table: socket.socket, *listeners: socket.socket) -> None:
+        """Start the proxy of a redirect, and take ownership of the sockets. It lasts until its last fault ends.
+
+        Raises:
+            UsageError: A different proxy has this name, or there are too many proxies.
+        """
+        name = spec.proxy.name
+        self._end_redirect(name)
+        with nat_table:
+            await self.add_proxy(spec.proxy, *listeners)
+            on_rules_lost = partial(self._end_redirect, name)
+            self._redirects[name] = HostedRedirect(spec, self.proxies[name], nat_table, on_rules_lost)
+
+    def set_redirect_rules(self, rules: RedirectRules, owner: socket.socket) -> None:
+        """Replace the rules of a redirect by those that a socket owns. Raises `UsageError` unless it has a fault."""
+        if rules.proxy not in self._redirects or not self.fault_table.entries_on(rules.proxy):
+            owner.close()
+            raise UsageError(f"the redirect {rules.proxy} has ended")
+        self._redirects[rules.proxy].set_rules(owner, rules.renewal)
+
+    def redirects(self) -> list[RedirectStatus]:
+        """Return the active redirects, and those that still drain."""
+        return [redirect.status for redirect in (*self._redirects.values(), *self._ended_redirects.values())]
+
+    def _end_redirect(self, name: str) -> None:
+        """End a redirect and its faults, if there is one. Its name is free at once, while its connections drain."""
+        redirect = self._redirects.pop(name, None)
+        if redirect is None:
+            return
+        redirect.end()
+        self.fault_table.on_proxy_removed(name)
+        del self.proxies[name]
+        self.aggregator.remove_proxy(name)
+        drain_task = asyncio.get_running_loop().create_task(redirect.drain())
+        self._ended_redirects[drain_task] = redirect
+        drain_task.add_done_callback(self._ended_redirects.pop)
 
     async def drain(self) -> None:
         """Stop accepting connections for good. The open ones continue, and faults still act on them. Idempotent."""
@@ -244,6 +287,11 @@ class DataPlane:
             timer.cancel()
         for name in list(self.proxies):
             await self.remove_proxy(name)
+        if self._ended_redirects:
+            _, unfinished = await asyncio.wait(self._ended_redirects, timeout=limits.REVERT_BUDGET)
+            for drain_task in unfinished:
+                drain_task.cancel()
+            await asyncio.gather(*unfinished, return_exceptions=True)
         self.passthrough.close()
         self.timers.close()
         if self.splices is not None:
@@ -261,6 +309,8 @@ class DataPlane:
         for proxy in self._proxies_of(target):
             self._update_faults(proxy, now)
         self._schedule_pulse(target, now)
+        if target in self._redirects and not self.fault_table.entries_on(target):
+            self._end_redirect(target)
 
     def _update_faults(self, proxy: ProxyServer, now: float) -> None:
         """Apply the current faults to a proxy. A scan gives way to any other fault, which would falsify its results."""

@@ -101,6 +101,11 @@ class ProxyListener:
         self._handshake_tasks: set[asyncio.Task[object]] = set()
         self._delays_ended = asyncio.Event()
 
+    @property
+    def handshake_count(self) -> int:
+        """The number of clients from `accept_pending` that are not being served yet."""
+        return len(self._handshake_tasks)
+
     async def start(self) -> None:
         """Start accepting connections.
 

@@ -109,7 +109,7 @@ class ProxyServer:
     ) -> None:
         self.cluster = cluster
         self.sockets = sockets
-        """The listening sockets. Only a temporary proxy has more than one, and a draining one has none."""
+        """The listening sockets. Only a temporary or outbound proxy has several, and a draining one has none."""
         self.address = spec.listen if spec.unix_upstream else format_address(*sockets[0].getsockname()[:2])
         """The address of the first socket."""
         self._own_addresses: list[Listener] = [
@@ -146,6 +146,8 @@ class ProxyServer:
         tls = None if spec.tls else self._load_certificate()
         self._pinning_detector = PinningDetector() if spec.detects_pinning else None
         self._passthrough_tasks: set[asyncio.Task[None]] = set()  # These relay the clients that reject the certificate.
+        self.passthrough_clients: dict[asyncio.Task[None], socket.socket] = {}
+        """The socket of each client that is passed through for any reason, by the task that relays it."""
         self._reads_client_hello = bool(spec.pod_port_group or self._pinning_detector)
         on_pending = self._accept_manually if self._reads_client_hello else None
         self._listeners = [ProxyListener(sock, self._create_protocol, tls, on_pending) for sock in sockets]
@@ -174,6 +176,17 @@ class ProxyServer:
             return None
         return TlsTermination(self.spec.certificate, self.spec.key, self._on_certificate_rejected)
 
+    @property
+    def connections(self) -> list[ProxyConnection]:
+        """The open connections, except those that are passed through."""
+        return list(self._connections)
+
+    @property
+    def client_count(self) -> int:
+        """The number of connected clients of all kinds."""
+        handshakes = sum(listener.handshake_count for listener in self._listeners)
+        return len(self._connections) + len(self.passthrough_clients) + handshakes
+
     async def start(self) -> None:
         """Start accepting connections."""
         for listener in self._listeners:
@@ -194,14 +207,14 @@ class ProxyServer:
     async def stop(self) -> None:
         """Stop accepting, and close the open connections.
 
-        A transparent proxy leaves its connections open, because its clients do not know that there is a proxy.
+        A proxy for a pod's inbound traffic leaves its connections open, because they need no rule to continue.
         """
         for listener in self._listeners:
             await listener.stop()
-        if not self.spec.is_transparent:
+        if self.spec.is_outbound or not self.spec.is_transparent:
             for connection in list(self._connections):
                 connection.abort()
-            for task in self._passthrough_tasks:
+            for task in self.passthrough_clients:
                 task.cancel()
         for sock in self.sockets:
             sock.close()
@@ -381,10 +394,14 @@ class ProxyServer:
         async def connect_upstream() -> socket.socket:
             upstream = self._upstream_for(server_name)
             if upstream is None:
-                return await open_original_destination(accepted_socket, self._service_port, outgoing=True)
+                return await open_original_destination(accepted_socket, self.spec)
             return await open_socket(*upstream, self._check_addresses, self._forward_proxy)
 
-        return self._shared.passthrough.relay(accepted_socket, connect_upstream)
+        task = self._shared.passthrough.relay(accepted_socket, connect_upstream)
+        if task is not None:
+            self.passthrough_clients[task] = accepted_socket
+            task.add_done_callback(self.passthrough_clients.pop)
+        return task
 
     def _upstream_for(self, server_name: str) -> tuple[str, int] | None:
         """Return `upstream`, with a client's server name (SNI) in place of a wildcard domain.

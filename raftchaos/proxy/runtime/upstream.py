@@ -1,8 +1,8 @@
 """Opens connections to the upstream service.
 
 A normal proxy resolves the service's name and tries its addresses as a direct client would (Happy Eyeballs, RFC 8305).
-A *transparent* proxy receives a pod's traffic through a redirect rule. It connects to the client's original
-destination, from the pod's network namespace. An HTTPS service may have to be reached through a company's *forward
+A *transparent* proxy receives its traffic through a redirect rule. It connects to the client's original
+destination, in the same network namespace. An HTTPS service may have to be reached through a company's *forward
 proxy*, and a captured program may use a service on a Unix socket.
 """
 
@@ -33,6 +33,8 @@ HAPPY_EYEBALLS_DELAY: Final = 0.25
 _SIOCGSKNS: Final = 0x894C
 """The ioctl that returns a descriptor for the network namespace of a socket (linux/sockios.h)."""
 _CLONE_NEWNET: Final = 0x4000_0000
+_IP_BIND_ADDRESS_NO_PORT: Final = 24
+"""From linux/in.h. The port is then chosen by connect(2), which can share it among destinations."""
 _FULL_BACKLOG_RETRY_SECONDS: Final = 0.01
 
 AddressCheck = Callable[[Sequence[AddrInfoType]], Awaitable[None]]
@@ -122,7 +124,7 @@ async def open_socket(
 async def connect_transparently(
     protocol_factory: Callable[[], asyncio.Protocol], client: socket.socket, spec: ProxySpec, tls: ssl.SSLContext | None
 ) -> None:
-    """Connect to the original destination of a client in a pod.
+    """Connect to the original destination of a redirected client.
 
     With `tls`, the service's certificate must match the host name in `spec.upstream`.
 
@@ -130,33 +132,38 @@ async def connect_transparently(
         OSError: The connection could not be established.
         TimeoutError: Connecting took too long.
     """
-    host, port, _ = parse_service(spec.upstream)
-    sock = await open_original_destination(client, port, outgoing=bool(spec.pod_port_group))
+    host, _, _ = parse_service(spec.upstream)
+    sock = await open_original_destination(client, spec)
     with _closing_on_error(sock):
         async with asyncio.timeout(limits.PROXY_CONNECT_TIMEOUT):
             await _attach_to_loop(protocol_factory, sock, **({"ssl": tls, "server_hostname": host} if tls else {}))
 
 
-async def open_original_destination(client: socket.socket, port: int, *, outgoing: bool) -> socket.socket:
+async def open_original_destination(client: socket.socket, spec: ProxySpec) -> socket.socket:
     """Return a socket that is connected to the original destination of a redirected client.
 
     Args:
         client: The accepted socket.
-        port: The port whose traffic is redirected to the proxy.
-        outgoing: Whether the connection was leaving the pod and was redirected by NAT. Otherwise, the local address of
-            the accepted socket is the original destination.
+        spec: The transparent proxy that has accepted it.
 
     Raises:
         OSError: The destination is unreachable, or the client connected to the proxy's own port.
         TimeoutError: Connecting took longer than `limits.PROXY_CONNECT_TIMEOUT`.
     """
-    destination = destination_before_nat(client) if outgoing else client.getsockname()
-    _, destination_port, *_ = destination
-    if destination_port != port:  # The client was not redirected, so the proxy would connect to itself.
+    if spec.is_outbound:
+        destination = destination_before_nat(client)
+        was_redirected = destination != client.getsockname()[:2]
+    else:
+        destination = client.getsockname()
+        was_redirected = destination[1] == parse_service(spec.upstream)[1]
+    if not was_redirected:  # The proxy would connect to itself.
         raise ConnectionRefusedError("the client connected directly to the proxy's own port")
     with _closing_on_error(_socket_in_namespace_of(client)) as sock:
         sock.setblocking(False)
-        if outgoing:
+        if spec.is_outbound:
+            # The server may admit its clients by their addresses, as pg_hba.conf does.
+            sock.setsockopt(socket.IPPROTO_IP, _IP_BIND_ADDRESS_NO_PORT, 1)
+            sock.bind((client.getpeername()[0], 0))
             # The accepted socket inherits the listening socket's firewall mark. Copy that mark, because the redirect
             # rules exempt sockets that have it.
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, client.getsockopt(socket.SOL_SOCKET, socket.SO_MARK))

@@ -112,6 +112,8 @@ class ProxySpec(Record, frozen=True, forbid_unknown_fields=False):
     A transparent proxy intercepts connections and forwards each to its original destination, in the network namespace
     of its listening socket.
     """
+    is_outbound: bool = False
+    """Whether a transparent proxy is beside its clients, and receives their connections through NAT."""
     cluster: ClusterSpec | None = None
     """The proxied cluster that this proxy belongs to."""
     server_number: int = 0

@@ -7,6 +7,7 @@ from raftchaos.common.system.clock import Clock
 from raftchaos.proxy.control.interface import HasFileno
 from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.spec.proxy_spec import MAIN_LEASE, NODE_LEASE, FaultSpec, ProxySpec
+from raftchaos.proxy.spec.redirects import RedirectRules, RedirectSpec, RedirectStatus
 
 
 class FakeDataPlane:
@@ -92,6 +93,19 @@ class FakeDataPlane:
     async def add_proxy(self, proxy: ProxySpec, *sockets: HasFileno) -> None:
         """Add a proxy."""
         self._proxies[proxy.name] = sockets[0]
+
+    async def add_redirect(self, spec: RedirectSpec, nat_table: HasFileno, *listeners: HasFileno) -> None:
+        """Start the proxy of a redirect on copies of the sockets. It ends with its last fault or with its process."""
+        raise Refused("a redirect needs a real proxy process")
+
+    async def set_redirect_rules(self, rules: RedirectRules, owner: HasFileno) -> None:
+        """Replace the rules of a redirect that has a fault. The caller must then close its copy of their socket."""
+        raise Refused("a redirect needs a real proxy process")
+
+    @property
+    def redirects(self) -> list[RedirectStatus]:
+        """The active redirects and those that still drain, as last reported. A revert updates them."""
+        return []
 
     async def remove_proxy(self, name: str) -> None:
         """Remove a proxy and its faults."""

@@ -30,7 +30,7 @@ from raftchaos.proxy.protocols.amqp.channel import Channel, ForcedClose, Request
 from raftchaos.proxy.protocols.amqp.codec import PROTOCOL_HEADER_TYPE, Fragment, FrameReader
 from raftchaos.proxy.protocols.amqp.session import Session
 from raftchaos.proxy.protocols.amqp.writer import Disposition, FrameWriter
-from raftchaos.proxy.protocols.base import ProtocolFilter
+from raftchaos.proxy.protocols.base import ProtocolFilter, SessionState
 from raftchaos.proxy.protocols.request_response import ProtocolError
 from raftchaos.proxy.results.coverage import MissCause
 
@@ -182,6 +182,14 @@ class AmqpFilter(ProtocolFilter):
         if self._close_deadline is not None:
             return self._close_deadline
         return NEVER if self._block is None else self._block.heartbeat_at
+
+    @property
+    def session_state(self) -> SessionState:
+        channels = self._session.channels.values()
+        if not channels or any(channel.is_transactional for channel in channels):
+            return SessionState.UNKNOWN
+        awaits_confirm = any(channel.confirms and channel.confirms.unconfirmed for channel in channels)
+        return SessionState.IN_USE if awaits_confirm else SessionState.IDLE
 
     @property
     def has_pending_work(self) -> bool:

@@ -24,7 +24,7 @@ from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.engine.toxic import Toxic
 from raftchaos.proxy.measurement.counters import ProxyCounters
 from raftchaos.proxy.protocols.amqp.filter import AmqpFilter
-from raftchaos.proxy.protocols.base import ProtocolFilter
+from raftchaos.proxy.protocols.base import ProtocolFilter, SessionState
 from raftchaos.proxy.protocols.detect import detect_protocol
 from raftchaos.proxy.protocols.http1.events import has_events
 from raftchaos.proxy.protocols.http1.framing import HEAD, RAW, Exchange, MessageFragment, RequestReader, ResponseReader
@@ -266,6 +266,17 @@ class Http1Tracker:
             and self._requests.is_idle
             and self._responses.is_idle
         )
+
+    @property
+    def session_state(self) -> SessionState:
+        """Whether a call or a transaction is in progress, in whichever protocol the connection uses."""
+        if self._filter is not None:
+            return self._filter.session_state
+        if self.non_http_counter:
+            return SessionState.IDLE if self._is_subscriber else SessionState.UNKNOWN
+        if self._exchanges or self.undelivered_exchanges or not self._requests.is_idle:
+            return SessionState.IN_USE
+        return SessionState.IDLE if self.request_count else SessionState.UNKNOWN
 
     def is_opaque(self) -> bool:
         """Return whether the connection is opaque and needs no further inspection other than by the opaque timer."""

@@ -24,7 +24,7 @@ from raftchaos.proxy.engine.delay_queue import NEVER, DelayQueue
 from raftchaos.proxy.engine.pipeline import DIRECTIONS, Pipeline
 from raftchaos.proxy.engine.toxic import Toxic
 from raftchaos.proxy.measurement.counters import ProxyCounters
-from raftchaos.proxy.protocols.base import ProtocolFilter
+from raftchaos.proxy.protocols.base import ProtocolFilter, SessionState
 from raftchaos.proxy.protocols.http2 import codec as http2_codec
 from raftchaos.proxy.protocols.http2.codec import Frame, HeaderList, Http2ParseError
 from raftchaos.proxy.protocols.http2.stream import Http2Stream, StreamAction, grpc_to_http_status
@@ -520,6 +520,10 @@ class Http2Filter(ProtocolFilter):
             self._retire(stream, 0)
 
     # ---- Output
+
+    @property
+    def session_state(self) -> SessionState:
+        return SessionState.IN_USE if self._streams else SessionState.IDLE
 
     @property
     def has_pending_work(self) -> bool:

@@ -19,6 +19,7 @@ from raftchaos.proxy.calls.tracker import ReplyQueue
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
 from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.engine.toxic import Toxic
+from raftchaos.proxy.protocols.base import SessionState
 from raftchaos.proxy.protocols.kafka import messages as kafka
 from raftchaos.proxy.protocols.kafka.calls import client_software, describe_request, topics_of
 from raftchaos.proxy.protocols.kafka.codec import FrameSplitter
@@ -141,6 +142,11 @@ class KafkaFilter(RequestResponseFilter):
         self._in_pending_response = False
         # The number of bytes in `_response_frames.buffer` that were already relayed.
         self._flushed_response_bytes = 0
+
+    @property
+    def session_state(self) -> SessionState:
+        # A transaction of Kafka does not depend on a connection.
+        return SessionState.IN_USE if self._pending or self._request_frames.buffer else SessionState.IDLE
 
     @property
     def has_pending_work(self) -> bool:

@@ -21,6 +21,7 @@ from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Com
 from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.engine.toxic import Toxic
+from raftchaos.proxy.protocols.base import SessionState
 from raftchaos.proxy.protocols.mongodb import codec
 from raftchaos.proxy.protocols.mongodb.address_rewrite import REPLICA_SET_MARKER, announced_members
 from raftchaos.proxy.protocols.mongodb.calls import MongoDbCommand, changed_documents, is_error, read_violation
@@ -151,6 +152,12 @@ class MongoDbFilter(RequestResponseFilter):
         self._requests.max_bytes = limits.MAX_REWRITE_BYTES if needs_whole_commands else codec.INSPECTED_BYTES
         self._flush_unneeded_reply(now, out)
         self._update_stream(now, out)
+
+    @property
+    def session_state(self) -> SessionState:
+        # A transaction of MongoDB does not depend on a connection, and a monitor's hello is always pending.
+        in_call = self._requests.buffer or any(not reply.is_hello for reply in self._pending)
+        return SessionState.IN_USE if in_call else SessionState.IDLE
 
     @property
     def has_pending_work(self) -> bool:

@@ -45,7 +45,7 @@ DEADLOCK: Final = ERR + (1213).to_bytes(2, "little")
 
 STATUS_IN_TRANSACTION: Final = 0x1
 STATUS_AUTOCOMMIT: Final = 0x2
-_STATUS_MORE_RESULTS: Final = 0x8
+STATUS_MORE_RESULTS: Final = 0x8
 _STATUS_CURSOR_EXISTS: Final = 0x40
 STATUS_READ_ONLY_TRANSACTION: Final = 0x2000
 
@@ -260,7 +260,7 @@ class ResponseParser:
         else:
             self._remaining_eofs = 0 if kind == _LOCAL_INFILE else 1 + self._sends_eof
             return False
-        return not (self.status or 0) & _STATUS_MORE_RESULTS
+        return not (self.status or 0) & STATUS_MORE_RESULTS
 
 
 def encode_packet(sequence_id: int, payload: bytes) -> bytes:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import deque
 from typing import Final, NamedTuple
 
@@ -17,6 +18,9 @@ _MAX_PREPARED_STATEMENTS: Final = 1_000  # Beyond this number, the least recentl
 MAX_OK_PREFIX_BYTES: Final = 32  # This covers an OK packet up to its status flags.
 _MAX_TYPES_BYTES: Final = 512  # This much of an execution has the types of more than 200 parameters.
 _LATEST_STATEMENT_ID: Final = b"\xff" * 4  # MariaDB's clients use it to execute a statement before they know its ID.
+_END_OF_ROWS: Final = re.compile(rb"(?:\x05\0\0.\xfe..(..)|\x07\0\0.\xfe\0\0(..)..)\Z", re.DOTALL)
+"""The last packet of a result set, with or without CLIENT_DEPRECATE_EOF. The groups are its status flags."""
+_END_OF_ROWS_BYTES: Final = 11
 
 
 class _PendingCommand(NamedTuple):
@@ -35,8 +39,10 @@ class CommandTracker:
     """
 
     __slots__ = (
+        "_first_response_byte",
         "_pending",
         "_response_finder",
+        "_response_tail",
         "_sql_by_statement_id",
         "_timer",
         "_typed_executions",
@@ -49,6 +55,8 @@ class CommandTracker:
         self._response_finder: codec.ResponseFinder | None = None  # It exists once the client has pipelined a command.
         self._sql_by_statement_id: dict[bytes, bytes] = {}
         self._typed_executions: dict[bytes, bytes] = {}
+        self._first_response_byte = OK
+        self._response_tail = b""
         self.latest_ok_packet = b""
         """The start of its payload, which has the state of the transaction."""
 
@@ -56,6 +64,19 @@ class CommandTracker:
     def awaits_response(self) -> bool:
         """Whether there is a command whose response has not begun."""
         return bool(self._pending)
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether the latest response is known to be complete, and to have left no transaction open."""
+        if self._pending:
+            return False
+        if end := _END_OF_ROWS.search(self._response_tail):
+            status = int.from_bytes(end[1] or end[2], "little")
+        elif self._first_response_byte in (OK, ERR):
+            status = codec.ok_status(self.latest_ok_packet) or 0
+        else:
+            return False
+        return not status & (codec.STATUS_IN_TRANSACTION | codec.STATUS_MORE_RESULTS)
 
     def awaited_formats(self) -> list[codec.ResponseFormat]:
         """Return the format of each response that has not begun."""
@@ -108,6 +129,7 @@ class CommandTracker:
 
     def on_response_data(self, data: bytes) -> None:
         """Record data for the client. Unless the client pipelines, only its first byte can start a response."""
+        self._response_tail = self._response_tail[-_END_OF_ROWS_BYTES:] + data[-_END_OF_ROWS_BYTES:]
         if self._response_finder is None:
             self._on_response_start(data[HEADER_BYTES:MAX_OK_PREFIX_BYTES])
         else:
@@ -120,6 +142,8 @@ class CommandTracker:
         self._pending.append(command)
 
     def _on_response_start(self, payload: bytes) -> None:
+        if self._pending:
+            self._first_response_byte = payload[:1]
         command = self._pending.popleft() if self._pending else _PendingCommand()
         if command.is_timed:
             # Rows are not parsed, so a command is timed until the first byte of its response.

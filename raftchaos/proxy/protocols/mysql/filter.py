@@ -19,6 +19,7 @@ from raftchaos.probes.traffic.call_units import CallUnit
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
 from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.engine.toxic import Toxic
+from raftchaos.proxy.protocols.base import SessionState
 from raftchaos.proxy.protocols.mysql import codec
 from raftchaos.proxy.protocols.mysql.calls import MySqlCalls, client_library
 from raftchaos.proxy.protocols.mysql.codec import ERR, HEADER_BYTES, Packet, PacketReader, ResponseFormat
@@ -95,6 +96,12 @@ class MySqlFilter(RequestResponseFilter):
         self._read_only_toxic: Toxic | None = None
         self._read_only_mode: ReadOnlyMode | None = None
         self._reported_calls: MySqlCalls | None = None  # None until a fault needs calls.
+
+    @property
+    def session_state(self) -> SessionState:
+        is_sending = self._packet_reader.remaining_bytes or self._packet_reader.buffer
+        is_waiting = self._responses or not self._handshake_response_seen
+        return SessionState.IN_USE if is_sending or is_waiting or not self._commands.is_idle else SessionState.IDLE
 
     @property
     def has_pending_work(self) -> bool:

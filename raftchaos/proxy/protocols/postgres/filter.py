@@ -22,6 +22,7 @@ from raftchaos.probes.traffic.operations import OTHER_OPERATIONS
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
 from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.engine.toxic import Toxic
+from raftchaos.proxy.protocols.base import SessionState
 from raftchaos.proxy.protocols.postgres import codec as postgres_codec
 from raftchaos.proxy.protocols.postgres.calls import PostgresCalls, PreparedStatement
 from raftchaos.proxy.protocols.postgres.codec import MAX_PARSED_BYTES, BackendReader, FrontendMessage, FrontendReader
@@ -114,6 +115,14 @@ class PostgresFilter(RequestResponseFilter):
         # Whether the server discards messages until the next Sync, because of an error.
         self._skipping_until_sync = False
         self._reported_calls = PostgresCalls(self.calls, 0, in_transaction=False)
+
+    @property
+    def session_state(self) -> SessionState:
+        responses = self._responses
+        is_sending = self._frontend_reader.remaining_bytes or self._frontend_reader.buffer or responses.awaits_sync
+        is_receiving = self.command_timer.pending_requests or not responses.at_message_boundary
+        in_transaction = responses.transaction_status != TransactionStatus.IDLE
+        return SessionState.IN_USE if is_sending or is_receiving or in_transaction else SessionState.IDLE
 
     @property
     def has_pending_work(self) -> bool:

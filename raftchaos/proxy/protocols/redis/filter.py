@@ -29,6 +29,7 @@ from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Command
 from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.engine.toxic import Toxic
+from raftchaos.proxy.protocols.base import SessionState
 from raftchaos.proxy.protocols.redis import misses, scripts, unblocking
 from raftchaos.proxy.protocols.redis.calls import describe_command
 from raftchaos.proxy.protocols.redis.codec import CommandReader, RedisCommand, ReplyReader
@@ -167,6 +168,12 @@ class RedisFilter(RequestResponseFilter):
         self._held_until = NEVER
         self._unblock_at = NEVER  # The time of the next step of unblocking.
         self.delayed_count = 0
+
+    @property
+    def session_state(self) -> SessionState:
+        in_call = self.command_timer.pending_requests or self._command_reader.buffer
+        in_transaction = self._transaction_failed is not None or self._watched_key is not None
+        return SessionState.IN_USE if in_call or in_transaction else SessionState.IDLE
 
     @property
     def has_pending_work(self) -> bool:

@@ -1,0 +1,24 @@
+"""The internal `redirect` fault. A redirect ends with the last fault on its proxy, so this one keeps it in place."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import ClassVar
+
+from raftchaos.proxy.catalog.redirect import RedirectParameters
+from raftchaos.proxy.engine.toxic import ClientInfo, Toxic, TrafficFault
+
+
+class Redirect(TrafficFault):
+    """A composite fault without parts, which leaves all connections on their fast paths."""
+
+    type: ClassVar[str] = "redirect"
+
+    def __init__(self, parameters: RedirectParameters, seed: int) -> None:
+        super().__init__(parameters, seed)
+
+    def parts_on(self, proxy: str, now: float) -> Sequence[TrafficFault]:
+        return ()
+
+    def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic | None:
+        return None

@@ -1,0 +1,35 @@
+"""The messages about *redirects*, which send the outbound connections of running programs to a transparent proxy."""
+
+from __future__ import annotations
+
+from raftchaos.common.records.record import Record
+from raftchaos.proxy.spec.proxy_spec import ProxySpec
+
+
+class RedirectSpec(Record, frozen=True, forbid_unknown_fields=False):
+    """A redirect, which is known by the name of its proxy."""
+
+    proxy: ProxySpec
+    client: str
+    """The redirected programs, in the user's words."""
+    destination: str
+    """What they call, in the user's words."""
+    is_http: bool
+    """Whether the calls are known to be HTTP, so that even an encrypted connection holds no transaction."""
+
+
+class RedirectRules(Record, frozen=True, forbid_unknown_fields=False):
+    """The description that accompanies the netlink socket which owns the rules of a redirect."""
+
+    proxy: str
+    renewal: bytes
+    """The nftables transaction that extends the rules by the length of a lease. The kernel replies only on failure."""
+
+
+class RedirectStatus(Record, frozen=True, forbid_unknown_fields=False):
+    """A redirect that is active, or that has ended and may still relay connections."""
+
+    client: str
+    destination: str
+    has_ended: bool
+    connections: int
