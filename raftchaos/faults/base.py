@@ -27,6 +27,7 @@ from raftchaos.common.system.files import directory_id
 from raftchaos.faults.discovery.inventory import read_inventory
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.kubernetes.port_state import PodPort
+from raftchaos.faults.redirect.shared import SharedRedirect
 from raftchaos.faults.runtime import capabilities
 from raftchaos.faults.selection.resolver import ServiceResolver
 from raftchaos.faults.spec.resolved import Pod
@@ -96,6 +97,8 @@ class Host:
     """The name of the Kubernetes node on which this peer runs, or "" outside of Kubernetes."""
     pod_ports: dict[str, PodPort] = field(default_factory=dict)
     """The pod ports that currently have a proxy, keyed by target."""
+    redirects: dict[str, SharedRedirect] = field(default_factory=dict)
+    """The redirects of outbound connections that currently have a fault, keyed by the name of their proxy."""
     inherited_fds: list[int] = field(default_factory=list)
     """The file descriptors that an injection must pass to its short-lived subprocesses.
 

@@ -17,6 +17,8 @@ from __future__ import annotations
 
 import contextlib
 import importlib
+import os
+import signal
 import socket
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -27,7 +29,7 @@ from typing import Any, Final
 
 from raftchaos.common.errors import RevertFailed
 from raftchaos.common.records.wire import send_request
-from raftchaos.common.system.portability import short_socket_path
+from raftchaos.common.system.portability import peer_credentials, short_socket_path
 from raftchaos.faults.journal.records import Effects, UndoRecord, UndoStep
 from raftchaos.faults.runtime import counters
 from raftchaos.proxy.control.socket_paths import draining_socket_paths
@@ -45,6 +47,7 @@ _STEP_HANDLERS: Final[dict[str, str]] = {
     "network.queue": "raftchaos.faults.network.undo:remove_qdisc",
     "plugins.revert": "raftchaos.faults.plugins.executables:revert",
     "processes.resume": "raftchaos.faults.process.undo:resume",
+    "proxy.keys": "raftchaos.faults.redirect.undo:delete_keys",
     "resources.end": "raftchaos.faults.stress.undo:stop_stressor",
     "resources.restore_files": "raftchaos.faults.stress.undo:restore_file_limit",
     "resources.restore_io": "raftchaos.faults.stress.undo:restore_io_limits",
@@ -77,6 +80,7 @@ class UndoPass:
 
     def __init__(self) -> None:
         self._connections: dict[str, socket.socket | None] = {}
+        self._ends_redirect = False
 
     def __enter__(self) -> UndoPass:
         return self
@@ -194,6 +198,7 @@ class UndoPass:
 
     def revert_on_proxies(self, steps: Sequence[UndoStep]) -> list[StepOutcome]:
         """Revert proxy faults with one request per data plane. A data plane that has exited has no faults."""
+        self._ends_redirect = any(step.get("is_redirected") for step in steps)
         keys_by_socket: dict[str, list[str]] = {}
         for step in steps:
             keys_by_socket.setdefault(str(step["socket"]), []).append(str(step["key"]))
@@ -246,12 +251,27 @@ class UndoPass:
             try:
                 return send_request(connection, request, time.monotonic() + STEP_TIMEOUT_SECONDS)
             except (OSError, ValueError) as error:
-                connection.close()
                 del self._connections[path]
+                with connection:
+                    if self._ends_redirect and isinstance(error, TimeoutError) and _kill_if_frozen(connection):
+                        return None
                 if attempt == 2 or not isinstance(error, ConnectionError):
                     # Only a first ConnectionError is retried: reconnecting shows whether the process died.
                     raise
         raise AssertionError("unreachable")
+
+
+def _kill_if_frozen(connection: socket.socket) -> bool:
+    """Kill a data plane that has not responded, unless it is merely busy, and return whether it was killed.
+
+    Nothing else releases the clients that were redirected to it. Raises OSError.
+    """
+    pid = peer_credentials(connection).pid
+    state = Path(f"/proc/{pid}/stat").read_text(errors="replace").rpartition(")")[2].split()[0]
+    if state == "R":
+        return False
+    os.kill(pid, signal.SIGKILL)
+    return True
 
 
 def _import_handler(reference: str) -> Any:

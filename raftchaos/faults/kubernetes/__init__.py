@@ -12,7 +12,7 @@ Proxy faults reach a pod through a *redirect*: an nftables rule that sends conne
 namespace.
 
 - `inbound_redirect` manages those proxies and rules, and `port_state` holds the state shared by faults on a port.
-- `outbound_redirect` provides the rules for the connections that a pod opens to remote hosts.
+- `raftchaos.faults.redirect` handles the connections that a pod opens.
 
 Two modules apply to faults of every type:
 

@@ -5,39 +5,28 @@ in the pod's network namespace. The rule applies only until the *lease* (the nod
 faults active) expires, and only while the proxy listens. Otherwise connections reach the application directly.
 Established connections are never moved.
 
-This module also manages the proxies for a pod's *calls*, the connections that the pod opens to a remote host. Calls are
-redirected by NAT rules, which `raftchaos.faults.kubernetes.outbound_redirect` provides.
-
 An *injection* is one fault on one target. It is identified by the fault's *key* and the target's name.
 """
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
-import hashlib
-import shutil
 import socket
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
-from pathlib import Path
 from typing import Final
 
 from raftchaos.common import limits
 from raftchaos.common.errors import InjectionFailed, NotFound, Refused
-from raftchaos.common.network.address import HTTPS_PREFIX, format_address, parse_service
-from raftchaos.common.network.redirect import PROXY_SOCKET_MARK
+from raftchaos.common.network.address import format_address
 from raftchaos.common.system.threads import run_blocking
 from raftchaos.faults.base import EndedInjections, Host, TargetGone
 from raftchaos.faults.journal.records import UndoStep
-from raftchaos.faults.kubernetes import outbound_redirect
-from raftchaos.faults.kubernetes.outbound_redirect import OutboundCalls
 from raftchaos.faults.kubernetes.port_state import PodPort
 from raftchaos.faults.kubernetes.unredirected import UnredirectedConnections
-from raftchaos.faults.network import host_resolver, nftables, ruleset, target_resolver, undo
 from raftchaos.faults.network import netns as network_netns
+from raftchaos.faults.network import nftables, ruleset, target_resolver, undo
 from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, NetNamespace
 from raftchaos.faults.network.nftables import install_rules
 from raftchaos.faults.network.rule_names import NftScriptBuilder, base_chain_spec
@@ -45,8 +34,7 @@ from raftchaos.faults.runtime.target_cache import TargetCache
 from raftchaos.faults.spec.resolved import Pod
 from raftchaos.proxy.results.effects import PROXY_TARGET_PREFIX
 from raftchaos.proxy.spec.kubelet_probes import KubeletProbe
-from raftchaos.proxy.spec.proxy_spec import ProxySpec
-from raftchaos.proxy.tls import pod_certificates
+from raftchaos.proxy.spec.proxy_spec import ProxySpec, shorten_proxy_name
 
 _MANGLE_PRIORITY: Final = -150
 """The priority of the TPROXY rule, which must run before the pod's own NAT."""
@@ -76,7 +64,7 @@ class PodRedirector:
     """Manages the pod proxies and redirect rules of one fault type.
 
     Faults of all types share a target's proxy through `Host.pod_ports`. To inject a fault, call `acquire_proxy` and
-    `start_redirect`. To revert it, call `stop_redirect`, `finish_redirect` and `release_proxy`.
+    `start_redirect`. To revert it, call `stop_redirect`, `count_unredirected` and `release_proxy`.
     """
 
     def __init__(self, host: Host, fault: str) -> None:
@@ -110,40 +98,8 @@ class PodRedirector:
                 )
         return tuple(sorted(targets))
 
-    def resolve_calls(self, pods: Sequence[Pod], destination: str, *, terminate_tls: bool) -> tuple[str, ...]:
-        """Return a target `proxy:<pod>.<namespace>:<host>[:<port>]` for each pod's calls to a remote host.
-
-        Args:
-            destination: The remote host, as `HOST[:PORT]`.
-            terminate_tls: Whether the fault needs to read the decrypted traffic.
-
-        Raises:
-            Refused: If TLS must be terminated, but a pod does not trust a raftchaos certificate.
-            NotFound: If a pod is not on this node.
-        """
-        host, port, _ = parse_service(HTTPS_PREFIX + destination)
-        targets = []
-        addresses = []
-        with contextlib.suppress(NotFound):  # The pod may be able to resolve a name that the node cannot.
-            addresses = host_resolver.resolve_names_blocking([host])
-        for pod in pods:
-            (netns,) = target_resolver.resolve_namespaces(None, [pod])
-            certificates = pod_certificates.read_from_volume(outbound_redirect.certificate_volume(pod), host)
-            if terminate_tls and not certificates:
-                raise Refused(
-                    f"the pod {pod} does not trust a raftchaos certificate for {host}, "
-                    f"but the fault {self._fault_type} needs to decrypt the traffic",
-                    hint=f"give the pod the init container `raftchaos proxy trust {host}` "
-                    "(docs/guides/payment-provider.md), or use a connection-level fault, such as latency",
-                )
-            targets.append(_proxy_target(pod, f"{host}:{port}".removesuffix(":443")))
-            self._resolved[targets[-1]] = PodPort(
-                netns, port, outbound_calls=OutboundCalls(host, addresses, certificates)
-            )
-        return tuple(sorted(targets))
-
     def is_pod_target(self, target: str) -> bool:
-        """Return whether a target came from `resolve` or `resolve_calls`, and thus belongs to a pod."""
+        """Return whether a target came from `resolve`, and thus belongs to a pod."""
         return target in self._resolved
 
     def exempt_probes(self, target: str) -> tuple[KubeletProbe, ...]:
@@ -152,10 +108,6 @@ class PodRedirector:
 
     def dry_run(self, target: str) -> str | None:
         """Describe the side effects of a fault on a target, or return None if there are none."""
-        if self.is_pod_target(target) and (calls := self._resolved[target].outbound_calls):
-            return (
-                f"closes idle connections to {calls.host} at the start, and all new connections to that port at the end"
-            )
         if not (self.is_pod_target(target) and self._resolved[target].has_tls_probes):
             return None
         return f"also affects the kubelet's probes at {target.removeprefix(PROXY_TARGET_PREFIX)}, as they use TLS"
@@ -166,16 +118,7 @@ class PodRedirector:
         name = ruleset.injection_name(self._fault_type, key, target)
         step = {"do": "network.rules", "table": self._table, "name": name, "inode": netns.inode, "path": netns.path}
         self._rules[key, target] = _RedirectRule(netns, step)
-        if self._resolved[target].outbound_calls:
-            step |= {
-                "do": "network.calls",
-                "port": self._resolved[target].port,
-                "folder": str(self._certificate_directory(target)),
-            }
         return [step]
-
-    def _certificate_directory(self, target: str) -> Path:
-        return self._host.data_dir / "faults" / target
 
     async def acquire_proxy(self, target: str) -> None:
         """Start the target's proxy in the pod, or share the one that is running. Raises `RaftchaosError`."""
@@ -184,8 +127,7 @@ class PodRedirector:
         try:
             async with pod_port.lock:
                 if pod_port.listener is None:
-                    if not pod_port.outbound_calls:
-                        pod_port.unredirected = await UnredirectedConnections.find(pod_port.netns, pod_port.port)
+                    pod_port.unredirected = await UnredirectedConnections.find(pod_port.netns, pod_port.port)
                     pod_port.listener = await self._start_proxy(target, pod_port)
         except BaseException:
             await self.release_proxy(target)
@@ -196,39 +138,15 @@ class PodRedirector:
         try:
             # The thread stores the socket in the list, so that the socket can be closed even if this task is cancelled.
             await run_blocking(lambda: listeners.append(_listen_in_pod(port.netns)))
-            await self._host.proxy.add_proxy(
-                await run_blocking(self._proxy_spec, target, port, listeners[0]), listeners[0]
-            )
+            name = target.removeprefix(PROXY_TARGET_PREFIX)
+            address = format_address(*listeners[0].getsockname()[:2])
+            spec = ProxySpec(name, address, f"localhost:{port.port}", is_transparent=True)
+            await self._host.proxy.add_proxy(spec, listeners[0])
         except BaseException:
             for listener in listeners:
                 listener.close()
             raise
         return listeners[0]
-
-    def _proxy_spec(self, target: str, port: PodPort, listener: socket.socket) -> ProxySpec:
-        name = target.removeprefix(PROXY_TARGET_PREFIX)
-        address = format_address(*listener.getsockname()[:2])
-        if (calls := port.outbound_calls) is None:
-            return ProxySpec(name, address, f"localhost:{port.port}", is_transparent=True)
-        try:
-            listener.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, PROXY_SOCKET_MARK)
-            certificate_paths = (
-                pod_certificates.copy_to_peer(calls.certificates, calls.host, self._certificate_directory(target))
-                if calls.certificates
-                else ("",) * 3
-            )
-        except OSError as error:
-            raise InjectionFailed(f"cannot set up a proxy for the calls of {name}: {error}") from None
-        scheme = HTTPS_PREFIX if calls.certificates else ""
-        upstream = f"{scheme}{calls.host}:{port.port}"
-        return ProxySpec(
-            name,
-            address,
-            upstream,
-            *certificate_paths,
-            is_transparent=True,
-            pod_port_group=f"{port.netns.inode}:{port.port}",
-        )
 
     async def start_redirect(self, key: str, target: str, lease_end: float) -> None:
         """Redirect new connections to the proxy until the lease expires. Raises `InjectionFailed`."""
@@ -240,71 +158,25 @@ class PodRedirector:
             ruleset.format_comment(key, self._fault_type), lease_end - time.clock_gettime(time.CLOCK_BOOTTIME)
         )
         proxy_port = pod_port.listener.getsockname()[1]
-        if pod_port.outbound_calls:
-            outbound_redirect.add_rules(builder, pod_port.port, proxy_port)
-        else:
-            live_set = builder.qualified_name("live")
-            statement = f'meta nfproto @{live_set} iifname != "lo" tcp dport {pod_port.port} tproxy to :{proxy_port}'
-            # The chain `turn` holds the redirect rule. It matches only until the elements of `live_set` expire.
-            builder.add_chain("turn", [statement], base_chain_spec("filter", "prerouting", _MANGLE_PRIORITY))
-        existing_connections = (
-            await outbound_redirect.existing_connections(pod_port.netns, pod_port.port)
-            if pod_port.outbound_calls
-            else []
-        )
+        live_set = builder.qualified_name("live")
+        statement = f'meta nfproto @{live_set} iifname != "lo" tcp dport {pod_port.port} tproxy to :{proxy_port}'
+        # The chain `turn` holds the redirect rule. It matches only until the elements of `live_set` expire.
+        builder.add_chain("turn", [statement], base_chain_spec("filter", "prerouting", _MANGLE_PRIORITY))
         (problem,) = await run_blocking(install_rules, [(pod_port.netns, builder.render())], self._host.inherited_fds)
         if problem is not None:
             raise InjectionFailed(f"the connections of {target} cannot be redirected to a proxy: {problem}")
         rule.expires_at = lease_end
-        pod_port.redirecting_keys.add(key)
-        # Close the existing connections in the background, since closing them can outlast the injection's timeout.
-        if pod_port.outbound_calls and pod_port.outbound_calls.closing_task is None:
-            pod_port.outbound_calls.closing_task = asyncio.create_task(
-                outbound_redirect.close_existing(
-                    pod_port.netns, pod_port.port, pod_port.outbound_calls, existing_connections
-                )
-            )
 
     async def stop_redirect(self, key: str, target: str) -> None:
         """Stop redirecting new connections. Raises `RevertFailed`."""
-        pod_port = self._host.pod_ports[target]
         rule = self._rules[key, target]
         rule.expires_at = 0.0
-        pod_port.redirecting_keys.discard(key)
-        await run_blocking(undo.expire_rules if pod_port.outbound_calls else undo.delete_injection, rule.undo_step)
+        await run_blocking(undo.delete_injection, rule.undo_step)
 
-    async def finish_redirect(self, key: str, target: str) -> dict[str, int]:
-        """Return the counters of a redirect, and clean it up if it is for a pod's calls.
-
-        Redirected connections would break without their NAT rules, so they are closed before the rules are deleted.
-        Call this after `stop_redirect`, once the proxy has stopped delaying data for the fault. Raises `RevertFailed`.
-        """
-        pod_port = self._host.pod_ports[target]
-        counters = self.effects(target)
-        if pod_port.unredirected:
-            counters |= await pod_port.unredirected.count_used()
-        if pod_port.outbound_calls:
-            if not pod_port.redirecting_keys and pod_port.outbound_calls.closing_task is not None:
-                pod_port.outbound_calls.closing_task.cancel()
-                pod_port.outbound_calls.closing_task = None
-            still_redirected = (
-                other for other in self._host.pod_ports.values() if other.outbound_calls and other.redirecting_keys
-            )
-            if (pod_port.netns.inode, pod_port.port) not in {
-                (other.netns.inode, other.port) for other in still_redirected
-            }:
-                counters |= await outbound_redirect.close_redirected(pod_port.netns, pod_port.port)
-            await run_blocking(undo.delete_injection, self._rules[key, target].undo_step)
-        return counters
-
-    def effects(self, target: str) -> dict[str, int]:
-        """Return how many of a pod's calls from before the fault were closed, and how many stayed open."""
-        pod_port = self._host.pod_ports.get(target)
-        return (
-            {name: count for name, count in pod_port.outbound_calls.counters.items() if count}
-            if pod_port and pod_port.outbound_calls
-            else {}
-        )
+    async def count_unredirected(self, target: str) -> dict[str, int]:
+        """Return the effect counter of the older connections that clients have kept using, if there are any."""
+        unredirected = self._host.pod_ports[target].unredirected
+        return await unredirected.count_used() if unredirected else {}
 
     async def release_proxy(self, target: str) -> None:
         """Stop the target's proxy unless another fault uses it. Established connections stay open.
@@ -320,8 +192,6 @@ class PodRedirector:
                 await self._host.proxy.remove_proxy(target.removeprefix(PROXY_TARGET_PREFIX))
                 pod_port.listener.close()
                 pod_port.listener = None
-            if pod_port.reference_count == 0 and pod_port.outbound_calls:
-                await run_blocking(partial(shutil.rmtree, self._certificate_directory(target), ignore_errors=True))
             if pod_port.reference_count == 0:  # Another fault may have acquired the proxy in the meantime.
                 self._host.pod_ports.pop(target, None)
 
@@ -360,16 +230,8 @@ class PodRedirector:
 
 
 def _proxy_target(pod: Pod, port: str) -> str:
-    """Return the target name for a pod's port. A name that is too long for a proxy is shortened.
-
-    A shortened name starts with a digest of the full name. Otherwise, a user could choose a pod name that collides with
-    another after shortening, and so inject faults into the other pod's proxy.
-    """
-    name = f"{pod.name}.{pod.namespace}:{port}"
-    if len(name) > limits.MAX_PROXY_NAME_LENGTH:
-        digest = hashlib.sha256(name.encode()).hexdigest()[:16]
-        name = f"{digest}.{name[len(digest) + 1 - limits.MAX_PROXY_NAME_LENGTH :]}"
-    return PROXY_TARGET_PREFIX + name
+    """Return the target name for a pod's port."""
+    return PROXY_TARGET_PREFIX + shorten_proxy_name(f"{pod.name}.{pod.namespace}:{port}")
 
 
 def _listen_in_pod(netns: NetNamespace) -> socket.socket:

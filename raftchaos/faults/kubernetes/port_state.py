@@ -6,7 +6,6 @@ import asyncio
 import socket
 from dataclasses import dataclass, field
 
-from raftchaos.faults.kubernetes.outbound_redirect import OutboundCalls
 from raftchaos.faults.kubernetes.unredirected import UnredirectedConnections
 from raftchaos.faults.network.netns import NetNamespace
 from raftchaos.proxy.spec.kubelet_probes import KubeletProbe
@@ -32,9 +31,5 @@ class PodPort:
     """
     has_tls_probes: bool = False
     """Whether some probes that should be exempt use TLS. The proxy cannot recognize those, so faults affect them."""
-    outbound_calls: OutboundCalls | None = None
-    """The state of the outbound redirect if `port` is on a remote host that the pod calls, and otherwise None."""
-    redirecting_keys: set[str] = field(default_factory=set)
-    """The keys (identifiers) of the faults whose nftables rules currently redirect connections to the proxy."""
     unredirected: UnredirectedConnections | None = None
-    """The inbound connections that were open when the proxy started. It is None for outbound calls."""
+    """The inbound connections that were open when the proxy started."""

@@ -70,27 +70,10 @@ def transact(
     Raises:
         GenerationChangedError: `generation` is given and is no longer the ruleset's current generation.
     """
-    batch = [
-        _encode_message(
-            _NFNL_MSG_BATCH_BEGIN,
-            0,
-            0,
-            encode_attribute(_NFNL_BATCH_GENID, generation) if generation else b"",
-            subsystem=_NFNL_SUBSYS_NFTABLES,
-        )
-    ]
-    # The messages of a group share a sequence number, by which an error reply identifies the group.
-    for sequence_number, group in enumerate(groups, 1):
-        batch += [
-            _encode_message(_NFNL_SUBSYS_NFTABLES << 8 | kind, flags, sequence_number, body, family=family)
-            for kind, flags, body in group
-        ]
     errors: dict[int, int] = {}
     with contextlib.nullcontext(owner) if owner else open_socket() as sock:
         try:
-            sock.send(
-                b"".join([*batch, _encode_message(_NFNL_MSG_BATCH_END, 0, 0, b"", subsystem=_NFNL_SUBSYS_NFTABLES)])
-            )
+            sock.send(encode_transaction(groups, generation, family))
             while True:  # The kernel has queued all replies by the time `send` returns.
                 for kind, _, sequence, body in parse_messages(sock.recv(_MAX_DATAGRAM_BYTES, socket.MSG_DONTWAIT)):
                     error_number = -struct.unpack_from("=i", body)[0] if kind == _NLMSG_ERROR else 0
@@ -106,6 +89,28 @@ def transact(
             return errors
         except OSError as error:
             raise kernel_error(error.errno or 0) from None
+
+
+def encode_transaction(
+    groups: Sequence[Sequence[NetlinkMessage]], generation: bytes = b"", family: int = _NFPROTO_INET
+) -> bytes:
+    """Return the datagram that `transact` sends."""
+    batch = [
+        _encode_message(
+            _NFNL_MSG_BATCH_BEGIN,
+            0,
+            0,
+            encode_attribute(_NFNL_BATCH_GENID, generation) if generation else b"",
+            subsystem=_NFNL_SUBSYS_NFTABLES,
+        )
+    ]
+    # The messages of a group share a sequence number, by which an error reply identifies the group.
+    for sequence_number, group in enumerate(groups, 1):
+        batch += [
+            _encode_message(_NFNL_SUBSYS_NFTABLES << 8 | kind, flags, sequence_number, body, family=family)
+            for kind, flags, body in group
+        ]
+    return b"".join([*batch, _encode_message(_NFNL_MSG_BATCH_END, 0, 0, b"", subsystem=_NFNL_SUBSYS_NFTABLES)])
 
 
 def dump(kind: int, body: bytes = b"") -> list[bytes]:
@@ -153,19 +158,17 @@ def _request(kind: int, flags: int, body: bytes) -> tuple[bool, list[bytes]]:
             raise kernel_error(error.errno or errno.ETIMEDOUT) from None
 
 
-@contextlib.contextmanager
-def open_socket() -> Iterator[socket.socket]:
-    """Open a netlink socket for nftables, and close it afterwards."""
+def open_socket() -> socket.socket:
+    """Return a new netlink socket for nftables."""
     try:
         sock = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, _NETLINK_NETFILTER)
     except OSError as error:
         raise kernel_error(error.errno or 0) from None
-    with sock:
-        sock.setsockopt(*_CAP_ACK_OPTION, 1)
-        with contextlib.suppress(OSError):  # Larger buffers are optional: the default size fits our batches.
-            for option in _FORCE_BUFFER_OPTIONS:
-                sock.setsockopt(socket.SOL_SOCKET, option, _SOCKET_BUFFER_BYTES)
-        yield sock
+    sock.setsockopt(*_CAP_ACK_OPTION, 1)
+    with contextlib.suppress(OSError):  # Larger buffers are optional: the default size fits our batches.
+        for option in _FORCE_BUFFER_OPTIONS:
+            sock.setsockopt(socket.SOL_SOCKET, option, _SOCKET_BUFFER_BYTES)
+    return sock
 
 
 def kernel_error(error_number: int) -> CommandError:

@@ -223,24 +223,32 @@ def renew(table: str, names: Sequence[str], timeout: float) -> dict[str, str]:
         The error message for each injection that is missing or has already expired. Such an injection stays inactive.
         All others are renewed.
     """
-    milliseconds = struct.pack(">Q", max(1, int(timeout * 1000)))
-    old_elements = _live_elements(b"")
-    new_elements = _live_elements(encode_attribute(_ELEMENT_TIMEOUT, milliseconds))
     failures: dict[str, str] = {}
     for start in range(0, len(names), _MAX_BATCH_SIZE):
         batch = {name: _live_set_attributes(table, name) for name in names[start : start + _MAX_BATCH_SIZE]}
         # One error aborts the whole transaction, so repeat it without the injections that failed.
         while batch:
-            groups = [
-                [(_DELETE_ELEMENT, 0, live_set + old_elements), (_NEW_ELEMENT, _NLM_F_CREATE, live_set + new_elements)]
-                for live_set in batch.values()
-            ]
+            groups = [_renewal_messages(live_set, timeout) for live_set in batch.values()]
             errors = _describe_errors(list(batch), netlink.transact(groups))
             if not errors:
                 break
             failures |= errors
             batch = {name: live_set for name, live_set in batch.items() if name not in failures}
     return failures
+
+
+def encode_renewal(table: str, name: str, timeout: float) -> bytes:
+    """Return the transaction with which `renew` would renew one injection, for the owner of a table to send."""
+    return netlink.encode_transaction([_renewal_messages(_live_set_attributes(table, name), timeout)])
+
+
+def _renewal_messages(live_set: bytes, timeout: float) -> list[NetlinkMessage]:
+    milliseconds = struct.pack(">Q", max(1, int(timeout * 1000)))
+    new_elements = _live_elements(encode_attribute(_ELEMENT_TIMEOUT, milliseconds))
+    return [
+        (_DELETE_ELEMENT, 0, live_set + _live_elements(b"")),
+        (_NEW_ELEMENT, _NLM_F_CREATE, live_set + new_elements),
+    ]
 
 
 def expire(table: str, name: str) -> None:
@@ -444,6 +452,26 @@ def _install_script(namespace: NetNamespace, script: str, fds: Sequence[int]) ->
     # Fall back to running `nft` in the target namespace. This needs no temporary namespace and gives better error
     # messages.
     netns.run(namespace, ["nft", "-f", "-"], script, fds)
+
+
+def install_owned_table(namespace: NetNamespace, script: str) -> socket.socket:
+    """Install the one table of a script, and return the netlink socket that owns it.
+
+    Only that socket can change the table, and the kernel deletes the table when the socket is closed. Raises
+    `NamespaceGoneError` or `CommandError`.
+    """
+    (_, flags, table), *contents = netns.call_in_empty_namespace(partial(_compile_script, script, ()))
+    owner_flag = encode_attribute(_TABLE_FLAGS, struct.pack(">I", _NFT_TABLE_F_OWNER))
+    creation = (_NEW_TABLE, flags, filter_attributes(table, (_TABLE_NAME,)) + owner_flag)
+    with contextlib.ExitStack() as stack:
+        owner = stack.enter_context(netns.call_in(namespace, netlink.open_socket))
+        errors = netlink.transact([[creation], contents], owner=owner)
+        if 0 in errors:
+            raise CommandError(f"a table that ends with its process needs Linux 5.13: {os.strerror(errors[0])}")
+        if errors:
+            raise netlink.kernel_error(errors[1])
+        stack.pop_all()
+    return owner
 
 
 def refill_sets(namespace: NetNamespace, script: str, fds: Sequence[int] = ()) -> None:

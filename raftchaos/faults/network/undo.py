@@ -80,7 +80,7 @@ def delete_injection(step: dict[str, Any]) -> dict[str, int]:
 
 
 def end_outbound_redirect(step: dict[str, Any]) -> dict[str, int]:
-    """Delete the rules that redirect a pod's outgoing connections to a proxy.
+    """Delete the rules with which release 0.2.0 or earlier redirected a pod's outgoing connections to a proxy.
 
     The step's `port` is the original destination port of those connections. They would hang without the rules, so they
     are closed first. The step's `folder`, which holds copies of the pod's TLS keys, is deleted too. Raises

@@ -2,7 +2,7 @@
 
 These faults are called *managed* because the cluster schedules them. They are implemented in the *data plane*, the
 process that runs all proxies of a node. This module resolves the target proxies and forwards requests to the data
-plane. For a fault on a pod, it also starts a proxy in the pod and redirects the pod's connections to that proxy.
+plane. For a pod or a running program, it also starts a proxy there and redirects the connections to that proxy.
 
 An *injection* is one fault on one proxy. It is identified by a *key*, which names the fault, and a *target*, which
 names the proxy.
@@ -11,17 +11,25 @@ names the proxy.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 
-from raftchaos.common.errors import NotFound, RaftchaosError, Refused
+from raftchaos.common.errors import InjectionFailed, NotFound, RaftchaosError, Refused
 from raftchaos.common.hints import RunCommand
 from raftchaos.common.schema.fault_type import FaultType
 from raftchaos.common.system import portability
-from raftchaos.faults.base import CatalogFault, EndedInjections, Fault, Host, NodeContext
+from raftchaos.faults.base import CatalogFault, EndedInjections, Fault, Host, NodeContext, TargetGone
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.kubernetes.inbound_redirect import PodRedirector
 from raftchaos.faults.proxy_adapter.bypass import BypassDetector
+from raftchaos.faults.redirect import plan as redirect_plan
+from raftchaos.faults.redirect.plan import RedirectPlan
+from raftchaos.faults.redirect.shared import SharedRedirect, key_directory
+from raftchaos.faults.runtime import capabilities
+from raftchaos.faults.runtime.target_cache import TargetCache
+from raftchaos.faults.selection.model import Selection
 from raftchaos.faults.spec.catalog_text import explain_protocol_mismatch
-from raftchaos.proxy.catalog import SCAN, proxy_fault_type
+from raftchaos.proxy.catalog import REDIRECT, SCAN, proxy_fault_type
+from raftchaos.proxy.catalog.redirect import RedirectParameters
 from raftchaos.proxy.control.interface import ProxyControl
 from raftchaos.proxy.results.effects import PROXY_TARGET_PREFIX
 from raftchaos.proxy.spec.fault_parameters import ConnectionOrRequestParameters, ProxyParameters
@@ -36,6 +44,7 @@ class ProxyFault(CatalogFault[ProxyParameters]):
     pulses_itself = True
     # The data plane also ends the fault when the lease expires.
     holds_deadline = True
+    target_prefix = PROXY_TARGET_PREFIX
 
     def __init__(self, catalog: FaultType, host: Host) -> None:
         assert issubclass(catalog.parameters, ProxyParameters)
@@ -46,6 +55,8 @@ class ProxyFault(CatalogFault[ProxyParameters]):
         self._active: set[tuple[str, str]] = set()
         self._pod_redirector = PodRedirector(host, catalog.type)
         self._injections_with_pod_proxy: set[tuple[str, str]] = set()
+        self._redirect_plans: TargetCache[RedirectPlan] = TargetCache()
+        self._redirects: dict[tuple[str, str], SharedRedirect] = {}
         self._bypass_detectors: dict[tuple[str, str], BypassDetector] = {}
 
     def resolve(self, parameters: ProxyParameters, node: NodeContext) -> tuple[str, ...]:
@@ -53,14 +64,11 @@ class ProxyFault(CatalogFault[ProxyParameters]):
 
         If a proxy's upstream is a cluster of servers, the proxies of the individual servers are included.
 
-        If the fault is aimed at pods, each target is instead a port of a pod. If `parameters.external_host` names a
-        remote host, each target stands for one pod's outgoing connections to that host.
+        If the parameters select calls by `dependency` or `externalHost`, each target is instead the proxy of a
+        redirect. Otherwise, if the fault is aimed at pods, each target is a port of a pod.
         """
-        if node.pods and parameters.external_host:
-            terminates_tls = parameters.needs_issued_certificate or self._requires_http(parameters)
-            return self._pod_redirector.resolve_calls(
-                node.pods, parameters.external_host.lower(), terminate_tls=terminates_tls
-            )
+        if selection := Selection.of(parameters):
+            return self._resolve_redirects(selection, parameters, node)
         if node.pods:
             return self._pod_redirector.resolve(
                 node.pods, exempt_kubelet=KUBELET_PROBES_SAFEGUARD not in node.disabled_safeguards
@@ -110,6 +118,25 @@ class ProxyFault(CatalogFault[ProxyParameters]):
             )
         return tuple(PROXY_TARGET_PREFIX + name for name in sorted(names))
 
+    def _resolve_redirects(
+        self, selection: Selection, parameters: ProxyParameters, node: NodeContext
+    ) -> tuple[str, ...]:
+        if reason := _redirects_unsupported_reason():
+            raise Refused(f"this node cannot redirect the calls of a running program: {reason}")
+        plans = {self.target_prefix + plan.name: plan for plan in self._plan_redirects(selection, parameters, node)}
+        for target, plan in plans.items():
+            self._redirect_plans[target] = plan
+        return tuple(sorted(plans))
+
+    def _plan_redirects(
+        self, selection: Selection, parameters: ProxyParameters, node: NodeContext
+    ) -> list[RedirectPlan]:
+        plans = redirect_plan.plan_redirects(selection, node.pods, self._host.services, fault_types=[self.type])
+        if parameters.needs_issued_certificate or self._requires_http(parameters):
+            for plan in plans:
+                redirect_plan.check_readable(plan, self.type, needs_certificate=parameters.needs_issued_certificate)
+        return plans
+
     def _requires_http(self, parameters: ProxyParameters) -> bool:
         return self._catalog.protocol == "http" or (
             isinstance(parameters, ConnectionOrRequestParameters) and parameters.needs_http()
@@ -121,17 +148,18 @@ class ProxyFault(CatalogFault[ProxyParameters]):
 
     def undo_steps(self, key: str, target: str) -> list[UndoStep]:
         """Return the steps that revert the fault. They run in reverse order, so a pod's redirect is removed first."""
-        redirect_steps = (
-            self._pod_redirector.undo_steps(key, target) if self._pod_redirector.is_pod_target(target) else []
-        )
-        return [
-            {"do": "proxy.revert", "socket": self._proxy.socket_path, "key": data_plane_key(key, target)},
-            *redirect_steps,
-        ]
+        revert: UndoStep = {"do": "proxy.revert", "socket": self._proxy.socket_path, "key": data_plane_key(key, target)}
+        if self._pod_redirector.is_pod_target(target):
+            return [revert, *self._pod_redirector.undo_steps(key, target)]
+        if plan := self._redirect_plans.get(target):
+            revert["is_redirected"] = True
+            if plan.tls_host is not None:
+                return [{"do": "proxy.keys", "folder": str(key_directory(self._host.data_dir, plan))}, revert]
+        return [revert]
 
     async def inject(self, key: str, target: str, parameters: ProxyParameters, seed: int, lease_end: float) -> None:
         """Start the fault in the data plane, which enforces the end of the lease by itself."""
-        proxy_name = target.removeprefix(PROXY_TARGET_PREFIX)
+        proxy_name = target.removeprefix(self.target_prefix)
         is_in_pod = self._pod_redirector.is_pod_target(target)
         if is_in_pod:
             await self._pod_redirector.acquire_proxy(target)
@@ -154,20 +182,47 @@ class ProxyFault(CatalogFault[ProxyParameters]):
             lease_end=lease_end,
             exempt_probes=exempt_probes,
         )
-        await self._proxy.inject(spec)
+        if plan := self._redirect_plans.get(target):
+            self._redirects[key, target] = self._share_redirect(self._plan_for(plan, parameters))
+            await self._redirects[key, target].attach(spec)
+        else:
+            await self._proxy.inject(spec)
         if is_in_pod:  # Redirect last, so that no connection reaches a proxy that is not ready.
             await self._pod_redirector.start_redirect(key, target, lease_end)
         self._active.add((key, target))
 
+    def _plan_for(self, plan: RedirectPlan, parameters: ProxyParameters) -> RedirectPlan:
+        """Return the plan for an injection, given the one that was last resolved for its target, by whichever task."""
+        return plan
+
+    def _share_redirect(self, plan: RedirectPlan) -> SharedRedirect:
+        """Return the redirect that another fault has started for the same selection, or else a new one."""
+        host = self._host
+        if plan.name not in host.redirects:
+            for name, other in host.redirects.items():
+                if plan.overlaps(other.plan):
+                    raise InjectionFailed(
+                        f"some of these calls are already redirected to the proxy {name}",
+                        hint="select them in the same way in both faults, or run one task after the other",
+                    )
+            host.redirects[plan.name] = SharedRedirect(plan, host.proxy, host.services, host.data_dir, host.own_pids)
+        return host.redirects[plan.name]
+
     async def revert(self, key: str, target: str) -> dict[str, int]:
         """End the fault in the data plane, and return its counters."""
         self._active.discard((key, target))
+        if redirect := self._redirects.get((key, target)):
+            counters = await redirect.detach(data_plane_key(key, target))
+            self._redirects.pop((key, target), None)
+            if not redirect.counters:
+                self._host.redirects.pop(redirect.plan.name, None)
+            return counters
         has_pod_proxy = (key, target) in self._injections_with_pod_proxy
         if has_pod_proxy:
             await self._pod_redirector.stop_redirect(key, target)
         counters = await self._proxy.revert(data_plane_key(key, target))
         if has_pod_proxy:
-            counters = {**counters, **await self._pod_redirector.finish_redirect(key, target)}
+            counters = {**counters, **await self._pod_redirector.count_unredirected(target)}
             self._injections_with_pod_proxy.discard((key, target))
             await self._pod_redirector.release_proxy(target)
         if detector := self._bypass_detectors.get((key, target)):
@@ -197,18 +252,24 @@ class ProxyFault(CatalogFault[ProxyParameters]):
             for injection_id in expected_injections
             if data_plane_key(*injection_id) not in active_faults
         }
-        return {**self._pod_redirector.ended_early(), **ended}
+        losses = {
+            injection_id: TargetGone(loss)
+            for injection_id, redirect in list(self._redirects.items())
+            if (loss := await redirect.loss())
+        }
+        return {**self._pod_redirector.ended_early(), **losses, **ended}
 
     async def effects(self, key: str, target: str) -> dict[str, int]:
         """Return the data plane's counters for an injection."""
         counters = (await self._proxy.effects()).get(data_plane_key(key, target), {})
-        return {**counters, **self._pod_redirector.effects(target)} if counters else {}
+        redirect = self._redirects.get((key, target))
+        return {**counters, **redirect.counters.get(data_plane_key(key, target), {})} if redirect else counters
 
     async def observe(self) -> list[tuple[str, str]] | None:
         """Return the key and target of each injection of this fault type that the data plane reports as active."""
         active_faults = await self._proxy.types_and_proxies()
         return [
-            (combined_key.rpartition("@")[0] or combined_key, PROXY_TARGET_PREFIX + proxy_name)
+            (combined_key.rpartition("@")[0] or combined_key, self.target_prefix + proxy_name)
             for combined_key, (fault_type, proxy_name) in active_faults.items()
             if fault_type == self.type
         ]
@@ -220,9 +281,42 @@ class ProxyFault(CatalogFault[ProxyParameters]):
         await self._proxy.forget(data_plane_key(key, target))
 
 
+class RedirectFault(ProxyFault):
+    """The internal fault that holds a task's redirect, and carries the task's consents."""
+
+    # Two runs cannot share a target, and the task's other faults have the proxy as theirs.
+    target_prefix = f"{REDIRECT}:"
+
+    def unsupported_reason(self) -> str | None:
+        """Describe what this machine lacks for a redirect, or return None."""
+        return _redirects_unsupported_reason()
+
+    def _plan_redirects(
+        self, selection: Selection, parameters: ProxyParameters, node: NodeContext
+    ) -> list[RedirectPlan]:
+        plans = super()._plan_redirects(selection, parameters, node)
+        for plan in plans:
+            redirect_plan.check_consents(self._plan_for(plan, parameters), self._host.own_pids())
+        return plans
+
+    def _plan_for(self, plan: RedirectPlan, parameters: ProxyParameters) -> RedirectPlan:
+        assert isinstance(parameters, RedirectParameters)
+        return replace(plan, fault_types=frozenset(parameters.faults or ()), consents=frozenset(parameters.allow or ()))
+
+    def dry_run(self, parameters: ProxyParameters, target: str) -> str | None:
+        """Say how many connections would be closed, and whether TLS would be turned off."""
+        plan = self._plan_for(self._redirect_plans[target], parameters)
+        return redirect_plan.describe_side_effects(plan, self._host.own_pids())
+
+
+def _redirects_unsupported_reason() -> str | None:
+    return capabilities.unsupported_reason(("netAdmin", "nftables")) if portability.IS_LINUX else "it needs Linux"
+
+
 def build_proxy_fault(name: str, host: Host) -> ProxyFault:
     """Create the fault of a type that the data plane implements."""
-    return ProxyFault(proxy_fault_type(name), host)
+    fault_class = RedirectFault if name == REDIRECT else ProxyFault
+    return fault_class(proxy_fault_type(name), host)
 
 
 async def find_tls_passthrough_proxies(proxy: ProxyControl, faults: Iterable[Fault]) -> frozenset[str]:
@@ -241,4 +335,5 @@ async def find_tls_passthrough_proxies(proxy: ProxyControl, faults: Iterable[Fau
 
 def data_plane_key(key: str, target: str) -> str:
     """Return the key by which the data plane identifies one fault on one proxy."""
-    return f"{key}@{target.removeprefix(PROXY_TARGET_PREFIX)}"
+    _, _, proxy_name = target.partition(":")
+    return f"{key}@{proxy_name}"

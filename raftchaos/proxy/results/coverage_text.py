@@ -53,7 +53,9 @@ _WORDING_BY_CAUSE: Final = {
     MissCause.ALREADY_CONNECTED: _Wording(
         "connection", "that clients had opened earlier and kept using (this fault acts only on new connections)"
     ),
-    MissCause.OUTBOUND_NOT_REDIRECTED: _Wording("connection", "that the pod had opened before the fault began"),
+    MissCause.OUTBOUND_NOT_REDIRECTED: _Wording(
+        "connection", "that had been opened before the redirect and could not be closed"
+    ),
     MissCause.PROXY_BYPASSED: _Wording("connection", "that bypassed the proxy"),
     MissCause.SIGNAL_IGNORED: _Wording("process", "that ignored the signal", plural_ending="es"),
     MissCause.ROOM_LEFT: _Wording(

@@ -7,10 +7,12 @@ renewed.
 
 from __future__ import annotations
 
+import hashlib
 from typing import Annotated, Any, Final, NamedTuple
 
 from msgspec import Meta, structs, to_builtins
 
+from raftchaos.common import limits
 from raftchaos.common.network.address import (
     HTTPS_PREFIX,
     parse_address,
@@ -198,6 +200,18 @@ class FaultSpec(Record, frozen=True, forbid_unknown_fields=False):
         return (self.key, self.fault, self.proxy, self.seed, self.parameters) == (
             (other.key, other.fault, other.proxy, other.seed, other.parameters)
         )
+
+
+def shorten_proxy_name(name: str) -> str:
+    """Return a generated name, shortened if it is too long for a proxy.
+
+    A shortened name starts with a digest of the full name. Otherwise, a user could choose a pod name that collides with
+    another after shortening, and so inject faults into the other pod's proxy.
+    """
+    if len(name) <= limits.MAX_PROXY_NAME_LENGTH:
+        return name
+    digest = hashlib.sha256(name.encode()).hexdigest()[:16]
+    return f"{digest}.{name[len(digest) + 1 - limits.MAX_PROXY_NAME_LENGTH :]}"
 
 
 def encode_for_proxy(parameters: Parameters) -> dict[str, Any]:

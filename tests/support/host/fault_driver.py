@@ -40,6 +40,7 @@ class FaultDriver:
             FakeDataPlane(SystemClock()), data_dir, plugins, own_pids=lambda: own, cluster_addresses=lambda: cluster
         )
         self.node = node
+        self.key = INJECTION_KEY
         self.fault = build_fault(host, name)
         self.parameters = self.fault.decode(parameters)
         self.targets: tuple[str, ...] = ()
@@ -64,13 +65,13 @@ class FaultDriver:
         self.plan = [
             {**step, "use": number}
             for number, target in enumerate(self.targets)
-            for step in self.fault.undo_steps(INJECTION_KEY, target)
+            for step in self.fault.undo_steps(self.key, target)
         ]
 
     async def again(self, lease: float = 60.0, seed: int = 7) -> None:
         """Inject the fault under the existing undo plan, as a pulse or a repetition does."""
         for target in self.targets:
-            await self.fault.inject(INJECTION_KEY, target, self.parameters, seed, boot_time() + lease)
+            await self.fault.inject(self.key, target, self.parameters, seed, boot_time() + lease)
 
     async def revert(self) -> dict[str, int]:
         """Revert the fault as the main process does, and return its summed effects."""
@@ -81,7 +82,7 @@ class FaultDriver:
         deadline = boot_time() + _REVERT_TIMEOUT_SECONDS
         while True:
             try:
-                return await self.fault.revert(INJECTION_KEY, target)
+                return await self.fault.revert(self.key, target)
             except RevertFailed:
                 if boot_time() > deadline:
                     raise
@@ -95,7 +96,7 @@ class FaultDriver:
 
     async def effects(self) -> dict[str, int]:
         """Return the fault's summed effects so far."""
-        return sum_effects([await self.fault.effects(INJECTION_KEY, target) for target in self.targets])
+        return sum_effects([await self.fault.effects(self.key, target) for target in self.targets])
 
     def reap(self) -> dict[str, int]:
         """Revert the fault as the reaper does, from the undo plan alone, and return its effects."""
@@ -106,7 +107,7 @@ class FaultDriver:
 
     async def seen(self) -> list[str]:
         """Return the targets on which the fault is active, as read back from the machine."""
-        return sorted(target for key, target in await self.fault.observe() or [] if key == INJECTION_KEY)
+        return sorted(target for key, target in await self.fault.observe() or [] if key == self.key)
 
 
 def sum_effects(effects: list[dict[str, int]]) -> dict[str, int]:

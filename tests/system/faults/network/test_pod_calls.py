@@ -29,8 +29,8 @@ from raftchaos.common.identity.certificates import create_server_certificate
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host, NodeContext
-from raftchaos.faults.kubernetes import outbound_redirect
-from raftchaos.faults.network import host_resolver, netns, nftables, target_resolver
+from raftchaos.faults.network import host_resolver, netns, target_resolver
+from raftchaos.faults.redirect import plan as redirect_plan
 from raftchaos.faults.spec.resolved import Pod
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.proxy.results.coverage import Coverage, Miss, MissCause
@@ -79,7 +79,7 @@ class PodEnvironment:
     def __init__(self, hosts: TwoHosts, folder: Path, provider: Path) -> None:
         self.hosts = hosts
         self.namespace = netns.named_namespace(hosts.here)
-        self.volume = outbound_redirect.certificate_volume(POD)
+        self.volume = redirect_plan.certificate_volume(POD)
         self.volume.mkdir(parents=True)
         result = CliRunner().invoke(
             command.trust, [PAY, MAIL, "--volume", str(self.volume), "--ca-file", str(provider)]
@@ -146,7 +146,7 @@ async def world(
     hosts: TwoHosts, provider: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> AsyncIterator[PodEnvironment]:
     """A pod and its peer. Teardown checks that no rules and no keys are left behind."""
-    monkeypatch.setattr(outbound_redirect, "KUBELET_PODS_DIRECTORY", tmp_path / "pods")
+    monkeypatch.setattr(redirect_plan, "KUBELET_PODS_DIRECTORY", tmp_path / "pods")
     monkeypatch.setattr(
         target_resolver, "resolve_namespaces", lambda *_: [replace(netns.named_namespace(hosts.here), pod=str(POD))]
     )
@@ -187,8 +187,8 @@ async def test_a_pool_loses_its_idle_connections_and_no_call(world: PodEnvironme
     assert get_status(idle) == get_status(busy) == 200
     await asyncio.sleep(0.05)  # The kernel's clock for connections is coarse.
     busy.request("GET", "/0.2")
-    await fault.inject()
-    assert await asyncio.to_thread(lambda: busy.getresponse().status) == 200
+    _, status = await asyncio.gather(fault.inject(), asyncio.to_thread(lambda: busy.getresponse().status))
+    assert status == 200
     assert await asyncio.to_thread(lambda: is_closed(idle, 10) and is_closed(busy, 10))
     opened_during_fault = [world.connect(), world.connect(OTHER)]
     assert [get_status(connection) for connection in opened_during_fault] == [200, 200]
@@ -196,7 +196,7 @@ async def test_a_pool_loses_its_idle_connections_and_no_call(world: PodEnvironme
     opened_during_fault[0].request("GET", "/0.2")
     response = asyncio.create_task(asyncio.to_thread(lambda: opened_during_fault[0].getresponse().status))
     effect = await fault.revert()
-    assert (await response, [is_closed(connection) for connection in opened_during_fault]) == (200, [True, True])
+    assert (await response, [is_closed(connection, 10) for connection in opened_during_fault]) == (200, [True, True])
     assert (effect["closed_before"], {"not_redirected", "cut_at_end"} & effect.keys()) == (2, set())
 
 
@@ -258,15 +258,10 @@ async def test_the_proxy_verifies_the_service_and_rejects_clients_outside_the_po
     await world.fault("latency", latencyMs=1).inject()
     with pytest.raises((OSError, http.client.HTTPException)):
         world.request()
-    (port,) = world.host.pod_ports.values()
-    assert port.listener is not None
-    proxy_address = TwoHosts.HERE[0], port.listener.getsockname()[1]
-    with netns.call_in(
-        netns.named_namespace(world.hosts.there), lambda: socket.create_connection(proxy_address, 10)
-    ) as outsider:
-        outsider.sendall(b"GET / HTTP/1.1\r\n\r\n")
-        with pytest.raises(ConnectionResetError):
-            outsider.recv(1)
+    (proxy,) = (await world.host.proxy.proxies()).values()
+    proxy_address = TwoHosts.HERE[0], int(proxy.listen.rpartition(":")[2])
+    with pytest.raises(ConnectionRefusedError):
+        netns.call_in(netns.named_namespace(world.hosts.there), lambda: socket.create_connection(proxy_address, 10))
 
 
 @pytest.mark.parametrize("linked", ["keys", f"keys/{PAY}.pem"])
@@ -282,12 +277,10 @@ async def test_a_link_in_the_volume_leads_to_no_key_of_the_node(
 async def test_the_lease_and_the_undo_plan_end_a_fault_without_the_main_process(world: PodEnvironment) -> None:
     before = world.hosts.look()
     fault = world.fault("http_error", statusCode=503)
-    await fault.inject()
+    await fault.inject(lease=4)
     pooled = world.connect(OTHER)
     assert (get_status(pooled), world.request()) == (200, 503)
-    step = fault.plan[-1]
-    assert not netns.call_in(world.namespace, lambda: nftables.renew(step["table"], [step["name"]], 0.001))
-    wait_until(lambda: "expires" not in world.hosts.nft(), 10, "the lease has ended for the kernel")
-    assert (get_status(pooled), world.request(pinned=True)) == (200, 200)
+    wait_until(lambda: world.hosts.look() == before, 20, "the lease has ended")
+    assert world.request(pinned=True) == 200
     assert fault.reap()["affected"] == 1
     assert (is_closed(pooled), world.hosts.look(), list(world.host.data_dir.glob("faults/*"))) == (True, before, [])

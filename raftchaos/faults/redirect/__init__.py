@@ -1,0 +1,11 @@
+"""The *redirect*, which sends a running program's outbound connections through a proxy in its own network namespace.
+
+Hosts, containers and pods share this mechanism. A redirect lasts as long as its proxy has a fault, and the proxy
+process owns its rules (`raftchaos.proxy.runtime.redirects`).
+
+- `plan` decides what is redirected, and refuses what lacks a consent.
+- `tables` creates the listening sockets and the nftables tables.
+- `direct_connections` finds and closes the connections that predate the rules.
+- `shared` starts a redirect for its first fault, and follows both ends while it lasts.
+- `undo` deletes the copies of a pod's keys.
+"""

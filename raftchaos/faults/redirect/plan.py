@@ -1,0 +1,228 @@
+"""Decides which redirects a selection needs on this node, and refuses those that lack a consent. All calls block."""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+import struct
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from raftchaos.common.errors import NotFound, Refused
+from raftchaos.common.network.well_known_services import SERVICES_BY_PORT
+from raftchaos.faults.network import host_resolver, netns, target_resolver
+from raftchaos.faults.network.netns import NetNamespace
+from raftchaos.faults.network.sock_diag import Endpoint
+from raftchaos.faults.redirect.direct_connections import DirectConnections
+from raftchaos.faults.selection.model import Client, Selection, Traffic
+from raftchaos.faults.selection.resolver import ServiceResolver
+from raftchaos.faults.spec.consents import Consent, missing_consent
+from raftchaos.faults.spec.resolved import Pod
+from raftchaos.proxy.catalog import proxy_fault_type
+from raftchaos.proxy.spec.proxy_spec import shorten_proxy_name
+from raftchaos.proxy.tls import pod_certificates
+
+KUBELET_PODS_DIRECTORY = Path("/var/lib/kubelet/pods")
+"""The directory in which the kubelet keeps the volumes of the node's pods."""
+_CERTIFICATE_VOLUME: Final = "volumes/kubernetes.io~empty-dir/raftchaos"
+_HTTPS_PORT: Final = 443
+_HTTP_PORTS: Final = frozenset({80, _HTTPS_PORT})
+_HTTP_SERVICES: Final = frozenset({"ClickHouse", "Elasticsearch", "S3", "etcd"})
+"""The well-known services whose default port serves HTTP."""
+_POSTGRESQL_FAULT: Final = "postgresql_error"
+_SQL_FAULTS: Final = frozenset({_POSTGRESQL_FAULT, "mysql_error"})
+_POSTGRESQL_SSL_REQUEST: Final = struct.pack("!II", 8, 80877103)
+_MYSQL_CLIENT_SSL: Final = 0x800
+_GREETING_TIMEOUT_SECONDS: Final = 0.5
+
+
+@dataclass(frozen=True, slots=True)
+class TlsHost:
+    """A host that is selected by the name in a pod's TLS handshakes, because its addresses change and are shared."""
+
+    name: str
+    port: int
+    certificates: dict[str, bytes] = field(repr=False)
+    """The files with which the proxy terminates TLS, by name. Without any, it relays TLS without decrypting it."""
+
+
+@dataclass(frozen=True, slots=True)
+class RedirectPlan:
+    """One redirect: the selected calls of one network namespace, and what may be done to them."""
+
+    selection: Selection
+    traffic: Traffic
+    tls_host: TlsHost | None = None
+    """If set, all calls to its port are redirected, and `traffic` has only the addresses that the node knows for it."""
+    fault_types: frozenset[str] = frozenset()
+    consents: frozenset[str] = frozenset()
+
+    @property
+    def namespace(self) -> NetNamespace:
+        """The network namespace of the clients."""
+        return self.traffic.client.namespace
+
+    @property
+    def destinations(self) -> frozenset[Endpoint]:
+        """The addresses that the clients dial."""
+        return self.traffic.destinations or frozenset()
+
+    @property
+    def client_label(self) -> str:
+        """The clients, as messages name them."""
+        return self.namespace.pod or self.selection.service or "all programs"
+
+    @property
+    def destination_label(self) -> str:
+        """The dependency or external host, as messages name it."""
+        return str(self.selection.called).removesuffix(f":{_HTTPS_PORT}")
+
+    @property
+    def name(self) -> str:
+        """The name of the proxy. It has a colon, which the name of a user's proxy cannot have."""
+        if self.namespace.pod:
+            client = ".".join(reversed(self.namespace.pod.split("/")))
+        elif self.namespace.is_own:
+            client = self.selection.service or "*"
+        else:
+            client = f"{self.selection.service}.{self.namespace.inode}"
+        # An @, as in the instance of a systemd unit, would be taken for the separator in a fault's key.
+        return shorten_proxy_name(f"{client}:{self.destination_label}".replace("@", "%40"))
+
+    @property
+    def is_http(self) -> bool:
+        """Whether the calls are taken to be HTTP. All others may be those of a database."""
+        ports = {self.tls_host.port} if self.tls_host else {endpoint.port for endpoint in self.destinations}
+        known_services = {SERVICES_BY_PORT[port] for port in ports if port in SERVICES_BY_PORT}
+        if known_services - _HTTP_SERVICES or self.fault_types & _SQL_FAULTS:
+            return False
+        has_http_fault = any(proxy_fault_type(name).protocol == "http" for name in self.fault_types)
+        return has_http_fault or self.tls_host is not None or ports <= _HTTP_PORTS
+
+    @property
+    def closes_connections(self) -> bool:
+        """Whether the connections that predate the redirect may be closed."""
+        return self.is_http or Consent.CLOSE_DATABASE_CONNECTIONS in self.consents
+
+    @property
+    def disables_tls(self) -> bool:
+        """Whether the proxy tells the clients of an SQL database that TLS is unavailable."""
+        return Consent.DISABLE_TLS in self.consents and bool(self.fault_types & _SQL_FAULTS)
+
+    def overlaps(self, other: RedirectPlan) -> bool:
+        """Return whether both may select the same connection by its address, which only one proxy can receive."""
+        if self.namespace.inode != other.namespace.inode or (self.tls_host and other.tls_host):
+            return False
+        owners = {self.traffic.client.owner, other.traffic.client.owner}
+        return bool(self.destinations & other.destinations) and (None in owners or len(owners) == 1)
+
+    def direct_connections(self, own_pids: Collection[int], proxy_ports: Collection[int] = ()) -> DirectConnections:
+        """Return the means to find and close the selected connections that do not lead to `proxy_ports`."""
+        return DirectConnections(self.traffic, own_pids, proxy_ports, self.tls_host.port if self.tls_host else None)
+
+    def count_open_connections(self, own_pids: Collection[int]) -> int:
+        """Return the number of connections that the redirect would have to close now."""
+        return sum(connection.remote in self.destinations for connection in self.direct_connections(own_pids).find())
+
+
+def certificate_volume(pod: Pod) -> Path:
+    """Return the directory in which the pod's init container, if it has one, stores its certificates."""
+    return KUBELET_PODS_DIRECTORY / pod.uid / _CERTIFICATE_VOLUME
+
+
+def plan_redirects(
+    selection: Selection,
+    pods: Sequence[Pod],
+    resolver: ServiceResolver,
+    *,
+    fault_types: Collection[str],
+) -> list[RedirectPlan]:
+    """Return one redirect for each network namespace with selected clients. Raises `NotFound` or `Refused`."""
+    tls_hosts = {pod: tls_host for pod in pods if (tls_host := _find_tls_host(selection, pod))}
+    plans = [_plan_by_name(selection, pod, tls_host) for pod, tls_host in tls_hosts.items()]
+    other_pods = [pod for pod in pods if pod not in tls_hosts]
+    if other_pods or not pods:
+        plans += [RedirectPlan(selection, traffic) for traffic in resolver.resolve(selection, other_pods)]
+    return [replace(plan, fault_types=frozenset(fault_types)) for plan in plans]
+
+
+def _find_tls_host(selection: Selection, pod: Pod) -> TlsHost | None:
+    if selection.called_address is None:
+        return None
+    host, port = selection.called_address
+    _, host_names = host_resolver.split_hosts([host])
+    if not host_names:
+        return None
+    certificates = pod_certificates.read_from_volume(certificate_volume(pod), host.lower())
+    return TlsHost(host.lower(), port, certificates) if certificates or port == _HTTPS_PORT else None
+
+
+def _plan_by_name(selection: Selection, pod: Pod, tls_host: TlsHost) -> RedirectPlan:
+    (namespace,) = target_resolver.resolve_namespaces(None, [pod])
+    networks = []
+    with contextlib.suppress(NotFound):  # The pod may be able to resolve a name that the node cannot.
+        networks = host_resolver.resolve_names_blocking([tls_host.name])
+    destinations = frozenset(Endpoint(network.network_address, tls_host.port) for network in networks)
+    return RedirectPlan(selection, Traffic(Client(namespace), destinations), tls_host)
+
+
+def check_readable(plan: RedirectPlan, fault_type: str, *, needs_certificate: bool) -> None:
+    """Raise `Refused` if the calls are known to be encrypted with TLS that the proxy cannot terminate."""
+    if plan.tls_host is None:
+        if needs_certificate or {endpoint.port for endpoint in plan.destinations} == {_HTTPS_PORT}:
+            raise Refused(
+                f"the fault {fault_type} needs to decrypt the calls to {plan.destination_label}, "
+                "but a running program does not trust a raftchaos certificate",
+                hint="use network_delay or packet_reject, or start the program with `raftchaos exec`",
+            )
+    elif not plan.tls_host.certificates:
+        raise Refused(
+            f"the pod {plan.client_label} does not trust a raftchaos certificate for {plan.tls_host.name}, "
+            f"but the fault {fault_type} needs to decrypt the traffic",
+            hint=f"give the pod the init container `raftchaos proxy trust {plan.tls_host.name}` "
+            "(docs/guides/payment-provider.md), or use a connection-level fault, such as latency",
+        )
+
+
+def check_consents(plan: RedirectPlan, own_pids: Collection[int]) -> None:
+    """Raise `Refused` if the faults could reach the calls only by a side effect that the experiment does not allow."""
+    if not plan.closes_connections and (count := plan.count_open_connections(own_pids)):
+        raise missing_consent(
+            Consent.CLOSE_DATABASE_CONNECTIONS, f"the redirect must close {_describe_connections(plan, count)}"
+        )
+    if plan.fault_types & _SQL_FAULTS and not plan.disables_tls:
+        ask_server = partial(_offers_tls, plan.destinations, is_postgresql=_POSTGRESQL_FAULT in plan.fault_types)
+        if netns.call_in(plan.namespace, ask_server):
+            raise missing_consent(
+                Consent.DISABLE_TLS, f"{plan.destination_label} offers TLS, which hides statements from the proxy"
+            )
+
+
+def _offers_tls(destinations: Collection[Endpoint], *, is_postgresql: bool) -> bool:
+    """Ask the first server that answers, without logging in. If none does, the proxy counts TLS as a miss later."""
+    for address, port in sorted(destinations, key=str):
+        with (
+            contextlib.suppress(OSError),
+            socket.create_connection((str(address), port), _GREETING_TIMEOUT_SECONDS) as server,
+        ):
+            if is_postgresql:
+                server.sendall(_POSTGRESQL_SSL_REQUEST)
+                return server.recv(1) == b"S"
+            # MySQL's greeting has a header (5 bytes), a version text, 13 more bytes, and then the capabilities.
+            _, _, after_version = server.recv(1024)[5:].partition(b"\0")
+            return bool(int.from_bytes(after_version[13:15], "little") & _MYSQL_CLIENT_SSL)
+    return False
+
+
+def describe_side_effects(plan: RedirectPlan, own_pids: Collection[int]) -> str:
+    """Return the phrase for a dry run, with the number of connections that are open now."""
+    closing = f"closes {_describe_connections(plan, plan.count_open_connections(own_pids))}"
+    return f"{closing}, and turns off TLS on new ones" if plan.disables_tls else closing
+
+
+def _describe_connections(plan: RedirectPlan, count: int) -> str:
+    noun = "connection" if count == 1 else "connections"
+    return f"{count} open {noun} from {plan.client_label} to {plan.destination_label}"

@@ -1,0 +1,190 @@
+"""The main process's part of a redirect, which all faults with the same selection share.
+
+The first fault starts the redirect. In a task, that is the internal fault `redirect`. The proxy process ends the
+redirect with the last fault, whoever reverts that, so no rule needs an undo step.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from raftchaos.common.errors import InjectionFailed
+from raftchaos.common.network.address import HTTPS_PREFIX, format_address
+from raftchaos.common.system.threads import run_blocking
+from raftchaos.faults.network import netns
+from raftchaos.faults.network.netns import CommandError, NamespaceGoneError
+from raftchaos.faults.redirect import tables, undo
+from raftchaos.faults.redirect.plan import RedirectPlan
+from raftchaos.faults.selection.follower import Follower
+from raftchaos.faults.selection.model import Traffic
+from raftchaos.faults.selection.resolver import ServiceResolver
+from raftchaos.proxy.control.interface import ProxyControl
+from raftchaos.proxy.results.coverage import MissCause
+from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec
+from raftchaos.proxy.spec.redirects import RedirectRules, RedirectSpec
+from raftchaos.proxy.tls import pod_certificates
+
+_MAX_ATTACH_SECONDS: Final = 1.3
+"""An injection waits no longer for older connections to be closed, so that it stays well within its own timeout."""
+_ESCAPED_COUNTER: Final = MissCause.OUTBOUND_NOT_REDIRECTED.value
+_CLOSED_COUNTER: Final = "closed_before"
+
+
+def key_directory(data_dir: Path, plan: RedirectPlan) -> Path:
+    """Return the directory for the copies of a pod's TLS keys."""
+    return data_dir / "faults" / plan.name
+
+
+class SharedRedirect:
+    """One redirect, and the faults that are attached to its proxy."""
+
+    def __init__(
+        self,
+        plan: RedirectPlan,
+        proxy: ProxyControl,
+        resolver: ServiceResolver,
+        data_dir: Path,
+        own_pids: Callable[[], frozenset[int]],
+    ) -> None:
+        self.plan = plan
+        self._proxy = proxy
+        self._resolver = resolver
+        self._key_directory = key_directory(data_dir, plan)
+        self._own_pids = own_pids
+        self._lock = asyncio.Lock()  # It keeps the last fault from ending the redirect while another one attaches.
+        self._ports: dict[int, int] = {}
+        self._injected_keys: set[str] = set()
+        self._follower: Follower | None = None
+        self._inspections: set[asyncio.Task[None]] = set()
+        self._inspection_lock = asyncio.Lock()
+        self._inspection_failure: str | None = None
+        self.counters: dict[str, dict[str, int]] = {}
+        """The redirect's effect counters for each fault that is attached or is attaching, by key."""
+
+    async def attach(self, fault: FaultSpec) -> None:
+        """Inject a fault, and start the redirect if it is the first. Call `detach` even after a `RaftchaosError`."""
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + _MAX_ATTACH_SECONDS
+        self.counters[fault.key] = {}
+        async with self._lock:
+            is_first = not self._injected_keys
+            if is_first:
+                await self._start_proxy()
+            await self._proxy.inject(fault)
+            if is_first:  # The rules come last, so that no connection reaches a proxy that is not ready.
+                await self._set_rules(self.plan)
+                if self.plan.tls_host is None:
+                    self._follower = self._resolver.follow(self.plan.selection, self.plan.traffic, self._on_change)
+            self._injected_keys.add(fault.key)
+            inspection = self._start_inspection(may_close=is_first)
+        await asyncio.wait([inspection], timeout=max(0.0, deadline - loop.time()))
+
+    async def detach(self, key: str) -> dict[str, int]:
+        """Revert a fault, and return its counters. The redirect ends if it was the last. Raises `RaftchaosError`."""
+        async with self._lock:
+            effect = await self._proxy.revert(key)
+            self._injected_keys.discard(key)
+            if not self._injected_keys:
+                await self._stop()
+            return {**effect, **self.counters.pop(key, {})}
+
+    async def loss(self) -> str | None:
+        """Return why the redirect no longer reaches its clients, or None while it does."""
+        if not self.plan.namespace.is_own:
+            try:
+                await run_blocking(lambda: os.close(netns.open_namespace(self.plan.namespace)))
+            except NamespaceGoneError as error:
+                return str(error)
+        return self._inspection_failure or (self._follower.loss if self._follower else None)
+
+    async def _start_proxy(self) -> None:
+        plan = self.plan
+        with self._explain_failure():
+            sockets = await run_blocking(tables.open_proxy_sockets, plan)
+            with contextlib.closing(sockets):
+                self._ports = tables.ports_of(sockets.listeners)
+                spec = RedirectSpec(
+                    proxy=await run_blocking(self._proxy_spec),
+                    client=plan.client_label,
+                    destination=plan.destination_label,
+                    is_http=plan.is_http,
+                )
+                await self._proxy.add_redirect(spec, sockets.nat_table, *sockets.listeners.values())
+
+    def _proxy_spec(self) -> ProxySpec:
+        plan = self.plan
+        listen = format_address("127.0.0.1", self._ports[4])
+        if (host := plan.tls_host) is None:
+            # This address only labels the proxy. Each connection goes to its own original destination.
+            address, port = min(plan.destinations, key=str)
+            upstream = format_address(str(address), port)
+            tls = "refuse" if plan.disables_tls else ""
+            return ProxySpec(plan.name, listen, upstream, tls=tls, is_transparent=True, is_outbound=True)
+        upstream = f"{host.name}:{host.port}"
+        paths = ("", "", "")
+        if host.certificates:
+            upstream = HTTPS_PREFIX + upstream
+            paths = pod_certificates.copy_to_peer(host.certificates, host.name, self._key_directory)
+        group = f"{plan.namespace.inode}:{host.port}"
+        return ProxySpec(
+            plan.name, listen, upstream, *paths, is_transparent=True, is_outbound=True, pod_port_group=group
+        )
+
+    async def _set_rules(self, plan: RedirectPlan) -> None:
+        """Replace the rules as a whole, because only the proxy process could change those that it owns."""
+        with self._explain_failure():
+            owner, renewal = await run_blocking(tables.install_rules, plan, self._ports)
+        with owner:
+            await self._proxy.set_redirect_rules(RedirectRules(plan.name, renewal), owner)
+        self.plan = plan
+
+    async def _on_change(self, traffic: Traffic) -> None:
+        await self._set_rules(replace(self.plan, traffic=traffic))
+        # A restarted service may have filled its pool before the new rules were in place.
+        self._start_inspection(may_close=True)
+
+    def _start_inspection(self, *, may_close: bool) -> asyncio.Task[None]:
+        task = asyncio.create_task(self._inspect_direct_connections(may_close=may_close))
+        self._inspections.add(task)
+        task.add_done_callback(self._inspections.discard)
+        return task
+
+    async def _inspect_direct_connections(self, *, may_close: bool) -> None:
+        """Close the connections that bypass the proxy if that is allowed, and count the rest as missed."""
+        async with self._inspection_lock:
+            # The follower also knows the service's current processes, which change no rule.
+            plan = replace(self.plan, traffic=self._follower.traffic) if self._follower else self.plan
+            direct = plan.direct_connections(self._own_pids(), set(self._ports.values()))
+            try:
+                closed_count = await direct.close_when_idle() if may_close and plan.closes_connections else 0
+                escaped_count = len(await run_blocking(direct.find))
+            except (CommandError, NamespaceGoneError) as error:
+                self._inspection_failure = f"the connections of {plan.client_label} could not be listed: {error}"
+                return
+        for counters in self.counters.values():
+            if closed_count:
+                counters[_CLOSED_COUNTER] = counters.get(_CLOSED_COUNTER, 0) + closed_count
+            if escaped_count > counters.get(_ESCAPED_COUNTER, 0):
+                counters[_ESCAPED_COUNTER] = escaped_count
+
+    async def _stop(self) -> None:
+        if self._follower is not None:
+            await self._follower.stop()
+            self._follower = None
+        for inspection in self._inspections:
+            inspection.cancel()
+        if self.plan.tls_host is not None:
+            await run_blocking(undo.delete_keys, {"folder": self._key_directory})
+
+    @contextlib.contextmanager
+    def _explain_failure(self) -> Iterator[None]:
+        try:
+            yield
+        except (CommandError, NamespaceGoneError, OSError) as error:
+            raise InjectionFailed(f"the calls of {self.plan.client_label} cannot be redirected: {error}") from None

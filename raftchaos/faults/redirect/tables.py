@@ -1,0 +1,146 @@
+"""Creates the listening sockets and the two nftables tables of a redirect.
+
+Each table belongs to a netlink socket, and the kernel deletes it when the last copy of that socket is closed. All
+functions block, and raise `CommandError`, `NamespaceGoneError` or `OSError`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import secrets
+import select
+import socket
+from collections.abc import Mapping
+from functools import partial
+from typing import Final, NamedTuple
+
+from raftchaos.common import limits
+from raftchaos.common.errors import InjectionFailed
+from raftchaos.common.network import redirect as rule_parts
+from raftchaos.common.network.redirect import PROXY_SOCKET_MARK, REDIRECT_PRIORITY
+from raftchaos.faults.network import netns, nftables, ruleset
+from raftchaos.faults.network.rule_names import NftScriptBuilder, base_chain_spec
+from raftchaos.faults.network.sock_diag import Endpoint
+from raftchaos.faults.redirect.plan import RedirectPlan
+from raftchaos.faults.selection.rules import outgoing_conditions, sparing_rules
+
+_OBJECT_PREFIX: Final = "redirect"
+_PRIORITY_BEFORE_NAT: Final = -150
+"""A chain with this priority sees a ClusterIP or a published port before the host's own rules translate it."""
+_LOOPBACK_BY_IP_VERSION: Final = {4: (socket.AF_INET, "127.0.0.1"), 6: (socket.AF_INET6, "::1")}
+_TEST_CLASS_MAJOR: Final = 0x7263
+"""A test connection is recognized by its traffic class, which has this major number and the proxy's port as its minor.
+
+A mark would not do, because the host's firewall may react to its bits.
+"""
+_TEST_TIMEOUT_MS: Final = 300
+
+
+class ProxySockets(NamedTuple):
+    """The sockets that the proxy process needs before any connection is redirected."""
+
+    nat_table: socket.socket
+    listeners: dict[int, socket.socket]
+    """The listening sockets on loopback, by IP version."""
+
+    def close(self) -> None:
+        """Close this process's copies."""
+        for sock in (self.nat_table, *self.listeners.values()):
+            sock.close()
+
+
+def open_proxy_sockets(plan: RedirectPlan) -> ProxySockets:
+    """Listen in the clients' namespace, and turn on NAT. Raises `InjectionFailed` if a firewall is in the way."""
+    with contextlib.ExitStack() as stack:
+        listeners = netns.call_in(plan.namespace, partial(_listen_on_loopback, stack))
+        script = _nat_table_script(plan, ports_of(listeners))
+        nat_table = stack.enter_context(nftables.install_owned_table(plan.namespace, script))
+        for destination in {endpoint.address.version: endpoint for endpoint in plan.destinations}.values():
+            if listener := listeners.get(destination.address.version):
+                netns.call_in(plan.namespace, partial(_test_firewall, destination, listener))
+        stack.pop_all()
+    return ProxySockets(nat_table, listeners)
+
+
+def ports_of(listeners: Mapping[int, socket.socket]) -> dict[int, int]:
+    """Return the port of each listening socket, by IP version."""
+    return {version: listener.getsockname()[1] for version, listener in listeners.items()}
+
+
+def install_rules(plan: RedirectPlan, ports: Mapping[int, int]) -> tuple[socket.socket, bytes]:
+    """Redirect new connections for the length of a lease. Return the rules' owner, and the renewing transaction."""
+    table = _new_table_name()
+    builder = NftScriptBuilder(table, _OBJECT_PREFIX)
+    builder.add_live_set(ruleset.format_comment(plan.name, _OBJECT_PREFIX), limits.LEASE_SECONDS)
+    live_set = builder.qualified_name("live")
+    if plan.tls_host is None:
+        # Only SYN packets match. If connection tracking was off until now, older connections would look new.
+        is_new = f"meta nfproto @{live_set} meta mark != {PROXY_SOCKET_MARK} tcp flags & (syn | ack) == syn"
+        conditions = [f"{is_new} {condition}" for condition in outgoing_conditions(builder, plan.traffic)]
+        priority = _PRIORITY_BEFORE_NAT
+    else:
+        conditions = [(rule_parts.new_connections(live_set) + rule_parts.to_port(plan.tls_host.port)).text]
+        priority = REDIRECT_PRIORITY
+    statements = [f"meta nfproto ipv{version} meta l4proto tcp redirect to :{port}" for version, port in ports.items()]
+    to_proxy = builder.add_chain("to_proxy", statements)
+    rules = sparing_rules(builder, plan.traffic)
+    rules += [f"{condition} goto {to_proxy}" for condition in conditions]
+    builder.add_chain("output", rules, base_chain_spec("nat", "output", priority))
+    renewal = nftables.encode_renewal(table, _OBJECT_PREFIX, limits.LEASE_SECONDS)
+    return nftables.install_owned_table(plan.namespace, builder.render()), renewal
+
+
+def _new_table_name() -> str:
+    return f"{ruleset.TABLE_PREFIX}redirect_{secrets.token_hex(4)}"
+
+
+def _nat_table_script(plan: RedirectPlan, ports: Mapping[int, int]) -> str:
+    builder = NftScriptBuilder(_new_table_name(), _OBJECT_PREFIX)
+    rules = [
+        f"meta priority {_TEST_CLASS_MAJOR:x}:{port:x} meta l4proto tcp redirect to :{port}" for port in ports.values()
+    ]
+    if plan.tls_host is not None:
+        # These calls have already passed a mesh's sidecar. Translating the proxy's own connections to their unchanged
+        # destination makes all later NAT rules skip them.
+        own_calls = rule_parts.own_connections() + rule_parts.to_port(plan.tls_host.port)
+        rules += [f"{own_calls.text} dnat {family} to {family} daddr" for family in ("ip", "ip6")]
+    builder.add_chain("keep_nat", rules, base_chain_spec("nat", "output", _PRIORITY_BEFORE_NAT - 1))
+    return builder.render()
+
+
+def _listen_on_loopback(stack: contextlib.ExitStack) -> dict[int, socket.socket]:
+    listeners = {}
+    for version, (family, address) in _LOOPBACK_BY_IP_VERSION.items():
+        try:
+            with socket.socket(family) as placeholder:
+                placeholder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                placeholder.bind((address, 0))
+                # A socket keeps its port during `connection_refused` only if it was bound by number.
+                listener = socket.create_server(placeholder.getsockname(), family=family, backlog=limits.PROXY_BACKLOG)
+        except OSError as error:
+            if family == socket.AF_INET6 and error.errno in (errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL):
+                continue
+            raise
+        listeners[version] = stack.enter_context(listener)
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, PROXY_SOCKET_MARK)
+    return listeners
+
+
+def _test_firewall(destination: Endpoint, listener: socket.socket) -> None:
+    """Redirect one connection of our own, since a firewall that allows only certain destinations would drop all."""
+    address, port = listener.getsockname()[:2]
+    with socket.socket(listener.family) as client:
+        client.setblocking(False)
+        client.setsockopt(socket.SOL_SOCKET, socket.SO_PRIORITY, _TEST_CLASS_MAJOR << 16 | port)
+        if client.connect_ex((str(destination.address), destination.port)) not in (0, errno.EINPROGRESS):
+            return  # There is no route, so no program can call this address.
+        poller = select.poll()
+        poller.register(listener, select.POLLIN)
+        if not poller.poll(_TEST_TIMEOUT_MS):
+            raise InjectionFailed(
+                f"a firewall or a packet fault drops connections that are redirected to {address}",
+                hint="accept them in the input and output chains (nftables: `ct status dnat accept`)",
+            )
+        accepted, _ = listener.accept()
+        accepted.close()

@@ -1,0 +1,316 @@
+"""Tests of the redirect by address, as real clients and servers see it.
+
+The clients' namespace is selected as a pod, so that this process can open the connections.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import select
+import signal
+import socket
+import socketserver
+import threading
+from collections.abc import AsyncIterator, Callable
+from dataclasses import replace
+from http.server import BaseHTTPRequestHandler
+from ipaddress import ip_network
+from pathlib import Path
+from typing import Any, TypeVar
+
+import psycopg
+import pymysql
+import pytest
+
+from raftchaos.common.errors import InjectionFailed, Refused
+from raftchaos.common.identity.certificates import create_server_certificate
+from raftchaos.common.system.clock import SystemClock
+from raftchaos.faults import build_fault
+from raftchaos.faults.base import Host, NodeContext
+from raftchaos.faults.network import host_resolver, netns, target_resolver
+from raftchaos.faults.spec.consents import Consent
+from raftchaos.faults.spec.resolved import Pod
+from raftchaos.proxy.control.supervisor import ProxySupervisor
+from tests.support.host.fault_driver import FaultDriver
+from tests.support.host.network_namespaces import TwoHosts
+from tests.support.processes.cluster_driver import wait_until
+from tests.support.services import real_servers
+
+pytestmark = pytest.mark.root
+
+T = TypeVar("T")
+POD = Pod("shop", "web", "uid-1", "app", "here")
+V4, V6 = TwoHosts.THERE
+PORT = 8080
+PROVIDER = f"{V4}:{PORT}"
+CLOSE = Consent.CLOSE_DATABASE_CONNECTIONS.value
+
+
+class EchoAddress(BaseHTTPRequestHandler):
+    """Responds with the client's address as the reason phrase."""
+
+    protocol_version = "HTTP/1.1"
+
+    def do_GET(self) -> None:
+        self.send_response_only(200, self.client_address[0].removeprefix("::ffff:"))
+        self.send_header("Content-Length", "0")
+        self.end_headers()
+
+
+class Provider(socketserver.ThreadingTCPServer):
+    address_family = socket.AF_INET6
+    daemon_threads = True
+
+
+class Node:
+    """The clients' namespace, with a real proxy process."""
+
+    def __init__(self, hosts: TwoHosts, folder: Path) -> None:
+        self.hosts = hosts
+        self.proxy = ProxySupervisor(folder / "proxy", SystemClock())
+        self.host = Host(self.proxy, folder)
+        self.faults: list[FaultDriver] = []
+        self.resources = contextlib.ExitStack()
+        self.original_rules = hosts.look()
+
+    def open(self, create: Callable[[], contextlib.AbstractContextManager[T]]) -> T:
+        """Open a connection or start a server in the namespace, until the end of the test."""
+        return netns.call_in(netns.named_namespace(self.hosts.here), lambda: self.resources.enter_context(create()))
+
+    def connect(self, address: str = V4, port: int = PORT, source: str = "") -> socket.socket:
+        return self.open(lambda: socket.create_connection((address, port), 10, (source, 0)))
+
+    def fault(self, name: str, address: str = PROVIDER, **parameters: Any) -> FaultDriver:
+        context = NodeContext("here", (), pods=(POD,))
+        driver = FaultDriver(name, {"externalHost": address, **parameters}, self.host.data_dir, node=context)
+        driver.fault = build_fault(self.host, name)
+        driver.key = f"task/1/{len(self.faults)}/here/1#0"
+        self.faults.append(driver)
+        return driver
+
+    def signal_proxy(self, number: int) -> None:
+        assert self.proxy.pid is not None
+        os.kill(self.proxy.pid, number)
+
+    async def wait_for_relayed(self, count: int) -> None:
+        await until(lambda: sum(status.connections for status in self.proxy.redirects if status.has_ended) == count)
+
+    async def wait_until_clean(self) -> None:
+        await until(lambda: self.hosts.look() == self.original_rules)
+
+
+async def until(condition: Callable[[], bool]) -> None:
+    await asyncio.to_thread(wait_until, condition, 20, "the condition holds")
+
+
+def ask(connection: socket.socket, request: str = "GET / HTTP/1.1\r\nHost: provider\r\n") -> str:
+    """Send a request, and return the first line of the response."""
+    connection.sendall(f"{request}\r\n".encode())
+    return connection.recv(4096).decode().splitlines()[0].removeprefix("HTTP/1.1 ")
+
+
+def is_closed(connection: Any) -> bool:
+    return bool(select.select([connection], [], [], 0)[0])
+
+
+@pytest.fixture
+async def node(hosts: TwoHosts, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Node]:
+    """A node and a provider on the other host. Teardown checks that no rule is left."""
+    namespace = replace(netns.named_namespace(hosts.here), pod=str(POD))
+    monkeypatch.setattr(target_resolver, "resolve_namespaces", lambda *_: [namespace])
+    node = Node(hosts, tmp_path)
+    await node.proxy.start()
+    try:
+        provider = netns.call_in(netns.named_namespace(hosts.there), lambda: Provider(("::", PORT), EchoAddress))
+        with provider, node.resources:
+            threading.Thread(target=provider.serve_forever, args=(0.05,), daemon=True).start()
+            node.resources.callback(provider.shutdown)
+            yield node
+        await until(lambda: node.proxy.ready)
+        for fault in node.faults:
+            await fault.revert()
+        await node.wait_until_clean()
+    finally:
+        await node.proxy.stop()
+
+
+@pytest.mark.parametrize(
+    ("address", "selected", "other", "source"), [(V4, PROVIDER, V6, "10.77.0.9"), (V6, f"[{V6}]:{PORT}", V4, "fd77::9")]
+)
+async def test_faults_share_a_redirect_and_the_server_sees_the_usual_source(
+    node: Node, address: str, selected: str, other: str, source: str
+) -> None:
+    node.hosts.run("ip", "addr", "add", source, "dev", "wire", "nodad", "preferred_lft", "0")
+    pooled = node.connect(address)
+    spared = node.connect(other)
+    redirect = node.fault("redirect", selected, faults=["http_error"])
+    await redirect.inject()
+    await until(lambda: is_closed(pooled))
+    pooled = node.connect(address, source=source)
+    fault = node.fault("http_error", selected)
+    await fault.inject()
+    assert [ask(connection)[:3] for connection in (pooled, spared, node.connect(other))] == ["503", "200", "200"]
+    assert (await fault.revert())["affected"] == 1
+    assert ask(pooled) == f"200 {source}"
+    await redirect.revert()
+    await node.wait_until_clean()
+    assert (is_closed(pooled), is_closed(spared)) == (True, False)
+
+
+async def test_the_port_returns_after_refused_connections(node: Node) -> None:
+    await node.fault("redirect").inject()
+    fault = node.fault("connection_refused")
+    await fault.inject()
+    for _ in range(3):
+        with pytest.raises(ConnectionError):
+            ask(node.connect())
+    await fault.revert()
+    assert ask(node.connect()).startswith("200")
+
+
+async def test_a_new_address_is_followed(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    addresses = [V4]
+    monkeypatch.setattr(host_resolver, "resolve_names_blocking", lambda _: list(map(ip_network, addresses)))
+    await node.fault("http_error", f"provider.example:{PORT}").inject()
+    relayed = node.connect()
+    early = node.connect(V6)
+    assert ask(early).startswith("200")
+    addresses.append(V6)
+    await until(lambda: is_closed(early))
+    assert [ask(connection)[:3] for connection in (relayed, node.connect(V6))] == ["503", "503"]
+
+
+async def test_calls_cannot_have_two_redirects(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    await node.fault("redirect").inject()
+    monkeypatch.setattr(host_resolver, "resolve_names_blocking", lambda _: [ip_network(V4)])
+    with pytest.raises(InjectionFailed, match="already redirected"):
+        await node.fault("redirect", f"provider.example:{PORT}").inject()
+
+
+async def test_a_firewall_is_tested_before_any_client_is_redirected(node: Node) -> None:
+    common = "priority 0; policy drop; ct state established accept"
+    firewall = f"""table inet firewall {{
+        chain input {{ type filter hook input {common}; iif lo accept; }}
+        chain output {{ type filter hook output {common}; tcp dport {PORT} accept; }}
+    }}"""
+    node.hosts.run("nft", "-f", "-", text=firewall)
+    pooled = node.connect()
+    blocked = node.fault("http_error")
+    with pytest.raises(InjectionFailed, match="firewall"):
+        await blocked.inject()
+    await blocked.revert()
+    assert [ask(connection)[:3] for connection in (pooled, node.connect())] == ["200", "200"]
+    node.hosts.run("nft", "add rule inet firewall output ct status dnat accept")
+    node.original_rules = node.hosts.look()
+    await node.fault("http_modify", statusCode=299).inject()
+    assert ask(node.connect()).startswith("299")
+
+
+async def test_a_published_port_is_selected_before_it_is_translated(node: Node) -> None:
+    chain = f"chain out {{ type nat hook output priority -100; ip daddr 10.77.0.50 tcp dport 80 dnat to {PROVIDER}; }}"
+    node.hosts.run("nft", "-f", "-", text=f"table ip published {{\n{chain}\n}}")
+    node.original_rules = node.hosts.look()
+    await node.fault("http_modify", "10.77.0.50:80", statusCode=299).inject()
+    assert ask(node.connect("10.77.0.50", 80)).startswith("299")
+
+
+@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP])
+async def test_a_killed_or_frozen_proxy_releases_its_clients(node: Node, number: int) -> None:
+    fault = node.fault("http_error")
+    await fault.inject()
+    listeners = [node.connect() for _ in range(20)]
+    assert {ask(connection)[:3] for connection in listeners} == {"503"}
+    node.signal_proxy(number)
+    await until(lambda: all(map(is_closed, listeners)))
+    await node.wait_until_clean()
+    assert ask(node.connect()).startswith("200")
+    await until(lambda: node.proxy.restarts == 1)
+    assert await fault.wait_ended() == ["the proxy process has ended the fault"]
+
+
+async def test_the_kernel_and_the_reaper_end_a_frozen_proxy_without_the_main_process(node: Node) -> None:
+    fault = node.fault("http_error")
+    await fault.inject()
+    pooled = node.connect()
+    assert ask(pooled).startswith("503")
+    node.signal_proxy(signal.SIGSTOP)
+    # These waits block the event loop, and with it the supervisor.
+    wait_until(lambda: "expires" not in node.hosts.nft(), 10, "the rules have expired")
+    assert ask(node.connect()).startswith("200")
+    fault.reap()
+    wait_until(lambda: is_closed(pooled) and node.hosts.look() == node.original_rules, 10, "the proxy is gone")
+    await until(lambda: node.proxy.restarts == 1)
+
+
+async def test_redis_keeps_its_pool_without_consent_and_its_transaction_after_the_lease(
+    node: Node, tmp_path: Path
+) -> None:
+    port = node.open(lambda: real_servers.redis(tmp_path))
+    address = f"127.0.0.1:{port}"
+    pooled = node.connect("127.0.0.1", port)
+    with pytest.raises(Refused, match="must close 1 open connection from shop/web"):
+        node.fault("redirect", address, faults=["redis_error"]).resolve()
+    fault = node.fault("redis_error", address)
+    await fault.inject(lease=3)
+    assert ask(node.connect("127.0.0.1", port), "*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\n1").startswith("-")
+    assert ((await fault.revert())["not_redirected"], ask(pooled, "PING")) == (1, "+PONG")
+    await node.wait_until_clean()
+
+    redirect = node.fault("redirect", address, faults=["redis_error"], allow=[CLOSE])
+    assert redirect.foretell() == (f"closes 1 open connection from shop/web to {address}",)
+    await redirect.inject(lease=5)
+    subscriber = node.connect("127.0.0.1", port)
+    writer = node.connect("127.0.0.1", port)
+    assert (ask(subscriber, "*2\r\n$9\r\nSUBSCRIBE\r\n$1\r\na"), ask(writer, "*1\r\n$5\r\nMULTI")) == ("*3", "+OK")
+    await node.wait_for_relayed(1)
+    assert (is_closed(pooled), is_closed(subscriber), ask(writer, "*1\r\n$4\r\nEXEC")) == (True, True, "*0")
+    await node.wait_until_clean()
+
+
+async def test_postgresql_loses_tls_only_with_consent_and_no_transaction_at_the_end(node: Node, tmp_path: Path) -> None:
+    pem = tmp_path / "server.pem"
+    pem.write_bytes(b"".join(create_server_certificate(["localhost"])))
+    port = node.open(lambda: real_servers.postgres(tls=[pem, pem]))
+    address = f"127.0.0.1:{port}"
+
+    def connect() -> psycopg.Connection[Any]:
+        url = f"postgresql://shop@{address}/postgres"
+        return node.open(lambda: contextlib.closing(psycopg.connect(url, autocommit=True)))
+
+    with pytest.raises(Refused, match="offers TLS"):
+        node.fault("redirect", address, faults=["postgresql_error"], allow=[CLOSE]).resolve()
+    redirect = node.fault("redirect", address, faults=["postgresql_error"], allow=[item.value for item in Consent])
+    await redirect.inject()
+    idle = connect()
+    writer = connect()
+    fault = node.fault("postgresql_error", address, error="deadlock_detected")
+    await fault.inject()
+    with pytest.raises(psycopg.errors.DeadlockDetected):
+        idle.execute("UPDATE orders SET id = 1")
+    await fault.revert()
+    writer.execute("BEGIN")
+    writer.execute("CREATE TABLE orders AS SELECT 7 AS id")
+    await redirect.revert()
+    await node.wait_for_relayed(1)
+    assert is_closed(idle)
+    writer.execute("COMMIT; SELECT pg_sleep(0.3)")
+    await node.wait_until_clean()
+    direct = connect()
+    assert (direct.pgconn.ssl_in_use, direct.execute("SELECT id FROM orders").fetchall()) == (True, [(7,)])
+
+
+async def test_mysql_keeps_a_transaction_that_a_select_has_begun(node: Node, tmp_path: Path) -> None:
+    port = node.open(lambda: real_servers.mariadb(tmp_path))
+    redirect = node.fault("redirect", f"127.0.0.1:{port}", faults=["mysql_error"], allow=[Consent.DISABLE_TLS.value])
+    await redirect.inject()
+    idle, reader = (node.open(lambda: pymysql.connect(host="127.0.0.1", port=port, user="root")) for _ in range(2))
+    for statement in ("CREATE DATABASE shop", "CREATE TABLE shop.orders (id INT)", "SELECT 1"):
+        idle.cursor().execute(statement)
+    reader.cursor().execute("SELECT id FROM shop.orders FOR UPDATE")
+    await redirect.revert()
+    await node.wait_for_relayed(1)
+    reader.cursor().execute("SELECT SLEEP(0.3)")
+    reader.commit()
+    await node.wait_until_clean()
