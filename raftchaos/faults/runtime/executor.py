@@ -38,6 +38,7 @@ from raftchaos.faults.kubernetes.authorization import build_authorizer
 from raftchaos.faults.kubernetes.pod_watcher import PodWatcher
 from raftchaos.faults.results import early_end_reasons
 from raftchaos.faults.results.observed_faults import ObservedFault
+from raftchaos.faults.results.relayed import RelayedConnections
 from raftchaos.faults.results.target_loss import TargetLoss
 from raftchaos.faults.runtime import counters
 from raftchaos.faults.runtime.drift import take_inventory
@@ -202,6 +203,14 @@ class FaultExecutor:
     def target_losses(self) -> Mapping[str, TargetLoss]:
         """Return the runs that have lost a target, each with the loss."""
         return self._monitor.losses
+
+    def relayed_connections(self) -> Sequence[RelayedConnections]:
+        """Return the connections that still pass through a proxy although their redirect has ended."""
+        return [
+            RelayedConnections(client=status.client, destination=status.destination, count=status.connections)
+            for status in self._proxy.redirects
+            if status.has_ended and status.connections
+        ]
 
     def unfinished_runs(self) -> frozenset[str]:
         """Return the runs whose undo record is open."""

@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
+from raftchaos.faults.results.relayed import RelayedConnections
 from raftchaos.faults.results.target_loss import TargetLoss
 from raftchaos.faults.spec.resolved import ResolvedStep
 
@@ -123,6 +124,10 @@ class RunExecutor(Protocol):
 
         This includes the runs that the reaper reverted.
         """
+        ...
+
+    def relayed_connections(self) -> Sequence[RelayedConnections]:
+        """Return the connections that still pass through a proxy although their redirect has ended."""
         ...
 
     def unfinished_runs(self) -> frozenset[str]:

@@ -14,8 +14,8 @@ from msgspec.structs import replace
 from raftchaos.common import limits
 from raftchaos.common.records.record import pack
 from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
+from raftchaos.proxy.catalog import REDIRECT
 
-REDIRECT: Final = "redirect"
 _SELECTING_PARAMETERS: Final = ("service", "dependency", "externalHost")
 
 
