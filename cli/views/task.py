@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 from raftchaos.cli.views.output import colorize, escape, format_age, table
 from raftchaos.cli.views.reverts import unconfirmed_exit_code, unconfirmed_parts
+from raftchaos.common.runs import RunId
 from raftchaos.common.text import format_names
 from raftchaos.experiments.results.explanations import (
     explain_run,
@@ -20,8 +21,15 @@ from raftchaos.experiments.results.explanations import (
     explain_verdict,
     status_label,
 )
-from raftchaos.experiments.results.unconfirmed import summarize_reverts
-from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES, InterruptReason, TaskStatus, Verdict, exit_code
+from raftchaos.experiments.results.unconfirmed import UnconfirmedFault, UnconfirmedStatus, summarize_reverts
+from raftchaos.experiments.state.statuses import (
+    FINAL_TASK_STATUSES,
+    InterruptReason,
+    RedirectPhase,
+    TaskStatus,
+    Verdict,
+    exit_code,
+)
 from raftchaos.proxy.results.coverage import Coverage
 from raftchaos.proxy.results.effects import AFFECTED_COUNTER
 
@@ -50,6 +58,10 @@ _WAITING_DESCRIPTIONS = {
     TaskStatus.PENDING: "checking that the service is healthy, and waiting to start",
     TaskStatus.RECOVERING: "waiting for the service to recover",
 }
+_REDIRECT_DESCRIPTIONS: dict[RedirectPhase | None, str] = {
+    RedirectPhase.STARTING: "redirecting connections, and waiting for the service to recover from that",
+    RedirectPhase.ENDING: "ending the redirect, and waiting for the service to recover from that",
+}
 _PHASE_LABELS = {"before": "before the faults", "faults": "during the faults", "after": "afterwards"}
 
 
@@ -62,8 +74,13 @@ def current_activity(view: TaskRow) -> str:
     """Describe what an unfinished task is waiting for and, if the task is ending, the reason."""
     reverts = None
     if view.status is TaskStatus.RECOVERING:
-        reverts = summarize_reverts(view.unconfirmed_faults)
-    return "; ".join(filter(None, (explain_task(view), reverts, _WAITING_DESCRIPTIONS.get(view.status))))
+        reverts = summarize_reverts([fault for fault in view.unconfirmed_faults if not _is_live_redirect(fault)])
+    waiting = _REDIRECT_DESCRIPTIONS.get(view.redirect_phase) or _WAITING_DESCRIPTIONS.get(view.status)
+    return "; ".join(filter(None, (explain_task(view), reverts, waiting)))
+
+
+def _is_live_redirect(fault: UnconfirmedFault) -> bool:
+    return fault.status is UnconfirmedStatus.LIVE and RunId.parse(fault.run).is_redirect
 
 
 def tasks_table(tasks: Sequence[TaskRow]) -> TableContent:

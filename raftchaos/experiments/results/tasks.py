@@ -19,7 +19,14 @@ from raftchaos.experiments.results.scan_report import ScanReport
 from raftchaos.experiments.results.unconfirmed import UnconfirmedFault
 from raftchaos.experiments.state.dependency_calls import DependencyUse
 from raftchaos.experiments.state.runs import Effect
-from raftchaos.experiments.state.statuses import CoordinationMode, InterruptReason, ReasonCategory, TaskStatus, Verdict
+from raftchaos.experiments.state.statuses import (
+    CoordinationMode,
+    InterruptReason,
+    ReasonCategory,
+    RedirectPhase,
+    TaskStatus,
+    Verdict,
+)
 from raftchaos.faults.spec.common_parameters import CommonParameters
 from raftchaos.proxy.results.coverage import Coverage
 
@@ -403,6 +410,8 @@ class TaskRow(ApiResponse, frozen=True):
     """The URL that the first HTTP probe or load requests, without credentials and query. It may be truncated."""
     pods: tuple[str, ...] = ()
     """The Kubernetes pods that the task's steps target, as NAMESPACE/NAME."""
+    redirect_phase: RedirectPhase | None = None
+    """The phase of the task's redirects, or null if it has none now."""
 
 
 class TaskView(TaskRow, frozen=True, kw_only=True):

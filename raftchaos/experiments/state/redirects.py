@@ -9,6 +9,7 @@ from __future__ import annotations
 from raftchaos.common.records.record import Count, Record
 from raftchaos.experiments.reasons.steady_state import SteadyStateReason
 from raftchaos.experiments.state.runs import Survival
+from raftchaos.experiments.state.statuses import RedirectPhase
 
 
 class SwitchOutcome(Record, frozen=True, array_like=True):
@@ -33,9 +34,16 @@ class RedirectState(Record, frozen=True, array_like=True):
     end: SwitchOutcome | None = None
 
     @property
+    def phase(self) -> RedirectPhase:
+        """The current phase."""
+        if self.ending_since_ms:
+            return RedirectPhase.ENDING
+        return RedirectPhase.STARTING if self.start is None else RedirectPhase.ACTIVE
+
+    @property
     def is_starting(self) -> bool:
         """Whether the task waits for its redirects to begin, or for its service to recover from that."""
-        return self.start is None and not self.ending_since_ms
+        return self.phase is RedirectPhase.STARTING
 
     @property
     def broke_at_start(self) -> bool:

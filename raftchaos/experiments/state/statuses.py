@@ -62,6 +62,14 @@ FINAL_TASK_STATUSES = frozenset(
 )
 
 
+class RedirectPhase(StrEnum):
+    """The phase of a task's redirects. The first and the last include the wait for the service to recover."""
+
+    STARTING = "starting"
+    ACTIVE = "active"
+    ENDING = "ending"
+
+
 class Verdict(StrEnum):
     """The conclusion of a finished task about the service."""
 

@@ -330,6 +330,7 @@ def _unfinished_row(task: Task, runs: Sequence[Run], now_ms: int) -> TaskRow:
         step_count=len(task.orchestration.steps),
         current_step=current_step(task, runs),
         url=first_url(task.orchestration),
+        redirect_phase=None if task.redirect is None else task.redirect.phase,
         progress=round(completed_fraction(task, runs, now_ms), 4),
         failed_steps=tuple(task.orchestration.steps[step].name for step in sorted(failed_step_indexes)),
         approved_by=task.approved_by,

@@ -33,6 +33,7 @@ from raftchaos.experiments.reasons.steady_state import SteadyStateReason
 from raftchaos.experiments.state.evaluation import BreachLocation, Evaluation
 from raftchaos.experiments.state.nodes import NodeStatus
 from raftchaos.experiments.state.probe_counts import CountsDuringFaults
+from raftchaos.experiments.state.redirects import SwitchOutcome
 from raftchaos.experiments.state.resolved import HookAt, OnNoTargets, ResolvedHook, ResolvedRollout, SafetyLimits
 from raftchaos.experiments.state.runs import Survival
 from raftchaos.experiments.state.schedules import Freeze, Schedule
@@ -402,6 +403,7 @@ _BY_TYPE: dict[Any, st.SearchStrategy[Any]] = {
     SteadyStateReason | None: st.none() | _REASONS,
     Explanation: st.tuples(st.sampled_from([None, "steadyState", "deadline", "never"]), st.lists(_REASONS, max_size=2)),
     TaskBaselines: st.fixed_dictionaries({"probes": st.lists(st.just([[[200]]]), max_size=2)}),
+    SwitchOutcome: st.tuples(st.sampled_from([None, "survived", "broke"]), st.integers(0, 3), st.none() | _REASONS),
     ScanCounts: st.builds(ScanCounts, *[st.integers(0, 1)] * 4, st.booleans()).map(to_plain),
     ScanObstacle: st.sampled_from([["scanClientLost"], ["scanDisturbed", "web"]]),
     Schedule: st.fixed_dictionaries(
