@@ -12,8 +12,8 @@ from raftchaos.common.errors import InjectionFailed
 from raftchaos.common.schema.fault_type import FaultParameters
 from raftchaos.faults.base import EndedInjections, NodeContext
 from raftchaos.faults.journal.records import UndoStep
-from raftchaos.faults.spec.redirect_steps import REDIRECT
 from raftchaos.faults.spec.resolved import ResolvedFault
+from raftchaos.proxy.catalog import REDIRECT
 
 if TYPE_CHECKING:
     from tests.simulation.machine import Machine

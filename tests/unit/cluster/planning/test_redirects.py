@@ -26,8 +26,8 @@ from raftchaos.experiments.state.resolved import ResolvedOrchestration, Resolved
 from raftchaos.experiments.state.runs import Run
 from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus
 from raftchaos.faults.results.early_end_reasons import TARGET_REPLACED
-from raftchaos.faults.spec.redirect_steps import REDIRECT
 from raftchaos.faults.spec.resolved import Pod, PodRule, ResolvedFault, ResolvedStep
+from raftchaos.proxy.catalog import REDIRECT
 from tests.support.core.state_machine_driver import (
     CAPABILITIES,
     PROBE_FAILED,
