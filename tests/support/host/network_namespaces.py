@@ -99,8 +99,8 @@ class TwoHosts:
     def look(self, name: str | None = None) -> str:
         """Return a namespace's nftables rules, queuing disciplines, devices, routing rules and routes."""
         namespace = name or self.here
-        # Link-local addresses appear by themselves, a moment after the link is up.
-        script = "tc qdisc show; ls /sys/class/net; ip rule; ip -6 rule; ip route show table all | grep -v fe80::"
+        # The kernel's own routes come and go with a link's addresses.
+        script = "tc qdisc show; ls /sys/class/net; ip rule; ip -6 rule; ip route list table all | sed /kernel/d"
         return self.nft(namespace) + self._call("ip", "netns", "exec", namespace, "sh", "-ec", script)
 
     @property
