@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import io
 import json
+import re
 import shutil
+import subprocess
 import tarfile
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
 from deploy.image.pack import pack
+from tests.support.requirements import find_program
 
 RELEASE_ARCHIVE: Final = Path(__file__).parents[3] / "dist" / "raftchaos-image.tar"
 """The image that `make dist` builds."""
@@ -19,6 +22,7 @@ RAFTCHAOS_IMAGE: Final = "localhost/raftchaos:1"
 UPGRADED_IMAGE: Final = "localhost/raftchaos:2"
 """Another name of the same image, to which the tests upgrade."""
 BUSYBOX_IMAGE: Final = "localhost/busybox:1"
+REDIS_IMAGE: Final = "localhost/redis:1"
 ETCD_IMAGE: Final = "localhost/etcd:1"
 """An image with a real gRPC server that answers health checks."""
 
@@ -66,3 +70,17 @@ def pack_busybox(folder: Path) -> Path:
     busybox = shutil.which("busybox")
     assert busybox is not None
     return pack_static_program(folder, BUSYBOX_IMAGE, busybox, ["sleep", "1000d"], links=["sleep", "rm"])
+
+
+def pack_redis(folder: Path) -> Path:
+    """Pack this machine's Redis and its libraries as `REDIS_IMAGE` in a folder, and return the archive."""
+    server = str(find_program("redis-server"))
+    libraries = subprocess.run(["ldd", server], capture_output=True, text=True, check=True, timeout=60).stdout
+    root = folder / "redis-image"
+    for path in (server, *re.findall(r"(/\S+) \(0x", libraries)):
+        copy = root / path.lstrip("/")
+        copy.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(path, copy)
+    archive_path = folder / "redis.tar"
+    pack(root, REDIS_IMAGE, archive_path, {"Cmd": [server, "--protected-mode", "no", "--save", ""]})
+    return archive_path

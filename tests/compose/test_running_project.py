@@ -1,0 +1,90 @@
+"""Tests of a Compose project that is already running, with the release image and the peer of deploy/compose."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+
+import pytest
+
+from raftchaos.faults.network import netns
+from tests.support.docker.images import PYTHON_IMAGE, REDIS_IMAGE
+from tests.support.docker.projects import ComposeProject
+from tests.support.paths import REPOSITORY_ROOT
+from tests.support.real_kubernetes.images import RELEASE_ARCHIVE
+from tests.support.requirements import require
+from tests.support.running_containers import CART_PROGRAM, DELAY, ERRORS, Answer, CacheFault, RunningCart, request
+
+pytestmark = [pytest.mark.release, pytest.mark.root]
+
+PEER_FILE = f"--file={REPOSITORY_ROOT}/deploy/compose/compose.yaml"
+CART_ADDRESSES = ("127.0.0.1:18080", "127.0.0.1:18081")
+REPORT_ADDRESS = "127.0.0.1:18090"
+
+
+@pytest.fixture
+def cart(project: ComposeProject) -> Iterator[RunningCart]:
+    """Provide carts that reach Redis through its published port, and `report`, which calls both directly."""
+    require(RELEASE_ARCHIVE.exists(), "the image dist/raftchaos-image.tar, which `make dist` builds")
+    command = ["python3", "-c", CART_PROGRAM.replace("$", "$$")]
+    project.write(
+        {
+            "cache": {"image": REDIS_IMAGE, "ports": ["16379:6379"]},
+            "cart": {
+                "image": PYTHON_IMAGE,
+                "command": command,
+                "user": "1000",
+                "scale": 2,
+                "environment": {"REDIS": "machine:16379"},
+                "extra_hosts": ["machine:host-gateway"],
+                "ports": ["127.0.0.1:18080-18081:8080"],
+            },
+            "report": {
+                "image": PYTHON_IMAGE,
+                "command": [*command, "http://cart:8080/ready"],
+                "environment": {"REDIS": "cache:6379"},
+                "ports": [f"{REPORT_ADDRESS}:8080"],
+            },
+            "sidecar": {
+                "image": PYTHON_IMAGE,
+                "command": ["python3", "-c", "import signal; signal.pause()"],
+                "network_mode": "service:report",
+            },
+        }
+    )
+    project.compose("up", "--detach")
+    project.run("docker", "load", f"--input={RELEASE_ARCHIVE}")
+    running = RunningCart(lambda script: project.compose(PEER_FILE, "exec", "peer", "sh", "-c", script))
+    with contextlib.ExitStack() as stack:
+        stack.callback(project.compose, PEER_FILE, "down", "--volumes")
+        stack.callback(lambda: print(project.compose(PEER_FILE, "logs", "--tail=50")))
+        project.compose(PEER_FILE, "up", "--detach")
+        running.shell("raftchaos status --wait")
+        stack.enter_context(running.client(netns.own_namespace(), CART_ADDRESSES))
+        running.wait_for(Answer.is_healthy)
+        yield running
+
+
+def test_the_three_commands_give_the_table(project: ComposeProject, cart: RunningCart) -> None:
+    assert request(netns.own_namespace(), REPORT_ADDRESS).status == 200
+    print(cart.shell("raftchaos discover"))
+    assert cart.links(f"{project.folder.name}/") == {("cart", "cache"), ("report", "cache"), ("report", "cart")}
+    cart.check_written_experiments(f"http://{CART_ADDRESSES[0]}/")
+
+
+@pytest.mark.parametrize("fault", [DELAY, ERRORS], ids=["packets", "protocol"])
+def test_a_fault_follows_both_ends(project: ComposeProject, cart: RunningCart, fault: CacheFault) -> None:
+    with cart.injected(fault):
+        instances = cart.wait_for(fault.shows_in)
+        assert any(request(netns.own_namespace(), REPORT_ADDRESS).is_healthy() for _ in range(3))
+        project.compose("restart", "cart")
+        instances = cart.wait_for(fault.shows_in, other_than=instances)
+        project.compose("up", "--detach", "--force-recreate", "cart")
+        cart.wait_for(fault.shows_in, other_than=instances)
+        project.compose("up", "--detach", "--force-recreate", "cache")
+        cart.wait_for(fault.shows_in)
+
+
+def test_containers_that_share_a_network_and_a_user_are_refused(project: ComposeProject, cart: RunningCart) -> None:
+    output = " ".join(cart.shell("! raftchaos fault inject partition --set service=report").split())
+    assert f"cannot be told apart from that of {project.folder.name}/sidecar" in output
