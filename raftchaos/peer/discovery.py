@@ -9,7 +9,6 @@ from typing import Final
 
 from raftchaos.common.errors import Busy
 from raftchaos.faults.discovery.containers import ContainerReader
-from raftchaos.faults.discovery.naming import ContainerCatalog
 from raftchaos.faults.discovery.watch import watch_node
 from raftchaos.faults.results.inventory import NodeInventory
 
@@ -23,10 +22,6 @@ class Discovery:
     def __init__(self, containers: ContainerReader | None = None) -> None:
         self._containers = containers or ContainerReader()
         self._slots = asyncio.Semaphore(MAX_WATCHES)
-
-    def containers(self) -> ContainerCatalog:
-        """Return the catalog of this node's containers. The call blocks."""
-        return self._containers.read()
 
     async def watch(self, seconds: int) -> NodeInventory:
         """Return this node's inventory with the connections of the next seconds. Cancelling ends the watch.

@@ -18,10 +18,11 @@ from raftchaos.common.text import join_names
 from raftchaos.experiments.state.nodes import Node, NodeStatus
 from raftchaos.experiments.state.resolved import OnNoTargets, ResolvedOrchestration
 from raftchaos.experiments.state.targeting import matches
-from raftchaos.faults.results.inventory import NodeInventory
+from raftchaos.faults.results.inventory import NodeInventory, ServiceKind
 from raftchaos.faults.selection.lookup import find_instances, unknown_name
 from raftchaos.faults.selection.resolver import ServiceResolver
 from raftchaos.peer.agent.context import PeerContext
+from raftchaos.peer.kubernetes.workload_targets import target_workloads
 
 _FRESH_SECONDS: Final = 0.9
 """All faults of a node share an answer for this long, which is slightly less than their refresh interval."""
@@ -40,7 +41,7 @@ log = logging.getLogger(__name__)
 def with_service_nodes(
     orchestration: ResolvedOrchestration, nodes: Mapping[str, Node], inventories: Mapping[str, NodeInventory]
 ) -> ResolvedOrchestration:
-    """Return the experiment with the nodes that run all of its services.
+    """Return the experiment with the nodes that run all of its services, or with the rules for their pods.
 
     Raises:
         Refused: A name is ambiguous, or none of the experiment's nodes runs all services and it may not be skipped.
@@ -49,14 +50,19 @@ def with_service_nodes(
     may_be_skipped = orchestration.on_no_targets is OnNoTargets.SKIP
     candidates = {name for name, node in nodes.items() if node.schedulable and matches(node, orchestration.targets)}
     places = []
+    workloads = {}
     for name in orchestration.services:
         instances = find_instances(name, all_services)
         if not instances and not may_be_skipped:
             error = unknown_name(f"no node runs the service {name}", name, all_services)
             raise Refused(error.message, hint=error.hint)
+        if instances and instances[0].kind is ServiceKind.WORKLOAD:
+            workloads[name] = instances[0].name
         running = [node for node, found in inventories.items() if set(instances) & set(found.services)]
         candidates.intersection_update(running)
         places.append(f"{name} runs on {join_names(sorted(running))}")
+    if workloads:
+        return target_workloads(orchestration, workloads)
     if not candidates and not may_be_skipped:
         raise Refused(
             f"no available target node runs {' and '.join(orchestration.services)}: {'; '.join(places)}",

@@ -25,6 +25,7 @@ from raftchaos.common.identity.usage_lock import TaskOwners
 from raftchaos.common.network.address import parse_address
 from raftchaos.common.network.kubernetes import NODE_LABEL
 from raftchaos.common.system.clock import Clock
+from raftchaos.faults.discovery.containers import ContainerReader
 from raftchaos.faults.discovery.inventory import read_inventory
 from raftchaos.monitoring.metrics.counts import PeerCounters
 from raftchaos.monitoring.metrics.exposition import MetricsExporter
@@ -48,6 +49,7 @@ from raftchaos.peer.api.server import ApiServer
 from raftchaos.peer.api.survey import own_warnings, survey_nodes
 from raftchaos.peer.config import PeerSettings
 from raftchaos.peer.data_plane import DataPlane, ProxyLeaseListener
+from raftchaos.peer.discovery import Discovery
 from raftchaos.peer.health.drift_check import DriftChecker
 from raftchaos.peer.health.processes import PeerProcesses
 from raftchaos.peer.health.readiness import ReadinessMonitor
@@ -113,9 +115,8 @@ class Peer:
             clock=log_clock,
             meter=self.counts,
         )
-        self.service_lookup = ServiceLookup(
-            peer_context, lambda: read_inventory(self._api_backend.discovery.containers())
-        )
+        containers = ContainerReader(settings.label.get(NODE_LABEL))
+        self.service_lookup = ServiceLookup(peer_context, lambda: read_inventory(containers.read()))
         self.data_plane = data_plane = DataPlane(
             settings,
             self._identity,
@@ -203,6 +204,7 @@ class Peer:
             membership=self.membership,
             capability_checker=self.capability_checker,
             service_lookup=self.service_lookup,
+            discovery=Discovery(containers),
             executor=self.executor,
             feed=self.feed,
             readiness=self.readiness,

@@ -106,6 +106,7 @@ class PeerBackend:
     queries: QueryProcess
     scans: ScanRelay
     reloader: Reloader
+    discovery: Discovery
 
     def __post_init__(self) -> None:
         # The following members of `PeerServices` need no wrapper method. `SingleFlight` lets concurrent callers share
@@ -115,7 +116,6 @@ class PeerBackend:
         self.insecure = self.identity is None
         self.access = AccessManager(self.peer, self.identity)
         self.peers = PeerFanout(self.peer, self.identity)
-        self.discovery = Discovery()
         self.status = self.replica.status
         self.replication_lag = self.replica.replication_lag
         self.replica_metrics = self.replica.replica_metrics
@@ -225,7 +225,7 @@ class PeerBackend:
 
     async def resolve_pods(self, orchestration: ResolvedOrchestration) -> ResolvedOrchestration:
         """Return the experiment with the pods that its selectors match now, or the nodes that run its services."""
-        return await self.service_lookup.resolve_nodes(await resolve_pods(orchestration, self.state.nodes))
+        return await resolve_pods(await self.service_lookup.resolve_nodes(orchestration), self.state.nodes)
 
     async def check_targets(self, task: str, orchestration: ResolvedOrchestration) -> DryRunDetails:
         """Dry-run a task on its target nodes, and return the actions that each step would take.
