@@ -14,6 +14,7 @@ import { ActionButton, ApiMessage, ProblemAlert, RelativeTime } from "./componen
 import { Proxies } from "./proxies.jsx";
 import { LeftBehindBanner, UnconfirmedReverts, useReverts } from "./reverts.jsx";
 import { Schedules } from "./schedules.jsx";
+import { Services } from "./services.jsx";
 import { Session, clearCredential, requestCredentialFromTabs, saveCredential, useHasRole } from "./session.js";
 import { SignIn } from "./signin.jsx";
 import { Task } from "./task.jsx";
@@ -27,6 +28,7 @@ const PAGES = {
   new: ["New experiment", NewExperiment],
   faults: ["Faults", Faults, Fault],
   nodes: ["Nodes", Nodes],
+  services: ["Services", Services],
   proxies: ["Proxies", Proxies],
   analytics: ["Analytics", Analytics],
   objectives: ["Objectives", Objectives],

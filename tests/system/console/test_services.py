@@ -1,0 +1,45 @@
+"""The map of services in a real browser."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from tests.support.processes.browser_driver import Browser
+from tests.support.processes.cluster_driver import Cluster
+
+pytestmark = [pytest.mark.release, pytest.mark.timing]
+
+WATCH_TIMEOUT_SECONDS = 30
+
+
+async def test_a_connection_is_drawn_and_listed_until_it_is_closed(
+    cluster: Cluster, browser: Browser, link: Callable[[Cluster], str], packages: Path
+) -> None:
+    await asyncio.to_thread(cluster.start, 1)
+    await asyncio.to_thread(cluster.wait_ready)
+    await browser.open(link(cluster))
+    with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()):
+        port = server.getsockname()[1]
+        port_cell = f"[...document.querySelectorAll('[data-head=Port]')].find((cell) => cell.innerText === '{port}')"
+        await browser.click("Services")
+        await browser.until(f"Boolean({port_cell})", WATCH_TIMEOUT_SECONDS)
+    await browser.sees("Watched TCP for 5 s")
+    client = await browser.value(f"{port_cell}.parentElement.firstElementChild.innerText")
+    callers = "[...document.querySelectorAll('.service-graph g:has(path) title')].map((title) => title.textContent)"
+    assert client in await browser.value(callers)
+
+    await browser.value((packages / "node_modules" / "axe-core" / "axe.min.js").read_text() + ";1")
+    violations = "axe.run().then((result) => result.violations.map((rule) => [rule.id, rule.nodes[0].html]))"
+    for pixels, dark in ((375, True), (768, True), (1280, False)):
+        await browser.width(pixels)
+        await browser.dark(dark)
+        await browser.until(f"document.documentElement.scrollWidth <= {pixels}")
+        assert await browser.value(violations) == []
+
+    await browser.click("Watch again")
+    await browser.until(f"!{port_cell}", WATCH_TIMEOUT_SECONDS)
