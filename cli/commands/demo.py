@@ -19,9 +19,11 @@ from raftchaos.cli.views.task import latency_part
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
+    from raftchaos.analytics.results.views import Forecast
     from raftchaos.cli.demo.demonstration import DemoOutcome
     from raftchaos.experiments.results.scan_report import ScanReport
     from raftchaos.experiments.results.tasks import TaskView
+    from raftchaos.faults.results.service_map import ServiceLink
 
 
 @click.command("demo")
@@ -30,7 +32,8 @@ def command(output: str) -> int:
     """Run a demonstration with three peers and a small shop.
 
     A scan finds four weaknesses in the shop. Then it fails an experiment, and a corrected release passes the same
-    experiment, even though the cluster's leader is killed while the experiment runs.
+    experiment, even though the cluster's leader is killed while the experiment runs. The demo also shows which of the
+    shop's services calls which, and a forecast from a generated history.
 
     Everything runs on loopback in a temporary folder, and is stopped at the end. Exit code 0 means that the findings
     and verdicts are as expected, the experiment survived the loss of the leader, and no fault was left behind.
@@ -84,6 +87,23 @@ def _print_scan(report: ScanReport) -> None:
     print_note("".join(f"{render_markup(str(line), color=False)}\n" for line in scan_parts(report)))
 
 
+def _format_map(links: list[ServiceLink]) -> list[str]:
+    if not links:
+        return []
+    calls = dict.fromkeys(f"{escape(link.service)} -> {escape(link.dependency)}" for link in links)
+    return ["\n[bold]Who calls whom[/]", *calls, "raftchaos probes the shop, and its proxies relay the payments."]
+
+
+def _format_forecast(forecast: Forecast) -> str:
+    from raftchaos.cli.demo.disk_forecast import DISK_LIMIT, HISTORY_DAYS
+    from raftchaos.cli.views.series import crossing_line
+
+    return (
+        f"\n[bold]A forecast from a generated history[/]\nThe demo generated {HISTORY_DAYS} days of a disk's usage, "
+        f"in percent. {crossing_line(forecast, DISK_LIMIT)}"
+    )
+
+
 def _format_findings(report: ScanReport | None) -> list[str]:
     if report is None:
         return []
@@ -111,6 +131,8 @@ def outcome_parts(outcome: DemoOutcome) -> list[RenderableType]:
         "[bold red]A FAULT MAY BE LEFT BEHIND.[/]" if outcome.exit_code > 1 else "[green]No fault left behind.[/]"
     )
     return [
+        *_format_map(outcome.links),
+        _format_forecast(outcome.generated_forecast),
         *_format_findings(outcome.scan),
         _format_verdict("The shop that needs payments", outcome.first_task),
         _format_verdict("The shop that charges later, in the same experiment", outcome.task),

@@ -7,7 +7,7 @@ customer later. During the second experiment the cluster's leader is killed, to 
 that the fault injected by the killed peer is reverted.
 
 - `demonstration` runs that sequence and checks its outcome.
-- `orders_scan` runs the scan.
+- `orders_scan` runs the scan, and `disk_forecast` the forecast of a generated history.
 - `processes` starts and stops the peers, the shop and its customers.
 - `failover` kills and restarts the leader, and measures the recovery.
 - `shop` implements the shop's services.

@@ -2,7 +2,7 @@
 
 The demo starts a shop and a cluster of peers. It scans the shop's orders service, and then runs the same experiment
 against two releases of its front service. It kills the cluster's leader during the second experiment, and finally
-verifies that no fault or process is left behind.
+verifies that no fault or process is left behind. Meanwhile, it maps the shop and forecasts a generated history.
 """
 
 from __future__ import annotations
@@ -14,6 +14,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+from raftchaos.analytics.results.views import Forecast
+from raftchaos.cli.demo.disk_forecast import forecast_disk
 from raftchaos.cli.demo.failover import Failover, fail_over
 from raftchaos.cli.demo.orders_scan import PLANTED_WEAKNESSES, scan_orders
 from raftchaos.cli.demo.processes import PROXY_NAME, DemoProcesses
@@ -25,6 +27,7 @@ from raftchaos.experiments.results.explanations import explain_verdict
 from raftchaos.experiments.results.scan_report import ScanReport
 from raftchaos.experiments.results.tasks import TaskView
 from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES, Verdict
+from raftchaos.faults.results.service_map import ServiceLink
 from raftchaos.peer import local_peer
 
 STEP_SECONDS = 5.0
@@ -34,6 +37,7 @@ STEPS = (
     ("slow payments", "latency", {"latencyMs": 200, "jitterMs": 50}),
 )
 KILL_STEP_INDEX = 1  # The leader is killed during this step.
+WATCH_SECONDS = 1  # The map is complete before the leader is killed.
 TASK_TIMEOUT_SECONDS = 80.0
 
 
@@ -42,6 +46,10 @@ class DemoOutcome(ApiObject, frozen=True):
 
     problems: list[str]
     """Everything that did not go as expected. The list is empty on success."""
+    links: list[ServiceLink]
+    """The calls within the shop, as the peers have discovered them. There are none unless this is Linux."""
+    generated_forecast: Forecast
+    """The forecast of a disk, from a history that the demo has generated."""
     scan: ScanReport | None
     """The scan of the orders service, or None if this machine cannot capture connections."""
     first_task: TaskView
@@ -112,6 +120,7 @@ class Demonstration:
         self._on_scan = on_scan
         self._on_task_update = on_task_update
         self._latest_view: TaskView | None = None
+        self._links: list[ServiceLink] = []
         self._view_changed = asyncio.Event()
         self.process_marker = ""
         """The marker that all of the demo's processes carry.
@@ -131,8 +140,9 @@ class Demonstration:
             self.process_marker = processes.process_marker
             try:
                 self._on_message("starting three peers")
-                async with await processes.start_cluster() as client:
+                async with await processes.start_cluster() as client, asyncio.TaskGroup() as background:
                     self._on_message(f"the cluster is up: {(await client.status(other_nodes=False)).leader} leads")
+                    forecast = background.create_task(forecast_disk(processes))
                     scan = await self._run_scan(processes)
                     first_task, task, failover, leftover_faults = await self._run_experiments(processes, client)
             except BaseExceptionGroup as group:
@@ -157,6 +167,8 @@ class Demonstration:
         problems += [f"left behind: {leftover}" for leftover in (*leftover_faults, *leftover_processes)]
         return DemoOutcome(
             problems=problems,
+            links=self._links,
+            generated_forecast=forecast.result(),
             scan=scan,
             first_task=first_task,
             task=task,
@@ -209,6 +221,12 @@ class Demonstration:
         self._view_changed.set()
         self._on_task_update(view)
 
+    async def _map_shop(self, processes: DemoProcesses, client: Client) -> None:
+        """Discover the shop's calls. The other programs of this machine are left out."""
+        self._on_message("raftchaos discover")
+        service_map = await client.discover(WATCH_SECONDS)
+        self._links = [link for link in service_map.links if link.service and link.port in processes.shop_ports]
+
     async def _kill_leader_mid_step(self, processes: DemoProcesses, client: Client) -> Failover:
         """Wait until the middle of the step `KILL_STEP_INDEX`, then kill the leader and restart it."""
         while not is_kill_step_active(view := self._latest_view, len(processes.peers)):
@@ -220,9 +238,12 @@ class Demonstration:
                 )
             await self._view_changed.wait()
             self._view_changed.clear()
-        await asyncio.sleep(STEP_SECONDS / 2)
-        self._on_message("killing the leader with SIGKILL, halfway through a step")
-        failover = await fail_over(processes, client)
+        async with asyncio.TaskGroup() as group:
+            # Without root, only an open connection shows its process. The shop's stay open while payments are slow.
+            group.create_task(self._map_shop(processes, client))
+            await asyncio.sleep(STEP_SECONDS / 2)
+            self._on_message("killing the leader with SIGKILL, halfway through a step")
+            failover = await fail_over(processes, client)
         self._on_message(f"{failover.leader} leads, and {failover.killed} is back from its data directory")
         return failover
 

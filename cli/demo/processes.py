@@ -18,7 +18,8 @@ from raftchaos.peer.local_peer import LoggedProcess, PeerProcess
 
 PROXY_NAME = "payments"
 PEER_NAMES = ("node-1", "node-2", "node-3")
-SHOP_COMMAND = ("-m", "raftchaos.cli.demo.shop")
+_SHOP_MODULE = "raftchaos.cli.demo.shop"
+SHOP_COMMAND = ("-m", _SHOP_MODULE)
 REGISTRATION_TIMEOUT_SECONDS = 20.0
 
 
@@ -38,10 +39,27 @@ class DemoProcesses:
         self._front: LoggedProcess | None = None
         self._children: list[LoggedProcess] = []
 
-    def _add_child(self, name: str, *arguments: str) -> LoggedProcess:
+    def add_child(self, name: str, *arguments: str) -> LoggedProcess:
+        """Return a Python process with these arguments, which the caller starts and `stop_all` stops."""
         child = LoggedProcess(name, arguments, self.directory / f"{name}.log", family=self.process_marker)
         self._children.append(child)
         return child
+
+    def _add_service(self, name: str, module: str, *arguments: str) -> LoggedProcess:
+        """Add a process that runs a module through a script, because discovery names a service after its script."""
+        script = self.directory / f"{name}.py"
+        script.write_text(f"from {module} import main\n\nmain()\n")
+        return self.add_child(name, str(script), *arguments)
+
+    @property
+    def shop_ports(self) -> set[int]:
+        """The ports of the running shop and of its proxies."""
+        addresses = (self._front_address, self.payments_address, *self.proxy_addresses.values())
+        return {int(_port(address)) for address in addresses}
+
+    @property
+    def _front_address(self) -> str:
+        return self.checkout_url.split("/")[2]
 
     async def start_cluster(self) -> Client:
         """Start the peers, wait until all are ready, and return a client for the cluster."""
@@ -65,8 +83,8 @@ class DemoProcesses:
         """Start the payments service."""
         self.payments_address = f"127.0.0.1:{free_port()}"
         database = str(self.directory / "shop.sqlite")
-        child = self._add_child(
-            "payments", *SHOP_COMMAND, "payments", "--port", _port(self.payments_address), "--database", database
+        child = self._add_service(
+            "payments", _SHOP_MODULE, "payments", "--port", _port(self.payments_address), "--database", database
         )
         await child.start()
         await child.wait_until_responding(self.payments_address, "/healthz")
@@ -83,8 +101,8 @@ class DemoProcesses:
             self.proxy_addresses[name] = proxy.listen
         await wait_until_registered(client, PEER_NAMES, PROXY_NAME)
         await self.start_front()
-        customers = self._add_child(
-            "customers", "-m", "raftchaos.cli.demo.customers", self.checkout_url, "--rate", str(rate)
+        customers = self._add_service(
+            "customers", "raftchaos.cli.demo.customers", self.checkout_url, "--rate", str(rate)
         )
         await customers.start()
 
@@ -92,10 +110,10 @@ class DemoProcesses:
         """Start the front service with additional command-line arguments. A running instance is stopped first."""
         if self._front is not None:
             await self._front.stop()
-        front_address = self.checkout_url.split("/")[2]
+        front_address = self._front_address
         proxies = ",".join(self.proxy_addresses.values())
-        self._front = self._add_child(
-            "front", *SHOP_COMMAND, "front", "--port", _port(front_address), "--payments", proxies, *arguments
+        self._front = self._add_service(
+            "front", _SHOP_MODULE, "front", "--port", _port(front_address), "--payments", proxies, *arguments
         )
         await self._front.start()
         await self._front.wait_until_responding(front_address, "/healthz")

@@ -75,10 +75,11 @@ def forecast_parts(prediction: Forecast, limits: Sequence[Limit]) -> list[Render
     notes.append("The naive forecast, for comparison, repeats the last season or the last value.")
     if stride > 1:
         notes.append(f"These are {rows.row_count} of {len(prediction.points):,} steps. Use -o json for all.")
-    return [rows, *(_crossing_line(prediction, limit) for limit in limits), *notes, *unit_note(prediction.unit)]
+    return [rows, *(crossing_line(prediction, limit) for limit in limits), *notes, *unit_note(prediction.unit)]
 
 
-def _crossing_line(prediction: Forecast, limit: Limit) -> str:
+def crossing_line(prediction: Forecast, limit: Limit) -> str:
+    """Return a sentence that says when a forecast crosses a limit."""
     crossing = prediction.crossing(limit)
     beyond = f"{'above' if limit.side == 'upper' else 'below'} {limit.value:g}"
     end = format_utc(prediction.points[-1].at)

@@ -54,6 +54,11 @@ def test_the_demonstration(tmp_path: Path) -> None:
     )  # It takes 42 s when idle. A busy machine starts its processes late.
     assert summary["seconds"] <= elapsed
 
+    calls = {(link["service"], link["dependency"]) for link in summary["links"]}
+    assert calls >= {("customers", "front"), ("front", "raftchaos"), ("raftchaos", "payments")}
+    # The generated disk begins at 56%, and gains two points a day during 14 days of history and 7 of forecast.
+    assert summary["generatedForecast"]["points"][-1]["value"] == pytest.approx(98, abs=2)
+
     findings = {finding["check"]: finding for finding in summary["scan"]["findings"]}
     assert set(findings) == {"timeout", "duplicate_write", "late_write", "race_condition"}
     assert (summary["task"]["status"], summary["task"]["verdict"]) == ("completed", "passed")

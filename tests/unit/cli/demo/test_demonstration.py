@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from raftchaos.analytics.results.views import Forecast, ForecastPoint
 from raftchaos.cli.commands.demo import outcome_parts
 from raftchaos.cli.demo.demonstration import STEPS, DemoOutcome, demo_experiment, is_kill_step_active
 from raftchaos.cli.demo.failover import Failover
@@ -14,11 +15,14 @@ from raftchaos.experiments.validation.loader import parse_submission
 from tests.support.api.task_views import run, step, task
 
 NODES = ("node-1", "node-2", "node-3")
+FULL_DISK = ForecastPoint(at=0, value=95, low80=94, high80=96, low95=93, high95=97, naive=84)
 
 
 def outcome(**overrides: Any) -> DemoOutcome:
     fields: dict[str, Any] = {
         "problems": [],
+        "links": [],
+        "generated_forecast": Forecast("disk_percent", 3600, (), "drift", (FULL_DISK,)),
         "scan": None,
         "first_task": task(verdict="failed"),
         "task": task(verdict="passed"),
@@ -48,6 +52,7 @@ def test_the_kill_step_is_active_when_all_its_runs_are() -> None:
 @pytest.mark.parametrize(
     ("demo_outcome", "code", "expected"),
     [
+        (outcome(), 0, "A forecast from a generated history"),
         (outcome(), 0, "No fault left behind."),
         (outcome(problems=["a process"], processes_left=["a process"]), 1, "not as expected: a process"),
         (outcome(faults_left=["a fault"]), 6, "A FAULT MAY BE LEFT BEHIND"),
