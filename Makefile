@@ -21,7 +21,7 @@ export OPENBLAS_NUM_THREADS := 1
 .PHONY: help demo test lint format coverage docs pages pictures console dist bench soak lock clean
 
 help:
-	@echo "make demo      scan a small shop, then run an experiment during which the leader is killed (a minute)"
+	@echo "make demo      map and scan a small shop, forecast a disk, and kill the leader during an experiment (a minute)"
 	@echo "make test      run the unit tests, recorded scans, short simulations and three real peers (eight minutes on two cores)"
 	@echo "make lint      run ruff, mypy and the import rules"
 	@echo "make format    let ruff format the code and fix what it can"
@@ -87,12 +87,13 @@ format: $(READY)
 	$(BIN)/ruff check --fix .
 	$(BIN)/ruff format .
 
-# failover.py and halt.py need root to create network namespaces.
+# discovery.py, failover.py and halt.py need root to create network namespaces.
 bench: $(READY)
 	$(BIN)/python benchmarks/analytics.py peer
 	$(BIN)/python benchmarks/capture.py
 	$(BIN)/python benchmarks/compose.py install && $(BIN)/python -m tests.support.docker $(BIN)/python benchmarks/compose.py
 	$(BIN)/python benchmarks/consensus.py
+	$(BIN)/python benchmarks/discovery.py
 	$(BIN)/python benchmarks/failover.py
 	$(BIN)/python benchmarks/halt.py
 	$(BIN)/python benchmarks/proxy.py
