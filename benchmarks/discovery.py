@@ -32,6 +32,8 @@ _START_TIMEOUT_SECONDS: Final = 120.0
 
 
 def _hold_connections(port: int, count: int, ready: Barrier) -> None:
+    # The inherited pipes of the other children would add to the work of both programs.
+    os.closerange(sys.stderr.fileno() + 1, os.sysconf("SC_OPEN_MAX"))
     server = socket.create_server(("127.0.0.1", port))
     sockets = []
     for _ in range(count):

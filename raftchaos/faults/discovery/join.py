@@ -110,7 +110,8 @@ def likely_protocol(product: str | None, port: int) -> str | None:
     """Guess a server's protocol from the well-known server that its program is, or else from its port."""
     if port in _HTTPS_PORTS:
         return "https"
-    product = product or SERVICES_BY_PORT.get(port)
+    if product in (None, "HTTP"):  # A web server such as nginx also relays other protocols.
+        product = SERVICES_BY_PORT.get(port, product)
     if product is None:
         return "http" if port in _HTTP_PORTS else None
     return _PROTOCOLS_BY_PRODUCT.get(product, product.lower().replace(" ", ""))

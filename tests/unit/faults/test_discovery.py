@@ -68,7 +68,14 @@ def test_the_name_of_a_service(cgroups: str, expected: str) -> None:
 
 @pytest.mark.parametrize(
     ("product", "port", "expected"),
-    [("Redis", 5432, "redis"), (None, 5672, "amqp"), ("HTTP", 443, "https"), (None, 80, "http"), (None, 81, None)],
+    [
+        ("Redis", 5432, "redis"),
+        (None, 5672, "amqp"),
+        ("HTTP", 443, "https"),
+        ("HTTP", 3306, "mysql"),
+        (None, 80, "http"),
+        (None, 81, None),
+    ],
 )
 def test_the_likely_protocol(product: str | None, port: int, expected: str | None) -> None:
     assert likely_protocol(product, port) == expected
