@@ -86,8 +86,7 @@ class NodeHealth:
 
         Args:
             exclude_faults: Whether to count only spans without active faults, so that the score shows only problems
-            that
-                no fault explains.
+                that no fault explains.
         """
         if not self._recent_utilizations:
             return None

@@ -4,7 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.analytics.health import COMPONENT_SCALES, MAX_HEALTH_SAMPLES, HealthReading, HealthTracker
+from raftchaos.analytics.health import (
+    COMPONENT_SCALES,
+    MAX_HEALTH_SAMPLES,
+    OBJECTIVE_COMPONENTS,
+    HealthReading,
+    HealthTracker,
+)
 from raftchaos.analytics.results.analyst_report import ProxyLatency
 from raftchaos.common import limits
 from raftchaos.common.counters.histogram import LogHistogram
@@ -76,14 +82,14 @@ def test_a_hanging_service_is_not_hidden_by_its_dependency_but_a_new_long_poll_i
     assert scores == {"web": ("web", 0), "queue": ("redis", 100)}
 
 
-def test_there_is_no_score_without_requests() -> None:
+def test_a_score_without_requests_covers_no_service_and_is_not_reported() -> None:
     tracker = HealthTracker("n1")
     tracker.close_span(USUAL, OTHERS)
     assert tracker.reading == HealthReading(1, None, "no request came through its proxies")
     health = tracker.score(USUAL, OTHERS)
     assert health is not None
-    assert health.score is None
-    assert set(health.unmeasured_components) == set(COMPONENT_SCALES) - {"saturation"}
+    assert not health.covers_service
+    assert set(health.unmeasured_components) == set(COMPONENT_SCALES) - {"saturation", *OBJECTIVE_COMPONENTS.values()}
 
 
 def test_a_hanging_service_is_unhealthy_although_no_request_fails() -> None:

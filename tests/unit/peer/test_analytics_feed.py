@@ -25,6 +25,7 @@ async def test_a_run_that_ended_while_this_peer_was_away_is_reported_as_ended(
 ) -> None:
     """The peer received a snapshot instead of the log entries that ended the run."""
     monkeypatch.setattr("raftchaos.peer.observation.analytics_feed.BUCKET_INTERVAL", 0.01)
+    monkeypatch.setattr(limits, "HEALTH_SAMPLE_SECONDS", 0.0)  # There is no score before the first sample.
     clock = SystemClock()
     analyst = AnalystProcess(tmp_path, "n", clock)
     proxy = ProxySupervisor(tmp_path / "proxy.sock", clock)
@@ -64,7 +65,8 @@ def ended_faults(messages: list[Any]) -> list[tuple[str, float]]:
 def count_revert_factors(health: NodeHealth) -> int:
     """Return the number of revert factors that lower the health score."""
     score = health.score()
-    return 0 if score is None else sum(factor.component == "revert" for factor in score.factors)
+    assert score is not None
+    return sum(factor.component == "revert" for factor in score.factors)
 
 
 async def test_seconds_without_traffic_start_no_analyst(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
