@@ -135,7 +135,7 @@ async def test_a_query_that_cannot_be_analyzed_is_unknown(server: PrometheusServ
         assert not reader.times(15)
 
 
-@pytest.mark.parametrize("query", ["depth or disk_used / 0", "depth or disk_used * 1e200"])
+@pytest.mark.parametrize("query", ['depth{pod="a"} or disk_used / 0', 'depth{pod="a"} or disk_used * 1e200'])
 async def test_one_infinite_series_makes_its_objective_unknown(
     server: PrometheusServer, queries: QueryProcess, query: str
 ) -> None:
