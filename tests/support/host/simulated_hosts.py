@@ -21,7 +21,7 @@ from tests.support.processes.shell import Shell
 DOMAIN: Final = "example"
 _SUBNET: Final = "10.78.0"
 _OVERLAID_FOLDERS: Final = ("/etc", "/opt", "/usr/local", "/var/lib", str(REPOSITORY_ROOT))
-_UNSHARE: Final = ("unshare", "--net", "--uts", "--mount", "--pid", "--mount-proc", "--kill-child")
+_UNSHARE: Final = ("unshare", "--net", "--ipc", "--uts", "--mount", "--pid", "--mount-proc", "--kill-child")
 _SYSTEMCTL: Final = Path(__file__).with_name("systemctl.sh")
 
 

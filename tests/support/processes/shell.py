@@ -25,14 +25,14 @@ class Shell:
         self._process = process
         self._command_count = 0
 
-    def attempt(self, command: str) -> Result:
+    def attempt(self, command: str, timeout: float = COMMAND_TIMEOUT_SECONDS) -> Result:
         """Type a command, and wait for its result."""
         self._command_count += 1
         output = self.folder / f".output-{self._command_count}"
         exit_code = self.folder / f".exit-code-{self._command_count}"
         assert self._process.stdin is not None
         self._process.stdin.write(f"{{ {command}\n}} < /dev/null &> {output}; echo $? > {exit_code}\n".encode())
-        wait_until(lambda: exit_code.exists() and exit_code.read_text(), COMMAND_TIMEOUT_SECONDS, f"{command} ends")
+        wait_until(lambda: exit_code.exists() and exit_code.read_text(), timeout, f"{command} ends")
         print(f"$ {command}\n{output.read_text()}")
         return Result(int(exit_code.read_text()), output.read_text())
 
