@@ -11,7 +11,7 @@ import contextlib
 import os
 import shlex
 import sys
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO
 
@@ -27,6 +27,7 @@ from raftchaos.experiments.report import format_for_path, render_reports
 if TYPE_CHECKING:
     from raftchaos.experiments.report.junit import MissingReport
     from raftchaos.experiments.results.report import TaskReport
+    from raftchaos.experiments.results.dependency_matrix import CellPosition
     from raftchaos.experiments.results.scan_report import ScanReport
     from raftchaos.experiments.validation.loader import Document
 
@@ -170,6 +171,17 @@ def experiments_of(documents: Sequence[Document]) -> list[Document]:
     return top_level_experiments(documents)
 
 
+def matrix_positions(documents: Iterable[Document]) -> dict[str, CellPosition]:
+    """Return the position in the dependency matrix of each experiment that has one, by the experiment's name."""
+    from raftchaos.experiments.results.dependency_matrix import CellPosition
+
+    return {
+        document.name: position
+        for document in documents
+        if (position := CellPosition.from_annotations(document.data["metadata"].get("annotations") or {}))
+    }
+
+
 def _read_texts(files: Sequence[Path]) -> list[tuple[str, bytes]]:
     """Return the name and contents of each file.
 
@@ -289,9 +301,28 @@ def write_reports(
 
     Only the JUnit format can hold more than one report, or a `MissingReport`.
     """
+    _write_report(report_text(reports, report_format or format_for_path(file)), file)
+
+
+def write_run_report(
+    reports: Sequence[TaskReport | MissingReport], positions: Mapping[str, CellPosition], file: Path
+) -> None:
+    """Write the reports of one `raftchaos run`. With `positions`, the dependency matrix precedes them in any format."""
+    if not positions:
+        write_reports(reports, file)
+        return
+    from raftchaos.experiments.report.matrix import cells, formats
+    from raftchaos.experiments.results.report import TaskReport
+
+    matrix = cells.build_matrix(positions, [report for report in reports if isinstance(report, TaskReport)])
+    report_format = format_for_path(file)
+    text = formats.render(matrix, reports, report_format)
+    _write_report(add_peer_option(text) if report_format == "markdown" else text, file)
+
+
+def _write_report(text: str, file: Path) -> None:
     try:
         # Control characters are removed because the file may be shown in a terminal.
-        text = sanitize(report_text(reports, report_format or format_for_path(file)))
-        file.write_text(text, encoding="utf-8")
+        file.write_text(sanitize(text), encoding="utf-8")
     except OSError as error:
         raise UsageError(f"{file} cannot be written: {error.strerror}", hint="name another file") from None

@@ -14,11 +14,11 @@ import contextlib
 import signal
 import sys
 import threading
-from collections.abc import AsyncIterator, Awaitable, Coroutine, Sequence
+from collections.abc import AsyncIterator, Awaitable, Coroutine, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
-from raftchaos.cli.files import check_report, scenarios_of, write_reports
+from raftchaos.cli.files import check_report, scenarios_of, write_run_report
 from raftchaos.cli.views.output import colorize, escape, print_note, quoted_command, table
 from raftchaos.common.errors import ErrorSpec, RaftchaosError, RevertFailed, Unreachable, UsageError
 from raftchaos.common.hints import RunCommand
@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from raftchaos.cli.views.output import TableContent
     from raftchaos.cluster.client import Client
     from raftchaos.experiments.report.junit import MissingReport
+    from raftchaos.experiments.results.dependency_matrix import CellPosition
     from raftchaos.experiments.results.report import TaskReport
     from raftchaos.experiments.results.tasks import TaskView
     from raftchaos.experiments.validation.loader import Document
@@ -291,13 +292,15 @@ class WaitOptions(NamedTuple):
     """Whether the experiments run at the same time instead of one after another."""
     reports: tuple[Path, ...]
     """The files to which the reports are written."""
+    positions: Mapping[str, CellPosition] = {}
+    """The position of each experiment in the dependency matrix, by name. Empty if the run has no matrix."""
 
 
-def check_reports(files: Sequence[Path], experiment_count: int) -> None:
+def check_reports(files: Sequence[Path], experiment_count: int, *, has_matrix: bool) -> None:
     """Raise `UsageError` if the reports of this many experiments cannot be written to these files."""
     for file in files:
         check_report(file)
-        if experiment_count > 1 and file.suffix != _JUNIT_SUFFIX:
+        if experiment_count > 1 and file.suffix != _JUNIT_SUFFIX and not has_matrix:
             raise UsageError(
                 f"the report {file} can hold only one experiment, but there are {experiment_count}",
                 hint="use JUnit (.xml), or write other formats afterward with `raftchaos report NAME "
@@ -311,13 +314,15 @@ async def run_experiments(
     documents: Sequence[Document],
     options: WaitOptions,
     finished: list[TaskView],
-    written_reports: list[TaskReport],
+    written_reports: list[TaskReport | MissingReport],
 ) -> None:
     """Run the experiments, sequentially unless `options.parallel` is set, and append their tasks to `finished`.
 
     The reports are written even if the wait is interrupted, so that CI can show partial results. A JUnit report then
     also lists the experiments that were refused or never submitted. The reports have no moved metrics yet, and are
     appended to `written_reports`.
+
+    The run stops after an experiment of the dependency matrix whose service is still broken.
     """
     from raftchaos.experiments.report.junit import MissingReport
 
@@ -329,18 +334,29 @@ async def run_experiments(
         groups = [experiments] if options.parallel else [[experiment] for experiment in experiments]
         for group in groups:
             await _run_group(client, group, documents, options, finished, reports)
+            if _is_service_broken(options.positions, reports[group[-1].name]):
+                break
         ran_to_end = True
     finally:
-        written_reports += [report for report in reports.values() if not isinstance(report, MissingReport)]
+        written_reports += reports.values()
         has_all_reports = not any(isinstance(report, MissingReport) for report in reports.values())
         for file in options.reports:
             try:
-                if has_all_reports or file.suffix == _JUNIT_SUFFIX:
-                    write_reports(list(reports.values()), file)
+                if has_all_reports or options.positions or file.suffix == _JUNIT_SUFFIX:
+                    write_run_report(list(reports.values()), options.positions, file)
             except RaftchaosError as error:
                 if ran_to_end:  # After an interrupted wait, raising this error would hide the original one.
                     raise
                 print(f"there is no report: {error}", file=sys.stderr, flush=True)
+
+
+def _is_service_broken(positions: Mapping[str, CellPosition], report: TaskReport | MissingReport) -> bool:
+    from raftchaos.experiments.report.junit import MissingReport
+    from raftchaos.experiments.report.matrix.cells import judge_cell
+
+    if isinstance(report, MissingReport) or report.task.name not in positions:
+        return False
+    return judge_cell(positions[report.task.name], report).is_service_broken
 
 
 async def _run_group(
@@ -353,7 +369,7 @@ async def _run_group(
 ) -> None:
     """Submit a group of experiments together, and wait for each.
 
-    The tasks are appended to `finished`. If `options` asks for reports, they are stored in `reports` by experiment.
+    The tasks are appended to `finished`. If `options` needs reports, they are stored in `reports` by experiment.
     """
     from raftchaos.cli.hints import warn_about_unused_proxies
     from raftchaos.experiments.report.junit import MissingReport
@@ -384,10 +400,10 @@ async def _run_group(
     finally:
         for proxy_check in proxy_checks:
             proxy_check.cancel()
-        if options.reports:
+        if options.reports or options.positions:
             for experiment, view in zip(group, submitted, strict=False):
                 try:
-                    reports[experiment.name] = await client.report(view.id, moved_metrics=False)
+                    reports[experiment.name] = await client.report(view.id, anomalies=bool(options.reports), moved_metrics=False)
                 except RaftchaosError as error:
                     reports[experiment.name] = MissingReport(experiment.name, error)
                     if ran_to_end:

@@ -13,6 +13,8 @@ from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES
 
 if TYPE_CHECKING:
     from raftchaos.analytics.results.moved import MovedMetrics
+    from raftchaos.cli.runner import WaitOptions
+    from raftchaos.experiments.report.junit import MissingReport
     from raftchaos.experiments.results.report import TaskReport
     from raftchaos.experiments.results.tasks import TaskView
 
@@ -34,7 +36,7 @@ def report_to_show(peers: str, output: str, task: TaskView) -> TaskReport | None
 
 
 def add_moved_metrics(
-    peers: str, output: str, tasks: Sequence[TaskView], reports: Sequence[TaskReport], files: Sequence[Path]
+    peers: str, output: str, tasks: Sequence[TaskView], reports: Sequence[TaskReport | MissingReport], options: WaitOptions
 ) -> None:
     """Print the moved metrics of a single task, and add those of all tasks to the reports that were written.
 
@@ -42,17 +44,18 @@ def add_moved_metrics(
     """
     from msgspec.structs import replace
 
-    from raftchaos.cli.files import write_reports
+    from raftchaos.cli.files import write_run_report
+    from raftchaos.experiments.report.junit import MissingReport
 
     should_print = output == "table" and len(tasks) == 1
-    if not (should_print or files):
+    if not (should_print or options.reports):
         return
     moved_by_task = {task.id: _fetch_moved_metrics(peers, task.id) for task in tasks}
     if any(moved_by_task.values()):
-        completed_reports = [replace(report, moved_metrics=moved_by_task[report.task.id]) for report in reports]
-        for file in files:
+        completed_reports = [report if isinstance(report, MissingReport) else replace(report, moved_metrics=moved_by_task[report.task.id]) for report in reports]
+        for file in options.reports:
             if file.is_file():  # A pipe cannot be written anew.
-                write_reports(completed_reports, file)
+                write_run_report(completed_reports, options.positions, file)
     if should_print and (moved := moved_by_task[tasks[0].id]):
         _print_moved_metrics(moved, tasks[0].id)
 

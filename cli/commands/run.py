@@ -18,6 +18,7 @@ from raftchaos.cli.files import (
     FILES_ARGUMENT,
     SET_OPTION,
     experiments_of,
+    matrix_positions,
     read_documents,
     scenarios_of,
 )
@@ -32,6 +33,8 @@ if TYPE_CHECKING:
 
     from raftchaos.cluster.client import Client
     from raftchaos.cluster.messages.schedules import ScheduleView
+    from raftchaos.experiments.report.junit import MissingReport
+    from raftchaos.experiments.results.dependency_matrix import MatrixCell
     from raftchaos.experiments.results.report import TaskReport
     from raftchaos.experiments.results.tasks import PreviewResponse, TaskView
     from raftchaos.experiments.validation.loader import Document
@@ -78,7 +81,8 @@ def command(
     """Check the FILEs and submit every experiment in them. An experiment with a `schedule` runs at its scheduled times.
 
     A FILE may be a folder, which stands for all experiments in it. Several experiments run one after another, which
-    implies --wait, and are summarized in one table; the exit code is that of the worst verdict.
+    implies --wait, and are summarized in one table; the exit code is that of the worst verdict. For those of
+    `init --service`, the table shows dependencies against faults, and the run stops if the service stays broken.
 
     With --wait, the experiments end when this command does. Ctrl-C, SIGTERM and --timeout cancel them, and the command
     waits for the nodes to confirm their reverts. If one does not, the exit code is 6.
@@ -97,16 +101,20 @@ def command(
     if not experiments:
         raise UsageError("the files contain no ChaosOrchestration, so there is nothing to run")
     scheduled_experiments = [document for document in experiments if document.data["spec"].get("schedule") is not None]
-    check_reports(reports, len(experiments) - len(scheduled_experiments))
+    immediate_experiments = [document for document in experiments if document not in scheduled_experiments]
+    # A single experiment is shown in full instead.
+    positions = matrix_positions(immediate_experiments) if len(immediate_experiments) > 1 else {}
+    check_reports(reports, len(immediate_experiments), has_matrix=bool(positions))
     reason_not_to_start_peer = (
         f"{scheduled_experiments[0].name} has a schedule, which needs a permanent peer"
         if scheduled_experiments
         else None
     )
-    # The peer of the application's project holds the secrets that the application refers to.
-    peers = ensure_peer(
-        peers, files if application is None else [application], no_start_reason=reason_not_to_start_peer
-    )
+    # Experiments on a running service belong to the cluster that has discovered it, not to a project's own peer.
+    if not matrix_positions(experiments):
+        # The peer of the application's project holds the secrets that the application refers to.
+        project_files = files if application is None else (application,)
+        peers = ensure_peer(peers, project_files, no_start_reason=reason_not_to_start_peer)
     from raftchaos.cli.runner import cancel_on_signal
 
     if dry_run:
@@ -114,7 +122,7 @@ def command(
     if scheduled_experiments:
         from raftchaos.cli.commands.schedule import schedule_parts
 
-        experiments = [document for document in experiments if document not in scheduled_experiments]
+        experiments = immediate_experiments
         if not experiments and (wait or reports):
             name = scheduled_experiments[0].name
             raise UsageError(
@@ -141,8 +149,8 @@ def command(
     from raftchaos.cli.views.task import task_exit_code
 
     finished_tasks: list[TaskView] = []
-    written_reports: list[TaskReport] = []
-    wait_options = WaitOptions(timeout, keep_running, parallel, reports)
+    written_reports: list[TaskReport | MissingReport] = []
+    wait_options = WaitOptions(timeout, keep_running, parallel, reports, positions)
 
     async def run_all(client: Client) -> list[str]:
         """Run the experiments, and return hints on what the user should correct for each inconclusive task."""
@@ -156,26 +164,50 @@ def command(
         correction_hints = call_peer(peers, lambda client: cancel_on_signal(run_all(client)))
     except (RaftchaosError, KeyboardInterrupt, SystemExit):
         if finished_tasks and output == "table":
-            show(output, None, verdicts_table(finished_tasks))
+            show(output, None, *_summary_parts(finished_tasks, _matrix(wait_options, written_reports)))
         raise
-    show(output, {"tasks": finished_tasks}, *_result_parts(peers, output, finished_tasks))
-    add_moved_metrics(peers, output, finished_tasks, written_reports, reports)
+    matrix = _matrix(wait_options, written_reports)
+    data = {"tasks": finished_tasks, "matrix": matrix} if matrix else {"tasks": finished_tasks}
+    show(output, data, *_result_parts(peers, output, finished_tasks, matrix))
+    add_moved_metrics(peers, output, finished_tasks, written_reports, wait_options)
     for correction in correction_hints:
         print_note(f"hint: {correction}, then run it again: {quoted_command()}")
     return max((task_exit_code(view) for view in finished_tasks), key=EXIT_CODES_BY_SEVERITY.index)
 
 
-def _result_parts(peers: str, output: str, tasks: Sequence[TaskView]) -> list[RenderableType]:
+def _matrix(options: WaitOptions, reports: Sequence[TaskReport | MissingReport]) -> list[MatrixCell]:
+    from raftchaos.experiments.report.matrix.cells import build_matrix
+    from raftchaos.experiments.results.report import TaskReport
+
+    return build_matrix(options.positions, [report for report in reports if isinstance(report, TaskReport)])
+
+
+def _outside_matrix(tasks: Sequence[TaskView], matrix: Sequence[MatrixCell]) -> list[TaskView]:
+    task_ids = {cell.task for cell in matrix}
+    return [task for task in tasks if task.id not in task_ids]
+
+
+def _summary_parts(tasks: Sequence[TaskView], matrix: Sequence[MatrixCell]) -> list[RenderableType]:
+    """Return the dependency matrix if there is one, and the verdicts of all other tasks."""
+    from raftchaos.cli.views.matrix import matrix_parts
+
+    parts = matrix_parts(matrix) if matrix else []
+    if other_tasks := _outside_matrix(tasks, matrix):
+        parts.append(verdicts_table(other_tasks))
+    return parts
+
+
+def _result_parts(peers: str, output: str, tasks: Sequence[TaskView], matrix: Sequence[MatrixCell]) -> list[RenderableType]:
     """Return the details of a single task, or the verdicts of several tasks followed by the causes of the failures."""
     from raftchaos.cli.task_reports import report_to_show
     from raftchaos.cli.views.reverts import unconfirmed_parts
     from raftchaos.cli.views.task import diagnosis_parts, task_parts
     from raftchaos.experiments.state.statuses import Verdict
 
-    if len(tasks) == 1:
+    if len(tasks) == 1 and not matrix:
         return task_parts(tasks[0], report_to_show(peers, output, tasks[0]))
-    parts: list[RenderableType] = [verdicts_table(tasks)]
-    for task in tasks:
+    parts = _summary_parts(tasks, matrix)
+    for task in _outside_matrix(tasks, matrix):
         if task.verdict is Verdict.FAILED and (diagnoses := diagnosis_parts(report_to_show(peers, output, task))):
             parts += [f"[bold]{escape(task.name)}[/]", *diagnoses]
     return [*parts, *unconfirmed_parts([fault for task in tasks for fault in task.unconfirmed_faults])]

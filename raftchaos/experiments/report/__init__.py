@@ -16,7 +16,7 @@ The formats share these modules:
 - `moved_text` words the metrics that moved, and `moved_html` draws them.
 - `advice`: the suggested next steps for each verdict. `fixes`: how to fix each kind of weakness of a service.
 
-The package `scan` has the same formats for the report of a scan.
+The package `scan` has the same formats for the report of a scan, and `matrix` for the dependency matrix.
 """
 
 from __future__ import annotations

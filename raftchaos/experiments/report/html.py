@@ -49,6 +49,18 @@ def render(report: TaskReport) -> str:
     )
 
 
+def summary_section(report: TaskReport) -> Markup:
+    """Return the verdict of a task and what its clients saw, for a page about several tasks."""
+    task = report.task
+    clients = tables.clients_table(report)
+    return section(
+        f"{task.name}: {task.verdict or task.status}",
+        tag("p", report_text.headline(report)),
+        data_table(clients.headers, clients.rows),
+        tag("p", "For its charts: ", tag("code", f"raftchaos report {task.id} --output-file task.html"), class_="hint"),
+    )
+
+
 def _header(report: TaskReport) -> Iterable[Markup | None]:
     task = report.task
     verdict = task.verdict or Verdict.INCONCLUSIVE

@@ -46,9 +46,12 @@ class MissingReport(NamedTuple):
 
 def render(*reports: TaskReport | MissingReport) -> str:
     """Return an XML document with one test suite for each experiment."""
-    return render_suites(
-        [_missing_suite(report) if isinstance(report, MissingReport) else _report_suite(report) for report in reports]
-    )
+    return render_suites([experiment_suite(report) for report in reports])
+
+
+def experiment_suite(report: TaskReport | MissingReport) -> XML.Element:
+    """Return the test suite of one experiment."""
+    return _missing_suite(report) if isinstance(report, MissingReport) else _report_suite(report)
 
 
 def render_suites(suite_elements: Sequence[XML.Element]) -> str:
