@@ -26,8 +26,8 @@ from raftchaos.experiments.report import format_for_path, render_reports
 
 if TYPE_CHECKING:
     from raftchaos.experiments.report.junit import MissingReport
-    from raftchaos.experiments.results.report import TaskReport
     from raftchaos.experiments.results.dependency_matrix import CellPosition
+    from raftchaos.experiments.results.report import TaskReport
     from raftchaos.experiments.results.scan_report import ScanReport
     from raftchaos.experiments.validation.loader import Document
 

@@ -17,12 +17,18 @@ from raftchaos.cli.onboarding.application import ApplicationDraft, ApplicationIn
 from raftchaos.cli.onboarding.credentials import suspicious_parameters
 from raftchaos.cli.onboarding.http_request import HttpRequest, parse_header
 from raftchaos.cli.onboarding.login import FormCredentials
-from raftchaos.cli.views.output import print_note, sanitize, typed_command
+from raftchaos.cli.views.output import as_yaml, print_note, sanitize, typed_command
 from raftchaos.common.errors import UsageError
 from raftchaos.scan.inputs.declared_requests import parse_url_options
 from raftchaos.scan.inputs.openapi.security import PASSWORD_VARIABLE
 
 _MAX_PASSWORD_BYTES: Final = 65_536
+_APPLICATION_HEADER: Final = """\
+# The experiments probe every request in this file. To test another page, add it to `requests`.
+"""
+_SECRETS_COMMENT: Final = """\
+# Each `valueFrom` names a file in the folder `secrets` of the peer's data directory, so this file holds no credentials.
+"""
 
 
 class ApplicationOptions(NamedTuple):
@@ -80,6 +86,12 @@ def read_password(user: str, *, from_stdin: bool = False, alternative: str = "ty
     if not password:
         raise UsageError(f"found no password for {user}", hint=f"set {PASSWORD_VARIABLE}, or {alternative}")
     return password
+
+
+def application_text(draft: ApplicationDraft) -> str:
+    """Return the Application document as YAML, with introductory comments for the user."""
+    comments = _APPLICATION_HEADER + _SECRETS_COMMENT if draft.secrets else _APPLICATION_HEADER
+    return comments + as_yaml([draft.document])
 
 
 def draft_notes(draft: ApplicationDraft) -> list[str]:

@@ -1,8 +1,7 @@
-"""The interactive prompts of `raftchaos init`: the service's command, address, dependencies, health and login."""
+"""The interactive prompts of `raftchaos init`: the service's command, page and login, and the user's consents."""
 
 from __future__ import annotations
 
-import asyncio
 import re
 import shlex
 from collections.abc import Callable, Sequence
@@ -11,21 +10,27 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 import click
 
 from raftchaos.cli.init_application import read_password
-from raftchaos.cli.onboarding.experiments import MAX_LATENCY_LIMIT_MS, HealthCriteria, parse_dependency, parse_status
 from raftchaos.cli.onboarding.login import FormCredentials
-from raftchaos.cli.onboarding.service import observe_service, parse_service_location
-from raftchaos.cli.options import Milliseconds
+from raftchaos.cli.onboarding.service import parse_service_location
+from raftchaos.cli.views.output import sanitize
 from raftchaos.common.errors import UsageError
-from raftchaos.common.network.address import format_address
+from raftchaos.faults.spec.consents import Consent
 
 if TYPE_CHECKING:
     from raftchaos.cli.onboarding.service import Service
 
 T = TypeVar("T")
 
-# The default answers to the questions about a healthy response.
-_AS_BEFORE_FAULT: Final = "as before the fault"
-_AUTOMATIC: Final = "automatic"
+_CONSENT_QUESTIONS: Final = {
+    Consent.CLOSE_DATABASE_CONNECTIONS: (
+        "To inject the errors of {names}, an experiment closes the open connections of one instance. That can fail a "
+        "few requests, and lose a transaction. Allow it?"
+    ),
+    Consent.DISABLE_TLS: (
+        "If the connections to {names} use TLS, an experiment must turn it off to read them. They are then unencrypted "
+        "until it has ended. Allow it?"
+    ),
+}
 _SHELL_SYNTAX: Final = re.compile(r"^\w+=|[|&;<>()$`*?~]")
 """Matches a command that only a shell can run, such as `PORT=8000 npm start` or `cd shop && npm start`."""
 
@@ -46,7 +51,7 @@ def prompt_compose_service(services: Sequence[str]) -> str | None:
 def prompt_command() -> tuple[str, ...]:
     """Prompt for the command that starts the service, and return its words. There are none if the user skips it."""
     _echo_stderr("Which command starts your service? raftchaos will run it and scan it, so it must not be running now.")
-    _echo_stderr("Press Enter if the service runs elsewhere, or does not speak HTTP.")
+    _echo_stderr("For a service that is already running on a cluster's hosts, use `raftchaos init --service NAME`.")
     return _prompt("   command", _parse_command, "")
 
 
@@ -59,64 +64,14 @@ def _parse_command(text: str) -> tuple[str, ...]:
 
 
 def prompt_page() -> Service:
-    """Prompt for the URL of a page of a service that is not running yet."""
+    """Prompt for the URL of a page of the service."""
     _echo_stderr("Which page should be scanned? Choose one that uses all dependencies, such as /cart.")
     return _prompt("   URL", parse_service_location)
 
 
-def prompt_service() -> Service:
-    """Prompt for the address of the service, and show its current response.
-
-    If an HTTP service does not respond properly, the prompt repeats. If the user then enters the same address again,
-    the address is accepted despite the problem.
-    """
-    _echo_stderr(
-        "1. Address of your service (URL or HOST:PORT). Choose a page that uses all its dependencies, such as /cart."
-    )
-    previous_address = None
-    while True:
-        location = _prompt("   address", parse_service_location, previous_address)
-        service, response = asyncio.run(observe_service(location))
-        description = response.problem or f"it returned {response.status} in {response.milliseconds:.0f} ms"
-        _echo_stderr(f"   now: {description}")
-        address = format_address(location.host, location.port) if location.http_assumed else location.url
-        if not response.problem or not service.url or address == previous_address:
-            return service
-        previous_address = address
-        _echo_stderr("   Correct the address, or start the service and press Enter.")
-
-
-def prompt_dependencies() -> list[tuple[str, str]]:
-    """Prompt for the service's dependencies, and return the name and address of each."""
-    _echo_stderr("2. What does it depend on? Enter the addresses it uses, such as 127.0.0.1:6379 or db.example:5432.")
-    return _prompt("   HOST:PORT, with commas", _parse_dependencies)
-
-
-def _parse_dependencies(text: str) -> list[tuple[str, str]]:
-    words = text.replace(",", " ").split()
-    if not words:
-        raise UsageError("enter at least one address")
-    return list(map(parse_dependency, words))
-
-
-def prompt_health_criteria(service: Service, given: HealthCriteria) -> HealthCriteria:
-    """Prompt for the status and the response time of a healthy service, unless the options have `given` the latter."""
-    if given.max_latency_ms is not None:
-        return given
-    _echo_stderr("3. When is the service healthy?")
-    status = given.status
-    if service.url and status is None:
-        status = _prompt("   expected HTTP status", _parse_optional_status, _AS_BEFORE_FAULT)
-    max_latency_ms = _prompt("   maximum response time, in ms", _parse_optional_milliseconds, _AUTOMATIC)
-    return HealthCriteria(status, max_latency_ms)
-
-
-def _parse_optional_status(text: str) -> int | str | None:
-    return None if text == _AS_BEFORE_FAULT else parse_status(text)
-
-
-def _parse_optional_milliseconds(text: str) -> int | None:
-    return None if text == _AUTOMATIC else round(Milliseconds(1, MAX_LATENCY_LIMIT_MS).convert(text, None, None))
+def prompt_consent(consent: Consent, dependencies: Sequence[str]) -> bool:
+    """Ask whether the experiments on these dependencies may have a side effect. The default is no."""
+    return click.confirm(sanitize(_CONSENT_QUESTIONS[consent].format(names=", ".join(dependencies))), err=True)
 
 
 def prompt_login(form_url: str) -> FormCredentials | None:

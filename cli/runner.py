@@ -403,7 +403,9 @@ async def _run_group(
         if options.reports or options.positions:
             for experiment, view in zip(group, submitted, strict=False):
                 try:
-                    reports[experiment.name] = await client.report(view.id, anomalies=bool(options.reports), moved_metrics=False)
+                    reports[experiment.name] = await client.report(
+                        view.id, anomalies=bool(options.reports), moved_metrics=False
+                    )
                 except RaftchaosError as error:
                     reports[experiment.name] = MissingReport(experiment.name, error)
                     if ran_to_end:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from raftchaos.cli.connection import call_peer
@@ -36,7 +35,11 @@ def report_to_show(peers: str, output: str, task: TaskView) -> TaskReport | None
 
 
 def add_moved_metrics(
-    peers: str, output: str, tasks: Sequence[TaskView], reports: Sequence[TaskReport | MissingReport], options: WaitOptions
+    peers: str,
+    output: str,
+    tasks: Sequence[TaskView],
+    reports: Sequence[TaskReport | MissingReport],
+    options: WaitOptions,
 ) -> None:
     """Print the moved metrics of a single task, and add those of all tasks to the reports that were written.
 
@@ -52,7 +55,12 @@ def add_moved_metrics(
         return
     moved_by_task = {task.id: _fetch_moved_metrics(peers, task.id) for task in tasks}
     if any(moved_by_task.values()):
-        completed_reports = [report if isinstance(report, MissingReport) else replace(report, moved_metrics=moved_by_task[report.task.id]) for report in reports]
+        completed_reports = [
+            report
+            if isinstance(report, MissingReport)
+            else replace(report, moved_metrics=moved_by_task[report.task.id])
+            for report in reports
+        ]
         for file in options.reports:
             if file.is_file():  # A pipe cannot be written anew.
                 write_run_report(completed_reports, options.positions, file)

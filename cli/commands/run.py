@@ -105,16 +105,8 @@ def command(
     # A single experiment is shown in full instead.
     positions = matrix_positions(immediate_experiments) if len(immediate_experiments) > 1 else {}
     check_reports(reports, len(immediate_experiments), has_matrix=bool(positions))
-    reason_not_to_start_peer = (
-        f"{scheduled_experiments[0].name} has a schedule, which needs a permanent peer"
-        if scheduled_experiments
-        else None
-    )
-    # Experiments on a running service belong to the cluster that has discovered it, not to a project's own peer.
-    if not matrix_positions(experiments):
-        # The peer of the application's project holds the secrets that the application refers to.
-        project_files = files if application is None else (application,)
-        peers = ensure_peer(peers, project_files, no_start_reason=reason_not_to_start_peer)
+    # The peer of the application's project holds the secrets that the application refers to.
+    peers = _choose_peers(peers, files if application is None else [application], experiments, scheduled_experiments)
     from raftchaos.cli.runner import cancel_on_signal
 
     if dry_run:
@@ -175,6 +167,16 @@ def command(
     return max((task_exit_code(view) for view in finished_tasks), key=EXIT_CODES_BY_SEVERITY.index)
 
 
+def _choose_peers(
+    peers: str, files: Sequence[Path], experiments: Sequence[Document], scheduled: Sequence[Document]
+) -> str:
+    """Return the API addresses to call, and start the peer of the files' project if necessary."""
+    if matrix_positions(experiments):
+        return peers  # They belong to the cluster that has discovered their service.
+    no_start_reason = f"{scheduled[0].name} has a schedule, which needs a permanent peer" if scheduled else None
+    return ensure_peer(peers, files, no_start_reason=no_start_reason)
+
+
 def _matrix(options: WaitOptions, reports: Sequence[TaskReport | MissingReport]) -> list[MatrixCell]:
     from raftchaos.experiments.report.matrix.cells import build_matrix
     from raftchaos.experiments.results.report import TaskReport
@@ -197,7 +199,9 @@ def _summary_parts(tasks: Sequence[TaskView], matrix: Sequence[MatrixCell]) -> l
     return parts
 
 
-def _result_parts(peers: str, output: str, tasks: Sequence[TaskView], matrix: Sequence[MatrixCell]) -> list[RenderableType]:
+def _result_parts(
+    peers: str, output: str, tasks: Sequence[TaskView], matrix: Sequence[MatrixCell]
+) -> list[RenderableType]:
     """Return the details of a single task, or the verdicts of several tasks followed by the causes of the failures."""
     from raftchaos.cli.task_reports import report_to_show
     from raftchaos.cli.views.reverts import unconfirmed_parts

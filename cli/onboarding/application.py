@@ -52,6 +52,8 @@ class RequestAttempt(NamedTuple):
     """The responses, or None if the application did not respond."""
     milliseconds: float = 0
     """The usual response time."""
+    sent: HttpRequest | None = None
+    """A read as it was sent, with the headers and cookies of its session. None for a write, or without a response."""
 
     @property
     def needs_login(self) -> bool:
@@ -206,7 +208,15 @@ async def _try_request(
     except Unreachable:
         # The application may not be running yet. The check of the written documents reports the reason.
         return RequestAttempt(request, correlated.steps, None)
-    return RequestAttempt(request, correlated.steps, visit, statistics.median(times))
+    sent = current_request._replace(headers={**browser.cookie_header(current_request.url), **current_request.headers})
+    return RequestAttempt(request, correlated.steps, visit, statistics.median(times), sent)
+
+
+async def repeat_reads(reads: Sequence[HttpRequest]) -> None:
+    """Send reads once more, so that the service calls its dependencies. Raises `Unreachable` if it does not respond."""
+    async with contextlib.aclosing(Browser(reads[0].origin)) as browser:
+        for request in reads:
+            await browser.send(request)
 
 
 def _check_logged_in(trials: Iterable[RequestAttempt]) -> None:

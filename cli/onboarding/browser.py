@@ -93,6 +93,11 @@ class Browser:
         """The decoded values of the cookies that the application has set, by name."""
         return {cookie.key: decode_cookie_value(cookie.value) for cookie in self._cookie_jar}
 
+    def cookie_header(self, url: str) -> dict[str, str]:
+        """Return the header with the cookies that a request to a URL gets, or no header if there are none."""
+        pairs = [f"{name}={cookie.coded_value}" for name, cookie in self._cookie_jar.filter_cookies(URL(url)).items()]
+        return {"Cookie": "; ".join(pairs)} if pairs else {}
+
     async def aclose(self) -> None:
         """Close the connections."""
         await self._session.close()

@@ -1,19 +1,14 @@
-"""Planning of the name, ports and proxies of the peer that runs a user's first experiments.
-
-The *service* is the user's program under test, and its *dependencies* are the servers that it calls.
-"""
+"""Planning of the name and ports of the peer that runs a user's first scan and experiments."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Set
+from collections.abc import Set
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from raftchaos.cli.onboarding.experiments import PlannedProxy, plan_proxies
 from raftchaos.cli.onboarding.ports import listening_programs
 from raftchaos.cli.onboarding.preflight import check_disk
-from raftchaos.cli.onboarding.service import Service, container_address, local_address_for, process_command_lines
 from raftchaos.common.errors import HostEnvironmentError
 from raftchaos.common.network.address import DEFAULT_API, parse_address
 from raftchaos.common.system.files import absolute_path
@@ -26,57 +21,23 @@ class PlannedPeer:
 
     settings: dict[str, Any]
     """The contents of the peer's configuration file."""
-    proxies: list[PlannedProxy]
-    """The proxies in front of the dependencies."""
 
     @property
     def name(self) -> str:
         """The peer's name."""
         return str(self.settings.get("name") or default_name())
 
-    @property
-    def listen(self) -> str:
-        """The address of the peer's API."""
-        return str(self.settings.get("listen", DEFAULT_API))
 
-
-def plan_peer(
-    service: Service | None,
-    dependencies: Iterable[tuple[str, str]],
-    config: Path,
-    clusters: Set[str] = frozenset(),
-) -> PlannedPeer:
-    """Plan a peer with a proxy for each dependency, at an address that the service can reach.
-
-    Args:
-        service: The service, or None if only its scan will find out where it is. It then has no `dependencies`.
-        dependencies: The name and the address of each dependency.
-        config: The configuration file. If it exists, its settings are kept, because the service might already be using
-            the proxies that the file defines.
-        clusters: The addresses of dependencies, such as Kafka, that direct their clients to further servers.
+def plan_peer(config: Path) -> PlannedPeer:
+    """Plan the peer of the configuration file `config`. If that exists, its settings are kept.
 
     Raises:
         UsageError: The configuration file cannot be read.
         InvalidDocument: The contents of the configuration file are invalid.
     """
-    existing_settings: Mapping[str, Any] = read_config(config) if config.exists() else {}
-    existing_proxy_configs = existing_settings.get("proxies", [])
-    existing_proxies = [
-        PlannedProxy(proxy["name"], proxy["listen"], proxy["upstream"], proxy.get("cluster"))
-        for proxy in existing_proxy_configs
-    ]
-    busy_ports = set(listening_programs())
-    dependency_proxies = []
-    if service is not None:
-        container_host = container_address(service.port, process_command_lines()) if service.is_local else None
-        host = local_address_for(container_host or service.host, service.port)
-        dependency_proxies = plan_proxies(dependencies, host, busy_ports, existing_proxies, clusters)
-    proxy_configs = [
-        *existing_proxy_configs,
-        *(proxy.to_config() for proxy in dependency_proxies if proxy not in existing_proxies),
-    ]
-    settings = existing_settings or {**_name_settings(config), **_port_settings(busy_ports)}
-    return PlannedPeer({**settings, "proxies": proxy_configs}, dependency_proxies)
+    existing_settings = read_config(config) if config.exists() else {}
+    new_settings = {**_name_settings(config), **_port_settings(set(listening_programs())), "proxies": []}
+    return PlannedPeer(existing_settings or new_settings)
 
 
 def _port_settings(busy_ports: Set[int]) -> dict[str, str]:

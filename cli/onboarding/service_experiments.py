@@ -55,8 +55,6 @@ class Dependency(NamedTuple):
     protocol: str | None
     node: str
     """The node on which the service gets the faults."""
-    open_connections: int
-    """The number of open connections from all instances of the service."""
     is_optional: bool = False
 
     @property
@@ -116,8 +114,7 @@ def find_dependencies(service_map: ServiceMap, service: MappedService) -> list[D
     dependencies = []
     for name, links in sorted(links_by_name.items()):
         main_link = max(links, key=lambda link: (link.protocol in _ERROR_FAULTS, link.open_connections))
-        open_connections = sum(link.open_connections for link in links)
-        dependencies.append(Dependency(name, main_link.protocol, min(main_link.nodes), open_connections))
+        dependencies.append(Dependency(name, main_link.protocol, min(main_link.nodes)))
     return dependencies
 
 
@@ -134,7 +131,7 @@ def plan_experiments(plan: ServicePlan) -> Iterator[PlannedExperiment]:
 
 def can_cut_off_instance(service: MappedService) -> bool:
     """Return whether one instance can be cut off while another keeps running."""
-    return len(service.nodes) > 1
+    return len(service.instances if service.kind is ServiceKind.WORKLOAD else service.nodes) > 1
 
 
 def _dependency_experiment(plan: ServicePlan, dependency: Dependency, fault: FaultKind) -> PlannedExperiment:
@@ -183,8 +180,11 @@ def _instance_experiment(plan: ServicePlan) -> PlannedExperiment:
 
 
 def _common_fields(plan: ServicePlan, node: str) -> Json:
-    # Pods move between nodes, so the name of a node would not outlast a rollout.
-    fields: Json = {"targetNodes": {"count": 1} if plan.service.kind is ServiceKind.WORKLOAD else {"names": [node]}}
+    fields: Json = {"targetNodes": {"names": [node]}}
+    if plan.service.kind is ServiceKind.WORKLOAD:
+        # Pods move between nodes, so the name of a node would not outlast a rollout.
+        namespace, _, _ = plan.service.name.partition("/")
+        fields = {"targetPods": {"namespace": namespace, "count": 1}}
     if node in plan.environments:
         fields["environment"] = plan.environments[node]
     if plan.has_application:

@@ -19,7 +19,7 @@ ONE_SHOT_AFTERMATH_MS: Final = 10_000
 MIN_GAUGE_OUTAGE_SAMPLES: Final = 2
 """A single bad sample of a gauge says nothing about the length of an outage."""
 
-_MAX_WINDOW_PER_FAULT: Final = 10
+MAX_WINDOW_PER_FAULT: Final = 10
 """How many times longer than the faults a window may be.
 
 A total outage then moves a ratio by at least a tenth, which is more than the usual limits on errors allow.
@@ -47,7 +47,7 @@ def find_coarseness(
     unobserved_ms = interval_ms - timing.covered_ms
     if unobserved_ms > max(1000 * probe.max_outage_seconds, TIMING_TOLERANCE_MS):
         return MetricsTooSparse(probe.name, interval_ms, unobserved_ms, probe.max_outage_seconds)
-    min_faults_ms = timing.window_ms // _MAX_WINDOW_PER_FAULT
+    min_faults_ms = timing.window_ms // MAX_WINDOW_PER_FAULT
     if faults_ms + TIMING_TOLERANCE_MS < min_faults_ms:
         return WindowTooLong(probe.name, timing.window_ms, faults_ms, min_faults_ms)
     return None

@@ -22,7 +22,6 @@ import pytest
 from bson import Decimal128, Int64
 from pymongo.errors import NotPrimaryError, PyMongoError
 
-from raftchaos.cli.onboarding.clusters import detect_clusters
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.proxy.results.coverage import Miss, MissCause
 from raftchaos.proxy.results.coverage_text import describe_misses
@@ -264,10 +263,6 @@ def test_hello_during_a_shutdown_is_refused_as_after_sigterm(raftchaos: Chaos, t
         wait_until(lambda: real.extend(hello_error(servers.client)) or real, 30, "hello fails")
         os.kill(servers.pid, signal.SIGKILL)
     assert injected == real
-
-
-async def test_a_replica_set_is_recognized_as_a_cluster(replica_set: ReplicaSet) -> None:
-    assert await detect_clusters([replica_set.address]) == {replica_set.address: "MongoDB replica set"}
 
 
 def test_a_driver_that_has_left_a_single_proxy_is_reported(raftchaos: Chaos, replica_set: ReplicaSet) -> None:

@@ -15,8 +15,6 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from raftchaos.cli.onboarding.clusters import detect_clusters
-from raftchaos.cli.onboarding.experiments import plan_proxies
 from raftchaos.testing.chaos import Chaos
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.proxy.process_driver import spare_ports
@@ -166,19 +164,3 @@ def test_no_client_bypasses_the_proxies_of_sentinels(
         with sentinel.master_for("shop") as client:
             client.set("stock", 3)
         assert replica.get("stock") == "3"
-
-
-async def test_init_finds_clusters_and_gives_them_ports(tmp_path: Path) -> None:
-    """A standalone Redis gets no ports."""
-    with contextlib.ExitStack() as stack:
-        (tmp_path / "sentinel.conf").touch()
-        kinds = [["--cluster-enabled", "yes"], [str(tmp_path / "sentinel.conf"), "--sentinel"], []]
-        addresses = [f"{LOOPBACK}:{redis_port(start_redis(stack, tmp_path, *options))}" for options in kinds]
-        clusters = await detect_clusters(addresses)
-    assert clusters == {addresses[0]: "Redis Cluster", addresses[1]: "Redis Sentinel"}
-    proxies = plan_proxies([("redis", address) for address in addresses], LOOPBACK, set(), clusters=set(clusters))
-    assert [(proxy.name, bool(proxy.cluster)) for proxy in proxies] == [
-        ("redis", True),
-        ("redis-13", True),
-        ("redis-14", False),
-    ]

@@ -35,7 +35,7 @@ def init(raftchaos: Callable[..., CliResult], monkeypatch: pytest.MonkeyPatch, t
     monkeypatch.setenv(PASSWORD_VARIABLE, PASSWORD)
     # Listing the sockets takes long on a machine that other tests have left with thousands of closed connections.
     monkeypatch.setattr(portability, "tcp_connections", list)
-    return lambda *options: raftchaos("init", "--depends-on", "127.0.0.1:2", *options)
+    return lambda *options: raftchaos("init", *options)
 
 
 def written_application(result: CliResult) -> dict[str, Any]:
@@ -148,6 +148,6 @@ def test_a_form_is_sent_with_the_csrf_token_of_the_current_session(init: Init, a
     assert application.order_count > 0
 
 
-def test_adding_a_dependency_keeps_the_application(init: Init, raftchaos: Init, application: OrderService) -> None:
+def test_repeating_init_keeps_the_application(init: Init, raftchaos: Init, application: OrderService) -> None:
     spec = written_application(init("--url", f"{application.url}/orders", "--user", USER))
-    assert written_application(raftchaos("init", "--force", "--depends-on", "127.0.0.1:3")) == spec
+    assert written_application(raftchaos("init", "--force")) == spec

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import fcntl
 import io
 import json
-import os
 import pwd
 import re
 from collections.abc import Callable
@@ -15,16 +13,16 @@ import pytest
 import yaml
 
 from raftchaos.cli.commands.scan import plan_from_arguments
-from raftchaos.cli.files import read_documents
+from raftchaos.cli.init_files import write_files
 from raftchaos.cli.onboarding import peer, ports
+from raftchaos.cli.onboarding.experiments import starter_experiment
 from raftchaos.cli.scan_config import DEFAULT_CONFIG
+from raftchaos.cli.views.output import as_yaml
 from raftchaos.common.subprocesses.ports import free_port
-from raftchaos.common.system.files import open_lock
-from raftchaos.experiments.validation.loader import resolve
-from raftchaos.peer.config import load_settings, peer_settings, read_config
+from raftchaos.peer.config import peer_settings, read_config
 from tests.support.cli import CliResult
 
-INIT_OPTIONS = ("--url", "127.0.0.1:1", "--depends-on", "127.0.0.1:2", "--max-latency-ms", "500")
+INIT_OPTIONS = ("--url", "127.0.0.1:1", "--max-latency-ms", "500")
 
 
 @pytest.fixture(autouse=True)
@@ -50,17 +48,14 @@ def test_without_a_terminal_every_missing_option_is_named(
 ) -> None:
     monkeypatch.setattr("sys.stdin", io.StringIO())
     result = raftchaos("init", "--max-latency-ms", "5")
-    assert (result.code, "to ask for --url, --depends-on;" in result.err) == (2, True), result.err
+    assert (result.code, "to ask for --url;" in result.err) == (2, True), result.err
 
 
 def test_the_generated_files_are_valid_and_not_overwritten(raftchaos: Callable[..., CliResult], tmp_path: Path) -> None:
     result = raftchaos("init", *INIT_OPTIONS, "-o", "json")
     assert result.code == 0, result.err
     assert "the service is not healthy" in result.err
-    assert "cannot relay to 127.0.0.1:2" in result.err
     output = json.loads(result.out)
-    assert output["proxies"] == [{"name": "port-2", "listen": "127.0.0.1:10002", "upstream": "127.0.0.1:2"}]
-    assert read_config(Path("chaos/peer.yaml"))["proxies"] == output["proxies"]
     assert raftchaos("validate", "chaos").code == 0
     assert raftchaos("run", "chaos/peer.yaml").code == 2
     original_texts = {file: Path(file).read_text() for file in output["files"]}
@@ -96,6 +91,12 @@ STARTER_EXPERIMENT = "chaos/experiments/port-2-down.yaml"
 RUN_COMMAND = f"raftchaos run {STARTER_EXPERIMENT}"
 
 
+def write_project(raftchaos: Callable[..., CliResult]) -> None:
+    """Write the files that `init` leaves after its scan has found one dependency."""
+    assert raftchaos("init", *INIT_OPTIONS).code == 0
+    write_files({Path(STARTER_EXPERIMENT): as_yaml([starter_experiment("node-1", "port-2")])})
+
+
 @pytest.mark.parametrize(
     ("arguments", "edit", "expected", "command"),
     [
@@ -111,7 +112,7 @@ RUN_COMMAND = f"raftchaos run {STARTER_EXPERIMENT}"
         ("run nowhere/x.yaml", None, "cannot be read", "raftchaos init"),
         ("run chaos/peer.yaml", None, "contains peer settings", "raftchaos run chaos/experiments"),
         ("run", None, "missing argument", "raftchaos run --help"),
-        ("init", None, "no terminal", "raftchaos init --help"),
+        ("init other", None, "no terminal", "raftchaos init --help"),
         ("stop", None, "no command 'stop'", "raftchaos halt"),
         ("inject latency", None, "no command 'inject'", "raftchaos fault inject latency"),
         ("fault injct latency", None, "no command 'injct'", "raftchaos fault inject latency"),
@@ -122,7 +123,7 @@ RUN_COMMAND = f"raftchaos run {STARTER_EXPERIMENT}"
 def test_a_mistake_is_one_sentence_that_ends_in_the_command_to_type(
     raftchaos: Callable[..., CliResult], arguments: str, edit: tuple[str, str] | None, expected: str, command: str
 ) -> None:
-    assert raftchaos("init", *INIT_OPTIONS).code == 0
+    write_project(raftchaos)
     if edit:
         file = Path(arguments.split()[-1])
         file.write_text(file.read_text().replace(*edit, 1))
@@ -142,7 +143,7 @@ def test_the_peer_to_start_is_that_of_the_project(
 
 
 def test_several_problems_keep_a_line_each(raftchaos: Callable[..., CliResult]) -> None:
-    assert raftchaos("init", *INIT_OPTIONS).code == 0
+    write_project(raftchaos)
     Path(STARTER_EXPERIMENT).write_text(
         Path(STARTER_EXPERIMENT).read_text().replace("proxy:", "proxi:").replace(": 15\n", ": 15s\n")
     )
@@ -151,64 +152,32 @@ def test_several_problems_keep_a_line_each(raftchaos: Callable[..., CliResult]) 
     assert hint == f"hint: correct the file, then run it again: `{RUN_COMMAND}`"
 
 
-def test_adding_a_dependency_keeps_the_existing_peer_settings(raftchaos: Callable[..., CliResult]) -> None:
+def test_repeating_init_keeps_the_existing_peer_settings(raftchaos: Callable[..., CliResult]) -> None:
     assert raftchaos("init", *INIT_OPTIONS).code == 0
     file = Path("chaos/peer.yaml")
-    file.write_text(file.read_text().replace("10002", "10077") + "listen: 127.0.0.1:7999\n")
-    result = raftchaos("init", *INIT_OPTIONS[:2], *INIT_OPTIONS[4:], "--depends-on", "127.0.0.1:6379", "--force")
-    assert result.code == 0, result.err
+    proxy = {"name": "cache", "listen": "127.0.0.1:10077", "upstream": "127.0.0.1:2"}
+    file.write_text(yaml.safe_dump(read_config(file) | {"listen": "127.0.0.1:7999", "proxies": [proxy]}))
+    assert raftchaos("init", *INIT_OPTIONS, "--force").code == 0
     config = read_config(file)
-    assert [proxy["listen"] for proxy in config["proxies"]] == ["127.0.0.1:10077", "127.0.0.1:16379"]
+    assert config["proxies"] == [proxy]
     assert config["listen"] == "127.0.0.1:7999"
 
 
-def test_init_asks_to_restart_a_running_peer(raftchaos: Callable[..., CliResult]) -> None:
-    assert raftchaos("init", *INIT_OPTIONS).code == 0
-    data_dir = load_settings(Path("chaos/peer.yaml")).data_dir
-    (data_dir / "raft").mkdir(parents=True)
-    lock = open_lock(data_dir / "lock")
-    fcntl.flock(lock, fcntl.LOCK_EX)
-    result = raftchaos("init", *INIT_OPTIONS, "--force")
-    os.close(lock)
-    assert (result.code, "1. Restart the peer" in result.out) == (0, True), result
-
-
-def test_init_warns_of_a_proxy_that_others_can_reach(raftchaos: Callable[..., CliResult]) -> None:
-    Path("chaos").mkdir()
-    proxy = '{name: cache, listen: "0.0.0.0:10002", upstream: "127.0.0.1:2"}'
-    Path("chaos/peer.yaml").write_text(f"proxies: [{proxy}]\n")
-    assert "anyone who can connect to 0.0.0.0:10002" in raftchaos("init", *INIT_OPTIONS, "--force").err
-
-
 def test_init_avoids_ports_that_are_in_use(raftchaos: Callable[..., CliResult], quiet_machine: dict[int, str]) -> None:
-    quiet_machine.update(dict.fromkeys((7481, 7483, 10002), ""))
+    quiet_machine.update(dict.fromkeys((7481, 7483), ""))
     assert raftchaos("init", *INIT_OPTIONS).code == 0
     config = read_config(Path("chaos/peer.yaml"))
     assert (config["listen"], config["raft-listen"]) == ("127.0.0.1:7484", "127.0.0.1:7485")
-    assert config["proxies"][0]["listen"] == "127.0.0.1:10003"
 
 
 def test_init_prompts_for_missing_options(raftchaos: Callable[..., CliResult], monkeypatch: pytest.MonkeyPatch) -> None:
-    answers = [
-        "",
-        "/run/app.sock",
-        "http://127.0.0.1:1/cart",
-        "",
-        "redis",
-        "cache.invalid:6379",
-        "204",
-        "soon",
-        "800ms",
-    ]
+    answers = ["", "/run/app.sock", "http://127.0.0.1:1/cart"]
     monkeypatch.setattr("sys.stdin", FakeTerminal("\n".join(answers) + "\n"))
     result = raftchaos("init")
     assert result.code == 0, result.err
     assert "found the Unix socket" in result.err
-    assert "found 'soon', expected milliseconds, such as 300" in result.err
-    (experiment,) = resolve(read_documents([Path("chaos/experiments/redis-down.yaml")]))
-    (probe,) = experiment.steady_state
-    assert probe.parameters["url"] == "http://127.0.0.1:1/cart"
-    assert (probe.expect["status"], probe.expect["maxLatencyMs"]) == ([204], 800)
+    spec = yaml.safe_load(Path("chaos/application.yaml").read_text())["spec"]
+    assert spec["baseUrl"] + spec["requests"][0]["path"] == answers[-1]
 
 
 def test_a_user_without_a_home_has_the_data_beside_the_config(
@@ -242,8 +211,8 @@ def test_doctor(raftchaos: Callable[..., CliResult], tmp_path: Path) -> None:
     assert [check["name"] for check in output["checks"] if check["state"] == "failed"] == ["peer 127.0.0.1:1"]
 
 
-def test_a_service_with_a_database_and_a_cache_is_pointed_to_the_scan(raftchaos: Callable[..., CliResult]) -> None:
-    options = ["--url", "http://127.0.0.1:1/", "--depends-on", "127.0.0.1:5432", "--depends-on", "127.0.0.1:6379"]
+def test_a_service_without_a_command_is_pointed_to_the_scan(raftchaos: Callable[..., CliResult]) -> None:
+    options = ["--url", "http://127.0.0.1:1/"]
     assert json.loads(raftchaos("init", *options, "-o", "json").out)["commands"][1] == "raftchaos scan"
 
 
@@ -260,7 +229,7 @@ def test_init_writes_nothing_if_the_command_exits(
 
 
 def test_repeating_init_keeps_the_options_that_were_added_to_the_scan(raftchaos: Callable[..., CliResult]) -> None:
-    options = ["--url", "http://127.0.0.1:1/", "--depends-on", "127.0.0.1:2"]
+    options = ["--url", "http://127.0.0.1:1/"]
     assert raftchaos("init", *options, "--timeout", "3s").code == 0
     DEFAULT_CONFIG.write_text(DEFAULT_CONFIG.read_text() + "skip-check: isolation\n")
     assert raftchaos("init", *options, "--force").code == 0
@@ -270,7 +239,7 @@ def test_repeating_init_keeps_the_options_that_were_added_to_the_scan(raftchaos:
 
 def test_init_takes_requests_as_the_scan_does(raftchaos: Callable[..., CliResult]) -> None:
     urls = ['POST 127.0.0.1:1/orders {"id": "${unique}"}', "/cart?page=2", "/notes text=a"]
-    result = raftchaos("init", "--depends-on=127.0.0.1:2", *(f"--url={url}" for url in urls))
+    result = raftchaos("init", *(f"--url={url}" for url in urls))
     assert result.code == 0, result.err
     order, cart, note = yaml.safe_load(Path("chaos/application.yaml").read_text())["spec"]["requests"]
     assert (order["method"], order["path"], order["body"]) == ("POST", "/orders", {"id": "${unique}"})
@@ -306,7 +275,7 @@ def test_flows_whose_scan_cannot_start_are_not_saved(raftchaos: Callable[..., Cl
 
 
 def test_another_document_does_not_inherit_the_permission_to_write(raftchaos: Callable[..., CliResult]) -> None:
-    options = ["--url", "http://127.0.0.1:1/", "--depends-on", "127.0.0.1:2", "--force"]
+    options = ["--url", "http://127.0.0.1:1/", "--force"]
     first = ["--openapi", "first.json", "--user", "ann", "--allow-writes", "--exclude", "/mails"]
     assert raftchaos("init", *options, *first).code == 0
     assert raftchaos("init", *options, "--flow", "./checkout.sh").code == 0

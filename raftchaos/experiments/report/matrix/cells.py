@@ -73,7 +73,9 @@ def _was_watching(report: TaskReport, probe: ReportedProbe) -> bool:
     return ProbeState.OK in states_during_faults and ProbeState.UNKNOWN not in _states_since_fault(report, probe)
 
 
-def _states_since_fault(report: TaskReport, probe: ReportedProbe, until_ms: int | None = None) -> set[ProbeState | None]:
+def _states_since_fault(
+    report: TaskReport, probe: ReportedProbe, until_ms: int | None = None
+) -> set[ProbeState | None]:
     first = max(0, _first_fault_ms(report) - report.start_ms) // report.interval_ms
     end = None if until_ms is None else (until_ms - report.start_ms) // report.interval_ms
     return set(probe.states[first:end])

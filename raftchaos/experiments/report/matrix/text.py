@@ -69,7 +69,9 @@ def cell_subject(position: CellPosition) -> str:
 
 def _notes(cells: Sequence[MatrixCell]) -> list[str]:
     verdicts = [cell.verdict for cell in cells]
-    counts = [f"{verdicts.count(verdict)} {verdict or 'not run'}" for verdict in (*Verdict, None) if verdict in verdicts]
+    counts = [
+        f"{verdicts.count(verdict)} {verdict or 'not run'}" for verdict in (*Verdict, None) if verdict in verdicts
+    ]
     notes = [f"Experiments: {', '.join(counts)}. Only the requests and objectives that they probe were judged."]
     broken = next((cell for cell in cells if cell.is_service_broken), None)
     if broken is not None and None in verdicts:

@@ -1,0 +1,329 @@
+"""`raftchaos init --service`: write the experiments for a service that is already running. It injects no fault."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import math
+import shlex
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from raftchaos.cli.connection import call_peer
+from raftchaos.cli.init_application import (
+    ApplicationOptions,
+    application_text,
+    draft_notes,
+    login_advice,
+    print_trials,
+    read_application_input,
+)
+from raftchaos.cli.init_files import check_overwrite, has_terminal, print_notes, write_files
+from raftchaos.cli.init_prompts import prompt_consent
+from raftchaos.cli.onboarding.application import ApplicationDraft, draft_application, repeat_reads
+from raftchaos.cli.onboarding.credentials import write_secrets
+from raftchaos.cli.onboarding.experiments import APPLICATION_FILE_NAME, HealthCriteria
+from raftchaos.cli.onboarding.instances import find_instance_parameters
+from raftchaos.cli.onboarding.service_experiments import (
+    Dependency,
+    PlannedExperiment,
+    ServicePlan,
+    can_cut_off_instance,
+    find_dependencies,
+    plan_experiments,
+)
+from raftchaos.cli.views.output import as_yaml, escape, print_note, show, table
+from raftchaos.cluster.client import Client
+from raftchaos.common.errors import NotFound, Refused, UsageError
+from raftchaos.common.schema.errors import spelling_hint
+from raftchaos.experiments.evaluation.metric_resolution import MAX_WINDOW_PER_FAULT
+from raftchaos.experiments.results.tasks import PreviewResponse
+from raftchaos.experiments.validation.loader import ApplicationFiles, load_files
+from raftchaos.faults.results.service_map import DependencyKind, MappedService, ServiceMap
+from raftchaos.faults.spec.consents import Consent
+from raftchaos.peer.config import default_data_dir, sanitize_name
+
+_SIGNATURE: Final = "# Written by `raftchaos init --service {service}`. With --force, that replaces this file.\n"
+_EXPERIMENT_COMMENT: Final = """\
+# A probe with `during: [before, after]` may fail during the fault, but must recover.
+# The annotations give the experiment its place in the table of `raftchaos run`.
+"""
+_SCRAPES_PER_STEP: Final = 2
+"""With two scrapes in a step, one whole interval lies within it."""
+_WATCH_HINT: Final = "send it some requests meanwhile, or watch for longer with --seconds"
+
+
+class ServiceOptions(NamedTuple):
+    """The options of `raftchaos init` that concern a running service."""
+
+    name: str
+    objectives: Sequence[str]
+    optional: Sequence[str]
+    """The dependencies without which the service must keep working."""
+    http: Sequence[str]
+    """The dependencies that speak plain HTTP, whatever discovery has guessed."""
+    consents: Sequence[str]
+    watch_seconds: int
+
+
+def init_service(
+    folder: Path,
+    options: ServiceOptions,
+    application: ApplicationOptions,
+    criteria: HealthCriteria,
+    *,
+    peers: str,
+    output: str,
+    force: bool,
+) -> None:
+    """Discover the dependencies of a service, and write the experiments that its cluster would accept.
+
+    Raises:
+        UsageError: The options do not say when the service is healthy, or name an unknown dependency.
+        NotFound: No node has the service, or there is nothing to test.
+        Conflict: Files would be replaced without `force`.
+        Refused: The service is not healthy, or the cluster would refuse all experiments.
+    """
+    if not application.urls and (not options.objectives or any([*application, *criteria])):
+        raise UsageError(
+            f"found no request by which to judge {options.name}",
+            hint="add --url with a page that uses its dependencies, or give only --steady-state OBJECTIVE",
+        )
+    texts = {}
+    draft = None
+    if application.urls:
+        check_overwrite([folder / APPLICATION_FILE_NAME], force)
+        draft = _draft_healthy_application(options.name, application, criteria)
+        texts[folder / APPLICATION_FILE_NAME] = application_text(draft)
+    plan = _discover_plan(options, draft, peers)
+    signature = _SIGNATURE.format(service=json.dumps(plan.service.name))
+    experiment_folder = folder / "experiments"
+    earlier_files = [
+        file for file in experiment_folder.glob("*.yaml") if file.read_bytes().startswith(signature.encode())
+    ]
+    check_overwrite(earlier_files, force)
+    if has_terminal() and not options.consents:
+        plan = plan._replace(consents=_ask_for_consents(plan.dependencies))
+    experiments = call_peer(peers, lambda client: _accepted_experiments(client, plan, draft))
+    for experiment in experiments:
+        # The detour through JSON keeps YAML from writing anchors for shared values.
+        document = json.loads(json.dumps(experiment.document))
+        texts[experiment_folder / experiment.file_name] = signature + _EXPERIMENT_COMMENT + as_yaml([document])
+    check_overwrite(texts, force)
+    write_files(texts)
+    for file in set(earlier_files) - set(texts):  # It may hold a consent that the user has withdrawn.
+        file.unlink()
+    print_notes([*_plan_notes(plan), _store_secrets(draft, folder)])
+    _show_result(plan, experiments, list(texts), experiment_folder, output)
+
+
+def _draft_healthy_application(name: str, options: ApplicationOptions, criteria: HealthCriteria) -> ApplicationDraft:
+    given = read_application_input(options)
+    draft = asyncio.run(draft_application(sanitize_name(name) or "application", given, criteria))
+    print_trials(draft)
+    print_notes([*draft_notes(draft), login_advice(draft) if criteria.status is None else None])
+    for trial in draft.trials:
+        url = trial.request.url.partition("?")[0]
+        if trial.visit is None:
+            # A name such as that of a Kubernetes Service works only inside the cluster.
+            print_notes([f"{url} does not respond to this machine. No experiment begins unless the peers can reach it"])
+        elif not trial.is_good and criteria.status is None:
+            raise Refused(
+                f"{url} returned {trial.visit.response.status}, expected a page that works without faults",
+                hint="correct --url, or name the expected status with --status",
+            )
+    return draft
+
+
+def _discover_plan(options: ServiceOptions, draft: ApplicationDraft | None, peers: str) -> ServicePlan:
+    print_note(f"Watching the connections of all nodes for {options.watch_seconds} s.")
+    service_map = call_peer(peers, lambda client: _discover(client, options.watch_seconds, draft))
+    service = _find_service(service_map, options.name)
+    print_notes(_discovery_notes(service_map, service))
+    dependencies = _declare(find_dependencies(service_map, service), service_map, options)
+    if not dependencies and not can_cut_off_instance(service):
+        raise NotFound(f"{service.name} called no other server over TCP, so there is nothing to test", hint=_WATCH_HINT)
+    instance_parameters = {}
+    if draft is not None and len(service.instances) > 1:
+        for node in {service.nodes[0], *(dependency.node for dependency in dependencies)}:
+            if parameters := asyncio.run(find_instance_parameters(service, node, draft)):
+                instance_parameters[node] = parameters
+    nodes = call_peer(peers, lambda client: client.nodes())
+    return ServicePlan(
+        service=service,
+        dependencies=dependencies,
+        has_application=draft is not None,
+        objectives=list(dict.fromkeys(options.objectives)),
+        consents=frozenset(map(Consent, options.consents)),
+        instance_parameters=instance_parameters,
+        environments={node.name: node.environment for node in nodes if node.environment},
+    )
+
+
+async def _discover(client: Client, seconds: int, draft: ApplicationDraft | None) -> ServiceMap:
+    """Return the map, and send the application's reads meanwhile: an idle service may have no connection at all."""
+    discovery = asyncio.create_task(client.discover(seconds=seconds))
+    reads = [trial.sent for trial in draft.trials if trial.sent is not None] if draft else []
+    while reads and not discovery.done():
+        await repeat_reads(reads)
+        await asyncio.wait([discovery], timeout=1)
+    return await discovery
+
+
+def _find_service(service_map: ServiceMap, name: str) -> MappedService:
+    matches = service_map.services_named(name)
+    if not matches:
+        names = [service.name for service in service_map.services]
+        raise NotFound(f"no node has a service named {name!r}", hint=spelling_hint(name, names))
+    if len(matches) > 1:
+        raise UsageError(
+            f"{name!r} stands for several services: {', '.join(service.name for service in matches)}",
+            hint="give one of these names",
+        )
+    return matches[0]
+
+
+def _declare(dependencies: Sequence[Dependency], service_map: ServiceMap, options: ServiceOptions) -> list[Dependency]:
+    """Return the dependencies with what the user has declared about them."""
+    by_name = {dependency.name: dependency for dependency in dependencies}
+
+    def find(name: str) -> Dependency:
+        full_names = {name, *(service.name for service in service_map.services_named(name))} & by_name.keys()
+        if len(full_names) != 1:
+            raise UsageError(
+                f"found {name!r}, expected one dependency of {options.name}", hint=spelling_hint(name, by_name)
+            )
+        return by_name[full_names.pop()]
+
+    for dependency in map(find, options.optional):
+        by_name[dependency.name] = dependency._replace(is_optional=True)
+    for dependency in map(find, options.http):
+        by_name[dependency.name] = dependency._replace(protocol="http")
+    return list(by_name.values())
+
+
+def _ask_for_consents(dependencies: Sequence[Dependency]) -> frozenset[Consent]:
+    given = set()
+    for consent in (Consent.CLOSE_DATABASE_CONNECTIONS, Consent.DISABLE_TLS):
+        names = [dependency.name for dependency in dependencies if consent in dependency.relevant_consents]
+        if not names or not prompt_consent(consent, names):
+            break  # The second consent is of no use without the first.
+        given.add(consent)
+    return frozenset(given)
+
+
+async def _accepted_experiments(
+    client: Client, plan: ServicePlan, draft: ApplicationDraft | None
+) -> list[PlannedExperiment]:
+    """Return the experiments that pass a dry run, and say why the others do not. Raises `Refused` if none does."""
+    if plan.objectives:
+        preview = await _preview(client, next(plan_experiments(plan)), draft)
+        plan = plan._replace(step_seconds=max(plan.step_seconds, _seconds_for_metrics(preview)))
+    accepted = []
+    refusals = {}
+    metric_notes = set()
+    for experiment in plan_experiments(plan):
+        preview = await _preview(client, experiment, draft)
+        if preview.accepted:
+            accepted.append(experiment)
+        else:
+            refusals[preview.name] = preview.refusals[0]
+        for probe in preview.metric_probes:
+            if problem := probe.failure or probe.too_coarse:
+                metric_notes.add(f"the objective {probe.name}: {problem}")
+    if not accepted:
+        refusal = next(iter(refusals.values()))
+        raise Refused(f"the cluster would refuse all experiments: {refusal.error}", hint=refusal.hint)
+    print_notes(sorted(metric_notes))
+    print_notes(f"left out {name}: {refusal.error}; {refusal.hint}" for name, refusal in refusals.items())
+    return accepted
+
+
+async def _preview(client: Client, experiment: PlannedExperiment, draft: ApplicationDraft | None) -> PreviewResponse:
+    application_files = ApplicationFiles(lambda _: application_text(draft) if draft else "")
+    documents = load_files(
+        [(experiment.file_name, json.dumps(experiment.document))], application_files=application_files
+    )
+    return await client.preview(documents[0].source_data)
+
+
+def _seconds_for_metrics(preview: PreviewResponse) -> int:
+    """Return for how long a fault must last in order to show in the metrics of all objectives."""
+    seconds = [0.0]
+    for probe in preview.metric_probes:
+        seconds.append(_SCRAPES_PER_STEP * (probe.interval_seconds or 0))
+        seconds.append((probe.window_seconds or 0) / MAX_WINDOW_PER_FAULT)
+    return math.ceil(max(seconds))
+
+
+def _discovery_notes(service_map: ServiceMap, service: MappedService) -> list[str]:
+    notes = [
+        f"{service.name} calls {link.dependency}, where nothing listens, so that gets no experiment"
+        for link in service_map.links_from(service.name)
+        if link.dependency_kind is DependencyKind.NOT_LISTENING
+    ]
+    partly_seen = [node.name for node in service_map.nodes if node.gaps and node.name in service.nodes]
+    if unseen := [*partly_seen, *(node.name for node in service_map.missing_nodes)]:
+        notes.append(
+            f"dependencies may be missing: `raftchaos discover` says what it cannot see on {', '.join(unseen)}"
+        )
+    return notes
+
+
+def _plan_notes(plan: ServicePlan) -> list[str]:
+    """Return what the experiments leave untested, and how to change that."""
+    notes = []
+    for dependency in plan.dependencies:
+        subject = f"{dependency.name} gets no errors"
+        if dependency.protocol is None:
+            notes.append(
+                f"{subject}, because its protocol is unknown. If it is plain HTTP, add --http {dependency.name}"
+            )
+        elif not dependency.has_error_fault:
+            notes.append(f"{subject}, because those of {dependency.protocol} cannot be injected into a running service")
+        elif Consent.CLOSE_DATABASE_CONNECTIONS in plan.missing_consents(dependency):
+            notes.append(
+                f"{subject}, because that closes its open connections, which can lose a transaction. "
+                f"To accept this, add --allow {Consent.CLOSE_DATABASE_CONNECTIONS}"
+            )
+    lacks_instance_probe = any(dependency.node not in plan.instance_parameters for dependency in plan.dependencies)
+    if len(plan.service.instances) > 1 and lacks_instance_probe:
+        notes.append(
+            "the instance with the faults is not probed directly, so a load balancer may hide that it stays broken. "
+            "An objective in --steady-state shows that if it has a series for each instance"
+        )
+    return notes
+
+
+def _store_secrets(draft: ApplicationDraft | None, folder: Path) -> str | None:
+    """Store the application's credentials outside the project, and return a note on how the peers get them."""
+    if draft is None or not draft.secrets:
+        return None
+    secret_dir = default_data_dir(draft.document["metadata"]["name"], folder / APPLICATION_FILE_NAME) / "secrets"
+    stored = write_secrets(secret_dir, draft.document["spec"]["baseUrl"], draft.secrets)
+    return f"the peers need the credentials: copy {stored} into the folder `secrets` of each peer's data directory"
+
+
+def _show_result(
+    plan: ServicePlan, experiments: Sequence[PlannedExperiment], files: Sequence[Path], folder: Path, output: str
+) -> None:
+    positions = [experiment.position for experiment in experiments]
+    rows = table("dependency", "protocol", "faults", f"{escape(plan.service.name)} must")
+    for dependency in plan.dependencies:
+        faults = ", ".join(position.fault for position in positions if position.dependency == dependency.name)
+        expectation = "keep working" if dependency.is_optional else "recover, and not hang"
+        if not (dependency.is_optional or plan.has_application):
+            expectation = "recover"
+        rows.add_row(escape(dependency.name), escape(dependency.protocol), escape(faults), expectation)
+    if any(position.dependency is None for position in positions):
+        rows.add_row("one instance", "-", "cut off", "recover")
+    command = shlex.join(["raftchaos", "run", str(folder), "--wait"])
+    lines = [
+        f"Wrote {len(experiments)} experiments to {folder}. Each affects one node. Nothing has been injected.",
+        "If the service must work without a dependency, repeat this with --force --optional NAME.",
+        f"If one is missing, {_WATCH_HINT}.",
+        f"Next: `{command}`",
+    ]
+    data = {"files": list(map(str, files)), "experiments": positions, "commands": [command]}
+    show(output, data, rows, *map(escape, lines))
