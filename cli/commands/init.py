@@ -306,7 +306,7 @@ def _init_with_scan(
     *,
     force: bool,
 ) -> int:
-    """Save the settings, scan the service if raftchaos can start it, and write its experiments. Return the exit code."""
+    """Save the settings, scan the service if raftchaos can start it, and write experiments. Return the exit code."""
     from raftchaos.cli.init_application import read_init_password
     from raftchaos.cli.init_scan import called_dependencies, run_saved_scan, scan_arguments
     from raftchaos.cli.views.scan_findings import FindingsView

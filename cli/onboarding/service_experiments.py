@@ -131,7 +131,8 @@ def plan_experiments(plan: ServicePlan) -> Iterator[PlannedExperiment]:
 
 def can_cut_off_instance(service: MappedService) -> bool:
     """Return whether one instance can be cut off while another keeps running."""
-    return len(service.instances if service.kind is ServiceKind.WORKLOAD else service.nodes) > 1
+    has_selectable_instances = service.kind in (ServiceKind.WORKLOAD, ServiceKind.COMPOSE)
+    return len(service.instances if has_selectable_instances else service.nodes) > 1
 
 
 def _dependency_experiment(plan: ServicePlan, dependency: Dependency, fault: FaultKind) -> PlannedExperiment:
@@ -170,11 +171,13 @@ def _dependency_experiment(plan: ServicePlan, dependency: Dependency, fault: Fau
 
 def _instance_experiment(plan: ServicePlan) -> PlannedExperiment:
     node = plan.service.nodes[0]
+    instance = next(instance for instance in plan.service.instances if instance.node == node)
+    container = instance.container if plan.service.kind is ServiceKind.COMPOSE else None
     spec = {
         "description": f"Does {plan.service.name} recover after one of its instances is cut off?",
         **_common_fields(plan, node),
         "steadyState": _probes(plan, node, must_keep_working=False),
-        "steps": [_step("cut off", "partition", plan.step_seconds, {"service": plan.service.name})],
+        "steps": [_step("cut off", "partition", plan.step_seconds, {"service": container or plan.service.name})],
     }
     return _experiment(plan, CellPosition(plan.service.name, None, FaultKind.DOWN), spec)
 
