@@ -346,6 +346,18 @@ MUTANTS = (
         "break",
     ),
     Mutant(
+        "a frozen delay is ended",
+        "faults.network.delay_process:DelayProcess.check",
+        "_MAX_SILENCE_SECONDS",
+        "system/faults/network/test_delay.py::test_traffic_resumes_if_the_worker_fails",
+    ),
+    Mutant(
+        "a probe is not spared as a scrape",
+        "faults.network.exemption_policy:_find_scrapes",
+        "lower",
+        "system/faults/network/test_exemptions.py::test_no_handshake_is_spared",
+    ),
+    Mutant(
         "a table with new rules is not deleted",
         "faults.network.nftables:delete",
         "transact",

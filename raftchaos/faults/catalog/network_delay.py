@@ -11,7 +11,10 @@ from raftchaos.faults.spec.network_parameters import NetworkParameters
 
 
 class NetworkDelayParameters(NetworkParameters):
-    """Delays, duplicates, reorders or corrupts outgoing packets, with netem or else through a TUN device."""
+    """Delays, duplicates, reorders or corrupts outgoing packets, with netem or else through a TUN device.
+
+    To delay local traffic through a TUN device, the firewall must accept loopback traffic in any connection state.
+    """
 
     delay_ms: Annotated[Milliseconds, "Delay of the packets, in milliseconds, 0 to 600000; default 100."] = 100.0
     jitter_ms: Annotated[

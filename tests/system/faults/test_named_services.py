@@ -111,9 +111,9 @@ def inject_command(fault: str, **parameters: object) -> str:
 
 
 @contextlib.contextmanager
-def injected(host: Host, fault: str, **parameters: object) -> Iterator[None]:
+def injected(host: Host, fault: str, options: str = "", /, **parameters: object) -> Iterator[None]:
     """Keep a fault active on whichever node the cluster chooses, and check that it leaves no rules on this host."""
-    task = json.loads(host.run(f"{inject_command(fault, **parameters)} --duration 300 -o json"))["id"]
+    task = json.loads(host.run(f"{inject_command(fault, **parameters)} {options} --duration 300 -o json"))["id"]
     try:
         yield
     finally:
@@ -274,3 +274,51 @@ def test_a_fault_that_reaches_nothing_or_loses_an_end_does_not_pass(a: Host, b: 
     verdict = b.run("cat verdict")
     assert "inconclusive" in verdict
     assert expected in verdict
+
+
+@pytest.mark.parametrize("address", [A, "127.0.0.1", "fd78::1"])
+def test_a_redirected_call_is_delayed_once(a: Host, b: Host, address: str) -> None:
+    Program(b if address == "127.0.0.1" else a, "cache", "serve :: 7000")
+    earlier = Program(b, "shop", f"call {address} 7000", uid=2001)
+    earlier.wait_until_calls(is_fast)
+    with injected(b, "latency", "--allow closeDatabaseConnections", **SHOP_TO_CACHE, latencyMs=300):
+        earlier.wait_until_calls(is_slow)
+        started_at = time.time()
+        command = inject_command("network_delay", **SHOP_TO_CACHE, delayMs=200)
+        task = json.loads(b.run(f"{command} --duration 300 -o json"))["id"]
+        try:
+            earlier.wait_until_calls(lambda seconds: 0.5 <= seconds < 0.7)
+            later = Program(b, "shop", f"call {address} 7000", uid=2001)
+            later.wait_until_calls(lambda seconds: 0.5 <= seconds < 0.7)
+        finally:
+            b.run(f"raftchaos fault revert {task}")
+        earlier.wait_until_calls(lambda seconds: 0.3 <= seconds < 0.5)
+        assert math.inf not in earlier.durations(started_at)
+        b.attempt(STOP_PROGRAMS)
+
+
+@pytest.mark.servers
+@pytest.mark.parametrize("parameters", [{}, {"service": "shop"}], ids=["host", "service"])
+def test_prometheus_still_scrapes_what_is_cut_off(a: Host, b: Host, parameters: dict[str, str]) -> None:
+    """The metrics share their port with the service, and Prometheus shares its host with a client."""
+    require_programs("prometheus", "curl")
+    in_background = '&> /dev/null & PROGRAMS="$PROGRAMS $!"'
+    b.run("mkdir -p site && echo 'orders 1' > site/metrics")
+    b.run(f"in-unit shop {sys.executable} -m http.server -d site 8000 {in_background}")
+    job = {"job_name": "shop", "scrape_interval": "2s", "static_configs": [{"targets": [f"{B}:8000"]}]}
+    (a.folder / "prometheus.yml").write_text(json.dumps({"scrape_configs": [job]}))
+    a.run(f"prometheus --config.file=prometheus.yml --storage.tsdb.path=$(mktemp -dp .) {in_background}")
+    a.repeat_until(f"curl -sg '{A}:9090/api/v1/query?query=count_over_time(orders[1m])>3'", "shop")
+    client = f"while sleep 0.2; do curl -so /dev/null -m 1 {B}:8000 || echo lost >> lost; done"
+    a.run(f": > lost; {client} {in_background}")
+    query = {"url": "http://a.example:9090", "query": "up"}
+    write_experiment(
+        a,
+        parameters,
+        15,
+        targetNodes={"names": ["b"]},
+        steadyState=[{"name": "up", "type": "prometheus", "parameters": query, "expect": {"equals": 1}}],
+        steps=[{"name": "cut", "scenario": "partition", "parameters": parameters, "durationSeconds": 15}],
+    )
+    a.run("raftchaos run experiment.json --wait")
+    assert (a.folder / "lost").read_text().count("lost") >= 7, "the fault lasted longer than a lease"

@@ -127,3 +127,17 @@ def test_the_kernel_ends_the_faults_if_all_processes_are_killed(cluster: Cluster
     assert not wire.is_clean()
     peer.start()
     wait_until(wire.is_clean, 30, "the next start has tidied up")
+
+
+@pytest.mark.parametrize("harm", PEER_FAILURES)
+def test_whatever_is_killed_a_delay_leaves_nothing(
+    harm: Callable[[PeerProcess], None], cluster: Cluster, wire: Wire
+) -> None:
+    cluster.start(1)
+    parameters = {"namespace": {"name": wire.hosts.here}, "hosts": SERVER_IPV4, "delayMs": 300}
+    start_fault_task(cluster, "network_delay", parameters, 120)
+    assert min(wire.hosts.measure("round_trips", host=SERVER_IPV4, port=PORT, count=3)) >= 0.3
+    harm(cluster["node-1"])
+    wait_until(wire.is_clean, REVERT_BOUND_SECONDS * 3, "the host is as it was")
+    assert min(wire.hosts.measure("round_trips", host=SERVER_IPV4, port=PORT, count=3)) < 0.3
+    wait_until(lambda: not unreverted_runs(cluster["node-1"]), REVERT_BOUND_SECONDS, "no undo record is left open")
