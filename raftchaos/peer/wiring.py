@@ -198,7 +198,10 @@ class Peer:
             agent=self.agent,
             halts=self.halts,
             revert_checker=RevertChecker(
-                peer_context, unreverted_faults=self.agent.unreverted_faults, is_halted=lambda: self.halts.halted
+                peer_context,
+                unreverted_faults=self.agent.unreverted_faults,
+                relayed_connections=self.agent.relayed_connections,
+                is_halted=lambda: self.halts.halted,
             ),
             proxy_manager=self.proxies,
             membership=self.membership,

@@ -30,6 +30,7 @@ from raftchaos.common.system.clock import Backoff
 from raftchaos.common.text import shorten_message
 from raftchaos.experiments.state.statuses import InterruptReason
 from raftchaos.faults.results import early_end_reasons
+from raftchaos.faults.results.relayed import RelayedConnections
 from raftchaos.faults.runtime.interface import RevertResult, RunExecutor
 from raftchaos.faults.spec.resolved import ResolvedStep
 from raftchaos.peer.agent import reconcile
@@ -132,6 +133,10 @@ class Agent:
             if not injections:
                 faults.append(UnrevertedFault(run, problem=problem))
         return faults
+
+    def relayed_connections(self) -> tuple[RelayedConnections, ...]:
+        """Return the connections that still pass through this node's proxy after their redirect has ended."""
+        return tuple(self._executor.relayed_connections())
 
     def uses_target(self, target: str) -> bool:
         """Return whether a run on this node uses, or is about to use, a target such as `proxy:payments`."""
