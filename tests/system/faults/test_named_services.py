@@ -41,7 +41,7 @@ class Program:
         rights = "--securebits=+no_setuid_fixup --inh-caps=+dac_override --ambient-caps=+dac_override"
         command = f"{launcher} setpriv --reuid={uid} {rights} {sys.executable} -S /run/{name}.py {arguments}"
         host.run(f"cp -n {echo_program.__file__} /run/{name}.py")
-        self._pid = int(host.run(f'{command} > {self._log} & PROGRAMS="$PROGRAMS $!"; echo $!'))
+        self._pid = int(host.run(f'{command} > {self._log} 2>> errors & PROGRAMS="$PROGRAMS $!"; echo $!'))
 
     def stop(self) -> None:
         self._host.attempt(f"kill {self._pid}; wait {self._pid}")

@@ -1,0 +1,157 @@
+"""The decisions that turn the names of services into clients, destinations and nodes."""
+
+from __future__ import annotations
+
+from ipaddress import ip_address
+from typing import Any
+
+import pytest
+
+from raftchaos.common.errors import InvalidDocument, Refused
+from raftchaos.common.network.address import parse_address
+from raftchaos.experiments.state.resolved import ResolvedOrchestration
+from raftchaos.experiments.state.targeting import select_nodes
+from raftchaos.experiments.validation.loader import parse_submission
+from raftchaos.faults.network.sock_diag import Endpoint
+from raftchaos.faults.results.inventory import (
+    AddressTranslation,
+    LocalNamespace,
+    LocalService,
+    NodeInventory,
+    ServiceKind,
+    ServiceListener,
+    TcpAddress,
+)
+from raftchaos.faults.selection.clients import exclusive_owner
+from raftchaos.faults.selection.destinations import dependency_endpoints
+from raftchaos.faults.selection.lookup import find_instances
+from raftchaos.faults.selection.model import Cgroup, Selection, SocketOwner
+from raftchaos.peer.service_lookup import with_service_nodes
+
+HOST = 1
+CONTAINER = 2
+
+
+def address(text: str) -> TcpAddress:
+    return TcpAddress(*parse_address(text))
+
+
+def endpoints(*texts: str) -> frozenset[Endpoint]:
+    return frozenset(Endpoint(ip_address(host), port) for host, port in map(parse_address, texts))
+
+
+def service(name: str, *listening: str, namespace: int = HOST, **fields: Any) -> LocalService:
+    listeners = tuple(ServiceListener(address(text)) for text in listening)
+    return LocalService(name=name, kind=ServiceKind.UNIT, namespace=namespace, listeners=listeners, **fields)
+
+
+def inventory(number: int, *services: LocalService, **fields: Any) -> NodeInventory:
+    namespaces = (
+        LocalNamespace(inode=HOST, is_host=True, addresses=(f"10.0.0.{number}", f"fd00::{number}", "172.17.0.1")),
+        LocalNamespace(inode=CONTAINER, is_host=False, addresses=("172.17.0.2",)),
+    )
+    return NodeInventory(boot_id=str(number), services=services, namespaces=namespaces, **fields)
+
+
+def cgroup(path: str) -> Cgroup:
+    return Cgroup(path, path.count("/"), 1)
+
+
+def experiment(fault: str, parameters: dict[str, str], **spec: object) -> ResolvedOrchestration:
+    step = {"name": "step", "scenario": fault, "parameters": parameters}
+    header = {"apiVersion": "raftchaos.io/v1", "kind": "ChaosOrchestration", "metadata": {"name": "test"}}
+    return parse_submission({**header, "spec": {"steps": [step], **spec}}, "test")
+
+
+@pytest.mark.parametrize(
+    ("neighbor_cgroup", "expected"),
+    [
+        ("/shopping", SocketOwner(cgroups=(cgroup("/shop"),))),
+        ("/", SocketOwner(cgroups=(cgroup("/shop"),))),
+        ("/shop", SocketOwner(uids=(7,))),
+        ("/shop/other", SocketOwner(uids=(7,))),
+    ],
+)
+def test_a_service_is_selected_by_its_cgroup_or_else_its_user(neighbor_cgroup: str, expected: SocketOwner) -> None:
+    shop = service("shop", cgroups=("/shop", "/shop/workers"), user_ids=(7,))
+    assert exclusive_owner(shop, [service("cron", cgroups=(neighbor_cgroup,), user_ids=(0,))], cgroup) == expected
+
+
+def test_a_service_that_shares_its_user_is_refused_without_a_usable_cgroup() -> None:
+    shop = service("shop", cgroups=("/shop",), user_ids=(0, 7))
+    with pytest.raises(Refused, match="told apart from that of cron"):
+        exclusive_owner(shop, [service("cron", cgroups=("/cron",), user_ids=(0,))], lambda path: None)
+
+
+def test_a_name_wins_over_aliases_and_a_shared_alias_is_refused() -> None:
+    projects = [service("a/redis", aliases=("redis",)), service("b/redis", aliases=("redis",))]
+    assert find_instances("redis", [*projects, service("redis")]) == [service("redis")]
+    with pytest.raises(Refused, match="several services"):
+        find_instances("redis", projects)
+
+
+@pytest.mark.parametrize(
+    ("listening", "expected"),
+    [("0.0.0.0:1", ["10.0.0.2:1"]), ("[::]:1", ["10.0.0.2:1", "[fd00::2]:1"]), ("127.0.0.1:1", [])],
+)
+def test_the_loopback_and_bridge_of_another_node_are_no_destinations(listening: str, expected: list[str]) -> None:
+    current, _ = dependency_endpoints("redis", HOST, [inventory(1), inventory(2, service("redis", listening))])
+    assert current == endpoints(*expected)
+
+
+def test_only_the_published_port_of_the_right_container_is_a_destination() -> None:
+    published = (AddressTranslation(address=address("0.0.0.0:9"), targets=(address("172.17.0.2:1"),)),)
+    inventories = [
+        inventory(number, service(name, "0.0.0.0:1", namespace=CONTAINER), translations=published)
+        for number, name in enumerate(("sessions", "redis"), 1)
+    ]
+    current, _ = dependency_endpoints("redis", HOST, inventories)
+    assert current == endpoints("10.0.0.2:9")
+
+
+def test_a_former_address_is_kept_until_another_service_takes_it() -> None:
+    remote = inventory(2, service("redis", "10.0.0.2:3"), service("other", "0.0.0.0:2"))
+    found = dependency_endpoints("redis", HOST, [inventory(1), remote], endpoints("10.0.0.2:1", "10.0.0.2:2"))
+    assert found == (endpoints("10.0.0.2:3"), endpoints("10.0.0.2:1"))
+
+
+def test_a_dependency_is_an_address_only_with_a_port() -> None:
+    assert Selection(dependency="redis").called_address is None
+    assert Selection(dependency="[fd00::2]:1").called_address == ("fd00::2", 1)
+    assert Selection(external_host="redis").called_address == ("redis", 443)
+
+
+@pytest.mark.parametrize(
+    ("fault", "parameters"),
+    [
+        ("partition", {"dependency": "redis", "externalHost": "redis:1"}),
+        ("partition", {"service": "shop", "hosts": "10.0.0.1"}),
+        ("partition", {"dependency": "redis", "protocol": "udp"}),
+        ("partition", {"externalHost": "10.0.0.256:1"}),
+        ("http_error", {"service": "shop"}),
+        ("http_error", {"dependency": "redis", "proxy": "redis"}),
+    ],
+)
+def test_a_contradictory_selection_is_invalid(fault: str, parameters: dict[str, str]) -> None:
+    with pytest.raises(InvalidDocument):
+        experiment(fault, parameters)
+
+
+INVENTORIES = {"a": inventory(1), "b": inventory(2, service("shop")), "c": inventory(3, service("shop"))}
+NODES = {name: make_node(name) for name in INVENTORIES}
+
+
+def test_a_count_is_taken_from_the_nodes_of_the_service() -> None:
+    chosen = set()
+    for seed in range(20):
+        written = experiment("partition", {"service": "shop"}, targetNodes={"count": 1}, seed=seed)
+        resolved = with_service_nodes(written, NODES, INVENTORIES)
+        assert resolved.digest == written.digest
+        chosen.add(select_nodes(NODES, resolved).names)
+    assert chosen == {("b",), ("c",)}
+
+
+def test_a_node_without_the_service_is_refused() -> None:
+    written = experiment("partition", {"service": "shop"}, targetNodes={"names": ["a"]})
+    with pytest.raises(Refused, match="shop runs on b"):
+        with_service_nodes(written, NODES, INVENTORIES)
