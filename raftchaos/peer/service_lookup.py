@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from raftchaos.common.errors import NotFound, RaftchaosError, Refused
+from raftchaos.common.errors import NotFound, Refused
 from raftchaos.common.hints import InspectWith
 from raftchaos.common.records.record import PeerMessage
 from raftchaos.common.text import join_names
@@ -126,8 +126,8 @@ class ServiceLookup:
             while await self._has_requesters.wait():
                 try:
                     inventory = _without_processes(await self._loop.run_in_executor(thread, self._read_inventory))
-                except (RaftchaosError, OSError) as error:
-                    log.warning("could not list the services of this node: %s", error)
+                except Exception:  # The reading depends on other programs, which must not be able to stop the peer.
+                    log.exception("could not list the services of this node")
                 else:
                     self._answers[self._peer.name] = _Answer(time.monotonic(), inventory)
                     for requester in self._requesters - {self._peer.name}:

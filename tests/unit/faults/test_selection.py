@@ -9,6 +9,7 @@ import pytest
 
 from raftchaos.common.errors import InvalidDocument, Refused
 from raftchaos.common.network.address import parse_address
+from raftchaos.experiments.state.nodes import Node
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.experiments.state.targeting import select_nodes
 from raftchaos.experiments.validation.loader import parse_submission
@@ -138,7 +139,10 @@ def test_a_contradictory_selection_is_invalid(fault: str, parameters: dict[str, 
 
 
 INVENTORIES = {"a": inventory(1), "b": inventory(2, service("shop")), "c": inventory(3, service("shop"))}
-NODES = {name: make_node(name) for name in INVENTORIES}
+NODES = {
+    name: Node(name=name, incarnation=1, data_directory_id=name, raft_address=f"{name}:1", api_address=f"{name}:2")
+    for name in INVENTORIES
+}
 
 
 def test_a_count_is_taken_from_the_nodes_of_the_service() -> None:
