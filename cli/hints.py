@@ -97,6 +97,8 @@ async def _corrections(client: Client, view: TaskView, initial_errors: Awaitable
     category = view.reason_category if view.verdict == Verdict.INCONCLUSIVE else None
     if category is ReasonCategory.NO_EVIDENCE:
         if any(reason.code == "targetLost" for reason in view.reasons[:1]):
+            if any(fault.common.service or fault.common.dependency for step in view.steps for fault in step.faults):
+                return ["check with `raftchaos discover` that the service and its dependency are running"]
             return ["a fault ends with its target: set `retarget: replacements` to move it to a new process or pod"]
         if any(reason.code == "faultFellShort" for reason in view.reasons[:1]):
             return []  # The fault had an effect, and the verdict says by how much it was too weak.

@@ -48,6 +48,7 @@ SESSIONS = "unit/probes/test_http_session.py"
 BASELINES = "unit/experiments/evaluation/test_response_baselines.py"
 SHAPES = "unit/probes/test_response_baseline.py"
 REDIRECTS = "unit/cluster/planning/test_redirects.py"
+SELECTION = "unit/faults/test_selection.py"
 SCAN_TASKS = "unit/cluster/state_machine/test_scan_tasks.py"
 SCAN_FAULT = "unit/proxy/test_scan_fault.py"
 SCAN_PEER = "system/scan/test_scan_tasks.py"
@@ -61,6 +62,14 @@ def correction(name: str, function: str, body: str) -> Mutant:
 
 
 MUTANTS = (
+    # ---- services by name
+    Mutant(
+        "a cgroup that holds other programs does not select a service",
+        "faults.selection.clients:_is_within",
+        "",
+        SELECTION,
+        "return False",
+    ),
     # ---- the redirects of a task
     Mutant(
         "a halt ends the redirect of an aborted task",

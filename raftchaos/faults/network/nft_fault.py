@@ -331,11 +331,29 @@ class NftFault(CatalogFault[P], Generic[P]):
         if traffic is not None:
             if not location.allows_self_harm:
                 self_isolation_check.check_traffic(traffic, cluster)
+            if packet_match.includes_relayed:
+                self._check_relayed_clients(traffic)
             return replace(packet_match, traffic=traffic)
         # The check is skipped for pods, because isolating a pod completely is allowed.
         if not location.allows_self_harm and not location.namespace.pod:
             self.check_self_isolation(parameters, packet_match, location.namespace.is_own, cluster)
         return packet_match
+
+    def _check_relayed_clients(self, traffic: Traffic) -> None:
+        """Raise `Refused` if the proxy calls the same destinations for other programs. Its sockets all look alike."""
+        client = traffic.client
+        if client.owner is None:
+            return
+        for redirect in list(self._host.redirects.values()):
+            relayed = redirect.plan.traffic
+            is_neighbor = (
+                relayed.client.namespace.inode == client.namespace.inode and relayed.client.name != client.name
+            )
+            if is_neighbor and set(relayed.destinations or ()) & set(traffic.destinations or ()):
+                raise Refused(
+                    f"{client.name} cannot be told apart from {redirect.plan.client_label}, whose calls are redirected",
+                    hint="run this fault in a task of its own, after that redirect has ended",
+                )
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
         """Run the same undo steps that the reaper would run, and return the injection's effect."""

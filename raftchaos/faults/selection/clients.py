@@ -34,10 +34,10 @@ def exclusive_owner(
     same_user = sorted({neighbor.name for neighbor in neighbors if user_ids.intersection(neighbor.user_ids)})
     if not same_user:
         return SocketOwner(uids=tuple(sorted(user_ids)))
-    cgroup_problem = "it has no cgroup of its own" if shares_cgroup else "the peer sees no cgroup v2 for it"
+    cgroup_problem = "no cgroup of its own" if shares_cgroup else "no visible cgroup v2"
     raise Refused(
-        f"the traffic of {service.name} cannot be told apart from that of {join_names(same_user, 3)}: "
-        f"it runs as the same user, and {cgroup_problem}",
+        f"{service.name} cannot be told apart from {join_names(same_user, 3)}: it has the same user, "
+        f"and {cgroup_problem}",
         hint="run it as its own user, systemd unit or container, or omit `service` to affect every program",
     )
 

@@ -105,14 +105,14 @@ class Follower:
     async def _wait_for_exit_or_refresh(self) -> None:
         for _ in range(round(_REFRESH_SECONDS / _RESTART_POLL_SECONDS)):
             await asyncio.sleep(_RESTART_POLL_SECONDS)
-            if _has_exited_process(self.traffic.client):
+            if not all(map(is_running, self.traffic.client.pids or ())):
                 return
 
     async def _release_client(self) -> None:
         """Match no more sockets by their owner or port, since those may now belong to other programs."""
         client = self.traffic.client
         if client.owner is not None:
-            await self._change(client=replace(client, owner=SocketOwner(), listeners=frozenset()))
+            await self._change(client=replace(client, owner=SocketOwner(), pids=frozenset(), listeners=frozenset()))
 
     async def _follow_destinations(self, find: Callable[[frozenset[Endpoint]], FoundDestinations]) -> None:
         missing_since = None
@@ -144,9 +144,9 @@ class Follower:
             self.traffic = changed
 
 
-def _has_exited_process(client: Client) -> bool:
-    """Return whether a process has exited. Unlike its directory, this link is already gone for a zombie."""
-    return not all(os.path.exists(f"/proc/{pid}/ns/net") for pid in client.pids or ())
+def is_running(pid: int) -> bool:
+    """Return whether a process can have sockets. Unlike its directory, this link is already gone for a zombie."""
+    return os.path.exists(f"/proc/{pid}/ns/net")
 
 
 def _check_same_rules(original: Client, current: Client) -> None:

@@ -86,6 +86,8 @@ class Client:
     """The processes of the service, or None if no service is named."""
     listeners: frozenset[Endpoint] = frozenset()
     """The addresses at which the service accepts connections. They are set only if all its traffic is selected."""
+    name: str | None = None
+    """The full name of the service, if the client was found by one."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,7 +21,7 @@ from raftchaos.faults.process.procfs import oldest_pid, with_descendants
 from raftchaos.faults.results.inventory import OWN_SERVICE, LocalService, NodeInventory, ServiceKind
 from raftchaos.faults.selection import destinations
 from raftchaos.faults.selection.clients import exclusive_owner
-from raftchaos.faults.selection.follower import ChangeHandler, Follower, FoundDestinations
+from raftchaos.faults.selection.follower import ChangeHandler, Follower, FoundDestinations, is_running
 from raftchaos.faults.selection.lookup import find_instances, unknown_name
 from raftchaos.faults.selection.model import Cgroup, Client, Selection, SocketOwner, Traffic
 from raftchaos.faults.spec.network_parameters import Namespace
@@ -135,7 +135,7 @@ def _service_client(
             f"the service {service.name} runs in a pod whose opt-in was not checked",
             hint="name its workload, in a cluster with the peers of deploy/kubernetes/nodes",
         )
-    client = Client(namespace, pids=frozenset(service.pids))
+    client = Client(namespace, pids=frozenset(service.pids), name=service.name)
     neighbors = _neighbors(service, inventory)
     if not neighbors and not namespace.is_own:
         return client
@@ -148,7 +148,9 @@ def _neighbors(service: LocalService, inventory: NodeInventory) -> list[LocalSer
     own_pids = with_descendants(service.pids)
     neighbors = []
     for other in inventory.services:
-        is_command = other.kind is ServiceKind.PROGRAM and not other.listeners and own_pids.issuperset(other.pids)
+        # A short command may have exited since the inventory was read, and is then nobody's descendant.
+        has_foreign_process = any(pid not in own_pids and is_running(pid) for pid in other.pids)
+        is_command = other.kind is ServiceKind.PROGRAM and not other.listeners and not has_foreign_process
         if other is not service and other.namespace == service.namespace and not is_command:
             neighbors.append(other)
     return neighbors

@@ -170,6 +170,32 @@ def test_a_delay_reaches_an_open_connection_without_closing_it(a: Host, b: Host,
     assert math.inf not in shop.durations(started_at)
 
 
+def test_a_delay_is_refused_if_it_would_reach_the_redirected_calls_of_a_neighbor(a: Host, b: Host) -> None:
+    Program(b, "shop", f"call {A} 7001", uid=2001)
+    billing = Program(b, "billing", f"call {A} 7001", uid=2002)
+    billing.wait_until_calls(is_fast)
+    with injected(
+        b, "latency", "--allow closeDatabaseConnections", service="billing", dependency="store", latencyMs=300
+    ):
+        billing.wait_until_calls(is_slow)
+        b.run(f"{inject_command('network_delay', service='billing', dependency='store')} --dry-run")
+        refusal = b.attempt(f"{inject_command('network_delay', service='shop', dependency='store')} --dry-run")
+        billing.stop()
+    assert "shop cannot be told apart from billing" in refusal.output
+
+
+def test_a_schedule_finds_its_service_when_it_fires(a: Host, b: Host) -> None:
+    schedule = {"cron": "* * * * *", "runDespiteWarnings": True}
+    write_experiment(b, {"service": "shop", "dependency": "store"}, 5, schedule=schedule)
+    b.run("raftchaos run experiment.json")
+    try:
+        shop = Program(b, "shop", f"call {A} 7001", uid=2001)
+        wait_until(lambda: shop.durations().count(math.inf) > 10, 3 * TIMEOUT, "the schedule fires")
+    finally:
+        b.run("raftchaos schedule remove down")
+    shop.wait_until_calls(is_fast)
+
+
 def test_both_ends_are_followed(a: Host, b: Host) -> None:
     cache = Program(a, "cache", f"serve {A} 7000")
     shop = Program(b, "shop", f"call {A} 7000", launcher="in-unit shop")
@@ -243,7 +269,7 @@ def test_a_dry_run_says_what_the_names_select_or_why_they_do_not(a: Host, b: Hos
         ("shop", "store", f"the calls of shop (user 2001) to {A}:7001"),
         ("shopp", "store", "no node runs the service shopp (did you mean shop?)"),
         ("shop", "stor", "no node runs the dependency stor (did you mean store?)"),
-        ("billing", "store", "the traffic of billing cannot be told apart from that of"),
+        ("billing", "store", "billing cannot be told apart from"),
     ]:
         result = a.attempt(f"{inject_command('partition', service=service, dependency=dependency)} --dry-run")
         assert expected in result.output
@@ -274,6 +300,7 @@ def test_a_fault_that_reaches_nothing_or_loses_an_end_does_not_pass(a: Host, b: 
     verdict = b.run("cat verdict")
     assert "inconclusive" in verdict
     assert expected in verdict
+    assert "retarget" not in verdict
 
 
 @pytest.mark.parametrize("address", [A, "127.0.0.1", "fd78::1"])

@@ -80,7 +80,7 @@ def test_a_service_is_selected_by_its_cgroup_or_else_its_user(neighbor_cgroup: s
 
 def test_a_service_that_shares_its_user_is_refused_without_a_usable_cgroup() -> None:
     shop = service("shop", cgroups=("/shop",), user_ids=(0, 7))
-    with pytest.raises(Refused, match="told apart from that of cron"):
+    with pytest.raises(Refused, match="told apart from cron"):
         exclusive_owner(shop, [service("cron", cgroups=("/cron",), user_ids=(0,))], lambda path: None)
 
 
