@@ -4,6 +4,7 @@ A node's *inventory* lists its services with their processes and addresses. Faul
 *service map* is the join of all nodes' inventories. The types of both are in `raftchaos.faults.results`.
 
 - `naming` decides to which service a process belongs.
+- `containers` asks Docker or Kubernetes for names and forwarded addresses. `workloads` interprets the latter's answers.
 - `inventory` reads the processes, and `sockets` the socket tables and addresses of their network namespaces.
 - `watch` adds the connections of some seconds. It learns of short ones from `tracepoint`.
 - `join` builds the map.
