@@ -11,6 +11,7 @@ from raftchaos.faults.network import netns
 from tests.support.docker.images import PYTHON_IMAGE, REDIS_IMAGE
 from tests.support.docker.projects import ComposeProject
 from tests.support.paths import REPOSITORY_ROOT
+from tests.support.processes.cluster_driver import wait_until
 from tests.support.real_kubernetes.images import RELEASE_ARCHIVE
 from tests.support.requirements import require
 from tests.support.running_containers import CART_PROGRAM, DELAY, ERRORS, Answer, CacheFault, RunningCart, request
@@ -77,7 +78,11 @@ def test_a_fault_follows_both_ends(project: ComposeProject, cart: RunningCart, f
     with cart.injected(fault):
         instances = cart.wait_for(fault.shows_in)
         assert any(request(netns.own_namespace(), REPORT_ADDRESS).is_healthy() for _ in range(3))
-        project.compose("restart", "cart")
+        project.compose("stop", "cart")
+        project.run("docker", "start", f"{project.folder.name}-cart-1")
+        cart.answers.clear()
+        wait_until(lambda: sum(map(fault.shows_in, cart.answers)) >= 10, 60, "the first container has the fault again")
+        project.compose("start", "cart")
         instances = cart.wait_for(fault.shows_in, other_than=instances)
         project.compose("up", "--detach", "--force-recreate", "cart")
         cart.wait_for(fault.shows_in, other_than=instances)

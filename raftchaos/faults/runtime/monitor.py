@@ -178,7 +178,9 @@ class FaultMonitor:
         while await has_injections.wait():
             await asyncio.sleep(limits.FAULT_MONITOR_INTERVAL)
             for run, monitored in list(self._runs.items()):
-                awaits_replacement = monitored.may_retarget and run in self.losses
+                awaits_replacement = monitored.may_retarget and (
+                    run in self.losses or _may_lack_instances(run, monitored)
+                )
                 # Test `self._runs` again, because the run may have been reverted during the `await`.
                 if awaits_replacement and await self._has_replacement(monitored) and run in self._runs:
                     self._end_run(run, early_end_reasons.TARGET_REPLACED)
@@ -193,6 +195,14 @@ class FaultMonitor:
             return False
         remaining_targets = {injection.target for injection in monitored.injections if not injection.has_lost_target}
         return not remaining_targets.issuperset(current_targets)
+
+
+def _may_lack_instances(run: str, monitored: _MonitoredRun) -> bool:
+    """Return whether a run may have resumed on the first container of a service that returned, before the others.
+
+    Pods need no such check, because the leader waits until they are as many as before.
+    """
+    return bool(monitored.step.services) and not monitored.pods and RunId.parse(run).attempt > 1
 
 
 async def _query_ended_injections(fault: Fault) -> EndedInjections | None:
