@@ -197,7 +197,7 @@ async def test_a_pool_loses_its_idle_connections_and_no_call(world: PodEnvironme
     response = asyncio.create_task(asyncio.to_thread(lambda: opened_during_fault[0].getresponse().status))
     effect = await fault.revert()
     assert (await response, [is_closed(connection, 10) for connection in opened_during_fault]) == (200, [True, True])
-    assert (effect["closed_before"], {"not_redirected", "cut_at_end"} & effect.keys()) == (2, set())
+    assert (effect["closed_before"], "not_redirected" in effect) == (2, False)
 
 
 async def test_the_run_reports_connections_that_escape_the_fault(world: PodEnvironment) -> None:

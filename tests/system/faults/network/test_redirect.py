@@ -143,6 +143,7 @@ async def test_faults_share_a_redirect_and_the_server_sees_the_usual_source(
     node: Node, address: str, selected: str, other: str, source: str
 ) -> None:
     node.hosts.run("ip", "addr", "add", source, "dev", "wire", "nodad", "preferred_lft", "0")
+    node.original_rules = node.hosts.look()
     pooled = node.connect(address)
     spared = node.connect(other)
     redirect = node.fault("redirect", selected, faults=["http_error"])

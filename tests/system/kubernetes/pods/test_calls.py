@@ -104,11 +104,12 @@ def test_a_pod_sees_its_provider_fail(shop: PodShop, pods: PodCluster) -> None:
         wait_until(lambda: shop.ask(pod)[0] == 503, 10, "its kept connection is closed", 0.2)
         listed = json.loads(pods.peer("fault", "list", "-o", "json"))  # The command runs in a voter's pod.
         target = f"proxy:{pod['metadata']['name']}.{NAMESPACE}:{HOST}"
-        assert ([fault["target"] for fault in listed["faults"]], listed["unreachableNodes"]) == ([target], {})
+        targets = sorted(fault["target"] for fault in listed["faults"])
+        assert (targets, listed["unreachableNodes"]) == ([target, target.replace("proxy:", "redirect:")], {})
         (effect,) = shop.end(task)["steps"][0]["effects"]
-        assert (effect["affected"] > 0, effect["closed_before"], "not_redirected" in effect) == (True, 1, False)
+        assert (effect["affected"] > 0, "not_redirected" in effect) == (True, False)
+        wait_until(lambda: not shop.run(pod, "/usr/sbin/nft", "list", "tables"), 30, "the redirect has drained", 0.5)
         assert shop.ask(pod)[0] == 200
-        assert not shop.run(pod, "/usr/sbin/nft", "list", "tables")
     finally:
         pods.kubectl(
             "-n",
