@@ -11,6 +11,7 @@ import errno
 import secrets
 import select
 import socket
+import struct
 from collections.abc import Mapping
 from functools import partial
 from typing import Final, NamedTuple
@@ -29,11 +30,7 @@ _OBJECT_PREFIX: Final = "redirect"
 _PRIORITY_BEFORE_NAT: Final = -150
 """A chain with this priority sees a ClusterIP or a published port before the host's own rules translate it."""
 _LOOPBACK_BY_IP_VERSION: Final = {4: (socket.AF_INET, "127.0.0.1"), 6: (socket.AF_INET6, "::1")}
-_TEST_CLASS_MAJOR: Final = 0x7263
-"""A test connection is recognized by its traffic class, which has this major number and the proxy's port as its minor.
-
-A mark would not do, because the host's firewall may react to its bits.
-"""
+_TEST_MARK_SUFFIX: Final = 0x72
 _TEST_TIMEOUT_MS: Final = 300
 
 
@@ -97,9 +94,7 @@ def _new_table_name() -> str:
 
 def _nat_table_script(plan: RedirectPlan, ports: Mapping[int, int]) -> str:
     builder = NftScriptBuilder(_new_table_name(), _OBJECT_PREFIX)
-    rules = [
-        f"meta priority {_TEST_CLASS_MAJOR:x}:{port:x} meta l4proto tcp redirect to :{port}" for port in ports.values()
-    ]
+    rules = [f"meta mark {_test_mark(port)} meta l4proto tcp redirect to :{port}" for port in ports.values()]
     if plan.tls_host is not None:
         # These calls have already passed a mesh's sidecar. Translating the proxy's own connections to their unchanged
         # destination makes all later NAT rules skip them.
@@ -127,12 +122,17 @@ def _listen_on_loopback(stack: contextlib.ExitStack) -> dict[int, socket.socket]
     return listeners
 
 
+def _test_mark(port: int) -> int:
+    """Return the mark of the test connection for a listener. It avoids the bits on which kube-proxy acts."""
+    return port << 16 | _TEST_MARK_SUFFIX
+
+
 def _test_firewall(destination: Endpoint, listener: socket.socket) -> None:
     """Redirect one connection of our own, since a firewall that allows only certain destinations would drop all."""
     address, port = listener.getsockname()[:2]
     with socket.socket(listener.family) as client:
         client.setblocking(False)
-        client.setsockopt(socket.SOL_SOCKET, socket.SO_PRIORITY, _TEST_CLASS_MAJOR << 16 | port)
+        client.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, struct.pack("=I", _test_mark(port)))
         if client.connect_ex((str(destination.address), destination.port)) not in (0, errno.EINPROGRESS):
             return  # There is no route, so no program can call this address.
         poller = select.poll()

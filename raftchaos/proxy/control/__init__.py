@@ -21,6 +21,7 @@ In the main process:
 - `supervisor` starts or adopts the proxy process, pings it, and replaces it if it exits, hangs or is out of date.
 - `draining` controls the replaced processes that still have connections, and `socket_paths` finds them.
 - `inherited` connects to the processes that have outlived the previous main process.
+- `redirect_watchdog` lists the redirects of all processes, and kills a frozen one that has any.
 - `process_handle` watches and kills one process.
 
 In the proxy process:

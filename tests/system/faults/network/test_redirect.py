@@ -13,6 +13,7 @@ import signal
 import socket
 import socketserver
 import threading
+import time
 from collections.abc import AsyncIterator, Callable
 from dataclasses import replace
 from http.server import BaseHTTPRequestHandler
@@ -169,6 +170,15 @@ async def test_the_port_returns_after_refused_connections(node: Node) -> None:
             ask(node.connect())
     await fault.revert()
     assert ask(node.connect()).startswith("200")
+
+
+@pytest.mark.parametrize("delay_comes_first", [False, True])
+async def test_a_packet_delay_reaches_redirected_calls(node: Node, delay_comes_first: bool) -> None:
+    faults = [node.fault("http_modify", statusCode=299), node.fault("network_delay", delayMs=400)]
+    for fault in reversed(faults) if delay_comes_first else faults:
+        await fault.inject()
+    began = time.monotonic()
+    assert (ask(node.connect())[:3], time.monotonic() - began >= 0.4) == ("299", True)
 
 
 async def test_a_new_address_is_followed(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
