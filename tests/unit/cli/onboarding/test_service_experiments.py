@@ -1,0 +1,130 @@
+"""Tests of the experiments that `raftchaos init --service` writes."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+
+import pytest
+
+from raftchaos.cli.onboarding.service_experiments import Dependency, ServicePlan, find_dependencies, plan_experiments
+from raftchaos.experiments.state.resolved import ResolvedOrchestration
+from raftchaos.experiments.validation.loader import ApplicationFiles, load_files, resolve
+from raftchaos.faults.results.inventory import OWN_SERVICE, ServiceKind
+from raftchaos.faults.results.service_map import DependencyKind, MappedService, ServiceInstance, ServiceLink, ServiceMap
+from raftchaos.faults.spec.consents import Consent
+from raftchaos.probes.spec.resolved import ProbePhase, SourcePolicy
+from tests.support.cli import CliResult
+
+APPLICATION = """
+apiVersion: raftchaos.io/v1
+kind: Application
+metadata: {name: shop}
+spec: {baseUrl: "http://shop.example", requests: [{name: cart, path: /cart, expect: {maxLatencyMs: 1100}}]}
+"""
+DATABASE = Dependency("db", "postgresql", "b")
+
+
+def service(nodes: str = "bc", kind: ServiceKind = ServiceKind.UNIT, name: str = "shop") -> MappedService:
+    instances = tuple(
+        ServiceInstance(node=node, addresses=(), container=f"shop-{number}") for number, node in enumerate(nodes, 1)
+    )
+    return MappedService(name=name, kind=kind, aliases=(), instances=instances)
+
+
+def resolved(plan: ServicePlan) -> dict[str, ResolvedOrchestration]:
+    """Validate the experiments, and return them by name, in the order in which their folder runs."""
+    files = sorted((experiment.file_name, json.dumps(experiment.document)) for experiment in plan_experiments(plan))
+    documents = load_files(files, application_files=ApplicationFiles(lambda _: APPLICATION))
+    return {experiment.name: experiment for experiment in resolve(documents)}
+
+
+@pytest.mark.parametrize("protocol", ["http", "redis", "postgresql", "mysql", "mongodb", "amqp", "kafka"])
+def test_each_protocol_gets_its_errors_after_the_milder_faults(protocol: str) -> None:
+    plan = ServicePlan(service(), [DATABASE._replace(protocol=protocol)], True, consents=frozenset(Consent))
+    experiments = resolved(plan)
+    assert list(experiments) == ["shop-db-slow", "shop-db-down", "shop-db-errors", "shop-instance-cut-off"]
+    assert experiments["shop-db-errors"].steps[0].faults[0].type == f"{protocol}_error"
+    assert {experiment.targets.names for experiment in experiments.values()} == {("b",)}
+
+
+@pytest.mark.parametrize(
+    ("protocol", "has_errors"), [("http", True), ("redis", False), ("https", False), (None, False)]
+)
+def test_without_consents_only_http_gets_errors(protocol: str | None, has_errors: bool) -> None:
+    experiments = resolved(ServicePlan(service(), [DATABASE._replace(protocol=protocol)], True))
+    assert ("shop-db-errors" in experiments) == has_errors
+
+
+def test_only_the_given_consents_are_written_and_only_where_they_are_needed() -> None:
+    plan = ServicePlan(service(), [DATABASE], True, consents=frozenset({Consent.CLOSE_DATABASE_CONNECTIONS}))
+    safety = [experiment.document["spec"].get("safety") for experiment in plan_experiments(plan)]
+    assert safety == [None, None, {"allow": ["closeDatabaseConnections"]}, None]
+
+
+@pytest.mark.parametrize(("is_optional", "expected"), [(True, ["errors", "cart"]), (False, ["any response: cart"])])
+def test_requests_may_fail_only_without_a_required_dependency(is_optional: bool, expected: list[str]) -> None:
+    plan = ServicePlan(service(), [DATABASE._replace(is_optional=is_optional)], True, objectives=["errors"])
+    probes = resolved(plan)["shop-db-down"].steady_state
+    assert [probe.name for probe in probes if ProbePhase.CHAOS in probe.during] == expected
+    assert [probe.name for probe in probes if ProbePhase.AFTER in probe.during] == ["errors", "cart"]
+
+
+def test_the_instance_with_the_fault_is_probed_from_its_node() -> None:
+    plan = ServicePlan(service(), [DATABASE], True, instance_parameters={"b": {"url": "http://10.0.0.2:8000"}})
+    _, probe = resolved(plan)["shop-db-slow"].steady_state
+    assert (probe.parameters["url"], probe.source_nodes) == ("http://10.0.0.2:8000/cart", SourcePolicy.TARGETS)
+
+
+def test_the_only_instance_is_not_cut_off() -> None:
+    assert list(plan_experiments(ServicePlan(service("b"), [], True))) == []
+
+
+def test_one_of_several_containers_on_a_node_is_cut_off() -> None:
+    (compose,) = resolved(ServicePlan(service("bb", ServiceKind.COMPOSE, "prod/shop"), [], True)).values()
+    assert compose.steps[0].faults[0].common.service == "shop-1"
+    (workload,) = resolved(ServicePlan(service("bb", ServiceKind.WORKLOAD, "prod/shop"), [], True)).values()
+    assert [(rule.namespace, rule.count) for rule in workload.steps[0].pod_rules] == [("prod", 1)]
+
+
+def test_similar_and_long_names_give_different_experiments() -> None:
+    names = ["a/b", "a-b", "[fd00::1]:80", "10.0.0.1:80", "x" * 70 + "1", "x" * 70 + "2"]
+    plan = ServicePlan(service("b"), [Dependency(name, None, "b") for name in names], True)
+    assert len(resolved(plan)) == 2 * len(names)
+
+
+def test_each_other_server_that_listens_is_one_dependency() -> None:
+    def link(name: str, protocol: str | None = None, kind: DependencyKind = DependencyKind.SERVICE) -> ServiceLink:
+        return ServiceLink(
+            service="shop",
+            nodes=("c",),
+            dependency=name,
+            dependency_kind=kind,
+            dependency_nodes=(),
+            port=1,
+            addresses=(),
+            protocol=protocol,
+            open_connections=1,
+            new_connections=0,
+        )
+
+    absent = link("10.0.0.1:1", kind=DependencyKind.NOT_LISTENING)
+    links = (link("shop"), link(OWN_SERVICE), absent, link("cache"), link("cache", "redis"))
+    service_map = ServiceMap(watched_seconds=5, services=(), links=links, nodes=(), missing_nodes=())
+    assert find_dependencies(service_map, service()) == [Dependency("cache", "redis", "c")]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "expected"),
+    [
+        ("--service shop", "add --url"),
+        ("--service shop --flow ./buy", "--flow applies only to a scan"),
+        ("--service shop -- true", "already running"),
+        ("--optional redis", "--optional applies only with --service"),
+    ],
+)
+def test_options_that_do_not_fit_are_refused(
+    raftchaos: Callable[..., CliResult], arguments: str, expected: str
+) -> None:
+    result = raftchaos("init", *arguments.split())
+    assert (result.code, expected in result.err) == (2, True), result.err
