@@ -1,7 +1,8 @@
 """Generation of the experiments for a running service, from the links that discovery has found.
 
 Each dependency is slow, is down, and answers with its protocol's errors. While a *required* dependency has a fault,
-requests may fail, but the service must recover. While an *optional* one has, the service must keep working.
+requests may fail, but the service must recover, and must not hang while it is down. While an *optional* one has,
+the service must keep working.
 
 An experiment affects one node. A load balancer may hide that the instance there stays broken, so that instance is also
 probed directly if its address is known.
@@ -29,10 +30,9 @@ STEP_SECONDS: Final = 15
 _DELAY_MS: Final = 500
 _HANG_SECONDS: Final = 10
 """The time after which a request without a response counts as hanging."""
-_HANGING_CHECKS: Final = 2
-"""The number of hanging checks in a row that prove a hang."""
-_SILENCE_SECONDS: Final = _HANGING_CHECKS * _HANG_SECONDS + 5
-"""The time for which a required dependency is silent: long enough for these checks, whenever the first one begins."""
+_HANG_PROBE: Final = "no hang"
+_SILENCE_SECONDS: Final = 2 * _HANG_SECONDS
+"""The time for which a required dependency is silent. Behind a load balancer, not every check meets the fault."""
 _DIGEST_LENGTH: Final = 6
 _ERROR_FAULTS: Final[Mapping[str | None, tuple[str, Json]]] = {
     "http": ("http_error", {"statusCode": 503}),
@@ -138,7 +138,7 @@ def can_cut_off_instance(service: MappedService) -> bool:
 def _dependency_experiment(plan: ServicePlan, dependency: Dependency, fault: FaultKind) -> PlannedExperiment:
     selection = {"service": plan.service.name, "dependency": dependency.name}
     probes = _probes(plan, dependency.node, must_keep_working=dependency.is_optional)
-    consents = []
+    extra_fields: Json = {}
     if fault is FaultKind.SLOW:
         situation = "is slow"
         steps = [_step("slow", "network_delay", plan.step_seconds, {**selection, "delayMs": _DELAY_MS})]
@@ -147,6 +147,8 @@ def _dependency_experiment(plan: ServicePlan, dependency: Dependency, fault: Fau
         silence_seconds = plan.step_seconds
         if plan.has_application and not dependency.is_optional:
             probes.append(_hang_probe(plan, dependency.node))
+            # A check that hangs delays the next, so there are too few of them for the probe's own statistics.
+            extra_fields["assertions"] = [{"probe": _HANG_PROBE, "minSuccessRate": 1}]
             silence_seconds = max(silence_seconds, _SILENCE_SECONDS)
         # Only resets show whether a pool reconnects, and only silence shows whether calls have a timeout.
         steps = [
@@ -157,14 +159,15 @@ def _dependency_experiment(plan: ServicePlan, dependency: Dependency, fault: Fau
         situation = "answers with errors"
         fault_type, parameters = _ERROR_FAULTS[dependency.protocol]
         steps = [_step("errors", fault_type, plan.step_seconds, {**selection, **parameters})]
-        consents = [consent.value for consent in dependency.relevant_consents if consent in plan.consents]
-    expectation = "keep working while" if dependency.is_optional else "recover after"
+        if consents := [consent.value for consent in dependency.relevant_consents if consent in plan.consents]:
+            extra_fields["safety"] = {"allow": consents}
+    expectation = "keep working while" if dependency.is_optional else "recover if"
     spec = {
         "description": f"Does {plan.service.name} {expectation} {dependency.name} {situation}?",
         **_common_fields(plan, dependency.node),
-        **({"safety": {"allow": consents}} if consents else {}),
         "steadyState": probes,
         "steps": steps,
+        **extra_fields,
     }
     return _experiment(plan, CellPosition(plan.service.name, dependency.name, fault), spec)
 
@@ -214,11 +217,10 @@ def _instance_requests(plan: ServicePlan, node: str) -> Json:
 def _hang_probe(plan: ServicePlan, node: str) -> Json:
     """Return a probe that accepts an error, but not a request that hangs."""
     return {
-        "name": "any response",
+        "name": _HANG_PROBE,
         **_instance_requests(plan, node),
-        "expect": {"status": ["2xx", "3xx", "4xx", "5xx"], "maxLatencyMs": None},
+        "expect": {"allowErrors": True, "maxLatencyMs": None},
         "timeoutSeconds": _HANG_SECONDS,
-        "failureThreshold": _HANGING_CHECKS,
         "during": ["before", "chaos"],
     }
 

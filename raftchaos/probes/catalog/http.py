@@ -81,6 +81,11 @@ class HttpExpected(PolledExpected):
     max_latency_ms: Annotated[Latency | None, "Time limit for receiving the whole response, in milliseconds."] = None
     headers: ExpectedHeaders = None
     body: ExpectedBody = None
+    allow_errors: Annotated[
+        bool | None,
+        "Whether only a timeout or `maxLatencyMs` fails a check, so that the service may "
+        "fail as long as it fails fast; if omitted, false.",
+    ] = None
 
 
 _EXAMPLE: dict[str, Any] = {"parameters": {"url": "http://127.0.0.1:8080/health"}, "expect": {"status": 200}}

@@ -13,7 +13,13 @@ from raftchaos.probes.http.sequence import ExpectationCheck
 from raftchaos.probes.http.service_client import fetch_secrets
 from raftchaos.probes.http.session import HttpSession, Iteration
 from raftchaos.probes.probers.base import ProbeAccess, Prober, call_with_cpu_limit
-from raftchaos.probes.results.probe_failures import PendingOperation, ProbeFailure, ResponseTimeout
+from raftchaos.probes.results.probe_failures import (
+    PendingOperation,
+    ProbeFailure,
+    ResponseTimeout,
+    ServiceFailure,
+    is_slowness,
+)
 
 
 class HttpProber(Prober):
@@ -43,6 +49,9 @@ class HttpProber(Prober):
         json_path = self._expect.body and self._expect.body.json_path
         if json_path and sequence.response is not None and sequence.is_at_last_request:
             self.measured_value = call_with_cpu_limit(number_at, json_path, sequence.response)
+        is_error = isinstance(failure, ServiceFailure) and not is_slowness(failure)
+        if is_error and self._expect.allow_errors:
+            failure = None
         return failure or check_latency(self._expect.max_latency_ms, sequence.elapsed_ms)
 
     def pending_operation(self) -> PendingOperation | None:

@@ -85,7 +85,7 @@ def test_the_repaired_service_passes(tmp_path: Path) -> None:
             ("shop", "redis-server"),
             ("shop", "rates"),
         }
-        system.a.run(f"{INIT} {CONSENTS} --optional redis-server --http rates")
+        system.a.run(f"{INIT} {CONSENTS} --optional redis-server")
         assert json.loads(system.a.run("raftchaos task list -o json"))["tasks"] == []
         cells = run_experiments(system, RUN, exit_code=0)
         assert len(cells) == 10

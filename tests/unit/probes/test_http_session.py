@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import socket
 import time
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -353,3 +354,14 @@ async def test_the_sandboxed_processes_can_log_in(application: LoginApplication,
             task.cancel()
             with contextlib.suppress(asyncio.CancelledError):
                 await task
+
+
+async def test_a_probe_that_allows_errors_fails_only_if_it_is_slow(
+    application: LoginApplication, tmp_path: Path
+) -> None:
+    for url in (f"{application.url}/api/me", "http://127.0.0.1:1/"):
+        assert await User(tmp_path, url=url).check() is not None
+        assert await User(tmp_path, {"allowErrors": True}, url=url).check() is None
+    with socket.create_server(("127.0.0.1", 0)) as silent_server:
+        url = f"http://127.0.0.1:{silent_server.getsockname()[1]}/"
+        assert await User(tmp_path, {"allowErrors": True}, timeout=0.05, url=url).check() is not None

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Final
 
+from msgspec.structs import replace
+
 from raftchaos.experiments.results.dependency_matrix import CellFinding, CellOutcome, CellPosition, MatrixCell
 from raftchaos.experiments.results.explanations import explain_verdict
 from raftchaos.experiments.results.report import ProbeState, ReportedProbe, TaskReport
@@ -14,6 +16,7 @@ from raftchaos.probes.spec.resolved import SourcePolicy
 
 _NOT_RECOVERED_CODES: Final = frozenset({"notRecovered", "notRecoveredFromRedirect"})
 _RECOVERED_LATE_CODE: Final = "recoveredLate"
+_SURVIVED_CODE: Final = "faultsSurvived"
 
 
 def build_matrix(positions: Mapping[str, CellPosition], reports: Iterable[TaskReport]) -> list[MatrixCell]:
@@ -39,6 +42,8 @@ def judge_cell(position: CellPosition, report: TaskReport) -> MatrixCell:
         outcome = CellOutcome.NOT_TESTED
         was_unhealthy = task.reason_category is ReasonCategory.UNHEALTHY_BASELINE
         finding = CellFinding.UNHEALTHY_BEFORE if was_unhealthy else CellFinding.INCONCLUSIVE
+    # Beside a failure, the count of another probe's good checks would only confuse.
+    main_reasons = (*task.reasons[:1], *(reason for reason in task.reasons[1:] if reason.code != _SURVIVED_CODE))
     return MatrixCell(
         position=position,
         experiment=task.name,
@@ -47,7 +52,7 @@ def judge_cell(position: CellPosition, report: TaskReport) -> MatrixCell:
         task=task.id,
         verdict=task.verdict,
         nodes=task.targets,
-        explanation=explain_verdict(task),
+        explanation=explain_verdict(replace(task, reasons=main_reasons)),
     )
 
 

@@ -62,7 +62,7 @@ def test_only_the_given_consents_are_written_and_only_where_they_are_needed() ->
     assert safety == [None, None, {"allow": ["closeDatabaseConnections"]}, None]
 
 
-@pytest.mark.parametrize(("is_optional", "expected"), [(True, ["errors", "cart"]), (False, ["any response: cart"])])
+@pytest.mark.parametrize(("is_optional", "expected"), [(True, ["errors", "cart"]), (False, ["no hang: cart"])])
 def test_requests_may_fail_only_without_a_required_dependency(is_optional: bool, expected: list[str]) -> None:
     plan = ServicePlan(service(), [DATABASE._replace(is_optional=is_optional)], True, objectives=["errors"])
     probes = resolved(plan)["shop-db-down"].steady_state
