@@ -46,7 +46,7 @@ def preview_parts(preview: PreviewResponse) -> list[RenderableType]:
         for node, activities in activities_by_node.items():
             parts.append(f"{escape(step.name)} on {escape(node)}: {escape(activities)}")
     for redirect in preview.redirects:
-        parts += [escape(f"redirect on {node}, for the whole task: {action}") for node, action in redirect.items()]
+        parts += [escape(f"before the baseline on {node}: {action}") for node, action in redirect.items()]
     for load in preview.load:
         rate_and_target = f"{load.requests_per_second:g} requests per second, {load.target}"
         parts.append(escape(f"load {load.name}, from {', '.join(load.nodes) or 'no node'}: {rate_and_target}"))

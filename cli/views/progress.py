@@ -70,7 +70,8 @@ class LineDisplay:
         if not has_ended:
             activity = current_activity(view)
             detail = f" ({activity})" if activity else ""
-            self._print_if_changed("task", view.status, f"task {view.id}: {view.status}{detail}")
+            phase = f"{view.status} {view.redirect_phase}"
+            self._print_if_changed("task", phase, f"task {view.id}: {view.status}{detail}")
         for step, run in runs_of(view):
             if run.status in (RunStatus.PLANNED, RunStatus.GRANTED):  # The service is not affected yet.
                 continue

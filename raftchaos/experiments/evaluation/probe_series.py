@@ -181,6 +181,10 @@ class ProbeSeries(ABC):
             measurement for measurement in recent if since_ms < measurement.end_ms and measurement.begin_ms <= until_ms
         ]
 
+    def count_errors(self, since_ms: int, until_ms: int) -> int:
+        """Return the number of recent bad requests that overlap a period."""
+        return round(sum(measurement.bad for measurement in self.measurements_between(since_ms, until_ms)))
+
     def baseline_measurements(self) -> list[Measurement]:
         """Return the measurements of the requests that ended before the first fault (see `_worst_of_each`)."""
         baseline = _worst_of_each(chain.from_iterable(self._baseline.values()))
@@ -295,6 +299,7 @@ class PolledSeries(ProbeSeries):
         super().__init__(probe, new_objectives)
         self._buffered: list[tuple[Vantage, Measurement, bool]] = []
         """The vantage point and measurement of each unprocessed check, and whether it is an extra check."""
+        self._failed_extra_checks_ms: deque[int] = deque(maxlen=_MAX_RESPONSE_TIMES)
         self._last_extra_check_ms = -_RATE_LIMIT_PERIOD_MS
         self._last_value_ms = 0
         """The time of the sample with `last_value`. A new leader may receive older samples after newer ones."""
@@ -340,6 +345,12 @@ class PolledSeries(ProbeSeries):
         self.total += int(check.total)
         self.bad += int(check.bad)
         self._buffered.append((vantage, check, sample.is_extra))
+        if sample.is_extra and check.bad:
+            self._failed_extra_checks_ms.append(check.end_ms)
+
+    def count_errors(self, since_ms: int, until_ms: int) -> int:
+        extra_errors = sum(since_ms < end_ms <= until_ms for end_ms in self._failed_extra_checks_ms)
+        return super().count_errors(since_ms, until_ms) + extra_errors
 
     def _delays_first_fault(self, failure: ProbeFailure | None) -> bool:
         """Return whether the first fault should wait for this cause of an unknown result to pass."""

@@ -119,7 +119,7 @@ def timed_sources(orchestration: ResolvedOrchestration) -> frozenset[int]:
 
 
 def _proxy_faults(step: ResolvedStep) -> dict[int, ResolvedFault]:
-    """Return a step's faults on the nodes' proxies by index. The proxies of pods and redirects do not time calls."""
+    """Return a step's faults on the nodes' proxies by index. Those of pods and redirects are left out."""
     return {
         index: fault
         for index, fault in enumerate(step.faults)

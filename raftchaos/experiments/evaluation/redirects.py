@@ -80,12 +80,8 @@ def evaluate_switch(
     elif recovery.inconclusive:
         survival = Survival.UNCLEAR
     # Two probes may judge the same requests, so their errors are not added up.
-    errors = max(_count_errors(series, switch.began_ms, now_ms) for series in judging_series)
+    errors = max(series.count_errors(switch.began_ms, now_ms) for series in judging_series)
     return SwitchOutcome(survival, errors, worst_status(statuses).observation)
-
-
-def _count_errors(series: ProbeSeries, since_ms: int, until_ms: int) -> int:
-    return round(sum(measurement.bad for measurement in series.measurements_between(since_ms, until_ms)))
 
 
 def first_failed_redirect(redirects: Sequence[Run]) -> RedirectFailed | None:

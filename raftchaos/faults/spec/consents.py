@@ -16,8 +16,8 @@ class Consent(StrEnum):
 
 
 _RISKS: Final = {
-    Consent.CLOSE_DATABASE_CONNECTIONS: "an open transaction may be lost",
-    Consent.DISABLE_TLS: "these connections may be unencrypted during the task",
+    Consent.CLOSE_DATABASE_CONNECTIONS: "losing an open transaction is acceptable",
+    Consent.DISABLE_TLS: "unencrypted connections are acceptable during the task",
 }
 
 

@@ -1,0 +1,108 @@
+"""The life of a redirect in a task, with three real peers and a shop whose pool is connected to PostgreSQL."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.support.host.running_system import RunningSystem, running_system
+from tests.support.host.simulated_hosts import Host
+
+pytestmark = [pytest.mark.root, pytest.mark.servers, pytest.mark.release, pytest.mark.timeout(600)]
+
+SHOP_ON_B = "http://10.78.0.2:8000/cart"
+CONSENTS = ["closeDatabaseConnections", "disableTls"]
+
+
+@pytest.fixture
+def system(tmp_path: Path) -> Iterator[RunningSystem]:
+    with running_system(tmp_path) as system:
+        yield system
+
+
+def write_experiment(host: Host, fault: str, *, allow: list[str] = CONSENTS, **parameters: object) -> None:
+    """Write `experiment.json`, with a fault between the shop on the host b and its database."""
+    parameters |= {"service": "shop", "dependency": "postgres"}
+    spec = {
+        "targetNodes": {"names": ["b"]},
+        "safety": {"allow": allow, "maxNodes": 1},
+        "recoveryTimeoutSeconds": 15,
+        "steadyState": [{"name": "cart", "type": "http", "parameters": {"url": SHOP_ON_B}}],
+        "steps": [{"name": "database", "scenario": fault, "durationSeconds": 10, "parameters": parameters}],
+    }
+    document = {
+        "apiVersion": "raftchaos.io/v1",
+        "kind": "ChaosOrchestration",
+        "metadata": {"name": "cart"},
+        "spec": spec,
+    }
+    (host.folder / "experiment.json").write_text(json.dumps(document))
+
+
+def output_of(host: Host, arguments: str) -> str:
+    """Return what a command prints, whatever its exit code is, without its line breaks."""
+    return " ".join(host.run(f"raftchaos {arguments} 2>&1 || true").split())
+
+
+def wait_for(host: Host, condition: str) -> None:
+    host.run(f"timeout 120 bash -c 'until {condition}; do sleep 1; done'")
+
+
+def submit(host: Host) -> str:
+    """Submit `experiment.json`, and return the ID of its task."""
+    return str(re.findall(r"cart-\w+", host.run("raftchaos run experiment.json"))[0])
+
+
+def result_of(host: Host, task: str) -> dict[str, Any]:
+    host.run(f"raftchaos task watch {task} || true")
+    host.run(f"raftchaos task show {task} -o json > task.json || true")
+    result: dict[str, Any] = json.loads((host.folder / "task.json").read_text())
+    return result
+
+
+def outcome_of(host: Host, task: str) -> tuple[str, set[str]]:
+    result = result_of(host, task)
+    return result["verdict"], {reason["code"] for reason in result["reasons"]}
+
+
+def test_a_pool_needs_consent_and_its_errors_at_the_switch_do_not_count(system: RunningSystem) -> None:
+    write_experiment(system.a, "latency", allow=[], latencyMs=20)
+    assert "safety: {allow: [closeDatabaseConnections]}" in output_of(system.a, "run experiment.json")
+
+    write_experiment(system.a, "latency", latencyMs=20)
+    assert "on b: redirect closes 3 open connections" in output_of(system.a, "run experiment.json --dry-run")
+    result = result_of(system.a, submit(system.a))
+    assert result["verdict"] == "passed"
+    assert "3 errors at the start of the redirect and 3 errors at the end" in result["reason"], (
+        "one for each connection"
+    )
+
+    write_experiment(system.a, "postgresql_error")  # It affects only writes, and the shop makes none.
+    assert outcome_of(system.a, submit(system.a)) == ("inconclusive", {"faultAffectedNothing", "redirectErrorsIgnored"})
+    wait_for(system.b, "! nft list ruleset | grep -q table")
+
+
+def test_a_pool_that_never_reconnects_fails(system: RunningSystem) -> None:
+    system.start_shops(is_repaired=False)
+    write_experiment(system.a, "latency", latencyMs=20)
+    assert outcome_of(system.a, submit(system.a)) == ("failed", {"notRecoveredFromRedirect"})
+
+
+def test_halt_and_status_list_a_transaction_that_is_still_relayed(system: RunningSystem) -> None:
+    consents = " ".join(f"--allow {consent}" for consent in CONSENTS)
+    system.a.run(f"raftchaos fault inject postgresql_error --node b --set dependency=postgres {consents} --duration 5m")
+    wait_for(system.a, "raftchaos fault list | grep -q postgresql_error")
+    statements = "echo 'BEGIN; SELECT 1;'; until [ -e finish ]; do sleep 0.2; done; echo 'COMMIT;'"
+    system.b.run(f"({statements}) | psql -h 10.78.0.1 -U shop postgres &> psql.log &")
+    wait_for(system.b, "grep -q row psql.log")
+
+    assert "still relayed on b" in system.a.run("raftchaos halt")
+    wait_for(system.c, 'raftchaos status | grep -q "still relayed on b: 1 connection "')
+    system.b.run("touch finish")
+    wait_for(system.b, "grep -q COMMIT psql.log")
+    wait_for(system.c, '! raftchaos status | grep -q "still relayed"')
