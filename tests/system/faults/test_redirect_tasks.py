@@ -27,7 +27,7 @@ def system(tmp_path: Path) -> Iterator[RunningSystem]:
 
 def write_experiment(host: Host, fault: str, *, allow: list[str] = CONSENTS, **parameters: object) -> None:
     """Write `experiment.json`, with a fault between the shop on the host b and its database."""
-    parameters |= {"service": "shop", "dependency": "postgres"}
+    parameters = {"service": "shop", "dependency": "postgres", **parameters}
     spec = {
         "targetNodes": {"names": ["b"]},
         "safety": {"allow": allow, "maxNodes": 1},
@@ -91,6 +91,16 @@ def test_a_pool_that_never_reconnects_fails(system: RunningSystem) -> None:
     system.start_shops(is_repaired=False)
     write_experiment(system.a, "latency", latencyMs=20)
     assert outcome_of(system.a, submit(system.a)) == ("failed", {"notRecoveredFromRedirect"})
+
+
+def test_a_redirect_outlasts_the_leader(system: RunningSystem) -> None:
+    # The leader is on the database's host, and only that peer can resolve the database's name.
+    write_experiment(system.a, "latency", latencyMs=20, dependency="10.78.0.1:5432")
+    task = submit(system.a)
+    wait_for(system.a, "raftchaos fault list | grep -q redirect")
+    assert "leader a in term" in output_of(system.a, "status")
+    system.a.run("kill -KILL %?advertise")
+    assert result_of(system.c, task)["verdict"] == "passed"
 
 
 def test_halt_and_status_list_a_transaction_that_is_still_relayed(system: RunningSystem) -> None:
