@@ -110,6 +110,8 @@ async def test_each_route_admits_only_its_role_and_higher_ones(secured: SecuredP
     if path.endswith("/events"):
         # A valid stream would never end, so this query makes the request fail at once.
         path += "?after=nonsense"
+    elif "/discovery" in path:
+        path += "?seconds=0"
     status, body = await secured.ask(route.method, path)
     if route.path.endswith("/join"):
         assert body["code"] in ("usage", "unauthenticated")

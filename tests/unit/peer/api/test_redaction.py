@@ -59,6 +59,8 @@ async def test_no_response_contains_a_secret_of_an_experiment(
         for route in ROUTES:
             if route.method == "GET" and not route.path.endswith("/events"):
                 path = route.path.format(id="t", name="node-1", metric="requests", file="index.html")
+                if "/discovery" in path:
+                    path += "?seconds=0"
                 async with http.get(path) as response:
                     bodies[f"{path} {len(bodies)}"] = (await response.read()).decode(errors="replace")
 
