@@ -103,7 +103,7 @@ class ServiceLookup:
         self._asked_at: dict[str, float] = {}
         self._requesters: set[str] = set()
         self._has_requesters = asyncio.Event()
-        self.resolver = ServiceResolver(read_inventory, self._read_others)
+        self.resolver = ServiceResolver(read_inventory, self._read_others, self._failed_nodes)
         """Resolves the names in this node's faults."""
         peer.bus.register(InventoryRequest, self._on_request)
         peer.bus.register(InventoryResponse, self._on_response)
@@ -141,6 +141,10 @@ class ServiceLookup:
 
     def _live_nodes(self) -> list[str]:
         return [name for name, node in self._peer.state.nodes.items() if node.status is not NodeStatus.FAILED]
+
+    def _failed_nodes(self) -> list[str]:
+        nodes = list(self._peer.state.nodes.values())  # A copy, because this runs in a worker thread.
+        return sorted(node.name for node in nodes if node.status is NodeStatus.FAILED)
 
     def _read_others(self) -> list[NodeInventory]:
         """Return the inventories of the other nodes to a worker thread."""

@@ -11,6 +11,7 @@ from ipaddress import ip_address
 from typing import Final
 
 from raftchaos.common.errors import NotFound
+from raftchaos.common.text import join_names
 from raftchaos.faults.network.sock_diag import Endpoint
 from raftchaos.faults.results.inventory import LocalService, NodeInventory, TcpAddress
 from raftchaos.faults.selection.lookup import find_instances, unknown_name
@@ -39,8 +40,13 @@ def dependency_endpoints(
     return current, vacated
 
 
-def unreachable_dependency(name: str, inventories: Sequence[NodeInventory]) -> NotFound:
-    """Return the error that says why a dependency has no address."""
+def unreachable_dependency(name: str, inventories: Sequence[NodeInventory], failed_nodes: Sequence[str]) -> NotFound:
+    """Return the error that says why a dependency has no address. `failed_nodes` have given no inventory."""
+    if failed_nodes:
+        return NotFound(
+            f"the dependency {name} was not found, but may run where a peer has failed: {join_names(failed_nodes, 3)}",
+            hint="check the name, and start those peers or give the address as `externalHost`",
+        )
     if any(service.has_name(name) for inventory in inventories for service in inventory.services):
         return unknown_name(f"the dependency {name} listens on no TCP address that its client can reach", name, ())
     return unknown_name(f"no node runs the dependency {name}", name, _servers(inventories))

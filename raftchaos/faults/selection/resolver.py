@@ -39,9 +39,16 @@ class ServiceResolver:
     """Resolves and follows selections on one node."""
 
     def __init__(
-        self, read_local: Callable[[], NodeInventory], read_others: Callable[[], Sequence[NodeInventory]] = tuple
+        self,
+        read_local: Callable[[], NodeInventory],
+        read_others: Callable[[], Sequence[NodeInventory]] = tuple,
+        failed_nodes: Callable[[], Sequence[str]] = tuple,
     ) -> None:
-        """Create a resolver from two blocking functions, which return the inventories of this and the other nodes."""
+        """Create a resolver from two blocking functions, which return the inventories of this and the other nodes.
+
+        `failed_nodes` returns the names of the nodes that `read_others` leaves out.
+        """
+        self._failed_nodes = failed_nodes
         self._read_local = read_local
         self._read_others = read_others
 
@@ -105,7 +112,7 @@ class ServiceResolver:
         name = str(selection.dependency)
         inventories = [inventory or self._read_local(), *self._read_others()]
         current, vacated = destinations.dependency_endpoints(name, namespace.inode, inventories, previous)
-        absence = None if current else destinations.unreachable_dependency(name, inventories)
+        absence = None if current else destinations.unreachable_dependency(name, inventories, self._failed_nodes())
         return FoundDestinations(current | vacated, absence)
 
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from raftchaos.common.errors import InvalidDocument, Refused
+from raftchaos.common.errors import InvalidDocument, NotFound, Refused
 from raftchaos.common.network.address import parse_address
 from raftchaos.experiments.state.nodes import Node
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
@@ -27,6 +27,7 @@ from raftchaos.faults.selection.clients import exclusive_owner
 from raftchaos.faults.selection.destinations import dependency_endpoints
 from raftchaos.faults.selection.lookup import find_instances
 from raftchaos.faults.selection.model import Cgroup, Selection, SocketOwner
+from raftchaos.faults.selection.resolver import ServiceResolver
 from raftchaos.peer.service_lookup import with_service_nodes
 
 HOST = 1
@@ -114,6 +115,12 @@ def test_a_former_address_is_kept_until_another_service_takes_it() -> None:
     remote = inventory(2, service("redis", "10.0.0.2:3"), service("other", "0.0.0.0:2"))
     found = dependency_endpoints("redis", HOST, [inventory(1), remote], endpoints("10.0.0.2:1", "10.0.0.2:2"))
     assert found == (endpoints("10.0.0.2:3"), endpoints("10.0.0.2:1"))
+
+
+def test_a_missing_dependency_may_be_on_a_failed_node() -> None:
+    resolver = ServiceResolver(lambda: inventory(1), failed_nodes=lambda: ["c"])
+    with pytest.raises(NotFound, match="a peer has failed: c"):
+        resolver.resolve(Selection(dependency="redis"))
 
 
 def test_a_dependency_is_an_address_only_with_a_port() -> None:
