@@ -176,7 +176,7 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
             steps = tuple(replace(step, impersonation=self.impersonation) for step in steps)
         if any(step.has_packet_fault for step in steps):
             traffic = find_verdict_traffic(self.steady_state, self.load)
-            steps = tuple(replace(step, verdict_traffic=traffic) if step.has_packet_fault else step for step in steps)
+            steps = tuple(step.with_verdict_traffic(traffic) if step.has_packet_fault else step for step in steps)
         return steps
 
     @cached_property

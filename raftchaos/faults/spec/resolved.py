@@ -88,6 +88,8 @@ class ResolvedFault(Record, frozen=True, omit_defaults=True, dict=True):
     """
     is_redirected: bool = False
     """Whether the fault acts on connections that its task has to redirect to a proxy."""
+    verdict_traffic: VerdictTraffic | None = None
+    """The destinations of the task's probes. Only `ResolvedOrchestration.steps_for_nodes` sets this."""
 
     def __post_init__(self) -> None:
         if not is_plain(self.parameters, limits.MAX_DOCUMENT_DEPTH):
@@ -161,8 +163,18 @@ class ResolvedStep(Record, frozen=True):
     """Whether a fault moves to the replacement process or pod if the original one exits."""
     impersonation: Impersonation | None = None
     """The Kubernetes user on whose behalf the step runs. Only `ResolvedOrchestration.steps_for_nodes` sets this."""
-    verdict_traffic: VerdictTraffic | None = None
-    """The destinations of the task's probes, if the step has a packet fault. It is set like `impersonation`."""
+
+    @property
+    def verdict_traffic(self) -> VerdictTraffic | None:
+        """The destinations of the task's probes, if `with_verdict_traffic` has added them."""
+        return self.faults[0].verdict_traffic
+
+    def with_verdict_traffic(self, traffic: VerdictTraffic) -> ResolvedStep:
+        """Return the step with the destinations of its task's probes.
+
+        The faults hold them, because a new field of the step would change the digests of stored experiments.
+        """
+        return replace(self, faults=tuple(replace(fault, verdict_traffic=traffic) for fault in self.faults))
 
     @property
     def has_packet_fault(self) -> bool:
