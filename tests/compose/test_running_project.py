@@ -71,6 +71,7 @@ def test_the_three_commands_give_the_table(project: ComposeProject, cart: Runnin
     print(cart.shell("raftchaos discover"))
     assert cart.links(f"{project.folder.name}/") == {("cart", "cache"), ("report", "cache"), ("report", "cart")}
     cart.check_written_experiments(f"http://{CART_ADDRESSES[0]}/")
+    assert "a proxy name is invalid" not in project.compose(PEER_FILE, "logs")
 
 
 @pytest.mark.parametrize("fault", [DELAY, ERRORS], ids=["packets", "protocol"])

@@ -34,6 +34,7 @@ from raftchaos.experiments.state.progress import Progress
 from raftchaos.experiments.state.redirects import RedirectState
 from raftchaos.experiments.state.runs import ANY_NODE, Run
 from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus
+from raftchaos.faults.results.early_end_reasons import TARGET_REPLACED
 from raftchaos.faults.spec.redirect_steps import uses_redirect
 
 GRANT_TIMEOUT_SECONDS: Final = 60.0
@@ -80,7 +81,12 @@ def _is_ready(round_: PlanningRound, progress: Progress, redirect: Run) -> bool:
     task = progress.task
     if redirect.status is not RunStatus.ACTIVE:
         return False
-    if redirect.target_loss and round_.now_ms - progress.last_ended_ms < 1000 * _REPLACEMENT_REPORT_SECONDS:
+    has_fault_moved = any(
+        run.node == redirect.node and run.reason == TARGET_REPLACED and run.ended_ms > redirect.active_ms
+        for run in progress.runs
+    )
+    may_move_too = redirect.target_loss is not None or has_fault_moved
+    if may_move_too and round_.now_ms - progress.last_ended_ms < 1000 * _REPLACEMENT_REPORT_SECONDS:
         return False
     if redirect.active_ms <= task.baseline_since_ms or not task.orchestration.steady_state:
         return True

@@ -34,7 +34,7 @@ from raftchaos.faults.runtime.target_cache import TargetCache
 from raftchaos.faults.spec.resolved import Pod
 from raftchaos.proxy.results.effects import PROXY_TARGET_PREFIX
 from raftchaos.proxy.spec.kubelet_probes import KubeletProbe
-from raftchaos.proxy.spec.proxy_spec import ProxySpec, shorten_proxy_name
+from raftchaos.proxy.spec.proxy_spec import ProxySpec, to_proxy_name
 
 _MANGLE_PRIORITY: Final = -150
 """The priority of the TPROXY rule, which must run before the pod's own NAT."""
@@ -231,7 +231,7 @@ class PodRedirector:
 
 def _proxy_target(pod: Pod, port: str) -> str:
     """Return the target name for a pod's port."""
-    return PROXY_TARGET_PREFIX + shorten_proxy_name(f"{pod.name}.{pod.namespace}:{port}")
+    return PROXY_TARGET_PREFIX + to_proxy_name(f"{pod.name}.{pod.namespace}:{port}")
 
 
 def _listen_in_pod(netns: NetNamespace) -> socket.socket:

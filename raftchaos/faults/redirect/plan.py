@@ -22,7 +22,7 @@ from raftchaos.faults.selection.resolver import ServiceResolver
 from raftchaos.faults.spec.consents import Consent, missing_consent
 from raftchaos.faults.spec.resolved import Pod
 from raftchaos.proxy.catalog import proxy_fault_type
-from raftchaos.proxy.spec.proxy_spec import shorten_proxy_name
+from raftchaos.proxy.spec.proxy_spec import to_proxy_name
 from raftchaos.proxy.tls import pod_certificates
 
 KUBELET_PODS_DIRECTORY = Path("/var/lib/kubelet/pods")
@@ -89,8 +89,7 @@ class RedirectPlan:
             client = self.selection.service or "*"
         else:
             client = f"{self.selection.service}.{self.namespace.inode}"
-        # An @, as in the instance of a systemd unit, would be taken for the separator in a fault's key.
-        return shorten_proxy_name(f"{client}:{self.destination_label}".replace("@", "%40"))
+        return to_proxy_name(f"{client}:{self.destination_label}")
 
     @property
     def is_http(self) -> bool:

@@ -8,6 +8,7 @@ renewed.
 from __future__ import annotations
 
 import hashlib
+import re
 from typing import Annotated, Any, Final, NamedTuple
 
 from msgspec import Meta, structs, to_builtins
@@ -22,6 +23,7 @@ from raftchaos.common.network.address import (
 )
 from raftchaos.common.records.record import Record
 from raftchaos.common.schema.fault_type import SELECTION_PARAMETERS, Parameters
+from raftchaos.common.schema.names import is_proxy_name
 from raftchaos.proxy.catalog.scan import proxy_group
 from raftchaos.proxy.spec.kubelet_probes import KubeletProbe
 
@@ -202,16 +204,17 @@ class FaultSpec(Record, frozen=True, forbid_unknown_fields=False):
         )
 
 
-def shorten_proxy_name(name: str) -> str:
-    """Return a generated name, shortened if it is too long for a proxy.
+def to_proxy_name(name: str) -> str:
+    """Return a generated name, changed if it is too long or otherwise invalid for a proxy.
 
-    A shortened name starts with a digest of the full name. Otherwise, a user could choose a pod name that collides with
-    another after shortening, and so inject faults into the other pod's proxy.
+    A changed name starts with a digest of the full name. Otherwise, a user could choose a pod name that collides with
+    another after the change, and so inject faults into the other pod's proxy.
     """
-    if len(name) <= limits.MAX_PROXY_NAME_LENGTH:
+    if is_proxy_name(name):
         return name
     digest = hashlib.sha256(name.encode()).hexdigest()[:16]
-    return f"{digest}.{name[len(digest) + 1 - limits.MAX_PROXY_NAME_LENGTH :]}"
+    tail = name[len(digest) + 1 - limits.MAX_PROXY_NAME_LENGTH :]
+    return f"{digest}.{re.sub(r'[^A-Za-z0-9.:-]', '_', tail)}".rstrip(".:-")
 
 
 def encode_for_proxy(parameters: Parameters) -> dict[str, Any]:

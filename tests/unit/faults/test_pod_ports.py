@@ -25,7 +25,7 @@ from raftchaos.faults.spec.resolved import Pod
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.proxy.results.coverage import MissCause
 from raftchaos.proxy.spec.kubelet_probes import KUBELET_PROBES_SAFEGUARD, KubeletProbe
-from raftchaos.proxy.spec.proxy_spec import shorten_proxy_name
+from raftchaos.proxy.spec.proxy_spec import to_proxy_name
 from tests.support.waiting import until
 
 
@@ -148,7 +148,7 @@ def test_kubelet_probes_are_exempt_unless_the_safeguard_is_disabled(data_dir: Pa
 def test_pods_with_truncated_names_do_not_share_a_proxy() -> None:
     """This holds even for names chosen to collide: these two have the same CRC-32."""
     names = [f"{pod}.shop:{'a' * 60}.localhost" for pod in ("web-ff81d0f447", "web-69d19deb1c")]
-    assert len(set(map(shorten_proxy_name, names))) == 2
+    assert len(set(map(to_proxy_name, names))) == 2
 
 
 async def test_a_connection_that_predates_the_redirect_is_a_miss_if_it_is_still_used() -> None:

@@ -94,6 +94,19 @@ def test_a_fault_follows_both_ends(cart: RunningCart, pods: PodCluster, shop: Po
         wait_until(lambda pod=pod: not shop.run(pod, "/usr/sbin/nft", "list", "tables"), 30, "no rule is left")
 
 
+def test_an_experiment_gets_its_verdict_across_a_rollout(cart: RunningCart, pods: PodCluster, shop: PodShop) -> None:
+    cart.wait_for(Answer.is_healthy)
+    parameters = {"service": "cart", "externalHost": f"sessions.{NAMESPACE}:16379", "delayMs": 500}
+    step = {"name": "slow", "scenario": "network_delay", "durationSeconds": 30, "parameters": parameters}
+    probe = {"name": "front", "type": "http", "parameters": {"url": f"http://front.{NAMESPACE}/"}}
+    task = shop.begin(step, targetNodes={"count": 1}, steadyState=[{**probe, "during": ["before", "after"]}])
+    instances = cart.wait_for(Answer.is_delayed)
+    roll_out(pods, "cart")
+    cart.wait_for(Answer.is_delayed, other_than=instances)
+    ended = shop.wait_ended(task, 120)
+    assert ended["verdict"] == "passed", ended["reason"]
+
+
 def test_pods_that_opt_out_are_spared_also_as_replacements(
     cart: RunningCart, pods: PodCluster, cleanup: ExitStack
 ) -> None:
