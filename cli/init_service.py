@@ -245,7 +245,9 @@ async def _preview(client: Client, experiment: PlannedExperiment, draft: Applica
     documents = load_files(
         [(experiment.file_name, json.dumps(experiment.document))], application_files=application_files
     )
-    return await client.preview(documents[0].source_data)
+    preview = await client.preview(documents[0].source_data)
+    # A busy node that answers too late causes a refusal too.
+    return preview if preview.accepted else await client.preview(documents[0].source_data)
 
 
 def _seconds_for_metrics(preview: PreviewResponse) -> int:

@@ -27,7 +27,8 @@ from raftchaos.peer.config import sanitize_name
 
 STEP_SECONDS: Final = 15
 """The usual length of a fault: three times the outage that a probe tolerates, so that a longer one is certain."""
-_DELAY_MS: Final = 500
+_DELAY_MS: Final = 2000
+"""Well above the usual latency limit. Below it, a cell would depend on whether a check had to open a connection."""
 _HANG_SECONDS: Final = 10
 """The time after which a request without a response counts as hanging."""
 _HANG_PROBE: Final = "no hang"

@@ -82,7 +82,7 @@ class RunningSystem(NamedTuple):
         _write(self.a, f"{_FILES}/prometheus.yml", json.dumps({"scrape_configs": [job]}))
         options = f"--config.file={_FILES}/prometheus.yml --storage.tsdb.path={_FILES}/metrics"
         _start(self.a, "prometheus", f"prometheus {options}")
-        _wait_for(self.a, f"curl -fsm 5 {PROMETHEUS_URL}/api/v1/query?query=shop_requests_total | grep status")
+        _wait_for(self.a, f"curl -fsm 5 {PROMETHEUS_URL}/api/v1/query?query=shop_requests_total | grep instance")
 
     def start_client(self, name: str, url: str = SHOP_URL) -> None:
         """Request a URL from the host a, about twice a second."""
