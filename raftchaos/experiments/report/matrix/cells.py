@@ -7,16 +7,22 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from raftchaos.experiments.evaluation.recovery import CONFIRMATION_SECONDS
 from raftchaos.experiments.results.dependency_matrix import CellFinding, CellOutcome, CellPosition, MatrixCell
 from raftchaos.experiments.results.explanations import explain_verdict
 from raftchaos.experiments.results.report import ProbeState, ReportedProbe, TaskReport
+from raftchaos.experiments.results.tasks import ReasonView
 from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus, Verdict
 from raftchaos.probes.results.probe_failures import ConnectRefused, is_slowness
 from raftchaos.probes.spec.resolved import SourcePolicy
 
-_NOT_RECOVERED_CODES: Final = frozenset({"notRecovered", "notRecoveredFromRedirect"})
+_NOT_RECOVERED_CODE: Final = "notRecovered"
+_BROKEN_BY_SWITCH_CODE: Final = "notRecoveredFromRedirect"
+_SWITCH_ERRORS_CODE: Final = "redirectErrorsIgnored"
 _RECOVERED_LATE_CODE: Final = "recoveredLate"
 _SURVIVED_CODE: Final = "faultsSurvived"
+_LAGGING_PROBES: Final = ("prometheus", "alert")
+"""The types of probes that may show a fault only long after it has ended."""
 
 
 def build_matrix(positions: Mapping[str, CellPosition], reports: Iterable[TaskReport]) -> list[MatrixCell]:
@@ -60,16 +66,29 @@ def _judge_passed(position: CellPosition, report: TaskReport) -> tuple[CellOutco
     """Tell a service that was unharmed from one that recovered. Probes also run while they need not pass."""
     definitions = report.experiment.steady_state if report.experiment else ()
     instance_probes = {probe.name for probe in definitions if probe.source_nodes is SourcePolicy.TARGETS}
-    failed_probes = {probe.name for probe in report.probes if ProbeState.BAD in _states_since_fault(report, probe)}
+    failed_probes = {probe.name for probe in report.probes if _has_failed(report, probe)}
     is_instance_cut_off = position.dependency is None
     if failed_probes - instance_probes:
         return CellOutcome.DEGRADED, CellFinding.SLOW_FAILOVER if is_instance_cut_off else None
     if failed_probes and not is_instance_cut_off:
         return CellOutcome.DEGRADED, CellFinding.ONLY_INSTANCE_DEGRADED
     service_probes = [probe for probe in report.probes if probe.name not in instance_probes]
-    if service_probes and all(_was_watching(report, probe) for probe in service_probes):
+    judging_probes = service_probes if is_instance_cut_off else report.probes
+    if service_probes and all(_was_watching(report, probe) for probe in judging_probes):
         return CellOutcome.SURVIVED, None
     return CellOutcome.NOT_TESTED, CellFinding.INCONCLUSIVE
+
+
+def _has_failed(report: TaskReport, probe: ReportedProbe) -> bool:
+    """Return whether a probe failed a check from the first fault on, other than at the end of a redirect."""
+    task = report.task
+    recovery_ms = task.service.time_to_recovery_ms if task.service else None
+    has_switch_errors = any(reason.code == _SWITCH_ERRORS_CODE for reason in task.reasons)
+    until_ms = None
+    if has_switch_errors and recovery_ms is not None and probe.type not in _LAGGING_PROBES:
+        # A redirect lasts at least until the recovery is confirmed.
+        until_ms = report.faults_ended_ms + recovery_ms + int(1000 * CONFIRMATION_SECONDS)
+    return ProbeState.BAD in _states_since_fault(report, probe, until_ms)
 
 
 def _was_watching(report: TaskReport, probe: ReportedProbe) -> bool:
@@ -93,15 +112,25 @@ def _first_fault_ms(report: TaskReport) -> int:
 
 def _judge_failed(report: TaskReport) -> tuple[CellOutcome, CellFinding]:
     task = report.task
-    codes = {reason.facts.get("originalCode", reason.code) for reason in task.reasons}
+    # The time to recovery concerns only the faults, and the end of a redirect follows them.
+    if switch := next((reason for reason in task.reasons if _original_code(reason) == _BROKEN_BY_SWITCH_CODE), None):
+        is_abridged = switch.code != _BROKEN_BY_SWITCH_CODE
+        if is_abridged or switch.facts.get("evidence"):
+            return CellOutcome.NOT_RECOVERED, CellFinding.STAYED_BROKEN
+        return CellOutcome.DEGRADED, CellFinding.RECOVERED_LATE
+    codes = set(map(_original_code, task.reasons))
     if task.service is None or task.service.time_to_recovery_ms is None:
-        if codes & _NOT_RECOVERED_CODES:
+        if _NOT_RECOVERED_CODE in codes:
             return CellOutcome.NOT_RECOVERED, CellFinding.STAYED_BROKEN
         if _RECOVERED_LATE_CODE not in codes:
             return CellOutcome.NOT_TESTED, _finding_during_faults(report)  # Its recovery is unknown.
-    if codes & {_RECOVERED_LATE_CODE, *_NOT_RECOVERED_CODES}:
+    if codes & {_RECOVERED_LATE_CODE, _NOT_RECOVERED_CODE}:
         return CellOutcome.DEGRADED, CellFinding.RECOVERED_LATE
     return CellOutcome.DEGRADED, _finding_during_faults(report)
+
+
+def _original_code(reason: ReasonView) -> str:
+    return str(reason.facts.get("originalCode", reason.code))
 
 
 def _finding_during_faults(report: TaskReport) -> CellFinding:

@@ -6,12 +6,16 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.common.errors import UsageError
+from raftchaos.experiments.reasons.explanation import AnyReason
+from raftchaos.experiments.reasons.observations import FailedChecks, OutageTooLong
+from raftchaos.experiments.reasons.redirect import NotRecoveredFromRedirect, RedirectErrorsIgnored
 from raftchaos.experiments.report.junit import MissingReport
 from raftchaos.experiments.report.matrix import formats, text
 from raftchaos.experiments.report.matrix.cells import build_matrix, judge_cell
 from raftchaos.experiments.results.dependency_matrix import CellFinding, CellOutcome, CellPosition, FaultKind
-from raftchaos.experiments.results.report import TaskReport
+from raftchaos.experiments.results.report import ProbeState, TaskReport
 from raftchaos.experiments.state.statuses import ReasonCategory, Verdict
+from raftchaos.peer.api.task_views import reason_view
 from raftchaos.probes.results.probe_failures import ProbeFailure, ResponseTimeout, UnexpectedStatus
 from raftchaos.probes.spec.resolved import SourcePolicy
 from tests.support.report.dependency_reports import Check, database_report
@@ -70,6 +74,29 @@ def test_an_instance_that_degrades_counts_unless_it_was_cut_off() -> None:
     report = replace(report, experiment=experiment, probes=(*report.probes, results))
     assert judge_cell(DOWN, report).finding is CellFinding.ONLY_INSTANCE_DEGRADED
     assert judge_cell(CUT_OFF, report).outcome is CellOutcome.SURVIVED
+    unwatched = replace(report, probes=(report.probes[0], replace(results, states=())))
+    assert judge_cell(DOWN, unwatched).outcome is CellOutcome.NOT_TESTED
+
+
+def with_reason(report: TaskReport, reason: AnyReason) -> TaskReport:
+    return replace(report, task=replace(report.task, reasons=(reason_view(reason),)))
+
+
+@pytest.mark.parametrize("at_end", [False, True])
+def test_a_service_is_broken_by_a_switch_unless_it_recovered_late(at_end: bool) -> None:
+    report = recovered(Verdict.FAILED, None) if at_end else BROKEN
+    outage = OutageTooLong(FailedChecks("issues", 6, 6, UNAVAILABLE), 6000)
+    broken = judge_cell(DOWN, with_reason(report, NotRecoveredFromRedirect(at_end, 60, outage)))
+    assert (broken.outcome, broken.is_service_broken) == (CellOutcome.NOT_RECOVERED, True)
+    late = judge_cell(DOWN, with_reason(report, NotRecoveredFromRedirect(at_end, 60)))
+    assert (late.outcome, late.is_service_broken) == (CellOutcome.DEGRADED, False)
+
+
+@pytest.mark.parametrize(("failure", "outcome"), [(None, CellOutcome.SURVIVED), (UNAVAILABLE, CellOutcome.DEGRADED)])
+def test_errors_at_the_end_of_a_redirect_do_not_count(failure: ProbeFailure | None, outcome: CellOutcome) -> None:
+    report = with_reason(recovered(Verdict.PASSED, failure), RedirectErrorsIgnored(at_start=0, at_end=1))
+    probe = replace(report.probes[0], states=(*report.probes[0].states, ProbeState.BAD, ProbeState.OK))
+    assert judge_cell(DOWN, replace(report, probes=(probe,))).outcome is outcome
 
 
 def test_the_table_shows_what_was_not_tested() -> None:
