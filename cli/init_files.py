@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import json
 import sys
 from collections.abc import Iterable, Mapping
 from pathlib import Path
+from typing import Final
 
 from raftchaos.cli.views.output import print_note, sanitize
 from raftchaos.common.errors import Conflict
+
+_SIGNATURE_PREFIX: Final = "# Written by `raftchaos init --service "
 
 
 def has_terminal() -> bool:
@@ -29,6 +33,52 @@ def check_overwrite(files: Iterable[Path], force: bool) -> None:
             f"`init` would overwrite {', '.join(existing)}",
             hint="name another folder, or add --force to replace them",
         )
+
+
+def signature(service: str, file: Path) -> str:
+    """Return the first line of an experiment for a running service. It names the file, so a copy is the user's own."""
+    return f"{_service_prefix(service)} With --force, that replaces {file.name}.\n"
+
+
+def signed_files(folder: Path, service: str) -> list[Path]:
+    """Return the experiments in a project's folder that an earlier `init` has written for a running service."""
+    return [file for file, text in _read_experiments(folder).items() if text.startswith(signature(service, file))]
+
+
+def check_application_owner(application: Path, service: str | None) -> None:
+    """Raise `Conflict` if only another service's experiments use this file: they would judge the wrong requests.
+
+    Args:
+        application: The Application document that is about to be written.
+        service: The running service that it will describe, or None for a service that is scanned.
+    """
+    users = {file: text for file, text in _read_experiments(application.parent).items() if application.name in text}
+    if service is None:
+        is_own = not any(text.startswith(_SIGNATURE_PREFIX) for text in users.values())
+    else:
+        is_own = any(text.startswith(_service_prefix(service)) for text in users.values())
+    if users and not is_own:
+        raise Conflict(
+            f"{application} holds the requests of other experiments, such as {min(users)}",
+            hint="name another folder after `init`, or remove those experiments",
+        )
+
+
+def set_aside(file: Path) -> Path:
+    """Rename an experiment so that it no longer runs with its folder, and return its new path."""
+    backup = file
+    while backup.exists():
+        backup = backup.with_name(f"{backup.name}.bak")
+    return file.rename(backup)
+
+
+def _service_prefix(service: str) -> str:
+    return f"{_SIGNATURE_PREFIX}{json.dumps(service)}`."
+
+
+def _read_experiments(folder: Path) -> dict[Path, str]:
+    files = sorted(folder.glob("experiments/*.yaml"))
+    return {file: file.read_text(encoding="utf-8", errors="replace") for file in files if file.is_file()}
 
 
 def write_files(texts: Mapping[Path, str]) -> None:

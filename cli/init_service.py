@@ -19,7 +19,16 @@ from raftchaos.cli.init_application import (
     print_trials,
     read_application_input,
 )
-from raftchaos.cli.init_files import check_overwrite, has_terminal, print_notes, write_files
+from raftchaos.cli.init_files import (
+    check_application_owner,
+    check_overwrite,
+    has_terminal,
+    print_notes,
+    set_aside,
+    signature,
+    signed_files,
+    write_files,
+)
 from raftchaos.cli.init_prompts import prompt_consent
 from raftchaos.cli.onboarding.application import ApplicationDraft, draft_application, repeat_reads
 from raftchaos.cli.onboarding.credentials import write_secrets
@@ -44,7 +53,6 @@ from raftchaos.faults.results.service_map import DependencyKind, MappedService, 
 from raftchaos.faults.spec.consents import Consent
 from raftchaos.peer.config import default_data_dir, sanitize_name
 
-_SIGNATURE: Final = "# Written by `raftchaos init --service {service}`. With --force, that replaces this file.\n"
 _EXPERIMENT_COMMENT: Final = """\
 # A probe with `during: [before, after]` may fail during the fault, but must recover.
 # The annotations give the experiment its place in the table of `raftchaos run`.
@@ -82,7 +90,7 @@ def init_service(
     Raises:
         UsageError: The options do not say when the service is healthy, or name an unknown dependency.
         NotFound: No node has the service, or there is nothing to test.
-        Conflict: Files would be replaced without `force`.
+        Conflict: Files would be replaced without `force`, or the application belongs to another service.
         Refused: The service is not healthy, or the cluster would refuse all experiments.
     """
     if not application.urls and (not options.objectives or any([*application, *criteria])):
@@ -97,11 +105,10 @@ def init_service(
         draft = _draft_healthy_application(options.name, application, criteria)
         texts[folder / APPLICATION_FILE_NAME] = application_text(draft)
     plan = _discover_plan(options, draft, peers)
-    signature = _SIGNATURE.format(service=json.dumps(plan.service.name))
+    if draft is not None:
+        check_application_owner(folder / APPLICATION_FILE_NAME, plan.service.name)
     experiment_folder = folder / "experiments"
-    earlier_files = [
-        file for file in experiment_folder.glob("*.yaml") if file.read_bytes().startswith(signature.encode())
-    ]
+    earlier_files = signed_files(folder, plan.service.name)
     check_overwrite(earlier_files, force)
     if has_terminal() and not options.consents:
         plan = plan._replace(consents=_ask_for_consents(plan.dependencies))
@@ -109,11 +116,14 @@ def init_service(
     for experiment in experiments:
         # The detour through JSON keeps YAML from writing anchors for shared values.
         document = json.loads(json.dumps(experiment.document))
-        texts[experiment_folder / experiment.file_name] = signature + _EXPERIMENT_COMMENT + as_yaml([document])
+        file = experiment_folder / experiment.file_name
+        texts[file] = signature(plan.service.name, file) + _EXPERIMENT_COMMENT + as_yaml([document])
     check_overwrite(texts, force)
     write_files(texts)
-    for file in set(earlier_files) - set(texts):  # It may hold a consent that the user has withdrawn.
-        file.unlink()
+    for file in sorted(set(earlier_files) - set(texts)):
+        # It may hold a consent that the user has withdrawn, or edits for a dependency that was idle this time.
+        backup = set_aside(file)
+        print_notes([f"{file.name} was not written again and no longer runs: it is now {backup}"])
     print_notes([*_plan_notes(plan), _store_secrets(draft, folder)])
     _show_result(plan, experiments, list(texts), experiment_folder, output)
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import click
 
 from raftchaos.cli.compose_options import parse_compose_options, with_compose_options
-from raftchaos.cli.init_files import check_overwrite, has_terminal, print_notes, write_files
+from raftchaos.cli.init_files import check_application_owner, check_overwrite, has_terminal, print_notes, write_files
 from raftchaos.cli.options import Milliseconds, client_options
 from raftchaos.cli.scan_config import DEFAULT_CONFIG
 from raftchaos.cli.scan_run import allow_host_option, allow_traffic_option, start_timeout_option, timeout_option
@@ -496,6 +496,8 @@ def _describe_subject(
     # Fail before the user has answered any questions.
     replaced = [folder / _CONFIG_FILE_NAME, folder / DEFAULT_CONFIG.name, *folder.glob("experiments/*-down.yaml")]
     check_overwrite(replaced if keeps_application else [*replaced, file], force)
+    if not keeps_application:
+        check_application_owner(file, service=None)
     scans_application = not has_only_flows or "application" in settings
     if has_only_flows and not keeps_application:
         return _Subject(None, criteria, file, has_flows=True, scans_application=False)
