@@ -5,6 +5,7 @@ from __future__ import annotations
 import struct
 
 import pytest
+from pamqp.commands import Basic
 
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.engine.delay_queue import BufferBudget
@@ -13,6 +14,7 @@ from raftchaos.proxy.measurement.aggregator import TrafficAggregator
 from raftchaos.proxy.measurement.counters import ProxyCounters
 from raftchaos.proxy.protocols.base import SessionState
 from raftchaos.proxy.runtime.redirects import Pause, may_close
+from tests.support.protocols.amqp_wire import encode, opening, publish
 
 HTTP2_START = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 HTTP2_SETTINGS = b"\0\0\0\4\0\0\0\0\0"
@@ -57,3 +59,15 @@ def test_a_session_is_in_use_until_the_last_byte_of_the_response(protocol: str) 
 )
 def test_silence_is_enough_only_for_http(state: SessionState, pause: Pause, is_http: bool, expected: bool) -> None:
     assert may_close(state, pause, is_http=is_http, seconds_since_end=10.0) == expected
+
+
+def test_an_amqp_publish_awaits_its_confirm_even_without_a_fault() -> None:
+    engine = Engine(ProxyCounters(TrafficAggregator().counters_for("shop")), BufferBudget())
+    engine.on_open([], 1.0)
+    for direction, data in (*opening(confirms=True), (UPSTREAM, publish() * 2)):
+        engine.on_data(direction, data, 1.0)
+    states = [engine.session_state]
+    for tag in (1, 2):
+        engine.on_data(DOWNSTREAM, encode(Basic.Ack(tag)), 1.0)
+        states.append(engine.session_state)
+    assert states == [SessionState.IN_USE, SessionState.IN_USE, SessionState.IDLE]

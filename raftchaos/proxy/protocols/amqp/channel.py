@@ -31,11 +31,12 @@ class Publish(NamedTuple):
 class Confirms:
     """The publishes of a channel in confirm mode. It stores only those that are calls or need renumbering."""
 
-    __slots__ = ("_broker_tag", "_client_tag", "unconfirmed")
+    __slots__ = ("_broker_tag", "_client_tag", "_confirmed_tag", "unconfirmed")
 
     def __init__(self) -> None:
         self._client_tag = 0
         self._broker_tag = 0
+        self._confirmed_tag = 0
         self.unconfirmed: OrderedDict[int, Publish] = OrderedDict()
         """The stored publishes by the broker's tag, oldest first."""
 
@@ -43,6 +44,11 @@ class Confirms:
     def is_renumbering(self) -> bool:
         """Whether the client has counted more publishes than the broker."""
         return self._client_tag != self._broker_tag
+
+    @property
+    def awaits_confirm(self) -> bool:
+        """Whether the latest publish, or a stored one, has not been confirmed."""
+        return self._confirmed_tag < self._broker_tag or bool(self.unconfirmed)
 
     def add_forwarded(self, call: ActiveCall | None) -> None:
         """Count a publish that the broker receives."""
@@ -62,6 +68,7 @@ class Confirms:
         Args:
             multiple: Whether the confirm also covers all lower tags.
         """
+        self._confirmed_tag = max(self._confirmed_tag, broker_tag)
         if multiple:
             tags = list(itertools.takewhile(lambda tag: tag <= broker_tag, self.unconfirmed))
         else:

@@ -188,7 +188,7 @@ class AmqpFilter(ProtocolFilter):
         channels = self._session.channels.values()
         if not channels or any(channel.is_transactional for channel in channels):
             return SessionState.UNKNOWN
-        awaits_confirm = any(channel.confirms and channel.confirms.unconfirmed for channel in channels)
+        awaits_confirm = any(channel.confirms and channel.confirms.awaits_confirm for channel in channels)
         return SessionState.IN_USE if awaits_confirm else SessionState.IDLE
 
     @property

@@ -43,6 +43,7 @@ class CommandTracker:
         "_pending",
         "_response_finder",
         "_response_tail",
+        "_rows_status",
         "_sql_by_statement_id",
         "_timer",
         "_typed_executions",
@@ -57,6 +58,7 @@ class CommandTracker:
         self._typed_executions: dict[bytes, bytes] = {}
         self._first_response_byte = OK
         self._response_tail = b""
+        self._rows_status: int | None = None  # The flags of an earlier result set, if no OK packet has followed it.
         self.latest_ok_packet = b""
         """The start of its payload, which has the state of the transaction."""
 
@@ -70,13 +72,16 @@ class CommandTracker:
         """Whether the latest response is known to be complete, and to have left no transaction open."""
         if self._pending:
             return False
-        if end := _END_OF_ROWS.search(self._response_tail):
-            status = int.from_bytes(end[1] or end[2], "little")
-        elif self._first_response_byte in (OK, ERR):
-            status = codec.ok_status(self.latest_ok_packet) or 0
-        else:
-            return False
+        status = self._status_at_end_of_rows()
+        if status is None:
+            if self._first_response_byte not in (OK, ERR):
+                return False
+            status = self._rows_status or codec.ok_status(self.latest_ok_packet) or 0
         return not status & (codec.STATUS_IN_TRANSACTION | codec.STATUS_MORE_RESULTS)
+
+    def _status_at_end_of_rows(self) -> int | None:
+        end = _END_OF_ROWS.search(self._response_tail)
+        return int.from_bytes(end[1] or end[2], "little") if end else None
 
     def awaited_formats(self) -> list[codec.ResponseFormat]:
         """Return the format of each response that has not begun."""
@@ -137,6 +142,9 @@ class CommandTracker:
                 self._on_response_start(payload[:MAX_OK_PREFIX_BYTES])
 
     def _expect_response(self, command: _PendingCommand) -> None:
+        # Errors and prepared statements do not repeat the status, although a query may have begun a transaction.
+        if (status := self._status_at_end_of_rows()) is not None:
+            self._rows_status = status
         if self._pending and self._response_finder is None:
             self._response_finder = codec.ResponseFinder()
         self._pending.append(command)
@@ -149,6 +157,7 @@ class CommandTracker:
             # Rows are not parsed, so a command is timed until the first byte of its response.
             self._timer.on_response(failed=payload[:1] == ERR)
         if payload.startswith(codec.DEADLOCK) and (status := codec.ok_status(self.latest_ok_packet)) is not None:
+            self._rows_status = None
             no_rows_and_no_id = bytes(2)
             status &= ~codec.STATUS_IN_TRANSACTION
             self.latest_ok_packet = OK + no_rows_and_no_id + status.to_bytes(2, "little")
@@ -156,6 +165,7 @@ class CommandTracker:
             return
         if not command.prepared_sql:
             self.latest_ok_packet = payload
+            self._rows_status = None
             return
         statement_id = payload[1:5]
         self._sql_by_statement_id[statement_id] = command.prepared_sql
