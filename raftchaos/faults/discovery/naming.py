@@ -17,6 +17,8 @@ _LAUNCHER_UNITS: Final = frozenset(
 """Units that run unrelated programs, so that their name says nothing about a process."""
 _INTERPRETER: Final = re.compile(r"(python|pypy|node|nodejs|bun|ruby|php|perl|java)[\d.]*")
 _SCRIPT: Final = re.compile(r"([\w.-]+)\.(py|js|mjs|cjs|ts|rb|php|pl|jar)")
+_PLAIN_PATH: Final = re.compile(r"[\w./@+-]+")
+"""A path that is neither a URL nor a line of code, either of which may end in a secret."""
 _MODULE_OR_CLASS: Final = re.compile(r"[A-Za-z_][\w.]*")
 _OPTIONS_WITH_VALUE: Final = frozenset(
     {"-W", "-X", "-r", "--require", "--import", "-cp", "-classpath", "--class-path", "--add-opens", "--add-modules"}
@@ -147,7 +149,7 @@ def _entry_point(interpreter: str, arguments: Sequence[str]) -> str | None:
             continue
         if script := _SCRIPT.fullmatch(_base_name(argument)):
             return script[1]
-        if "/bin/" in argument:
+        if _PLAIN_PATH.fullmatch(argument) and "/bin/" in argument:
             return _base_name(argument)
         if (previous == "-m" or interpreter == "java") and _MODULE_OR_CLASS.fullmatch(argument):
             return argument

@@ -35,6 +35,8 @@ CONTAINER = 2
         ("python3", "python3 -X dev /srv/shop.py --password secret", "shop"),
         ("python3", "python3 -m http.server", "http.server"),
         ("python3", "python3 -c secret.py", "python3"),
+        ("python3", "python3 -uc run(['/bin/curl','shop/secret'])", "python3"),
+        ("node", "node --unknown https://shop/bin/secret", "node"),
         ("python3", "python3 - secret.py", "python3"),
         ("python", "python -P -m raftchaos.proxy", "raftchaos"),
         ("MainThread", "node -r tracing.js dist/cart.js", "cart"),
