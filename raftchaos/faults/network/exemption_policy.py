@@ -64,7 +64,10 @@ def with_exemptions(
         ports=tuple(port_range(port) for port in parameters.exclude_ports or ()),
     )
     if not parameters.selects_all_ports:
-        return replace(packet_match, exemptions=exemptions)
+        # Neighbor discovery is ICMPv6, and without it no peer and no SSH client can reach the host over IPv6.
+        has_all_hosts = packet_match.hosts is None or any(network.prefixlen == 0 for network in packet_match.hosts)
+        keeps_link = parameters.protocol == "icmp" and has_all_hosts and spares_peers and not is_pod
+        return replace(packet_match, exemptions=replace(exemptions, keeps_link=keeps_link))
     servers: list[Endpoint] = []
     local_ports: set[int] = set()
     names: set[str] = set()

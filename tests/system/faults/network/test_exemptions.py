@@ -88,6 +88,11 @@ async def test_ssh_is_spared_by_default(
         connect(hosts, port=22)
 
 
+async def test_dropping_all_icmp_does_not_cut_off_ipv6(hosts: TwoHosts, tmp_path: Path) -> None:
+    await cut_off(hosts, tmp_path, protocol="icmp")
+    assert await connects(hosts, SERVER_IPV6)
+
+
 async def test_addresses_and_ports_can_be_excluded(hosts: TwoHosts, tmp_path: Path) -> None:
     await cut_off(hosts, tmp_path, excludeHosts=["fd77::/64", SERVER_IPV4], excludePorts="50-60")
     assert await connects(hosts, SERVER_IPV6)
