@@ -21,6 +21,7 @@ _MAX_BODY_CHARS: Final = 4 * 1024
 _MAX_HOST_NAME_CHARS: Final = 200  # Limited because host names become part of file names.
 _HOST_AND_PORT = r"(?ai)(?:[a-z0-9][-a-z0-9]*\.)*[a-z](?:[-a-z0-9]*[a-z0-9])?(?::([0-9]{1,5}))?"
 _ADDRESS_AND_PORT = re.compile(r"(?:([0-9.]+)|\[([0-9A-Fa-f]*:[0-9A-Fa-f:]+)\]):([0-9]{1,5})")
+_LIKE_HOST_AND_PORT = re.compile(r"(?:[\w.-]+|\[.*\]):[0-9]+")
 _HOST_GLOB = re.compile(r"[\w.*-]+")
 _TOKEN = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]{1,128}")  # RFC 9110, 5.6.2
 
@@ -90,7 +91,11 @@ def _is_header_value(text: str) -> bool:
     return text.isascii() and text.isprintable()
 
 
-def is_called_host(text: str) -> bool:
+def _is_dependency(text: str) -> bool:
+    return _is_called_host(text) if _LIKE_HOST_AND_PORT.fullmatch(text) else text.isprintable()
+
+
+def _is_called_host(text: str) -> bool:
     """Return whether a text is a host name with an optional port, or an IP address with a port."""
     if address := _ADDRESS_AND_PORT.fullmatch(text):
         try:
@@ -164,7 +169,7 @@ HostGlob = Annotated[Glob, Constraint(_HOST_GLOB.fullmatch, "a host name, such a
 
 CalledHost = Annotated[
     str,
-    Constraint(is_called_host, "a host name or HOST:PORT, such as api.example.com, 10.0.0.7:8443 or [fd00::7]:8443"),
+    Constraint(_is_called_host, "a host name or HOST:PORT, such as api.example.com, 10.0.0.7:8443 or [fd00::7]:8443"),
 ]
 """The host that a client calls. A name may go without a port."""
 
@@ -176,7 +181,7 @@ ServiceName = Annotated[
 """The name of a running service: its systemd unit, Compose service, Kubernetes workload or program."""
 
 DependencyParameter = Annotated[
-    ServiceName | None,
+    Annotated[ServiceName, Constraint(_is_dependency, "a name that `raftchaos discover` prints, or HOST:PORT")] | None,
     "The service whose incoming calls from `service` are affected, as `raftchaos discover` names it, on any node. It "
     "is followed to new addresses.",
 ]

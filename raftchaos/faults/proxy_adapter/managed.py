@@ -20,6 +20,7 @@ from raftchaos.common.system import portability
 from raftchaos.faults.base import CatalogFault, EndedInjections, Fault, Host, NodeContext, TargetGone
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.kubernetes.inbound_redirect import PodRedirector
+from raftchaos.faults.network import host_resolver, self_isolation_check
 from raftchaos.faults.proxy_adapter.bypass import BypassDetector
 from raftchaos.faults.redirect import plan as redirect_plan
 from raftchaos.faults.redirect.plan import RedirectPlan
@@ -28,6 +29,7 @@ from raftchaos.faults.runtime import capabilities
 from raftchaos.faults.runtime.target_cache import TargetCache
 from raftchaos.faults.selection.model import Selection
 from raftchaos.faults.spec.catalog_text import explain_protocol_mismatch
+from raftchaos.faults.spec.safeguards import SELF_HARM
 from raftchaos.proxy.catalog import REDIRECT, SCAN, proxy_fault_type
 from raftchaos.proxy.catalog.redirect import RedirectParameters
 from raftchaos.proxy.control.interface import ProxyControl
@@ -132,6 +134,11 @@ class ProxyFault(CatalogFault[ProxyParameters]):
         self, selection: Selection, parameters: ProxyParameters, node: NodeContext
     ) -> list[RedirectPlan]:
         plans = redirect_plan.plan_redirects(selection, node.pods, self._host.services, fault_types=[self.type])
+        if not node.pods and selection.service is None and SELF_HARM not in node.disabled_safeguards:
+            peers, peer_names = self_isolation_check.split_cluster_addresses(self._host.cluster_addresses())
+            peers += host_resolver.resolve_endpoints_blocking(peer_names)
+            for plan in plans:
+                self_isolation_check.check_traffic(plan.traffic, peers)
         if parameters.needs_issued_certificate or self._requires_http(parameters):
             for plan in plans:
                 redirect_plan.check_readable(plan, self.type, needs_certificate=parameters.needs_issued_certificate)

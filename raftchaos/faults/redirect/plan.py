@@ -34,6 +34,7 @@ _HTTP_SERVICES: Final = frozenset({"ClickHouse", "Elasticsearch", "S3", "etcd"})
 """The well-known services whose default port serves HTTP."""
 _POSTGRESQL_FAULT: Final = "postgresql_error"
 _SQL_FAULTS: Final = frozenset({_POSTGRESQL_FAULT, "mysql_error"})
+_DATABASE_FAULTS: Final = _SQL_FAULTS | {"amqp_error", "kafka_error", "mongodb_error", "redis_error"}
 _POSTGRESQL_SSL_REQUEST: Final = struct.pack("!II", 8, 80877103)
 _MYSQL_CLIENT_SSL: Final = 0x800
 _GREETING_TIMEOUT_SECONDS: Final = 0.5
@@ -96,7 +97,7 @@ class RedirectPlan:
         """Whether the calls are taken to be HTTP. All others may be those of a database."""
         ports = {self.tls_host.port} if self.tls_host else {endpoint.port for endpoint in self.destinations}
         known_services = {SERVICES_BY_PORT[port] for port in ports if port in SERVICES_BY_PORT}
-        if known_services - _HTTP_SERVICES or self.fault_types & _SQL_FAULTS:
+        if known_services - _HTTP_SERVICES or self.fault_types & _DATABASE_FAULTS:
             return False
         has_http_fault = any(proxy_fault_type(name).protocol == "http" for name in self.fault_types)
         return has_http_fault or self.tls_host is not None or ports <= _HTTP_PORTS

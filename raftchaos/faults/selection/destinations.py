@@ -20,6 +20,20 @@ _LOOPBACK_HOSTS: Final = ("127.0.0.1", "127.0.1.1", "::1")
 """The loopback addresses that clients dial. Debian resolves a machine's own name to the second."""
 
 
+def qualify_for_pod(name: str, pod: str, inventories: Sequence[NodeInventory]) -> str:
+    """Return NAMESPACE/NAME if the namespace of the pod NAMESPACE/POD has such a service, or else the name itself.
+
+    A bare name thus means what it means in the pod's DNS, whatever other tenants call their workloads.
+    """
+    namespace, _, _ = pod.partition("/")
+    qualified = f"{namespace}/{name}"
+    for inventory in inventories:
+        has_translation = any(translation.name == qualified for translation in inventory.translations)
+        if has_translation or any(service.has_name(qualified) for service in inventory.services):
+            return qualified
+    return name
+
+
 def dependency_endpoints(
     name: str, client_namespace: int, inventories: Sequence[NodeInventory], previous: frozenset[Endpoint] = frozenset()
 ) -> tuple[frozenset[Endpoint], frozenset[Endpoint]]:

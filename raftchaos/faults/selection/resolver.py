@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import re
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -11,12 +12,16 @@ from functools import partial
 from pathlib import PurePosixPath
 from typing import Final
 
+from msgspec import structs
+
 from raftchaos.common import limits
 from raftchaos.common.errors import NotFound, Refused
 from raftchaos.common.subprocesses.sandbox import SANDBOX_UID
+from raftchaos.faults.discovery.naming import parse_cgroups
 from raftchaos.faults.network import host_resolver, netns, target_resolver
 from raftchaos.faults.network.netns import NetNamespace
 from raftchaos.faults.network.sock_diag import Endpoint
+from raftchaos.faults.process.containers import read_cgroup_file
 from raftchaos.faults.process.procfs import oldest_pid, with_descendants
 from raftchaos.faults.results.inventory import OWN_SERVICE, LocalService, NodeInventory, ServiceKind
 from raftchaos.faults.selection import destinations
@@ -111,6 +116,8 @@ class ServiceResolver:
             return FoundDestinations(previous | {Endpoint(network.network_address, port) for network in networks})
         name = str(selection.dependency)
         inventories = [inventory or self._read_local(), *self._read_others()]
+        if namespace.pod:
+            name = destinations.qualify_for_pod(name, namespace.pod, inventories)
         current, vacated = destinations.dependency_endpoints(name, namespace.inode, inventories, previous)
         absence = None if current else destinations.unreachable_dependency(name, inventories, self._failed_nodes())
         return FoundDestinations(current | vacated, absence)
@@ -168,11 +175,17 @@ def _peer_owner(inventory: NodeInventory) -> SocketOwner:
     for service in inventory.services:
         if service.name == OWN_SERVICE and service.namespace == netns.own_namespace().inode:
             with contextlib.suppress(Refused):
-                owner = exclusive_owner(service, _neighbors(service, inventory), _find_cgroup)
+                owner = exclusive_owner(_narrow_to_peer(service), _neighbors(service, inventory), _find_cgroup)
                 # Programs of root come and go, even if none is running now.
                 if 0 not in owner.uids:
                     return owner
     return SocketOwner(uids=(SANDBOX_UID,))
+
+
+def _narrow_to_peer(service: LocalService) -> LocalService:
+    """Leave out the cgroups and users of commands such as `raftchaos run`, which share them with a user's shell."""
+    own_cgroup = parse_cgroups(read_cgroup_file(os.getpid()) or "").path
+    return structs.replace(service, cgroups=(own_cgroup,) if own_cgroup else (), user_ids=(os.geteuid(), SANDBOX_UID))
 
 
 def _find_cgroup(path: str) -> Cgroup | None:

@@ -7,21 +7,19 @@ read the fault catalog.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
 
 from msgspec.structs import replace
 
 from raftchaos.common import limits
 from raftchaos.common.records.record import pack
+from raftchaos.common.schema.fault_type import SELECTION_PARAMETERS
 from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
 from raftchaos.proxy.catalog import REDIRECT
-
-_SELECTING_PARAMETERS: Final = ("service", "dependency", "externalHost")
 
 
 def selection_of(fault: ResolvedFault) -> dict[str, str]:
     """Return the parameters that say whose connections to which server a fault or a redirect affects."""
-    values = {name: fault.parameters.get(name) for name in _SELECTING_PARAMETERS}
+    values = {name: fault.parameters.get(name) for name in SELECTION_PARAMETERS}
     return {name: value for name, value in values.items() if isinstance(value, str)}
 
 

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from ipaddress import ip_address
+from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from raftchaos.common.errors import InvalidDocument, NotFound, Refused
 from raftchaos.common.network.address import parse_address
@@ -13,6 +15,7 @@ from raftchaos.experiments.state.nodes import Node
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.experiments.state.targeting import select_nodes
 from raftchaos.experiments.validation.loader import parse_submission
+from raftchaos.faults.network import netns, target_resolver
 from raftchaos.faults.network.sock_diag import Endpoint
 from raftchaos.faults.results.inventory import (
     AddressTranslation,
@@ -23,11 +26,13 @@ from raftchaos.faults.results.inventory import (
     ServiceListener,
     TcpAddress,
 )
+from raftchaos.faults.selection import resolver as resolver_module
 from raftchaos.faults.selection.clients import exclusive_owner
 from raftchaos.faults.selection.destinations import dependency_endpoints
 from raftchaos.faults.selection.lookup import find_instances
 from raftchaos.faults.selection.model import Cgroup, Selection, SocketOwner
 from raftchaos.faults.selection.resolver import ServiceResolver
+from raftchaos.faults.spec.resolved import Pod
 from raftchaos.peer.service_lookup import with_service_nodes
 
 HOST = 1
@@ -123,6 +128,34 @@ def test_a_missing_dependency_may_be_on_a_failed_node() -> None:
         resolver.resolve(Selection(dependency="redis"))
 
 
+def test_a_pod_finds_a_dependency_in_its_own_namespace_first(monkeypatch: pytest.MonkeyPatch) -> None:
+    pod = Pod("shop", "web", "uid-1", "app", "a")
+    namespace = netns.NetNamespace(CONTAINER, "/proc/7/ns/net", str(pod))
+    monkeypatch.setattr(target_resolver, "resolve_namespaces", lambda *_: [namespace])
+    workloads = [
+        replace(service(f"{tenant}/redis", listening, aliases=("redis",)), kind=ServiceKind.WORKLOAD)
+        for tenant, listening in (("shop", "10.1.0.1:1"), ("other", "10.1.0.2:1"))
+    ]
+    resolver = ServiceResolver(lambda: inventory(1, *workloads, service("redis", "10.0.0.1:1")))
+    for name, expected in (("redis", "10.1.0.1:1"), ("other/redis", "10.1.0.2:1")):
+        (traffic,) = resolver.resolve(Selection(dependency=name), [pod])
+        assert traffic.destinations == endpoints(expected)
+
+
+def test_the_peer_is_spared_while_a_user_runs_the_command_line(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("peer", "session"):
+        (tmp_path / name).mkdir()
+    monkeypatch.setattr(resolver_module, "unified_mount_point", lambda: tmp_path)
+    monkeypatch.setattr(resolver_module, "read_cgroup_file", lambda _: "0::/peer")
+    own = netns.own_namespace().inode
+    peer_and_command = service("raftchaos", namespace=own, cgroups=("/peer", "/session"), user_ids=(0,))
+    shell = service("bash", namespace=own, cgroups=("/session",), user_ids=(0,))
+    resolver = ServiceResolver(lambda: inventory(1, peer_and_command, shell))
+    (traffic,) = resolver.resolve(Selection(external_host="10.0.0.2:1"))
+    assert traffic.client.spared is not None
+    assert [spared.directory for spared in traffic.client.spared.cgroups] == [str(tmp_path / "peer")]
+
+
 def test_a_dependency_is_an_address_only_with_a_port() -> None:
     assert Selection(dependency="redis").called_address is None
     assert Selection(dependency="[fd00::2]:1").called_address == ("fd00::2", 1)
@@ -136,6 +169,8 @@ def test_a_dependency_is_an_address_only_with_a_port() -> None:
         ("partition", {"service": "shop", "hosts": "10.0.0.1"}),
         ("partition", {"dependency": "redis", "protocol": "udp"}),
         ("partition", {"externalHost": "10.0.0.256:1"}),
+        ("partition", {"dependency": "10.0.0.256:1"}),
+        ("partition", {"dependency": "redis:99999"}),
         ("http_error", {"service": "shop"}),
         ("http_error", {"dependency": "redis", "proxy": "redis"}),
     ],

@@ -200,6 +200,21 @@ async def test_calls_cannot_have_two_redirects(node: Node, monkeypatch: pytest.M
         await node.fault("redirect", f"provider.example:{PORT}").inject()
 
 
+def test_the_calls_to_a_peer_are_not_redirected(tmp_path: Path) -> None:
+    peer = "127.0.0.1:7481"
+    fault = FaultDriver("connection_refused", {"externalHost": peer}, tmp_path, cluster=(peer,))
+    with pytest.raises(Refused, match="is a peer of this cluster"):
+        fault.resolve()
+    fault.node = NodeContext("here", (), ("selfHarm",))
+    assert len(fault.resolve()) == 1
+
+
+async def test_an_http_fault_does_not_waive_the_consent_for_a_database(node: Node) -> None:
+    node.connect()
+    with pytest.raises(Refused, match="must close 1 open connection"):
+        node.fault("redirect", faults=["http_error", "redis_error"]).resolve()
+
+
 async def test_a_firewall_is_tested_before_any_client_is_redirected(node: Node) -> None:
     common = "priority 0; policy drop; ct state established accept"
     firewall = f"""table inet firewall {{
@@ -320,6 +335,8 @@ async def test_mysql_keeps_a_transaction_that_a_select_has_begun(node: Node, tmp
     for statement in ("CREATE DATABASE shop", "CREATE TABLE shop.orders (id INT)", "SELECT 1"):
         idle.cursor().execute(statement)
     reader.cursor().execute("SELECT id FROM shop.orders FOR UPDATE")
+    with pytest.raises(pymysql.ProgrammingError):  # An error does not say whether a transaction is open.
+        reader.cursor().execute("SELECT id FROM shop.missing")
     await redirect.revert()
     await node.wait_for_relayed(1)
     reader.cursor().execute("SELECT SLEEP(0.3)")
