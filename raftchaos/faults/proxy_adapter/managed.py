@@ -317,7 +317,10 @@ class RedirectFault(ProxyFault):
 
 
 def _redirects_unsupported_reason() -> str | None:
-    return capabilities.unsupported_reason(("netAdmin", "nftables")) if portability.IS_LINUX else "it needs Linux"
+    if not portability.IS_LINUX:
+        return "it needs Linux"
+    # The rules are compiled in an empty network namespace, and creating one needs CAP_SYS_ADMIN.
+    return capabilities.unsupported_reason(("netAdmin", "nftables", "sysAdmin"))
 
 
 def build_proxy_fault(name: str, host: Host) -> ProxyFault:

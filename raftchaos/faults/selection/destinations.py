@@ -58,7 +58,8 @@ def unreachable_dependency(name: str, inventories: Sequence[NodeInventory], fail
     """Return the error that says why a dependency has no address. `failed_nodes` have given no inventory."""
     if failed_nodes:
         return NotFound(
-            f"the dependency {name} was not found, but may run where a peer has failed: {join_names(failed_nodes, 3)}",
+            f"the dependency {name} was not found, but may run where a peer has failed: "
+            f"{join_names(list(failed_nodes), 3)}",
             hint="check the name, and start those peers or give the address as `externalHost`",
         )
     if any(service.has_name(name) for inventory in inventories for service in inventory.services):

@@ -31,6 +31,7 @@ from raftchaos.common.system.clock import SystemClock
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.network import host_resolver, netns, target_resolver
+from raftchaos.faults.runtime import capabilities
 from raftchaos.faults.spec.consents import Consent
 from raftchaos.faults.spec.resolved import Pod
 from raftchaos.proxy.control.supervisor import ProxySupervisor
@@ -207,6 +208,12 @@ def test_the_calls_to_a_peer_are_not_redirected(tmp_path: Path) -> None:
         fault.resolve()
     fault.node = NodeContext("here", (), ("selfHarm",))
     assert len(fault.resolve()) == 1
+
+
+def test_a_redirect_without_sys_admin_is_refused_in_advance(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(capabilities, "unsupported_reason", lambda needs: "no right" if "sysAdmin" in needs else None)
+    with pytest.raises(Refused, match="cannot redirect"):
+        FaultDriver("http_error", {"externalHost": PROVIDER}, tmp_path).resolve()
 
 
 async def test_an_http_fault_does_not_waive_the_consent_for_a_database(node: Node) -> None:
