@@ -38,6 +38,11 @@ def test_the_readme_s_cluster_forms_and_can_be_scraped(terminal: UserTerminal) -
     assert re.search(r"^raftchaos_raft_voters\S* 3(\.0)?$", metrics, re.MULTILINE), metrics
 
 
+def test_the_readme_s_three_commands_are_those_of_the_tested_guide() -> None:
+    section = page_section((REPOSITORY_ROOT / "README.md").read_text(encoding="utf-8"), "Test a running system")
+    assert shell_commands(section) == shell_commands(read_page("guides/running-system"))[:3]
+
+
 def test_the_templates_that_are_named(terminal: UserTerminal) -> None:
     for template in ("steady-state", "parallel", "sequential", "leader-assigned", "peer-to-peer"):
         assert f"`{template}`" in read_page("guides/running")
