@@ -146,6 +146,8 @@ class FinishedTask(Record, frozen=True, omit_defaults=True):
     """The namespaces outside of which the faults could not act, or nothing if they could act anywhere."""
     url: str = ""
     """The URL that the first HTTP probe or load requested, without credentials and query."""
+    redirected_since_ms: Count | None = None
+    """The time at which the first redirect was granted, if the task had one."""
 
     @property
     def reason(self) -> str:
@@ -220,6 +222,7 @@ def full_summary(progress: Progress, conclusion: Conclusion, evaluation: Evaluat
         url=clip(first_url(orchestration), _MAX_URL_BYTES),
         namespace=orchestration.namespace,
         confined_to=confining_namespaces(orchestration),
+        redirected_since_ms=min((run.granted_ms for run in progress.redirects if run.granted_ms), default=None),
     )
 
 

@@ -1,4 +1,7 @@
-"""Derives the periods of all nodes' faults from the replicated state, so that a peer also knows those it never saw."""
+"""Derives the periods of all nodes' faults from the replicated state, so that a peer also knows those it never saw.
+
+A redirect counts as a fault, because its start and its end close connections, which can fail requests.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +34,7 @@ class ClusterFaultHistory:
             self._faults_by_finished_task[task] = previous[task]
             faults += previous[task]
         for task in state.tasks:
-            faults += _faults_of_runs(state.runs_of(task))
+            faults += _faults_of_runs([*state.redirects_of(task), *state.runs_of(task)])
         for unreverted in state.unreverted_runs.values():
             if unreverted.is_known_active:
                 faults += _faults_of_runs([replace(unreverted.run, ended_ms=0)])
@@ -40,6 +43,8 @@ class ClusterFaultHistory:
 
 
 def _faults_of_finished_task(task: FinishedTask) -> list[KnownFault]:
+    if task.redirected_since_ms is not None:
+        return [KnownFault(task.id, task.redirected_since_ms / 1000, task.ended_ms / 1000)]
     if "runs" in task.omitted_details and task.started_ms:
         return [KnownFault(task.id, task.started_ms / 1000, (task.recovery_started_ms or task.ended_ms) / 1000)]
     return _faults_of_runs(map(task.expand_run, task.runs))

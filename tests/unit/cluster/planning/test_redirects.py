@@ -27,6 +27,7 @@ from raftchaos.experiments.state.runs import Run
 from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus
 from raftchaos.faults.results.early_end_reasons import TARGET_REPLACED
 from raftchaos.faults.spec.resolved import Pod, PodRule, ResolvedFault, ResolvedStep
+from raftchaos.peer.objectives.cluster_faults import ClusterFaultHistory
 from raftchaos.proxy.catalog import REDIRECT
 from tests.support.core.state_machine_driver import (
     CAPABILITIES,
@@ -284,3 +285,16 @@ def test_a_replacement_is_redirected_before_it_gets_the_fault(driver: StateMachi
     driver.until(lambda: "t/1/0/n2/1" in activations(driver))
     assert driver.now_ms - driver.run("t/0/0/n2/1").active_ms >= 1000 * CONFIRMATION_SECONDS
     assert driver.finish("t").verdict == "passed"
+
+
+async def test_both_switches_are_kept_out_of_the_history_of_objectives(driver: StateMachineDriver) -> None:
+    history = ClusterFaultHistory()
+    advance_to(driver, "start")
+    (active,) = await history.faults(driver.state, 0)
+    advance_to(driver, "end")
+    (redirect,) = driver.state.redirects_of("t")
+    driver.finish("t")
+    (ended,) = await history.faults(driver.state, 0)
+    assert active.start == ended.start == redirect.granted_ms / 1000
+    assert ended.end is not None
+    assert ended.end >= redirect.ended_ms / 1000
