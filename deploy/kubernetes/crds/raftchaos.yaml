@@ -1306,15 +1306,14 @@ spec:
                       to the label's value.
                     type: string
               retarget:
-                description: 'What happens if a process or pod exits while a fault affects it. never (the default): the fault
-                  ends too; replacements: the fault moves to the replacement process or pod for the remaining time, at most
-                  5 times on each node. Not available in peerToPeer mode, where any node could claim the rest of the step.
-                  In the other modes, a fault with `service` or `dependency` implies replacements.'
+                description: 'What happens if a process or pod exits while a fault affects it. never: the fault ends too;
+                  replacements: the fault moves to the replacement process or pod for the remaining time, at most 5 times
+                  on each node. Not available in peerToPeer mode, where any node could claim the rest of the step. Default:
+                  replacements if it is available and a fault has `service` or `dependency`, otherwise never.'
                 type: string
                 enum:
                 - never
                 - replacements
-                default: never
               seed:
                 description: 'Seed for all random choices; default: a hash of the document''s name.'
                 type: integer

@@ -134,13 +134,13 @@ class OrchestrationSpec(SpecModel):
         "steadyState and coordinationMode: parallel.",
     ] = None
     retarget: Annotated[
-        Literal["never", "replacements"],
-        "What happens if a process or pod exits while a fault affects it. never (the default): the fault ends too; "
+        Literal["never", "replacements"] | None,
+        "What happens if a process or pod exits while a fault affects it. never: the fault ends too; "
         "replacements: the fault moves to the replacement process or pod for the remaining time, at most "
         f"{limits.MAX_RETARGETS} "
         "times on each node. Not available in peerToPeer mode, where any node could claim the rest of the step. "
-        "In the other modes, a fault with `service` or `dependency` implies replacements.",
-    ] = "never"
+        "Default: replacements if it is available and a fault has `service` or `dependency`, otherwise never.",
+    ] = None
     seed: Annotated[
         Annotated[int, Meta(ge=0, le=MAX_SEED)] | None,
         "Seed for all random choices; default: a hash of the document's name.",

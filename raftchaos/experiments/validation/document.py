@@ -479,7 +479,8 @@ def _build_experiment(
             steps.append(resolved_step)
     names_service = any(fault.common.service or fault.common.dependency for step in steps for fault in step.faults)
     follows_service = names_service and CoordinationMode(spec.coordination_mode) is not CoordinationMode.PEER_TO_PEER
-    steps = [replace(step, retarget=spec.retarget == "replacements" or follows_service) for step in steps]
+    retarget = follows_service if spec.retarget is None else spec.retarget == "replacements"
+    steps = [replace(step, retarget=retarget) for step in steps]
     # The assertions about a proxy count its requests, and `rate_limit` rejects those above a rate.
     request_rate_matters = any(assertion.proxy for assertion in spec.assertions) or any(
         fault.type == "rate_limit" for step in steps for fault in step.faults

@@ -180,6 +180,11 @@ def test_a_contradictory_selection_is_invalid(fault: str, parameters: dict[str, 
         experiment(fault, parameters)
 
 
+@pytest.mark.parametrize(("spec", "expected"), [({}, True), ({"retarget": "never"}, False)])
+def test_a_named_service_is_retargeted_unless_the_experiment_forbids_it(spec: dict[str, str], expected: bool) -> None:
+    assert experiment("partition", {"service": "shop"}, **spec).steps[0].retarget is expected
+
+
 INVENTORIES = {"a": inventory(1), "b": inventory(2, service("shop")), "c": inventory(3, service("shop"))}
 NODES = {
     name: Node(name=name, incarnation=1, data_directory_id=name, raft_address=f"{name}:1", api_address=f"{name}:2")
