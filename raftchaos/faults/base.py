@@ -43,6 +43,8 @@ class TargetGone:
 
     cause: str
     """What happened to the target, such as "the process 4711 has exited"."""
+    may_return: bool = False
+    """Whether the fault still waits for the target to restart. The target then counts as lost only if the run ends."""
 
 
 EndedInjections = Mapping[tuple[str, str], str | TargetGone]

@@ -422,6 +422,8 @@ class NftFault(CatalogFault[P], Generic[P]):
                 ended[key_and_target] = gone
             elif injection.follower is not None and injection.follower.loss is not None:
                 ended[key_and_target] = TargetGone(injection.follower.loss)
+            elif injection.follower is not None and injection.follower.absence is not None:
+                ended.setdefault(key_and_target, TargetGone(injection.follower.absence, may_return=True))
         return ended
 
     async def effects(self, key: str, target: str) -> dict[str, int]:

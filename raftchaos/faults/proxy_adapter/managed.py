@@ -264,7 +264,12 @@ class ProxyFault(CatalogFault[ProxyParameters]):
             for injection_id, redirect in list(self._redirects.items())
             if (loss := await redirect.loss())
         }
-        return {**self._pod_redirector.ended_early(), **losses, **ended}
+        absences = {
+            injection_id: TargetGone(redirect.absence, may_return=True)
+            for injection_id, redirect in self._redirects.items()
+            if redirect.absence is not None
+        }
+        return {**absences, **self._pod_redirector.ended_early(), **losses, **ended}
 
     async def effects(self, key: str, target: str) -> dict[str, int]:
         """Return the data plane's counters for an injection."""

@@ -94,6 +94,11 @@ class SharedRedirect:
                 await self._stop()
             return {**effect, **self.counters.pop(key, {})}
 
+    @property
+    def absence(self) -> str | None:
+        """The reason why the service or its dependency is missing at the moment, or None."""
+        return self._follower.absence if self._follower else None
+
     async def loss(self) -> str | None:
         """Return why the redirect no longer reaches its clients, or None while it does."""
         if not self.plan.namespace.is_own:

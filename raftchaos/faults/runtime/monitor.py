@@ -60,6 +60,8 @@ class _MonitoredRun:
     started_at: float
     may_retarget: bool
     deleted_pods: set[Pod] = field(default_factory=set)
+    absences: dict[tuple[str, str], TargetLoss] = field(default_factory=dict)
+    """The targets that are missing but may return, by the injection's key and target, the earliest first."""
 
     @property
     def has_lost_all_targets(self) -> bool:
@@ -111,8 +113,10 @@ class FaultMonitor:
         self._runs[run] = _MonitoredRun(step, injections, target_pods, self._clock.boot(), may_retarget)
 
     def end(self, run: str) -> None:
-        """Stop watching the targets of a run."""
-        self._runs.pop(run, None)
+        """Stop watching the targets of a run. A target that has not returned by now is lost."""
+        monitored = self._runs.pop(run, None)
+        if monitored is not None and monitored.absences:
+            self.losses.setdefault(run, next(iter(monitored.absences.values())))
 
     def on_pod_deleted(self, run: str, pod: Pod) -> None:
         """Record that Kubernetes has given up a pod. Its processes may run on for a while, but get no new clients."""
@@ -149,11 +153,20 @@ class FaultMonitor:
             reason = ended.get((injection.key, injection.target))
             # If the fault was injected or reverted during the query, then it may only have been dormant.
             was_active = injection.confirmed_active and injection.changes_begun == change_count
-            if isinstance(reason, TargetGone):
+            if isinstance(reason, TargetGone) and reason.may_return:
+                self._record_absence(run, injection, reason.cause)
+            elif isinstance(reason, TargetGone):
                 injection.has_lost_target = True
                 self._record_loss(run, reason.cause)
             elif reason and was_active and not self._is_explained_by_loss(run, injection):
                 self._end_run(run, f"{fault.type} ended by itself during its run: {reason} ({injection.target})")
+            elif run in self._runs:
+                self._runs[run].absences.pop((injection.key, injection.target), None)
+
+    def _record_absence(self, run: str, injection: Injection, cause: str) -> None:
+        if monitored := self._runs.get(run):
+            elapsed_ms = int(1000 * (self._clock.boot() - monitored.started_at))
+            monitored.absences.setdefault((injection.key, injection.target), TargetLoss(cause, elapsed_ms))
 
     def _is_explained_by_loss(self, run: str, injection: Injection) -> bool:
         """Return whether an injection may have ended only because its target is gone."""

@@ -15,7 +15,7 @@ from concurrent.futures import Executor
 from dataclasses import replace
 from typing import Final, NamedTuple
 
-from raftchaos.common.errors import RaftchaosError, Refused
+from raftchaos.common.errors import NotFound, RaftchaosError, Refused
 from raftchaos.faults.network.sock_diag import Endpoint
 from raftchaos.faults.selection.model import Client, SocketOwner, Traffic
 
@@ -54,6 +54,8 @@ class Follower:
         """The traffic that the rules match now."""
         self.loss: str | None = None
         """The reason why the fault no longer reaches its target, or None while it does."""
+        self._client_problem: RaftchaosError | None = None
+        self._destination_problem: RaftchaosError | None = None
         self._original_client = traffic.client
         self._on_change = on_change
         self._threads = threads
@@ -66,6 +68,12 @@ class Follower:
             self._tasks.append(asyncio.create_task(self._follow_destinations(find_destinations)))
         for task in self._tasks:
             task.add_done_callback(self._report_crash)
+
+    @property
+    def absence(self) -> str | None:
+        """The reason why the latest lookup did not find an end, which may only be restarting, or else None."""
+        problems = (self._client_problem, self._destination_problem)
+        return next((problem.message for problem in problems if isinstance(problem, NotFound)), None)
 
     async def stop(self) -> None:
         """Stop following. No change begins after this method returns."""
@@ -89,11 +97,13 @@ class Follower:
                 _check_same_rules(self._original_client, client)
                 await self._change(client=client)
                 missing_since = None
+                self._client_problem = None
             except Refused as error:
                 self._lose(error.message)
                 await self._release_client()
                 return
             except RaftchaosError as error:
+                self._client_problem = error
                 missing_since = missing_since or time.monotonic()
                 # A container does not return to its namespace, so its replacement should get the fault at once.
                 may_return = self._original_client.owner is not None
@@ -127,6 +137,7 @@ class Follower:
                 continue
             except RaftchaosError as error:
                 problem = error
+            self._destination_problem = problem
             if problem is None:
                 missing_since = None
                 continue
