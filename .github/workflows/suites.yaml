@@ -13,7 +13,7 @@ jobs:
       fail-fast: false
       matrix:
         suite:
-          [gate, simulations, timing, scans, system, wheel, operator, console, dashboards, vm, image, guides, mutants, verdicts, experiments,
+          [gate, simulations, timing, scans, system, wheel, operator, console, dashboards, vm, image, guides, running-system, mutants, verdicts, experiments,
            metrics, objectives, templates, systemd, weaknesses, repaired-shops, applications, advice, queues, busy-leader, busy-scans]
     runs-on: ubuntu-24.04
     timeout-minutes: 120
