@@ -94,3 +94,22 @@ def test_a_fault_follows_both_ends(project: ComposeProject, cart: RunningCart, f
 def test_containers_that_share_a_network_and_a_user_are_refused(project: ComposeProject, cart: RunningCart) -> None:
     output = " ".join(cart.shell("! raftchaos fault inject partition --set service=report").split())
     assert f"cannot be told apart from that of {project.folder.name}/sidecar" in output
+
+
+@pytest.mark.parametrize("fault", [DELAY, ERRORS], ids=["packets", "protocol"])
+def test_a_killed_peer_leaves_no_fault(project: ComposeProject, cart: RunningCart, fault: CacheFault) -> None:
+    pid = project.run("docker", "inspect", "--format={{.State.Pid}}", f"{project.folder.name}-cart-1").strip()
+
+    def network_state() -> str:
+        listings = "nft list ruleset; ip rule; ip -brief link; tc qdisc"
+        return project.run("nsenter", f"--target={pid}", "--net", "sh", "-c", listings)
+
+    state_before = network_state()
+    with cart.injected(fault):
+        cart.wait_for(fault.shows_in)
+        assert network_state() != state_before
+        project.compose(PEER_FILE, "kill")
+        cart.wait_for(Answer.is_healthy)
+        project.compose(PEER_FILE, "start")
+        cart.shell("raftchaos status --wait")
+    wait_until(lambda: network_state() == state_before, 30, "the container's network is as before", 0.5)
