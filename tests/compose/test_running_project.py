@@ -93,7 +93,7 @@ def test_a_fault_follows_both_ends(project: ComposeProject, cart: RunningCart, f
 
 def test_containers_that_share_a_network_and_a_user_are_refused(project: ComposeProject, cart: RunningCart) -> None:
     output = " ".join(cart.shell("! raftchaos fault inject partition --set service=report").split())
-    assert f"cannot be told apart from that of {project.folder.name}/sidecar" in output
+    assert f"cannot be told apart from {project.folder.name}/sidecar" in output
 
 
 @pytest.mark.parametrize("fault", [DELAY, ERRORS], ids=["packets", "protocol"])

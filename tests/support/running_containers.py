@@ -21,9 +21,9 @@ from tests.support.processes.cluster_driver import wait_until
 
 CART_PROGRAM: Final = (Path(__file__).parent / "services" / "container_cart.py").read_text()
 _DELAY_SECONDS: Final = 0.5
-"""The delay of `DELAY`, and of the experiments that `init` writes."""
+"""The delay of `DELAY`. That of the experiments which `init` writes is longer."""
 _REQUEST_INTERVAL_SECONDS: Final = 0.2
-_REQUEST_TIMEOUT_SECONDS: Final = 4
+_REQUEST_TIMEOUT_SECONDS: Final = 8
 _AGREEING_ANSWERS: Final = 12
 
 

@@ -17,7 +17,8 @@ import time
 import urllib.request
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-TIMEOUT_SECONDS = 2
+TIMEOUT_SECONDS = 4
+"""It lies between the delay in the experiments of `init`, and the time after which they call a request hanging."""
 INSTANCE = f"{socket.gethostname()} {time.time_ns()}".encode()
 """It differs after a restart."""
 pool = queue.LifoQueue[socket.socket]()

@@ -71,7 +71,8 @@ def test_a_failed_verdict_names_the_pods_in_a_warning(pods: PodCluster, shop: Po
     pods.apply({**scenario, "metadata": {"name": "errors", "namespace": "shop"}})
     cleanup.callback(pods.kubectl, "-n", "shop", "delete", "chaosscenario", "errors")
     probe = {"name": "shop", "type": "http", "parameters": {"url": "http://web.shop/"}}
-    step = {"name": "test", "scenario": "errors", "durationSeconds": 30}
+    # Within ten seconds of the previous test's fault, that could be to blame, and the verdict would be inconclusive.
+    step = {"name": "test", "scenario": "errors", "durationSeconds": 30, "delayBeforeSeconds": 12}
     apply(pods, cleanup, "failing", steps=[step], steadyState=[probe])
 
     status = final_status(pods, "failing")
