@@ -304,14 +304,15 @@ def test_a_fault_that_reaches_nothing_or_loses_an_end_does_not_pass(a: Host, b: 
 
 
 @pytest.mark.parametrize("address", [A, "127.0.0.1", "fd78::1"])
-def test_a_redirected_call_is_delayed_once(a: Host, b: Host, address: str) -> None:
+@pytest.mark.parametrize("delayed", [SHOP_TO_CACHE, {"service": "shop"}], ids=["calls", "service"])
+def test_a_redirected_call_is_delayed_once(a: Host, b: Host, address: str, delayed: dict[str, str]) -> None:
     Program(b if address == "127.0.0.1" else a, "cache", "serve :: 7000")
     earlier = Program(b, "shop", f"call {address} 7000", uid=2001)
     earlier.wait_until_calls(is_fast)
     with injected(b, "latency", "--allow closeDatabaseConnections", **SHOP_TO_CACHE, latencyMs=300):
         earlier.wait_until_calls(is_slow)
         started_at = time.time()
-        command = inject_command("network_delay", **SHOP_TO_CACHE, delayMs=200)
+        command = inject_command("network_delay", **delayed, delayMs=200)
         task = json.loads(b.run(f"{command} --duration 300 -o json"))["id"]
         try:
             earlier.wait_until_calls(lambda seconds: 0.5 <= seconds < 0.7)
