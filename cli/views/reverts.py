@@ -35,6 +35,7 @@ def relayed_parts(relayed_by_node: Mapping[str, Sequence[RelayedConnections]]) -
             lines.append(escape(f"still relayed on {node}: {connections} from {group.client} to {group.destination}"))
     if lines:
         lines.append("Relayed connections have no fault, and are closed when they are idle outside a transaction.")
+        lines.append("If TLS or an unknown protocol hides its transactions, a connection stays until a side closes it.")
     return lines
 
 

@@ -184,6 +184,19 @@ def test_a_delay_is_refused_if_it_would_reach_the_redirected_calls_of_a_neighbor
     assert "shop cannot be told apart from billing" in refusal.output
 
 
+def test_a_reload_keeps_a_relayed_connection(a: Host, b: Host) -> None:
+    shop = Program(b, "shop", f"call {A} 7001", uid=2001)
+    shop.wait_until_calls(is_fast)
+    command = inject_command("latency", service="shop", dependency="store", latencyMs=300)
+    b.run(f"{command} --allow closeDatabaseConnections --duration 300")
+    shop.wait_until_calls(is_slow)
+    started_at = time.time()
+    b.run("raftchaos reload")
+    shop.wait_until_calls(is_fast)
+    assert math.inf not in shop.durations(started_at)
+    b.repeat_until("raftchaos status", "1 connection from shop to store")
+
+
 def test_a_schedule_finds_its_service_when_it_fires(a: Host, b: Host) -> None:
     schedule = {"cron": "* * * * *", "runDespiteWarnings": True}
     write_experiment(b, {"service": "shop", "dependency": "store"}, 5, schedule=schedule)
