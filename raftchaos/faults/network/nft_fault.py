@@ -331,29 +331,32 @@ class NftFault(CatalogFault[P], Generic[P]):
         if traffic is not None:
             if not location.allows_self_harm:
                 self_isolation_check.check_traffic(traffic, cluster)
-            if packet_match.includes_relayed:
-                self._check_relayed_clients(traffic)
+            if packet_match.includes_relayed and (problem := self._relayed_neighbor_problem(traffic)):
+                raise Refused(
+                    problem,
+                    hint="run this fault in a task of its own, once that redirect has ended and `raftchaos status` "
+                    "lists none of its connections",
+                )
             return replace(packet_match, traffic=traffic)
         # The check is skipped for pods, because isolating a pod completely is allowed.
         if not location.allows_self_harm and not location.namespace.pod:
             self.check_self_isolation(parameters, packet_match, location.namespace.is_own, cluster)
         return packet_match
 
-    def _check_relayed_clients(self, traffic: Traffic) -> None:
-        """Raise `Refused` if the proxy calls the same destinations for other programs. Its sockets all look alike."""
+    def _relayed_neighbor_problem(self, traffic: Traffic) -> str | None:
+        """Say for which other programs the proxy calls the same destinations, if any. Its sockets all look alike."""
         client = traffic.client
         if client.owner is None:
-            return
-        for redirect in list(self._host.redirects.values()):
-            relayed = redirect.plan.traffic
-            is_neighbor = (
-                relayed.client.namespace.inode == client.namespace.inode and relayed.client.name != client.name
-            )
-            if is_neighbor and set(relayed.destinations or ()) & set(traffic.destinations or ()):
-                raise Refused(
-                    f"{client.name} cannot be told apart from {redirect.plan.client_label}, whose calls are redirected",
-                    hint="run this fault in a task of its own, after that redirect has ended",
-                )
+            return None
+        destinations = {(str(address), port) for address, port in traffic.destinations or ()}
+        for redirect in self._host.proxy.redirects:
+            calls = redirect.calls
+            if calls is None or (redirect.has_ended and not redirect.connections):
+                continue
+            is_neighbor = calls.namespace == client.namespace.inode and calls.service != client.name
+            if is_neighbor and destinations.intersection(calls.destinations):
+                return f"{client.name} cannot be told apart from {redirect.client}, whose calls are relayed"
+        return None
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
         """Run the same undo steps that the reaper would run, and return the injection's effect."""

@@ -143,6 +143,10 @@ class TcFault(NftFault[P], Generic[P]):
             # fault was reverted and injected again, and `has_qdisc` is out of date.
             if not has_qdisc and injection.effect is effect_before:
                 injection.lost_reason = "its queueing discipline was deleted"
+        for injection in self._injections.values():
+            # A neighbor's redirect may begin after the fault.
+            if injection.is_installed and injection.follower is not None and not injection.lost_reason:
+                injection.lost_reason = self._relayed_neighbor_problem(injection.follower.traffic)
         return await super().ended_early()
 
     def _has_qdisc(self, location: TargetLocation) -> bool:

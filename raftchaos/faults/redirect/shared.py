@@ -27,7 +27,7 @@ from raftchaos.faults.selection.resolver import ServiceResolver
 from raftchaos.proxy.control.interface import ProxyControl
 from raftchaos.proxy.results.coverage import MissCause
 from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec
-from raftchaos.proxy.spec.redirects import RedirectRules, RedirectSpec
+from raftchaos.proxy.spec.redirects import RedirectedCalls, RedirectRules, RedirectSpec
 from raftchaos.proxy.tls import pod_certificates
 
 _MAX_ATTACH_SECONDS: Final = 1.3
@@ -145,8 +145,10 @@ class SharedRedirect:
         """Replace the rules as a whole, because only the proxy process could change those that it owns."""
         with self._explain_failure():
             owner, renewal = await run_blocking(tables.install_rules, plan, self._ports)
+        destinations = tuple((str(address), port) for address, port in plan.destinations)
+        calls = RedirectedCalls(plan.namespace.inode, plan.traffic.client.name, destinations)
         with owner:
-            await self._proxy.set_redirect_rules(RedirectRules(plan.name, renewal), owner)
+            await self._proxy.set_redirect_rules(RedirectRules(plan.name, renewal, calls), owner)
         self.plan = plan
 
     async def _on_change(self, traffic: Traffic) -> None:

@@ -35,7 +35,8 @@ class RedirectWatchdog:
     @property
     def statuses(self) -> list[RedirectStatus]:
         """The redirects of the running processes, as of the last poll."""
-        return [status for process, statuses in self._statuses.items() if process.is_alive for status in statuses]
+        statuses_by_process = dict(self._statuses)  # Faults read this in the threads that resolve their targets.
+        return [status for process, statuses in statuses_by_process.items() if process.is_alive for status in statuses]
 
     async def run(self) -> None:
         """Poll whenever `refresh` has found a redirect, until cancelled."""

@@ -145,7 +145,7 @@ class DataPlane:
         if rules.proxy not in self._redirects or not self.fault_table.entries_on(rules.proxy):
             owner.close()
             raise UsageError(f"the redirect {rules.proxy} has ended")
-        self._redirects[rules.proxy].set_rules(owner, rules.renewal)
+        self._redirects[rules.proxy].set_rules(owner, rules.renewal, rules.calls)
 
     def redirects(self) -> list[RedirectStatus]:
         """Return the active redirects, and those that still drain."""

@@ -23,7 +23,7 @@ from raftchaos.common import limits
 from raftchaos.common.system.portability import open_socket_of
 from raftchaos.proxy.protocols.base import SessionState
 from raftchaos.proxy.runtime.proxy import ProxyServer
-from raftchaos.proxy.spec.redirects import RedirectSpec, RedirectStatus
+from raftchaos.proxy.spec.redirects import RedirectedCalls, RedirectSpec, RedirectStatus
 
 _RENEWAL_SECONDS: Final = 1.0
 _POLL_SECONDS: Final = 0.05
@@ -73,18 +73,22 @@ class HostedRedirect:
         self._nat_table = _closed_last_at_exit(nat_table)
         self._on_rules_lost = on_rules_lost
         self._rules: socket.socket | None = None
+        self._calls: RedirectedCalls | None = None
         self._has_ended = False
         self._timer = asyncio.get_running_loop().call_later(limits.LEASE_SECONDS, on_rules_lost)
 
     @property
     def status(self) -> RedirectStatus:
         """The state of the redirect, and the number of its connections."""
-        return RedirectStatus(self._spec.client, self._spec.destination, self._has_ended, self._proxy.client_count)
+        return RedirectStatus(
+            self._spec.client, self._spec.destination, self._has_ended, self._proxy.client_count, self._calls
+        )
 
-    def set_rules(self, rules: socket.socket, renewal: bytes) -> None:
+    def set_rules(self, rules: socket.socket, renewal: bytes, calls: RedirectedCalls) -> None:
         """Take ownership of the socket of new rules, and delete the previous rules."""
         self._delete_rules()
         self._rules = rules
+        self._calls = calls
         self._renew(rules, renewal)
 
     def _renew(self, rules: socket.socket, renewal: bytes) -> None:

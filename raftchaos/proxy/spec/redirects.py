@@ -18,12 +18,24 @@ class RedirectSpec(Record, frozen=True, forbid_unknown_fields=False):
     """Whether the calls are known to be HTTP, so that even an encrypted connection holds no transaction."""
 
 
+class RedirectedCalls(Record, frozen=True, forbid_unknown_fields=False):
+    """What the rules of a redirect select. The proxy process remembers it for as long as it relays those calls."""
+
+    namespace: int
+    """The inode of the clients' network namespace."""
+    service: str | None
+    """The full name of the calling service, or None for all programs."""
+    destinations: tuple[tuple[str, int], ...]
+    """The IP addresses and ports that the clients dial."""
+
+
 class RedirectRules(Record, frozen=True, forbid_unknown_fields=False):
     """The description that accompanies the netlink socket which owns the rules of a redirect."""
 
     proxy: str
     renewal: bytes
     """The nftables transaction that extends the rules by the length of a lease. The kernel replies only on failure."""
+    calls: RedirectedCalls
 
 
 class RedirectStatus(Record, frozen=True, forbid_unknown_fields=False):
@@ -33,3 +45,5 @@ class RedirectStatus(Record, frozen=True, forbid_unknown_fields=False):
     destination: str
     has_ended: bool
     connections: int
+    calls: RedirectedCalls | None = None
+    """What the latest rules selected, or None if there were none yet."""
