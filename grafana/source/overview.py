@@ -34,6 +34,11 @@ _SERVICE_HEALTH: Final = (
     f" and ignoring (component) {selector('raftchaos_health_score', component='availability')} >= 0"
 )
 """The health of the nodes with traffic. The score of a host alone says nothing about the service."""
+_UNKNOWN_OBJECTIVES: Final = (
+    f"{cluster('raftchaos_objective_series')} unless on (job, objective) "
+    f"{selector('raftchaos_objective_status', status='~ok|faultActive|tooFewReadings')}"
+)
+"""The condition of the alert RaftchaosObjectiveUnknown. Unlike `status`, it also counts objectives without a limit."""
 
 
 def _never(condition: str) -> str:
@@ -53,6 +58,7 @@ _SAFE: Final = " * ".join(
         _never(f"({_SERVICE_HEALTH}) < {MIN_HEALTHY_SCORE}"),
         _never(f"{selector('raftchaos_limit_warning')} == {WarningLevel.IMMINENT}"),
         _never(f"{selector('raftchaos_analyst_stuck')} == 1"),
+        _never(_UNKNOWN_OBJECTIVES),
     )
 )
 
@@ -62,9 +68,9 @@ ROWS: Final = (
         (
             number(
                 "Safe to start",
-                "Is there one leader, a quorum, no halt, failed node, active fault, unconfirmed revert, stuck analyst "
-                f"or warning about the next hour, and no node with traffic and a health below {MIN_HEALTHY_SCORE}? "
-                "`raftchaos status` also checks for unknown objectives.",
+                "Is there one leader, a quorum, no halt, failed node, active fault, unconfirmed revert, stuck analyst, "
+                "unknown objective or warning about the next hour, and no node with traffic and a health below "
+                f"{MIN_HEALTHY_SCORE}?",
                 Query(f"min({_SAFE})"),
                 thresholds=GOOD_IF_ONE,
                 texts=YES_IS_GOOD,

@@ -108,6 +108,17 @@ def test_it_is_not_safe_to_start_while_an_analyst_is_stuck(check_panels: Callabl
     check_panels(peer_series("j", 3, analyst_stuck=1, **HEALTHY), {("overview", "Safe to start"): {"{}": 0}})
 
 
+@pytest.mark.parametrize(("status", "is_safe"), [("ok", 1), ("unreachable", 0)])
+def test_it_is_not_safe_to_start_while_an_objective_is_unknown(
+    check_panels: Callable[..., None], status: str, is_safe: int
+) -> None:
+    peers = peer_series("j", 3, **HEALTHY)
+    for index in range(3):
+        peers[f'raftchaos_objective_series{{job="j", instance="j-{index}", objective="disks"}}'] = "2x60"
+    peers[f'raftchaos_objective_status{{job="j", instance="j-1", objective="disks", status="{status}"}}'] = "1x60"
+    check_panels(peers, {("overview", "Safe to start"): {"{}": is_safe}})
+
+
 def test_it_is_not_safe_to_start_while_faults_are_active(check_panels: Callable[..., None]) -> None:
     check_panels(peer_series("j", 3, **{**HEALTHY, "active_faults": 1}), {("overview", "Safe to start"): {"{}": 0}})
 
