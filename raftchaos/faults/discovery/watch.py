@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from raftchaos.faults.discovery.containers import ContainerReader
 from raftchaos.faults.discovery.inventory import NamespaceSnapshot, NodeReader, ServiceProcess, add_sockets
 from raftchaos.faults.discovery.naming import ServiceName, program_name
+from raftchaos.faults.discovery.sockets import ClientSocket, read_socket_table
 from raftchaos.faults.discovery.tracepoint import (
     Connected,
     ConnectionTrace,
@@ -163,9 +164,8 @@ class _Watch:
         inventory = self._reader.to_inventory(namespaces)
         open_connections = Counter[_Call]()
         for inode, namespace in namespaces.items():
-            for client in namespace.table.clients:
-                if client.is_open:
-                    open_connections[_Call(inode, _owner(namespace, client.inode), client.destination)] += 1
+            for client in _open_clients(namespace):
+                open_connections[_Call(inode, _owner(namespace, client.inode), client.destination)] += 1
         # Any other namespace belongs to another node, or to a container that is gone.
         busiest_first = (open_connections + self._new_connections).most_common()
         own_calls = [call for call, _ in busiest_first if call.namespace in namespaces]
@@ -239,6 +239,21 @@ class _ClientTracker:
         if pid not in self._processes:
             self._processes[pid] = self._reader.read_process(pid)
         return self._processes[pid]
+
+
+def _open_clients(namespace: NamespaceSnapshot) -> list[ClientSocket]:
+    """Return the open connections of a snapshot, without those that were closed before their process was found.
+
+    Only a second reading of the table tells these from the connections of a process that cannot be seen.
+    """
+    clients = [client for client in namespace.table.clients if client.is_open]
+    if all(client.inode in namespace.owners for client in clients):
+        return clients
+    for pid in namespace.processes:
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # The process has exited.
+            current = set(read_socket_table(pid, with_clients=True).clients)
+            return [client for client in clients if client.inode in namespace.owners or client in current]
+    return clients
 
 
 def _owner(namespace: NamespaceSnapshot, socket_inode: int) -> ServiceName | None:

@@ -40,6 +40,13 @@ while True:
     print("ready", flush=True)
     time.sleep(1)
 """
+BACK_TO_BACK_CALLS = """
+server = socket.create_server(("127.0.0.1", 8000))
+print("ready", flush=True)
+while True:
+    with socket.create_connection(("127.0.0.1", 8000)), server.accept()[0]:
+        time.sleep(0.002)
+"""
 BURST = """
 print("ready", flush=True)
 while True:
@@ -129,6 +136,19 @@ def test_other_namespaces_and_processes_that_have_exited(hosts: list[Host]) -> N
     start(host, "worker", SHORT_CALLS.format(address=("::1", 8000)), "ip netns exec private")
     host.run("while sleep 0.5; do curl -s 127.0.0.1:81; (: < /dev/tcp/127.0.0.1/8000); done &")
     assert pairs(discover(host)) == {("worker", "inner"), ("curl", "127.0.0.1:81"), ("bash", "outer")}
+
+
+def test_a_connection_that_closes_during_the_snapshot_has_no_unknown_client(hosts: list[Host]) -> None:
+    start(hosts[0], "shop", BACK_TO_BACK_CALLS)
+    assert pairs(discover(hosts[0])) == {("shop", "shop")}
+
+
+def test_an_open_connection_of_a_hidden_process_has_an_unknown_client(hosts: list[Host]) -> None:
+    host = hosts[0]
+    start(host, "cache", SERVER.format(port=6379), AS_NOBODY)
+    start(host, "shop", POOL.format(address=("127.0.0.1", 6379)))
+    (link,) = discover(host, f"HOME=/nonexistent {AS_NOBODY}").links
+    assert (link.service, link.open_connections) == (None, 3)
 
 
 def test_without_root_it_shows_what_is_visible_and_names_the_rest(hosts: list[Host]) -> None:
