@@ -115,7 +115,7 @@ def login_advice(draft: ApplicationDraft) -> str | None:
     refused_trials = (
         trial
         for trial in draft.trials
-        if trial.needs_login or (trial.visit is not None and trial.visit.destination.html.login_form is not None)
+        if trial.needs_login or (trial.visit is not None and trial.visit.has_unexpected_login_form)
     )
     trial = next(refused_trials, None)
     if trial is None or trial.visit is None or "login" in draft.document["spec"]:

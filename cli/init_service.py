@@ -59,7 +59,7 @@ _EXPERIMENT_COMMENT: Final = """\
 """
 _SCRAPES_PER_STEP: Final = 2
 """With two scrapes in a step, one whole interval lies within it."""
-_WATCH_HINT: Final = "send it some requests meanwhile, or watch for longer with --seconds"
+_WATCH_HINT: Final = "send the service some requests meanwhile, or watch for longer with --seconds"
 
 
 class ServiceOptions(NamedTuple):
@@ -290,14 +290,14 @@ def _plan_notes(plan: ServicePlan) -> list[str]:
         subject = f"{dependency.name} gets no errors"
         if dependency.protocol is None:
             notes.append(
-                f"{subject}, because its protocol is unknown. If it is plain HTTP, add --http {dependency.name}"
+                f"{subject}, because its protocol is unknown. If it is plain HTTP, add --force --http {dependency.name}"
             )
         elif not dependency.has_error_fault:
             notes.append(f"{subject}, because those of {dependency.protocol} cannot be injected into a running service")
         elif Consent.CLOSE_DATABASE_CONNECTIONS in plan.missing_consents(dependency):
             notes.append(
                 f"{subject}, because that closes its open connections, which can lose a transaction. "
-                f"To accept this, add --allow {Consent.CLOSE_DATABASE_CONNECTIONS}"
+                f"To accept this, add --force --allow {Consent.CLOSE_DATABASE_CONNECTIONS}"
             )
     lacks_instance_probe = any(dependency.node not in plan.instance_parameters for dependency in plan.dependencies)
     if len(plan.service.instances) > 1 and lacks_instance_probe:
@@ -334,7 +334,7 @@ def _show_result(
     lines = [
         f"Wrote {len(experiments)} experiments to {folder}. Each affects one node. Nothing has been injected.",
         "If the service must work without a dependency, repeat this with --force --optional NAME.",
-        f"If one is missing, {_WATCH_HINT}.",
+        f"If a dependency is missing, {_WATCH_HINT}.",
         f"Next: `{command}`",
     ]
     data = {"files": list(map(str, files)), "experiments": positions, "commands": [command]}

@@ -73,6 +73,12 @@ class Visit(NamedTuple):
         last_url = self.destination.redirect_url or self.destination.url
         return bool(_LOGIN_PATH.search(urlsplit(last_url).path)) or self.destination.html.login_form is not None
 
+    @property
+    def has_unexpected_login_form(self) -> bool:
+        """Whether a login form was shown, although the requested path is not that of a login page."""
+        requested_path = urlsplit(self.response.url).path
+        return self.destination.html.login_form is not None and not _LOGIN_PATH.search(requested_path)
+
 
 class Browser:
     """A client for one origin. Create it inside the event loop, and close it afterward."""

@@ -55,6 +55,14 @@ def secret_files() -> list[Path]:
     return list(load_settings(Path("chaos/peer.yaml")).secret_dir.glob("*/*"))
 
 
+@pytest.mark.parametrize(("path", "is_advised"), [("/orders", True), ("/login", False)])
+def test_a_login_is_advised_unless_the_login_page_itself_was_requested(
+    init: Init, application: OrderService, path: str, is_advised: bool
+) -> None:
+    result = init("--url", f"{application.url}{path}")
+    assert ("asks for a login" in result.err) == is_advised, result.err
+
+
 @pytest.mark.parametrize("login_option", [(), ("--login", "/login")])
 def test_a_login_form_is_read_and_filled_in(init: Init, application: OrderService, login_option: tuple[str]) -> None:
     spec = written_application(init("--url", f"{application.url}/", "--user", USER, *login_option))

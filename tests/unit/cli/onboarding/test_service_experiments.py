@@ -7,6 +7,7 @@ from collections.abc import Callable
 
 import pytest
 
+from raftchaos.cli.init_service import _plan_notes
 from raftchaos.cli.onboarding.service_experiments import Dependency, ServicePlan, find_dependencies, plan_experiments
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.experiments.validation.loader import ApplicationFiles, load_files, resolve
@@ -54,6 +55,12 @@ def test_each_protocol_gets_its_errors_after_the_milder_faults(protocol: str) ->
 def test_without_consents_only_http_gets_errors(protocol: str | None, has_errors: bool) -> None:
     experiments = resolved(ServicePlan(service(), [DATABASE._replace(protocol=protocol)], True))
     assert ("shop-db-errors" in experiments) == has_errors
+
+
+@pytest.mark.parametrize(("protocol", "option"), [("redis", "--allow closeDatabaseConnections"), (None, "--http db")])
+def test_advice_on_missing_errors_replaces_the_files_that_were_just_written(protocol: str | None, option: str) -> None:
+    (note,) = _plan_notes(ServicePlan(service("b"), [DATABASE._replace(protocol=protocol)], True))
+    assert note.endswith(f"add --force {option}")
 
 
 def test_only_the_given_consents_are_written_and_only_where_they_are_needed() -> None:
