@@ -96,6 +96,8 @@ class MatrixCell(ApiObject, frozen=True, kw_only=True):
     """The nodes that the experiment targeted."""
     explanation: str | None = None
     """The reasons for the verdict in words."""
+    has_redirect_errors: bool = False
+    """Whether the verdict has left out checks that failed at the start or the end of a redirect."""
 
     @property
     def is_service_broken(self) -> bool:

@@ -59,7 +59,12 @@ def judge_cell(position: CellPosition, report: TaskReport) -> MatrixCell:
         verdict=task.verdict,
         nodes=task.targets,
         explanation=explain_verdict(replace(task, reasons=main_reasons)),
+        has_redirect_errors=_has_switch_errors(report),
     )
+
+
+def _has_switch_errors(report: TaskReport) -> bool:
+    return any(reason.code == _SWITCH_ERRORS_CODE for reason in report.task.reasons)
 
 
 def _judge_passed(position: CellPosition, report: TaskReport) -> tuple[CellOutcome, CellFinding | None]:
@@ -83,9 +88,8 @@ def _has_failed(report: TaskReport, probe: ReportedProbe) -> bool:
     """Return whether a probe failed a check from the first fault on, other than at the end of a redirect."""
     task = report.task
     recovery_ms = task.service.time_to_recovery_ms if task.service else None
-    has_switch_errors = any(reason.code == _SWITCH_ERRORS_CODE for reason in task.reasons)
     until_ms = None
-    if has_switch_errors and recovery_ms is not None and probe.type not in _LAGGING_PROBES:
+    if _has_switch_errors(report) and recovery_ms is not None and probe.type not in _LAGGING_PROBES:
         # A redirect lasts at least until the recovery is confirmed.
         until_ms = report.faults_ended_ms + recovery_ms + int(1000 * CONFIRMATION_SECONDS)
     return ProbeState.BAD in _states_since_fault(report, probe, until_ms)

@@ -78,6 +78,11 @@ def _notes(cells: Sequence[MatrixCell]) -> list[str]:
         notes.append(f"The run stopped after {broken.experiment}, because {broken.position.service} was still broken.")
     if hidden := [cell_subject(cell.position) for cell in cells if cell.finding is CellFinding.ONLY_INSTANCE_DEGRADED]:
         notes.append(f"Only the instance with the fault degraded, not the service as a whole: {', '.join(hidden)}.")
+    if redirected := [cell_subject(cell.position) for cell in cells if cell.has_redirect_errors]:
+        notes.append(
+            "Checks failed while connections were moved to or from the proxy, which did not count: "
+            f"{', '.join(redirected)}."
+        )
     positions = {cell.position for cell in cells}
     missing = {
         CellPosition(position.service, position.dependency, fault)

@@ -99,6 +99,13 @@ def test_errors_at_the_end_of_a_redirect_do_not_count(failure: ProbeFailure | No
     assert judge_cell(DOWN, replace(report, probes=(probe,))).outcome is outcome
 
 
+def test_the_table_mentions_the_errors_of_a_redirect() -> None:
+    report = recovered(Verdict.PASSED, None)
+    disturbed = with_reason(report, RedirectErrorsIgnored(at_start=4, at_end=5))
+    cells = [judge_cell(DOWN, report), judge_cell(replace(DOWN, fault=FaultKind.ERRORS), disturbed)]
+    assert "did not count: db errors." in " ".join(text.matrix_table(cells).notes)
+
+
 def test_the_table_shows_what_was_not_tested() -> None:
     table = text.matrix_table(build_matrix({"later": CUT_OFF, BROKEN.task.name: DOWN}, [BROKEN]))
     assert table.rows == [
