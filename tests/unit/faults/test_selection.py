@@ -29,7 +29,7 @@ from raftchaos.faults.results.inventory import (
 from raftchaos.faults.selection import resolver as resolver_module
 from raftchaos.faults.selection.clients import exclusive_owner
 from raftchaos.faults.selection.destinations import dependency_endpoints
-from raftchaos.faults.selection.lookup import find_instances
+from raftchaos.faults.selection.lookup import find_instances, unknown_name
 from raftchaos.faults.selection.model import Cgroup, Selection, SocketOwner
 from raftchaos.faults.selection.resolver import ServiceResolver
 from raftchaos.faults.spec.resolved import Pod
@@ -206,3 +206,13 @@ def test_a_node_without_the_service_is_refused() -> None:
     written = experiment("partition", {"service": "shop"}, targetNodes={"names": ["a"]})
     with pytest.raises(Refused, match="shop runs on b"):
         with_service_nodes(written, NODES, INVENTORIES)
+
+
+def test_errors_do_not_reveal_the_workloads_of_other_tenants() -> None:
+    units = [service(f"{tenant}/ledger", aliases=("ledger",)) for tenant in ("bank", "fund")]
+    workloads = [replace(unit, kind=ServiceKind.WORKLOAD) for unit in units]
+    assert "bank/ledger" in unknown_name("not found", "bank/led", units).message
+    assert unknown_name("not found", "bank/led", workloads).message == "not found"
+    with pytest.raises(Refused) as refusal:
+        find_instances("ledger", workloads)
+    assert refusal.value.message == "the name ledger fits several services"
