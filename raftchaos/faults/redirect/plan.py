@@ -30,7 +30,7 @@ KUBELET_PODS_DIRECTORY = Path("/var/lib/kubelet/pods")
 _CERTIFICATE_VOLUME: Final = "volumes/kubernetes.io~empty-dir/raftchaos"
 _HTTPS_PORT: Final = 443
 _HTTP_PORTS: Final = frozenset({80, _HTTPS_PORT})
-_HTTP_SERVICES: Final = frozenset({"ClickHouse", "Elasticsearch", "S3", "etcd"})
+_HTTP_SERVICES: Final = frozenset({"ClickHouse", "Elasticsearch", "HTTP", "S3", "etcd"})
 """The well-known services whose default port serves HTTP."""
 _POSTGRESQL_FAULT: Final = "postgresql_error"
 _SQL_FAULTS: Final = frozenset({_POSTGRESQL_FAULT, "mysql_error"})
@@ -96,7 +96,7 @@ class RedirectPlan:
     def is_http(self) -> bool:
         """Whether the calls are taken to be HTTP. All others may be those of a database."""
         ports = {self.tls_host.port} if self.tls_host else {endpoint.port for endpoint in self.destinations}
-        known_services = {SERVICES_BY_PORT[port] for port in ports if port in SERVICES_BY_PORT}
+        known_services = {SERVICES_BY_PORT[port] for port in ports if port in SERVICES_BY_PORT} | self.traffic.products
         if known_services - _HTTP_SERVICES or self.fault_types & _DATABASE_FAULTS:
             return False
         has_http_fault = any(proxy_fault_type(name).protocol == "http" for name in self.fault_types)

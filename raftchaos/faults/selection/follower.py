@@ -147,8 +147,10 @@ class Follower:
 
     async def _change(self, client: Client | None = None, destinations: frozenset[Endpoint] | None = None) -> None:
         async with self._change_lock:
-            changed = Traffic(
-                client or self.traffic.client, self.traffic.destinations if destinations is None else destinations
+            changed = replace(
+                self.traffic,
+                client=client or self.traffic.client,
+                destinations=self.traffic.destinations if destinations is None else destinations,
             )
             if changed != self.traffic:
                 await self._on_change(changed)

@@ -68,14 +68,18 @@ class ServiceResolver:
             Refused: A name is ambiguous, or the service cannot be told apart from other programs.
         """
         inventory = self._read_local()
+        clients = _find_clients(selection, pods, inventory)
+        if selection.called is None:
+            return [Traffic(client, None) for client in clients]
+        # An address must remain usable while other nodes do not answer.
+        inventories = [inventory] if selection.called_address else [inventory, *self._read_others()]
         selected = []
-        for client in _find_clients(selection, pods, inventory):
-            endpoints = None
-            if selection.called is not None:
-                endpoints, absence = self._find_destinations(selection, client.namespace, frozenset(), inventory)
-                if absence is not None:
-                    raise absence
-            selected.append(Traffic(client, endpoints))
+        for client in clients:
+            endpoints, absence = self._find_destinations(selection, client.namespace, frozenset(), inventories)
+            if absence is not None:
+                raise absence
+            products = destinations.products_at(endpoints, client.namespace.inode, inventories)
+            selected.append(Traffic(client, endpoints, products))
         return selected
 
     def follow(self, selection: Selection, traffic: Traffic, on_change: ChangeHandler) -> Follower:
@@ -104,7 +108,7 @@ class ServiceResolver:
         selection: Selection,
         namespace: NetNamespace,
         previous: frozenset[Endpoint],
-        inventory: NodeInventory | None = None,
+        inventories: Sequence[NodeInventory] = (),
     ) -> FoundDestinations:
         """Look up the called end. Former addresses are kept, since their connections may still be open."""
         if len(previous) > _MAX_FORMER_ADDRESSES:
@@ -115,7 +119,7 @@ class ServiceResolver:
             networks += host_resolver.resolve_names_blocking(host_names)
             return FoundDestinations(previous | {Endpoint(network.network_address, port) for network in networks})
         name = str(selection.dependency)
-        inventories = [inventory or self._read_local(), *self._read_others()]
+        inventories = inventories or [self._read_local(), *self._read_others()]
         if namespace.pod:
             name = destinations.qualify_for_pod(name, namespace.pod, inventories)
         current, vacated = destinations.dependency_endpoints(name, namespace.inode, inventories, previous)

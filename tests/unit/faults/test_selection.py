@@ -17,6 +17,7 @@ from raftchaos.experiments.state.targeting import select_nodes
 from raftchaos.experiments.validation.loader import parse_submission
 from raftchaos.faults.network import netns, target_resolver
 from raftchaos.faults.network.sock_diag import Endpoint
+from raftchaos.faults.redirect.plan import plan_redirects
 from raftchaos.faults.results.inventory import (
     AddressTranslation,
     LocalNamespace,
@@ -216,3 +217,14 @@ def test_errors_do_not_reveal_the_workloads_of_other_tenants() -> None:
     with pytest.raises(Refused) as refusal:
         find_instances("ledger", workloads)
     assert refusal.value.message == "the name ledger fits several services"
+
+
+@pytest.mark.parametrize(("product", "expected"), [("PostgreSQL", False), ("HTTP", True), (None, True)])
+def test_an_http_fault_does_not_close_the_connections_of_a_database(product: str | None, expected: bool) -> None:
+    servers = [
+        replace(service("store"), listeners=(ServiceListener(address("0.0.0.0:7000"), product),)),
+        replace(service("cache"), listeners=(ServiceListener(address("0.0.0.0:7001"), "Redis"),)),
+    ]
+    resolver = ServiceResolver(lambda: inventory(1), lambda: [inventory(2, *servers)])
+    (plan,) = plan_redirects(Selection(dependency="store"), (), resolver, fault_types=["http_error"])
+    assert plan.closes_connections is expected
