@@ -14,7 +14,7 @@ from raftchaos.proxy.measurement.aggregator import TrafficAggregator
 from raftchaos.proxy.measurement.counters import ProxyCounters
 from raftchaos.proxy.protocols.base import SessionState
 from raftchaos.proxy.runtime.redirects import Pause, may_close
-from tests.support.protocols.amqp_wire import encode, opening, publish
+from tests.support.protocols.amqp_wire import delivery, encode, opening, publish
 
 HTTP2_START = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 HTTP2_SETTINGS = b"\0\0\0\4\0\0\0\0\0"
@@ -71,3 +71,22 @@ def test_an_amqp_publish_awaits_its_confirm_even_without_a_fault() -> None:
         engine.on_data(DOWNSTREAM, encode(Basic.Ack(tag)), 1.0)
         states.append(engine.session_state)
     assert states == [SessionState.IN_USE, SessionState.IN_USE, SessionState.IDLE]
+
+
+@pytest.mark.parametrize(
+    "replies",
+    [[Basic.Ack(2), Basic.Reject(1)], [Basic.Ack(1), Basic.Nack(2, multiple=True)], [Basic.Ack(0, multiple=True)]],
+)
+def test_an_amqp_consumer_is_in_use_until_it_has_settled_each_delivery(
+    replies: list[Basic.Ack | Basic.Nack | Basic.Reject],
+) -> None:
+    engine = Engine(ProxyCounters(TrafficAggregator().counters_for("shop")), BufferBudget())
+    engine.on_open([], 1.0)
+    for direction, data in opening(confirms=True):
+        engine.on_data(direction, data, 1.0)
+    for tag in (1, 2):
+        engine.on_data(DOWNSTREAM, delivery(tag), 1.0)
+    for reply in replies:
+        assert engine.session_state is SessionState.IN_USE
+        engine.on_data(UPSTREAM, encode(reply), 1.0)
+    assert engine.session_state is SessionState.IDLE

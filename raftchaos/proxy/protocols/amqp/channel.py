@@ -104,6 +104,11 @@ class Channel:
     is_open: bool = False
     """Whether the broker has opened the channel, and nobody has begun to close it."""
     is_transactional: bool = False
+    uses_acknowledgments: bool = False
+    """Whether the client has asked for messages that it must acknowledge."""
+    delivered_count: int = 0
+    acknowledged_count: int = 0
+    """A lower bound on the number of deliveries that the client has acknowledged or rejected."""
     confirms: Confirms | None = None
     """The publishes, or None if the channel is not in confirm mode."""
     requests: deque[Request] = field(default_factory=lambda: deque(maxlen=limits.MAX_OPEN_CALLS))
@@ -111,6 +116,19 @@ class Channel:
     cancelled_tags: dict[str, bool] = field(default_factory=dict)
     """The consumers that a fault has asked the broker to cancel, each with whether the client has yet to be told."""
     forced_close: ForcedClose | None = None
+
+    @property
+    def has_unsettled_messages(self) -> bool:
+        """Whether a publish awaits its confirm, or a delivery may await its acknowledgment."""
+        awaits_confirm = self.confirms is not None and self.confirms.awaits_confirm
+        return awaits_confirm or (self.uses_acknowledgments and self.acknowledged_count < self.delivered_count)
+
+    def acknowledge(self, method: commands.Basic.Ack | commands.Basic.Nack) -> None:
+        """Count the deliveries that the client settles. Their tags count from 1, and 0 stands for all."""
+        if method.multiple:
+            self.acknowledged_count = max(self.acknowledged_count, method.delivery_tag or self.delivered_count)
+        else:
+            self.acknowledged_count += 1
 
     def take_calls(self) -> list[ActiveCall]:
         """Remove and return the calls that are waiting for a reply or a confirm."""

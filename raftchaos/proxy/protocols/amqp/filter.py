@@ -188,8 +188,8 @@ class AmqpFilter(ProtocolFilter):
         channels = self._session.channels.values()
         if not channels or any(channel.is_transactional for channel in channels):
             return SessionState.UNKNOWN
-        awaits_confirm = any(channel.confirms and channel.confirms.awaits_confirm for channel in channels)
-        return SessionState.IN_USE if awaits_confirm else SessionState.IDLE
+        is_in_use = any(channel.has_unsettled_messages for channel in channels)
+        return SessionState.IN_USE if is_in_use else SessionState.IDLE
 
     @property
     def has_pending_work(self) -> bool:
@@ -347,6 +347,7 @@ class AmqpFilter(ProtocolFilter):
     def _on_broker_method(self, fragment: Fragment, method_class: type[Method], now: float) -> Disposition:
         session = self._session
         channel = session.channel(fragment.channel)
+        channel.delivered_count += method_class in (Basic.Deliver, Basic.GetOk)
         if method_class is Basic.Deliver:
             return self._on_delivery(fragment, channel, now)
         if method_class is Basic.Ack:

@@ -133,8 +133,11 @@ class Session:
                 self._add_publish(channel.confirms, call)
         elif method_class is Basic.Consume:
             consume = fragment.decode(Basic.Consume)
+            channel.uses_acknowledgments |= not consume.no_ack
             if consume.nowait and consume.consumer_tag:
                 self._add_consumer(channel, consume.consumer_tag)
+        elif method_class in (Basic.Get, Basic.Ack, Basic.Nack, Basic.Reject):
+            _track_acknowledgments(fragment, method_class, channel)
         elif method_class is Confirm.Select:
             channel.confirms = channel.confirms or Confirms()
         elif method_class is Tx.Select:
@@ -185,3 +188,15 @@ class Session:
         self._calls.client_library = properties.library
         if self.login is not None:
             self.login.client_library = self._calls.client_library
+
+
+def _track_acknowledgments(fragment: Fragment, method_class: type[Method], channel: Channel) -> None:
+    """Record a method with which the client fetches, acknowledges or rejects messages."""
+    if method_class is Basic.Get:
+        channel.uses_acknowledgments |= not fragment.decode(Basic.Get).no_ack
+    elif method_class is Basic.Ack:
+        channel.acknowledge(fragment.decode(Basic.Ack))
+    elif method_class is Basic.Nack:
+        channel.acknowledge(fragment.decode(Basic.Nack))
+    else:
+        channel.acknowledged_count += 1
