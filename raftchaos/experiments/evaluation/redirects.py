@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+from raftchaos.common import limits
 from raftchaos.experiments.evaluation.probe_series import ProbeSeries
 from raftchaos.experiments.evaluation.recovery import CONFIRMATION_SECONDS, evaluate_recovery
 from raftchaos.experiments.evaluation.slo import worst_status
@@ -29,6 +30,8 @@ from raftchaos.faults.results.early_end_reasons import TARGET_REPLACED
 from raftchaos.probes.spec.resolved import ProbePhase
 
 _INTENDED_ENDS: Final = (run_reasons.REDIRECT_ENDED, run_reasons.HALTED, TARGET_REPLACED)
+_DETECTION_SECONDS: Final = limits.NODE_FAILURE_TIMEOUT + limits.FAULT_MONITOR_INTERVAL
+"""The time for which a redirect may have been broken before the cluster ends its run."""
 
 
 class Switch(NamedTuple):
@@ -90,6 +93,12 @@ def first_failed_redirect(redirects: Sequence[Run]) -> RedirectFailed | None:
         if run.ended and run.reason not in _INTENDED_ENDS:
             return RedirectFailed(run.node, was_active=bool(run.active_ms), run_reason=run.reason or str(run.status))
     return None
+
+
+def were_intact_at(redirects: Sequence[Run], at_ms: int) -> bool:
+    """Return whether none of these runs can have failed by this time. The time 0 stands for an unknown one."""
+    ended_by_then = [run for run in redirects if run.ended_ms <= at_ms + 1000 * _DETECTION_SECONDS]
+    return at_ms > 0 and first_failed_redirect(ended_by_then) is None
 
 
 def explain_switch(task: Task, outcome: SwitchOutcome | None, *, at_end: bool) -> Explanation | None:

@@ -22,7 +22,7 @@ from raftchaos.experiments.evaluation.exposure import (
     first_unreplaced_target,
 )
 from raftchaos.experiments.evaluation.fault_coverage import shortfall
-from raftchaos.experiments.evaluation.redirects import first_failed_redirect, verdict_with_switches
+from raftchaos.experiments.evaluation.redirects import first_failed_redirect, verdict_with_switches, were_intact_at
 from raftchaos.experiments.reasons import scan
 from raftchaos.experiments.reasons.execution import (
     AmountNotReached,
@@ -91,15 +91,26 @@ def conclude(progress: Progress, evaluation: Evaluation) -> Conclusion:
 
 
 def _with_redirects(progress: Progress, conclusion: Conclusion) -> Conclusion:
-    """Add what the task's redirects did. One that fails breaks connections, so errors then prove nothing."""
+    """Add what the task's redirects did. One that fails breaks connections, so later errors prove nothing."""
     task = progress.task
     if task.redirect is None or conclusion.status is TaskStatus.REVERT_FAILED:
         return conclusion
     if failure := first_failed_redirect(progress.redirects):
+        has_failed = conclusion.verdict is Verdict.FAILED and not task.redirect.broke_at_start
+        if has_failed and were_intact_at(progress.redirects, task.redirect.ending_since_ms):
+            return conclusion._replace(explanation=conclusion.explanation.extended(failure))
+        if (
+            has_failed
+            and aborted_for_steady_state(task)
+            and were_intact_at(progress.redirects, task.recovering_since_ms)
+        ):
+            # The breach is proven, but what was seen of the recovery is not.
+            return conclusion._replace(explanation=task.explanation.extended(failure))
         status = TaskStatus.FAILED if conclusion.status is TaskStatus.COMPLETED else conclusion.status
         was_stopped = status in (TaskStatus.CANCELLED, TaskStatus.HALTED)
         explanation = conclusion.explanation if was_stopped else Explanation(ReasonCategory.STEP_FAILED)
-        return Conclusion(status, Verdict.INCONCLUSIVE, explanation.extended(failure))
+        observations = conclusion.explanation.reasons if has_failed and not was_stopped else ()
+        return Conclusion(status, Verdict.INCONCLUSIVE, explanation.extended(failure, *observations))
     return Conclusion(
         conclusion.status, *verdict_with_switches(task, task.redirect, conclusion.verdict, conclusion.explanation)
     )

@@ -298,3 +298,17 @@ async def test_both_switches_are_kept_out_of_the_history_of_objectives(driver: S
     assert active.start == ended.start == redirect.granted_ms / 1000
     assert ended.end is not None
     assert ended.end >= redirect.ended_ms / 1000
+
+
+@pytest.mark.parametrize(("seconds", "expected"), [(1, "inconclusive"), (7, "failed")])
+def test_a_breach_stands_if_the_node_was_lost_later(driver: StateMachineDriver, seconds: int, expected: str) -> None:
+    advance_to(driver, "fault")
+    driver.answers["answers"] = PROBE_FAILED
+    advance_to(driver, "recovery")
+    breach = driver.state.tasks["t"].explanation.reasons[0]
+    driver.pass_time(seconds)
+    driver.fail("n1")
+    result = driver.finish("t")
+    assert result.verdict == expected
+    assert breach in result.explanation.reasons
+    assert_reason(result.explanation, RedirectFailed, node="n1")
