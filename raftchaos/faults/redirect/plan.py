@@ -28,6 +28,7 @@ from raftchaos.proxy.tls import pod_certificates
 KUBELET_PODS_DIRECTORY = Path("/var/lib/kubelet/pods")
 """The directory in which the kubelet keeps the volumes of the node's pods."""
 _CERTIFICATE_VOLUME: Final = "volumes/kubernetes.io~empty-dir/raftchaos"
+_ALL_PROGRAMS: Final = "all-programs"
 _HTTPS_PORT: Final = 443
 _HTTP_PORTS: Final = frozenset({80, _HTTPS_PORT})
 _HTTP_SERVICES: Final = frozenset({"ClickHouse", "Elasticsearch", "HTTP", "S3", "etcd"})
@@ -86,8 +87,8 @@ class RedirectPlan:
         """The name of the proxy. It has a colon, which the name of a user's proxy cannot have."""
         if self.namespace.pod:
             client = ".".join(reversed(self.namespace.pod.split("/")))
-        elif self.namespace.is_own:
-            client = self.selection.service or "*"
+        elif self.namespace.is_own and self.selection.service != _ALL_PROGRAMS:
+            client = self.selection.service or _ALL_PROGRAMS
         else:
             client = f"{self.selection.service}.{self.namespace.inode}"
         return to_proxy_name(f"{client}:{self.destination_label}")

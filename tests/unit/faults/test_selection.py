@@ -228,3 +228,9 @@ def test_an_http_fault_does_not_close_the_connections_of_a_database(product: str
     resolver = ServiceResolver(lambda: inventory(1), lambda: [inventory(2, *servers)])
     (plan,) = plan_redirects(Selection(dependency="store"), (), resolver, fault_types=["http_error"])
     assert plan.closes_connections is expected
+
+
+def test_a_redirect_without_a_service_has_a_readable_name() -> None:
+    resolver = ServiceResolver(lambda: inventory(1, service("postgres", "10.0.0.1:5432")))
+    (plan,) = plan_redirects(Selection(dependency="postgres"), (), resolver, fault_types=["latency"])
+    assert plan.name == "all-programs:postgres"
