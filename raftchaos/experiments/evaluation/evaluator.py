@@ -75,6 +75,7 @@ from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.observations import Observation
 from raftchaos.experiments.reasons.steady_state import (
     AfterOneShotFault,
+    ClientRequestCount,
     ClientSummary,
     Confounded,
     Confounder,
@@ -98,6 +99,7 @@ from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus
 from raftchaos.experiments.state.tasks import Task
 from raftchaos.probes.results.response_shapes import TaskBaselines
 from raftchaos.probes.spec.resolved import ProbePhase
+from raftchaos.proxy.catalog import PROXY_FAULTS
 
 MAX_RECONNECT_WAIT_SECONDS: Final = 30.0
 """The longest wait after the last fault for clients to reopen the connections that they had before the faults."""
@@ -386,6 +388,8 @@ class SteadyStateEvaluator(Evaluator):
         if not task.recovering_since_ms:
             traffic = self._clients.get(task.id, self._clients[None])
             client_summary = summarize_clients(*traffic.counts_between(faults_started_ms, faults_ended_ms))
+            if task.id not in self._clients and _is_misleading_proxy_count(task, client_summary):
+                client_summary = None
             confounder = (
                 self._find_confounder(task, runs, faults_started_ms, faults_ended_ms) if client_summary else None
             )
@@ -684,6 +688,14 @@ def _summarize_probe(
         latency_after=times_after or previous.latency_after,
         latency_limit_ms=int(series.probe.expect.get("maxLatencyMs") or 0),
     )
+
+
+def _is_misleading_proxy_count(task: Task, summary: ClientSummary | None) -> bool:
+    """Return whether the proxies saw only successes, while a packet fault could stop calls before they got there."""
+    if not isinstance(summary, ClientRequestCount) or summary.failed or not summary.total:
+        return False
+    faults = (fault for step in task.orchestration.steps for fault in step.faults)
+    return any((fault.common.service or fault.common.called) and fault.type not in PROXY_FAULTS for fault in faults)
 
 
 def _attribute_to(confounder: Confounder, evaluation: Evaluation, task: Task) -> Evaluation:

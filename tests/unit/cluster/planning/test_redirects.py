@@ -13,7 +13,7 @@ from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.runs import RunStatus
 from raftchaos.experiments.evaluation.evaluator import SteadyStateEvaluator
 from raftchaos.experiments.evaluation.recovery import CONFIRMATION_SECONDS
-from raftchaos.experiments.evaluation.samples import ProbeSample, ProbeSource, TaskSample
+from raftchaos.experiments.evaluation.samples import ClientTrafficSource, ProbeSample, ProbeSource, TaskSample
 from raftchaos.experiments.reasons.execution import FaultAffectedNothing
 from raftchaos.experiments.reasons.redirect import (
     HealthyOnlyWithoutRedirect,
@@ -312,3 +312,18 @@ def test_a_breach_stands_if_the_node_was_lost_later(driver: StateMachineDriver, 
     assert result.verdict == expected
     assert breach in result.explanation.reasons
     assert_reason(result.explanation, RedirectFailed, node="n1")
+
+
+@pytest.mark.parametrize(("fault", "is_reported"), [("partition", False), ("latency", True)])
+def test_successes_at_a_proxy_say_nothing_about_a_packet_fault(
+    driver: StateMachineDriver, fault: str, is_reported: bool
+) -> None:
+    driver.nodes["n1"].incarnation += 1
+    driver.must(driver.registration("n1", capabilities=[fault, REDIRECT], version="0.3.0"))
+    faults = (ResolvedFault(fault, {"dependency": "pay"}, is_redirected=fault == "latency"),)
+    advance_to(driver, "fault", steps=(step("calls", faults=faults),), steady_state=())
+    driver.pass_time(3)
+    sample = TaskSample("", ClientTrafficSource(), ProbeSample(driver.now_ms, ((3, 0),)))
+    driver.services.on_samples(driver.now_ms, driver.state, "n1", [sample])
+    result = driver.finish("t")
+    assert (result.verdict, result.evaluation.client_summary is not None) == ("observed", is_reported)
