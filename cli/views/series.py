@@ -21,10 +21,10 @@ _MAX_SHOWN_SCORE = 999  # In a series without noise, any change has a huge score
 
 def series_format(values: Iterable[float | None]) -> Callable[[float], str]:
     """Return a formatter that shows three digits of the range of `values`, whatever their unit and level."""
-    known = [value for value in values if value is not None and math.isfinite(value)] or [0.0]
-    level = max(map(abs, known))
+    finite_values = [value for value in values if value is not None and math.isfinite(value)] or [0.0]
+    level = max(map(abs, finite_values))
     # The range of a nearly constant series is only rounding noise.
-    scale = min(level, max(max(known) - min(known), _MIN_RELATIVE_RANGE * level)) or 1.0
+    scale = min(level, max(max(finite_values) - min(finite_values), _MIN_RELATIVE_RANGE * level)) or 1.0
     decimals = max(0, 2 - math.floor(math.log10(scale)))
     return lambda value: f"{value:z,.{decimals}f}"
 

@@ -126,8 +126,12 @@ def _seasons(values: Floats, periods: Sequence[int]) -> list[Floats]:
 
 def _interpolated(season: Floats) -> Floats:
     """Fill the phases without readings, such as those of a daily experiment."""
-    known = np.flatnonzero(np.isfinite(season))
-    return np.interp(np.arange(len(season)), known, season[known]) if len(known) else np.zeros(len(season))
+    finite_positions = np.flatnonzero(np.isfinite(season))
+    return (
+        np.interp(np.arange(len(season)), finite_positions, season[finite_positions])
+        if len(finite_positions)
+        else np.zeros(len(season))
+    )
 
 
 def _sustained(deviations: Floats, steps: int) -> Floats:

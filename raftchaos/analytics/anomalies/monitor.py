@@ -74,14 +74,14 @@ class SeriesMonitor:
         if not len(series):
             return False
         incidents = {incident.id: incident for incident in self._incidents}
-        for found in self._detect(series.bounded(), faults):
-            known = next((incident for incident in incidents.values() if _is_same_incident(incident, found)), None)
+        for detected in self._detect(series.bounded(), faults):
+            stored = next((incident for incident in incidents.values() if _is_same_incident(incident, detected)), None)
             # Later readings change the scores of old ones a little, which must not rewrite the past.
-            is_recent = found.updated_at > self._analyzed_until - MERGE_SECONDS
-            if known is None and is_recent:
-                incidents[found.id] = found
-            elif known is not None and (is_recent or found.expected):
-                incidents[known.id] = _continued(known, found)
+            is_recent = detected.updated_at > self._analyzed_until - MERGE_SECONDS
+            if stored is None and is_recent:
+                incidents[detected.id] = detected
+            elif stored is not None and (is_recent or detected.expected):
+                incidents[stored.id] = _continued(stored, detected)
         closed_until = series.end - _CLOSE_AFTER_STEPS * series.step
         latest = sorted(incidents.values(), key=lambda incident: incident.updated_at)[-MAX_INCIDENTS:]
         previous = self._incidents
@@ -171,20 +171,20 @@ def _severity(anomaly: SeriesAnomaly, limit: float | None) -> float:
     return severity
 
 
-def _is_same_incident(known: Anomaly, found: Anomaly) -> bool:
-    gap = max(known.opened_at, found.opened_at) - min(known.updated_at, found.updated_at)
-    return known.type is found.type and gap < MERGE_SECONDS
+def _is_same_incident(stored: Anomaly, detected: Anomaly) -> bool:
+    gap = max(stored.opened_at, detected.opened_at) - min(stored.updated_at, detected.updated_at)
+    return stored.type is detected.type and gap < MERGE_SECONDS
 
 
-def _continued(known: Anomaly, found: Anomaly) -> Anomaly:
+def _continued(stored: Anomaly, detected: Anomaly) -> Anomaly:
     """Return a known incident with what was found of it now. A fault does not explain one that began before it."""
-    is_expected = found.expected and (known.expected or found.opened_at <= known.opened_at)
-    has_worsened = found.updated_at > known.updated_at and found.severity >= known.severity
+    is_expected = detected.expected and (stored.expected or detected.opened_at <= stored.opened_at)
+    has_worsened = detected.updated_at > stored.updated_at and detected.severity >= stored.severity
     return replace(
-        found if has_worsened else known,
-        id=known.id,
-        opened_at=min(known.opened_at, found.opened_at),
-        updated_at=max(known.updated_at, found.updated_at),
+        detected if has_worsened else stored,
+        id=stored.id,
+        opened_at=min(stored.opened_at, detected.opened_at),
+        updated_at=max(stored.updated_at, detected.updated_at),
         expected=is_expected,
-        explained_by=tuple(sorted({*known.explained_by, *found.explained_by})) if is_expected else (),
+        explained_by=tuple(sorted({*stored.explained_by, *detected.explained_by})) if is_expected else (),
     )

@@ -148,18 +148,18 @@ class _IncidentSearch:
         steps = slice(extent.first, extent.last + 1)
         is_shift = extent.last - extent.first >= self._shift_steps
         sizes = extent.sign * (self._adjusted[steps] - extent.level)
-        shown = extent.first if is_shift else extent.first + int(np.nanargmax(sizes))
+        reported_index = extent.first if is_shift else extent.first + int(np.nanargmax(sizes))
         scores = extent.sign * self._unassigned_scores[steps]
         score = float(scores.max())
         is_important = score >= IMPORTANT_SCORE
         is_unusual = scores >= (IMPORTANT_SCORE if is_important else _MINOR_SCORE)
         ends_with_fault = self._in_fault[steps][-self._merge_steps :].any()
-        usual = np.clip(extent.level + self._deviations.season[shown], *self._range)
+        usual = np.clip(extent.level + self._deviations.season[reported_index], *self._range)
         return SeriesAnomaly(
             type="levelShift" if is_shift else "outlier",
             start=float(self._series.times[extent.first]),
             end=None if is_shift else float(self._series.times[extent.last] + self._series.step),
-            value=float(self._series.values[shown]),
+            value=float(self._series.values[reported_index]),
             usual=float(usual),
             expected=bool(ends_with_fault and self._in_fault[steps][is_unusual].all()),
             score=round(score, 2),

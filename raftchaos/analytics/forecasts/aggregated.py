@@ -59,7 +59,7 @@ _WANDERING: Final = Order(0, 1, 1, constant=False)
 
 
 class _Level(NamedTuple):
-    """What is known at one origin about the series without its drift and seasons."""
+    """The state, at one origin, of the series without its drift and seasons."""
 
     latest: float
     next_hour: float
@@ -190,9 +190,9 @@ def fit_aggregated(series: Series, periods: Sequence[int] | None, cleanups: tupl
     futures = []
     padded = np.append(values, np.full(day, np.nan))
     for origin in origins:
-        known = padded[: origin + day] - sum(estimator.seasons(shapes, origin, day).values())
-        levels.append(_level(known[:origin], next_hours[origin // hour], hour, day))
-        futures.append(known[origin:])
+        deseasonalized = padded[: origin + day] - sum(estimator.seasons(shapes, origin, day).values())
+        levels.append(_level(deseasonalized[:origin], next_hours[origin // hour], hour, day))
+        futures.append(deseasonalized[origin:])
     weights, errors = _select_weights(arima, levels, np.array(futures), hour)
     deviations = _deviations(errors)
     scores = np.clip(errors / np.where(deviations > 0, deviations, np.nan), -_MAX_SCORE, _MAX_SCORE)

@@ -120,11 +120,11 @@ def _daily_increments(levels: Floats, day: int) -> Floats:
 
 def _without_shifts(increments: Floats) -> Floats:
     """Return the increments that are neither unknown nor exceptionally large."""
-    known = increments[np.isfinite(increments)]
-    if not len(known):
-        return known
-    busy_size = np.quantile(np.abs(known), _BUSY_DAY_QUANTILE, method="lower")
-    return np.asarray(known[np.abs(known) <= _EXCEPTIONAL_RATIO * busy_size])
+    finite_increments = increments[np.isfinite(increments)]
+    if not len(finite_increments):
+        return finite_increments
+    busy_size = np.quantile(np.abs(finite_increments), _BUSY_DAY_QUANTILE, method="lower")
+    return np.asarray(finite_increments[np.abs(finite_increments) <= _EXCEPTIONAL_RATIO * busy_size])
 
 
 def _changed_growth(levels: Floats, day: int) -> Growth | None:

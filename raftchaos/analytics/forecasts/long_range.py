@@ -48,7 +48,7 @@ class TimeToLimit(NamedTuple):
 
 @dataclass(frozen=True, eq=False, kw_only=True)
 class LongRangeForecast:
-    """What a series will do unless it is cleaned up. Times are in seconds since the epoch.
+    """The forecast of a series without further clean-ups. Times are in seconds since the epoch.
 
     `times`, `median`, `low` and `high` have the same shape. They hold each of the first steps, and of later ones only
     the peaks and troughs. The values are not clipped to what the metric can be.
@@ -146,14 +146,14 @@ def fit_long_range(series: Series) -> LongRangeFit:
         decomposed = decompose(recorded)
     prediction = model.predict(steps_in(_supported_seconds(recorded), series.step))
     low, high = prediction.interval(_INTERVAL_LEVEL)
-    kept = _peaks_and_troughs(prediction.median)
+    extreme_indices = _peaks_and_troughs(prediction.median)
     seasonal = decomposed.components.seasonal
     forecast = LongRangeForecast(
         model=model.name,
-        times=prediction.times[kept],
-        median=prediction.median[kept],
-        low=low[kept],
-        high=high[kept],
+        times=prediction.times[extreme_indices],
+        median=prediction.median[extreme_indices],
+        low=low[extreme_indices],
+        high=high[extreme_indices],
         drift_per_second=model.drift_per_second,
         cleanups=model.cleanups,
         step=series.step,

@@ -234,7 +234,7 @@ def is_reliable(history_readings: int) -> bool:
     return history_readings >= 0.9 * RELIABLE_HISTORY_READINGS
 
 
-def _known(readings: Iterable[float]) -> list[float]:
+def _known_readings(readings: Iterable[float]) -> list[float]:
     return list(filter(math.isfinite, readings))
 
 
@@ -249,17 +249,17 @@ def _readings_under_faults(readings: Sequence[float], timeline: Timeline) -> lis
     """
     during = readings[timeline.during]
     last_run = during[1:][-timeline.run_length :]  # The first reading may be a sample from before the faults.
-    was_observed = len(_known(last_run)) == timeline.run_length
+    was_observed = len(_known_readings(last_run)) == timeline.run_length
     following_count = timeline.run_length - 1 if was_observed else timeline.run_length
-    following = _known(readings[timeline.during.stop : timeline.index_after(timeline.settled_at)])
-    return _known(during) + following[:following_count]
+    following = _known_readings(readings[timeline.during.stop : timeline.index_after(timeline.settled_at)])
+    return _known_readings(during) + following[:following_count]
 
 
 def _history_without_faults(readings: Sequence[float], timeline: Timeline) -> list[float]:
     """Return the history without earlier faults, and without the time that this series needed to return from them."""
     history: list[float] = []
     for period in timeline.history:
-        period_readings = _known(readings[period])
+        period_readings = _known_readings(readings[period])
         if len(history) >= MIN_HISTORY_READINGS:
             history += dropwhile(_Baseline.of(history).is_unusual, period_readings)
         else:
@@ -270,7 +270,7 @@ def _history_without_faults(readings: Sequence[float], timeline: Timeline) -> li
 def _baseline_at_start(readings: Sequence[float], history: Sequence[float], timeline: Timeline) -> _Baseline:
     """Return the baseline. If an earlier fault has left the series at another level, the comparison starts there."""
     baseline = _Baseline.of(history)
-    latest = _known(readings[: timeline.during.start])[-1]
+    latest = _known_readings(readings[: timeline.during.start])[-1]
     return baseline.shifted_to(latest) if baseline.is_unusual(latest) else baseline
 
 
@@ -286,7 +286,7 @@ def _describe_move(
     if _has_returned(readings_after, baseline, extreme, timeline.run_length):
         state = ReturnState.RETURNED
     else:
-        is_away = not _has_returned(_known(readings)[-1:], baseline, extreme, timeline.run_length)
+        is_away = not _has_returned(_known_readings(readings)[-1:], baseline, extreme, timeline.run_length)
         state = _state_without_return(candidate, timeline, observed_until, is_away=is_away)
     chart_history_steps = max(_MIN_CHART_HISTORY_STEPS, (len(readings) - timeline.during.start) // 2)
     chart_start = max(0, timeline.during.start - chart_history_steps)

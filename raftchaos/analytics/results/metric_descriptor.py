@@ -1,4 +1,4 @@
-"""What the analyses need to know about a metric besides its readings."""
+"""The properties of a metric that the analyses need besides its readings."""
 
 from __future__ import annotations
 

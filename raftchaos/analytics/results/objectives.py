@@ -132,10 +132,10 @@ def select_series(selector: str, names: Sequence[str]) -> list[str]:
             f'found {selector!r:.200}, expected NAME or NAME{{label="value"}}',
             hint="put the whole name in single quotes; only `=` selects series",
         )
-    wanted = set(_LABEL.findall(selector))
-    if wanted and selector in names:
+    selector_labels = set(_LABEL.findall(selector))
+    if selector_labels and selector in names:
         return [selector]
-    selected = [name for name in names if wanted <= set(_LABEL.findall(name))]
+    selected = [name for name in names if selector_labels <= set(_LABEL.findall(name))]
     if not selected:
         hint = f"one of its series is '{names[0]}'" if names else "`raftchaos objective list` shows its state"
         raise NotFound(f"found no series for {selector:.200}", hint=hint)

@@ -13,7 +13,7 @@ from raftchaos.experiments.state.statuses import RedirectPhase
 
 
 class SwitchOutcome(Record, frozen=True, array_like=True):
-    """What a switch did to the service."""
+    """The effect of a switch on the service."""
 
     survival: Survival | None = None
     """Whether the service recovered in time, or None if that was not checked."""

@@ -51,7 +51,7 @@ class _Network:
 
 
 class _Server(NamedTuple):
-    """What a client reaches at an address."""
+    """The server that a client reaches at an address."""
 
     name: str
     kind: DependencyKind

@@ -91,10 +91,10 @@ def read_addresses(pid: int) -> tuple[str, ...]:
 
 def find_owners(inodes: Iterable[int], pids: Iterable[int]) -> dict[int, int]:
     """Return the first of the processes that holds each socket, by inode. Sockets without one are left out."""
-    wanted = {f"socket:[{inode}]": inode for inode in inodes}
+    unmatched_inodes = {f"socket:[{inode}]": inode for inode in inodes}
     owners = {}
     for pid in pids:
-        if not wanted:
+        if not unmatched_inodes:
             break
         with contextlib.suppress(OSError), contextlib.ExitStack() as cleanup:  # The process is gone or hidden.
             folder = os.open(f"/proc/{pid}/fd", os.O_RDONLY | os.O_DIRECTORY)
@@ -104,9 +104,9 @@ def find_owners(inodes: Iterable[int], pids: Iterable[int]) -> dict[int, int]:
                     target = os.readlink(name, dir_fd=folder)
                 except FileNotFoundError:
                     continue
-                if target in wanted:
-                    owners[wanted.pop(target)] = pid
-                    if not wanted:
+                if target in unmatched_inodes:
+                    owners[unmatched_inodes.pop(target)] = pid
+                    if not unmatched_inodes:
                         break
     return owners
 

@@ -43,7 +43,7 @@ LOOPBACK: Final = "lo"
 
 
 class Impairments(NamedTuple):
-    """What happens to packets. The fields mean the same as the parameters of `network_delay`."""
+    """The impairment of packets. The fields mean the same as the parameters of `network_delay`."""
 
     delay_ms: float
     jitter_ms: float = 0.0

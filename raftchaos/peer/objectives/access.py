@@ -38,7 +38,7 @@ _MIN_COUNT_REPORT_INTERVAL_SECONDS: Final = 60.0
 
 @dataclass
 class ServerAccess:
-    """What the tests of one server have shown. Times are on the boot clock."""
+    """The results of the access tests of one server. Times are on the boot clock."""
 
     can_query: bool | None = None
     """Whether the peer has access, or None while that is undecided."""

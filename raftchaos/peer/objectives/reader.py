@@ -126,9 +126,9 @@ class ObjectiveReader:
             return present
         self._now = present.start
         self.series_count = len(present.series)
-        room = self._free_capacity() + self.used_capacity
-        if self.series_count > room:
-            return problems.node_full(self.series_count, room)
+        available_capacity = self._free_capacity() + self.used_capacity
+        if self.series_count > available_capacity:
+            return problems.node_full(self.series_count, available_capacity)
         self._present_series = set(map(_identity, present.series))
         self._idle_series = tuple(dict(series.labels) for series in present.series if math.isnan(series.readings()[0]))
         if self._now not in self._inspection_validity:

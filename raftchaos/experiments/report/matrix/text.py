@@ -32,7 +32,7 @@ _FAILOVER_ADVICE: Final = (
 
 
 class Remark(NamedTuple):
-    """What happened in one cell, and what to do about it."""
+    """The description of one cell, with its advice."""
 
     subject: str
     text: str
