@@ -57,6 +57,7 @@ from raftchaos.scan.workloads.pairs import PairTrials
 from raftchaos.scan.workloads.repetitions import RepetitionTrials
 from raftchaos.scan.workloads.request_sites import RequestSites
 from raftchaos.scan.workloads.scanned_requests import scanned_requests
+from raftchaos.scan.workloads.sources import RequestSource
 
 _COLD_TRIALS_SECONDS: Final = 15.0
 """The time for each dependency's trials that need a restart. A framework makes dozens of calls in its first request."""
@@ -86,6 +87,8 @@ class Service:
     verifier: Verifier | None = None
     rate_limit: RateLimit = field(default_factory=RateLimit)
     renew_token: Callable[[], Awaitable[object]] | None = None
+    source: RequestSource | None = None
+    """Provides the requests that follow `requests`."""
 
 
 class _TimeLimit(NamedTuple):
