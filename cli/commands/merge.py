@@ -74,7 +74,7 @@ def _read_shard(file: Path) -> ReportWithResult:
     if report.result.shard is None:
         raise UsageError(f"{file} is the report of a whole scan, expected that of a shard", hint=_HINT)
     reasons = {case.reason for case in report.result.not_tested if not case.explanation}
-    reasons |= {gap.code for place in report.result.places for gap in place.gaps if not gap.explanation}
+    reasons |= {gap.code for counted in report.result.sites for gap in counted.gaps if not gap.explanation}
     if unknown_reasons := reasons - set(Gap):
         raise UsageError(f"{file} has the reason {min(unknown_reasons)!r}, which this version lacks", hint=_HINT)
     return report

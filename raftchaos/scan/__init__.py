@@ -14,8 +14,8 @@
 | history   | What happened in one trial.                                            | `history`          |
 | check     | A kind of weakness. It plans trials, judges histories, and words both. | `checks`           |
 | log       | What each check has made of each run. It only grows.                   | `engine.trial_log` |
-| case      | One check at one call of one request. Each ends with a status.         | `engine.coverage`  |
-| place     | A commit point, a dependency or a call. Coverage counts these.         | `results.places`   |
+| site      | Where a fault is injected, such as a commit point. Coverage counts it. | `results.sites`    |
+| case      | A test case: the result of one check at one site.                      | `engine.coverage`  |
 | verdict   | It follows from the findings, and from what is suspicious or untested. | `results.verdict`  |
 
 Each folder imports only from those further down in this list, which `setup.cfg` enforces:

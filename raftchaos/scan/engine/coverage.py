@@ -1,6 +1,6 @@
 """The coverage of a scan: what each check has planned at each site, and what has become of that.
 
-The status of a case or a place is never set, but computed from the plans and the log of trials. A case is *passed* only
+The status of a case or a site is never set, but computed from the plans and the log of trials. A case is *passed* only
 if at least one trial was planned for it, and every planned trial has passed. Whatever is forgotten is *not tested*.
 """
 
@@ -29,8 +29,8 @@ from raftchaos.scan.model.cases import (
     has_kind,
     kind_of_gap,
 )
-from raftchaos.scan.results.places import Place, PlaceGap, PlaceKind
 from raftchaos.scan.results.replay_id import Replay
+from raftchaos.scan.results.sites import CountedSite, SiteGap, SiteKind
 from raftchaos.scan.workloads.base import Workload
 
 
@@ -59,15 +59,15 @@ class Plans:
 
 
 class _Lack(NamedTuple):
-    """A reason why a place is not tested."""
+    """A reason why a site is not tested."""
 
     gap: Gap | NotTested
     substitute: object = None
-    """The place, or the kind of trial, at which any decided trial makes up for it. None if nothing does."""
+    """The site, or the kind of trial, at which any decided trial makes up for it. None if nothing does."""
 
 
 class Coverage:
-    """The cases and the places that follow from plans and conclusions. It changes neither.
+    """The cases and the sites that follow from plans and conclusions. It changes neither.
 
     Args:
         unfinished: The reason for the trials that have not been judged.
@@ -171,50 +171,50 @@ class Coverage:
             open_trials += [trial for trial in plan.trials.values() if isinstance(self._result(check, trial), Gap)]
         return tuple(sorted(_trial_ids(passed_trials.values()) - _trial_ids(open_trials)))
 
-    # ---- Places
+    # ---- Sites
 
-    def places(self, workload: Workload[Any, Any, Any], *, is_verified: bool) -> tuple[Place, ...]:
-        """Return the places for which a check needs a trial. One is tested if each check has decided its trials.
+    def sites(self, workload: Workload[Any, Any, Any], *, is_verified: bool) -> tuple[CountedSite, ...]:
+        """Return the sites for which a check needs a trial. One is tested if each check has decided its trials.
 
         A suspicious trial counts as decided, because its suspicion prevents a pass by itself.
 
         Args:
             is_verified: Whether the user's own verification has followed the trials.
         """
-        lacks: defaultdict[Place, list[_Lack]] = defaultdict(list)
-        decided: set[object] = set()  # The places and the kinds of the decided trials.
+        lacks: defaultdict[CountedSite, list[_Lack]] = defaultdict(list)
+        decided: set[object] = set()  # The sites and the kinds of the decided trials.
         for (check, site), plan in self._plans.items():
             for exemption in plan.exemptions if plan.exemptions or plan.trials else [Gap.NOT_PLANNED]:
                 if gap := _untested(exemption, is_verified=is_verified):
-                    lacks[workload.place_of(site, gap)].append(_Lack(self._with_ending(gap)))
+                    lacks[workload.counted_site(site, gap)].append(_Lack(self._with_ending(gap)))
             for trial in plan.trials.values():
                 result = self._result(check, trial)
-                place = workload.place_of(site, trial)
-                is_only_control = place.kind is PlaceKind.PAIR and isinstance(result, NotApplicable)
+                counted = workload.counted_site(site, trial)
+                is_only_control = counted.kind is SiteKind.PAIR and isinstance(result, NotApplicable)
                 if is_only_control or has_kind(result, GapKind.OUT_OF_SCOPE):
                     continue
                 kind = (check, trial.site.dependency, workload.kind_of(trial))
                 if gap := _untested(result, is_verified=is_verified):
-                    lacks[place].append(self._lack(gap, place, kind, is_slow=workload.is_slow(trial)))
+                    lacks[counted].append(self._lack(gap, counted, kind, is_slow=workload.is_slow(trial)))
                 else:
-                    decided.update((place, kind))
-                    lacks.setdefault(place, [])
-        places = []
-        for place, own_lacks in lacks.items():
+                    decided.update((counted, kind))
+                    lacks.setdefault(counted, [])
+        sites = []
+        for counted, own_lacks in lacks.items():
             gaps = sorted((lack.gap for lack in own_lacks if lack.substitute not in decided), key=self._importance)
-            place_gaps = tuple(dict.fromkeys(map(_place_gap, gaps)))
-            places.append(replace(place, gaps=place_gaps, is_partly_tested=bool(gaps) and place in decided))
-        return tuple(places)
+            site_gaps = tuple(dict.fromkeys(map(_site_gap, gaps)))
+            sites.append(replace(counted, gaps=site_gaps, is_partly_tested=bool(gaps) and counted in decided))
+        return tuple(sites)
 
-    def _lack(self, gap: Gap | NotTested, place: Place, kind: object, *, is_slow: bool) -> _Lack:
+    def _lack(self, gap: Gap | NotTested, counted: CountedSite, kind: object, *, is_slow: bool) -> _Lack:
         """Return the lack of an undecided trial, with the trials that make up for it.
 
         A call that has a decided trial does not need the slow ones that lacked the time to run or to end. At a
         dependency, another trial of the same check and kind replaces one that has run, but could not be decided.
         """
-        if place.kind is PlaceKind.CALL and is_slow and gap in (Gap.OUT_OF_TIME, Gap.NO_OUTCOME):
-            return _Lack(gap, substitute=place)
-        if place.kind is PlaceKind.DEPENDENCY and gap is not self._unfinished and not _needs_verification(gap):
+        if counted.kind is SiteKind.CALL and is_slow and gap in (Gap.OUT_OF_TIME, Gap.NO_OUTCOME):
+            return _Lack(gap, substitute=counted)
+        if counted.kind is SiteKind.DEPENDENCY and gap is not self._unfinished and not _needs_verification(gap):
             return _Lack(gap, substitute=kind)
         return _Lack(gap)
 
@@ -226,7 +226,7 @@ def _shows_problem(conclusion: Conclusion) -> bool:
 
 
 def _untested(result: Exemption | None, *, is_verified: bool) -> Gap | NotTested | None:
-    """Return a result if it leaves its place untested."""
+    """Return a result if it leaves its site untested."""
     if result is None or isinstance(result, NotApplicable) or kind_of_gap(result) is not GapKind.UNTESTED:
         return None
     return None if is_verified and _needs_verification(result) else result
@@ -236,8 +236,8 @@ def _needs_verification(gap: Gap | NotTested) -> bool:
     return isinstance(gap, NotTested) and gap.needs_verification
 
 
-def _place_gap(gap: Gap | NotTested) -> PlaceGap:
-    return PlaceGap(gap) if isinstance(gap, Gap) else PlaceGap(gap.code, gap.explanation, gap.needs_verification)
+def _site_gap(gap: Gap | NotTested) -> SiteGap:
+    return SiteGap(gap) if isinstance(gap, Gap) else SiteGap(gap.code, gap.explanation, gap.needs_verification)
 
 
 def _trial_ids(trials: Iterable[AnyTrial]) -> set[str]:

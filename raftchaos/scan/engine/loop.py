@@ -177,7 +177,7 @@ class Engine:
         unfinished = stopped_by or Gap.CANCELLED
         coverage = Coverage(self._agenda.plans, conclusions, unfinished)
         cases = coverage.cases()
-        places = coverage.places(self._workload, is_verified=self._is_verified)
+        sites = coverage.sites(self._workload, is_verified=self._is_verified)
         dependencies = self._workload.dependencies()
         findings = self._findings()
         suspicions = suspicions_of(conclusions, dependencies, self._errors, unfinished)
@@ -196,7 +196,7 @@ class Engine:
             announced=tuple(self._announced),
             cases=with_joined_fingerprints(cases, findings),
             suspicions=suspicions,
-            places=places,
+            sites=sites,
             decided_trials=coverage.decided_trials(),
             disturbed_dependencies=tuple(sorted(self._disturbed_dependencies)),
             undisturbed_dependencies=tuple(sorted(_dependencies_in_use(cases) - self._disturbed_dependencies)),

@@ -182,7 +182,7 @@ class GapKind(StrEnum):
     SUSPICIOUS = "suspicious"
     """A trial has shown something that a sound service rarely does, but that is no finding. It prevents a pass."""
     UNTESTED = "untested"
-    """The scan should have tested this, but has not. It prevents a pass wherever a pass needs the place."""
+    """The scan should have tested this, but has not. It prevents a pass wherever a pass needs the site."""
     NOTE = "note"
     """The trial has run, and the service has done what many sound ones do. The report only asks for a look."""
     OUT_OF_SCOPE = "out_of_scope"
@@ -303,7 +303,7 @@ class AnyTrial(Protocol):
 
     @property
     def site(self) -> Site:
-        """The place of the faults."""
+        """The site of the faults."""
 
     @property
     def name(self) -> str:

@@ -159,7 +159,7 @@ class Trial:
 
     @cached_property
     def site(self) -> Site:
-        """The place of the faults."""
+        """The site of the faults."""
         return Site("" if self.procedure is Procedure.IDLE else self.request, self.dependency, self.call)
 
     @property

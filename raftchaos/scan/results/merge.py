@@ -14,7 +14,6 @@ from raftchaos.experiments.results.scan_report import CaseStatus
 from raftchaos.scan.model.cases import Case, Gap, Site
 from raftchaos.scan.model.roles import NO_OVERRIDES
 from raftchaos.scan.results.left_behind import add_up
-from raftchaos.scan.results.places import Place, PlaceKind
 from raftchaos.scan.results.same_cause import join_same_cause, with_joined_fingerprints
 from raftchaos.scan.results.scan_result import (
     DocumentedOperation,
@@ -24,6 +23,7 @@ from raftchaos.scan.results.scan_result import (
     main_ending,
     severity_rank,
 )
+from raftchaos.scan.results.sites import CountedSite, SiteKind
 
 _Item = TypeVar("_Item")
 
@@ -50,7 +50,7 @@ def merge_results(results: Sequence[ScanResult]) -> ScanResult:
         findings=tuple(findings),
         suspicions=tuple(suspicion for result in results for suspicion in result.suspicions),
         cases=with_joined_fingerprints(_merge_cases(results), findings),
-        places=_merge_places(results),
+        sites=_merge_sites(results),
         operations=_merge_operations(results),
         decided_trials=_distinct((result.decided_trials for result in results), str),
         skipped_checks=results[0].skipped_checks,
@@ -125,16 +125,16 @@ def _merge_cases(results: Sequence[ScanResult]) -> tuple[Case, ...]:
     return _distinct([cases], lambda case: (case.check, case.site))
 
 
-def _merge_places(results: Sequence[ScanResult]) -> tuple[Place, ...]:
-    """Return each place with the gaps of all shards, so that it is tested only if none lacks one of its trials."""
-    merged: dict[tuple[PlaceKind, Site], Place] = {}
+def _merge_sites(results: Sequence[ScanResult]) -> tuple[CountedSite, ...]:
+    """Return each site with the gaps of all shards, so that it is tested only if none lacks one of its trials."""
+    merged: dict[tuple[SiteKind, Site], CountedSite] = {}
     for result in results:
-        for place in result.places:
-            first = merged.setdefault((place.kind, place.site), place)
-            gaps = tuple(dict.fromkeys((*first.gaps, *place.gaps)))
-            has_decided_trial = any(each.is_partly_tested or not each.gaps for each in (first, place))
+        for counted in result.sites:
+            first = merged.setdefault((counted.kind, counted.site), counted)
+            gaps = tuple(dict.fromkeys((*first.gaps, *counted.gaps)))
+            has_decided_trial = any(each.is_partly_tested or not each.gaps for each in (first, counted))
             is_partly_tested = bool(gaps) and has_decided_trial
-            merged[place.kind, place.site] = replace(first, gaps=gaps, is_partly_tested=is_partly_tested)
+            merged[counted.kind, counted.site] = replace(first, gaps=gaps, is_partly_tested=is_partly_tested)
     return tuple(merged.values())
 
 

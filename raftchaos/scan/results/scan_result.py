@@ -16,7 +16,7 @@ from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.model.untouched import CAPTURE_FAILURES, UntouchedDestination
 from raftchaos.scan.results.left_behind import ChangedRecord, LeftRecords
-from raftchaos.scan.results.places import Place, PlaceCount, PlaceGap, PlaceKind, count_places
+from raftchaos.scan.results.sites import CountedSite, SiteCount, SiteGap, SiteKind, count_sites
 
 
 def main_ending(*endings: Gap | None) -> Gap | None:
@@ -337,7 +337,7 @@ class ScanResult(Record, frozen=True):
     suspicions: tuple[Suspicion, ...] = ()
     cases: tuple[Case, ...] = ()
     """One entry for each combination of a check and a site."""
-    places: tuple[Place, ...] = ()
+    sites: tuple[CountedSite, ...] = ()
     operations: tuple[DocumentedOperation, ...] = ()
     """All operations of the OpenAPI document, if the scan has one."""
     decided_trials: Texts = ()
@@ -403,18 +403,18 @@ class ScanResult(Record, frozen=True):
         return tuple(dict.fromkeys([*without_proxy, *refused, *undisturbed]))
 
     @property
-    def counted_places(self) -> list[Place]:
-        """The places of the coverage. A request whose calls are unknown is one call, if any check needs calls."""
+    def sites_in_coverage(self) -> list[CountedSite]:
+        """The sites of the coverage. A request whose calls are unknown is one call, if any check needs calls."""
         missed = [Site(dependency=name) for name in self.missed_dependencies if self.stopped_by is None]
-        places = [place for place in self.places if place.site not in missed]
-        if not any(place.kind is PlaceKind.CALL and place.site.call for place in places):
-            places = [place for place in places if place.kind is not PlaceKind.CALL]
-        return [*places, *(Place(PlaceKind.DEPENDENCY, site, (PlaceGap(Gap.NO_FAULT),)) for site in missed)]
+        sites = [counted for counted in self.sites if counted.site not in missed]
+        if not any(counted.kind is SiteKind.CALL and counted.site.call for counted in sites):
+            sites = [counted for counted in sites if counted.kind is not SiteKind.CALL]
+        return [*sites, *(CountedSite(SiteKind.DEPENDENCY, site, (SiteGap(Gap.NO_FAULT),)) for site in missed)]
 
     @property
-    def coverage(self) -> dict[PlaceKind, PlaceCount]:
-        """The counts of those places."""
-        return count_places(self.counted_places)
+    def coverage(self) -> dict[SiteKind, SiteCount]:
+        """The counts of those sites."""
+        return count_sites(self.sites_in_coverage)
 
     @property
     def is_complete(self) -> bool:
@@ -425,5 +425,5 @@ class ScanResult(Record, frozen=True):
 class ReportWithResult(ScanReport, frozen=True, kw_only=True):
     """The JSON output of `raftchaos scan`: the report, and the data from which it was made."""
 
-    coverage: tuple[PlaceCount, ...] = ()
+    coverage: tuple[SiteCount, ...] = ()
     result: ScanResult

@@ -6,7 +6,7 @@ have been joined. A scan fails if it has a new finding. Otherwise it passes unle
 | kind         | what it is                                                     | it prevents a pass           |
 |--------------|----------------------------------------------------------------|------------------------------|
 | suspicious   | A trial has shown something that no evidence has cleared.      | always                       |
-| untested     | The scan should have tested something, but has not.            | if a pass needs that place   |
+| untested     | The scan should have tested something, but has not.            | if a pass needs that site    |
 | out of scope | The user has left something out, or no scan tries it.          | never                        |
 
 The user can accept a reason by its name, unless more time would remove it or the scan itself has failed. Like Elle
@@ -28,8 +28,8 @@ from raftchaos.scan.model.former_names import accepting_entry
 from raftchaos.scan.model.settings import MIN_COVERAGE_PERCENT
 from raftchaos.scan.model.untouched import OVERRIDABLE_REASONS
 from raftchaos.scan.results.acceptance import acceptance_of
-from raftchaos.scan.results.places import Place, PlaceGap, PlaceKind
 from raftchaos.scan.results.scan_result import DocumentedOperation, ScanResult, Suspicion, severity_rank
+from raftchaos.scan.results.sites import CountedSite, SiteGap, SiteKind
 
 FLAKY_PREFIX: Final = "flaky:"
 """The beginning of the name of a flaky weakness. Such an entry does not accept the weakness once it is confirmed."""
@@ -186,11 +186,11 @@ def _suspicion(suspicion: Suspicion, policy: Policy) -> Reason:
 
 _SHARES: Final = (Requirement.SHARE_OF_CALLS, Requirement.SHARE_OF_OPERATIONS, Requirement.SHARE_OF_TRIALS)
 _REQUIREMENTS: Final = {
-    PlaceKind.COMMIT_POINT: Requirement.EVERY_COMMIT_POINT,
-    PlaceKind.DEPENDENCY: Requirement.EVERY_DEPENDENCY,
-    PlaceKind.PAIR: Requirement.EVERY_PAIR,
-    PlaceKind.EVENT: Requirement.EVERY_EVENT,
-    PlaceKind.CALL: Requirement.SHARE_OF_CALLS,
+    SiteKind.COMMIT_POINT: Requirement.EVERY_COMMIT_POINT,
+    SiteKind.DEPENDENCY: Requirement.EVERY_DEPENDENCY,
+    SiteKind.PAIR: Requirement.EVERY_PAIR,
+    SiteKind.EVENT: Requirement.EVERY_EVENT,
+    SiteKind.CALL: Requirement.SHARE_OF_CALLS,
 }
 
 
@@ -215,8 +215,8 @@ def _untested(
 def _incomplete_parts(result: ScanResult) -> Iterator[Reason]:
     """Yield the reasons that concern the scan as a whole."""
     ending = result.stopped_by
-    has_phases = not result.is_replay and any(place.kind is not PlaceKind.EVENT for place in result.places)
-    if ending is Gap.OUT_OF_TIME and has_phases:  # Its places tell whether the time was enough for a pass.
+    has_phases = not result.is_replay and any(counted.kind is not SiteKind.EVENT for counted in result.sites)
+    if ending is Gap.OUT_OF_TIME and has_phases:  # Its sites tell whether the time was enough for a pass.
         yield _untested(ending, "", None)
     elif ending is Gap.REQUEST_FAILS:  # The user has named that request, and can correct or remove it.
         yield replace(_untested(ending, "", Requirement.COMPLETE_SCAN), name=None)
@@ -247,15 +247,15 @@ def _untested_parts(result: ScanResult) -> Iterator[Reason]:
     write that cannot be compared, as into a procedure.
     """
     is_selection = result.is_replay or bool(result.selected_trials)
-    counted = set(result.counted_places)
-    for place in result.places:
-        for gap in place.gaps:
+    in_coverage = set(result.sites_in_coverage)
+    for counted in result.sites:
+        for gap in counted.gaps:
             if is_selection and not gap.needs_verification:
                 continue
-            requirement = _requirement_of(place, gap, result)
-            is_irrelevant = requirement in _SHARES and place not in counted
-            reason = _untested(gap.code, _subject_of(place), None if is_irrelevant else requirement)
-            yield replace(reason, explanation=gap.explanation, site=place.site)
+            requirement = _requirement_of(counted, gap, result)
+            is_irrelevant = requirement in _SHARES and counted not in in_coverage
+            reason = _untested(gap.code, _subject_of(counted), None if is_irrelevant else requirement)
+            yield replace(reason, explanation=gap.explanation, site=counted.site)
     if is_selection:
         return
     for operation in result.operations:
@@ -268,19 +268,19 @@ def _untested_parts(result: ScanResult) -> Iterator[Reason]:
         yield _untested(Gap.SQLITE_UNKNOWN, "", Requirement.EVERY_DEPENDENCY)
 
 
-def _requirement_of(place: Place, gap: PlaceGap, result: ScanResult) -> Requirement:
+def _requirement_of(counted: CountedSite, gap: SiteGap, result: ScanResult) -> Requirement:
     if gap.code in SCAN_FAILURES:
         return Requirement.COMPLETE_SCAN
     if gap.needs_verification:
         return Requirement.EVERY_WRITE
-    if place.stands_for_unknown_calls and _is_needed_request(place.site.request, gap, result):
+    if counted.stands_for_unknown_calls and _is_needed_request(counted.site.request, gap, result):
         return Requirement.EVERY_REQUEST
     if result.worker is not None:
         return Requirement.COMPLETE_SCAN if gap.code == Gap.OUT_OF_TIME else Requirement.SHARE_OF_TRIALS
-    return _REQUIREMENTS[place.kind]
+    return _REQUIREMENTS[counted.kind]
 
 
-def _is_needed_request(name: str, gap: PlaceGap, result: ScanResult) -> bool:
+def _is_needed_request(name: str, gap: SiteGap, result: ScanResult) -> bool:
     """Return whether a pass needs a request whose calls are unknown. Of an API's reads, it needs only a share."""
     if gap.code == Gap.REQUEST_FAILS:
         return not any(operation.name == name and not operation.writes for operation in result.operations)
@@ -293,11 +293,11 @@ def _requirement_of_operation(operation: DocumentedOperation, result: ScanResult
     if operation.writes:
         return Requirement.EVERY_WRITING_OPERATION
     # The checks of writes, such as that of races, have no trial at a reading operation.
-    return Requirement.SHARE_OF_OPERATIONS if PlaceKind.CALL in result.coverage else None
+    return Requirement.SHARE_OF_OPERATIONS if SiteKind.CALL in result.coverage else None
 
 
-def _subject_of(place: Place) -> str:
-    site = place.site
+def _subject_of(counted: CountedSite) -> str:
+    site = counted.site
     return ":".join(filter(None, (site.request, site.dependency, site.call, site.event)))
 
 
@@ -309,8 +309,8 @@ def _shortfalls(result: ScanResult, reasons: Sequence[Reason], min_coverage: int
     in_scope = [each for each in result.operations if each.gap is None or kind_of_gap(each.gap) is GapKind.UNTESTED]
     shortfalls = {}
     for requirement, total in (
-        (Requirement.SHARE_OF_CALLS, totals.get(PlaceKind.CALL, 0)),
-        (Requirement.SHARE_OF_TRIALS, totals.get(PlaceKind.EVENT, 0)),
+        (Requirement.SHARE_OF_CALLS, totals.get(SiteKind.CALL, 0)),
+        (Requirement.SHARE_OF_TRIALS, totals.get(SiteKind.EVENT, 0)),
         (Requirement.SHARE_OF_OPERATIONS, len(in_scope)),
     ):
         missing = {

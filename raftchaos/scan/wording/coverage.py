@@ -25,7 +25,6 @@ from raftchaos.scan.model.untouched import (
     UntouchedReason,
     describe_untouched,
 )
-from raftchaos.scan.results.places import Place, PlaceCount, PlaceGap, PlaceKind, count_places
 from raftchaos.scan.results.scan_result import (
     DependencyCriticality,
     Leftover,
@@ -33,6 +32,7 @@ from raftchaos.scan.results.scan_result import (
     ScanResult,
     SkippedRequest,
 )
+from raftchaos.scan.results.sites import CountedSite, SiteCount, SiteGap, SiteKind, count_sites
 from raftchaos.scan.wording.sentences import (
     describe_failure_without_faults,
     describe_outcome,
@@ -221,18 +221,18 @@ def _explain(case: Case, result: ScanResult) -> str:
     return explain(case.reason, case.explanation, case.site.request, result)
 
 
-def describe_coverage(counts: Iterable[PlaceCount]) -> str:
+def describe_coverage(counts: Iterable[SiteCount]) -> str:
     """Return a phrase such as "5 of 6 commit points and 1 of 1 dependency"."""
-    return _join_with_and([f"{format_count(each.tested)} of {_count_of_places(each)}" for each in counts])
+    return _join_with_and([f"{format_count(each.tested)} of {_count_of_sites(each)}" for each in counts])
 
 
-def describe_places(places: Iterable[Place]) -> str:
+def describe_sites(sites: Iterable[CountedSite]) -> str:
     """Return a phrase such as "2 commit points and 1 call"."""
-    return _join_with_and(list(map(_count_of_places, count_places(places).values())))
+    return _join_with_and(list(map(_count_of_sites, count_sites(sites).values())))
 
 
-def _count_of_places(count: PlaceCount) -> str:
-    if count.kind is PlaceKind.DEPENDENCY and count.total != 1:
+def _count_of_sites(count: SiteCount) -> str:
+    if count.kind is SiteKind.DEPENDENCY and count.total != 1:
         return f"{format_count(count.total)} dependencies"
     return count_of(count.total, count.kind.replace("_", " "))
 
@@ -244,25 +244,25 @@ def _join_with_and(phrases: Sequence[str]) -> str:
 def describe_gaps(result: ScanResult, *, is_brief: bool = False) -> tuple[str, ...]:
     """Return a sentence for each part of the service that was not tested, and for each note.
 
-    Whole programs, files and operations come first, then commit points, and then the reasons with the most places. The
+    Whole programs, files and operations come first, then commit points, and then the reasons with the most sites. The
     most frequent one is never later than second among those, because a terminal shows only a few. A brief sentence
-    names only one place.
+    names only one site.
     """
-    untested: defaultdict[str, list[Place]] = defaultdict(list)
-    for place in sorted(result.places, key=lambda place: list(PlaceKind).index(place.kind)):
-        for gap in place.gaps if not place.stands_for_unknown_calls else ():
+    untested: defaultdict[str, list[CountedSite]] = defaultdict(list)
+    for counted in sorted(result.sites, key=lambda counted: list(SiteKind).index(counted.kind)):
+        for gap in counted.gaps if not counted.stands_for_unknown_calls else ():
             if not (result.has_replayed_finding and gap.code == Gap.CANCELLED):  # A replay ends at its finding.
-                untested[_explain_place_gap(gap, place, result)].append(place)
+                untested[_explain_site_gap(gap, counted, result)].append(counted)
     sentences = _describe_left_out_services(result)
     sentences += [f"{without_backticks(file)}: {_GAPS[Gap.SQLITE_FILE]}." for file in result.sqlite_files]
     if result.may_lack_sqlite_files:
         sentences.append(as_sentence(_GAPS[Gap.SQLITE_UNKNOWN]))
-    reasons = sorted(untested.items(), key=lambda item: (list(PlaceKind).index(item[1][0].kind), -len(item[1])))
+    reasons = sorted(untested.items(), key=lambda item: (list(SiteKind).index(item[1][0].kind), -len(item[1])))
     main_reason = max(untested, key=lambda explanation: len(untested[explanation]), default=None)
-    for explanation, places in (*reasons[:1], *sorted(reasons[1:], key=lambda item: item[0] != main_reason)):
-        distinct_places = list(dict.fromkeys(places))
-        names = _describe_sites(distinct_places, is_brief)
-        sentences.append(f"{describe_places(distinct_places)}, namely {names}: {explanation}.")
+    for explanation, sites in (*reasons[:1], *sorted(reasons[1:], key=lambda item: item[0] != main_reason)):
+        distinct_sites = list(dict.fromkeys(sites))
+        names = _describe_sites(distinct_sites, is_brief)
+        sentences.append(f"{describe_sites(distinct_sites)}, namely {names}: {explanation}.")
     operations = [each for each in result.operations if each.gap not in (None, Gap.EXCLUDED)]
     if is_brief and operations:
         sentences.append(f"{count_of(len(operations), 'operation')} of the OpenAPI document, as listed at the start.")
@@ -273,12 +273,12 @@ def describe_gaps(result: ScanResult, *, is_brief: bool = False) -> tuple[str, .
     return tuple(sentences)
 
 
-def _explain_place_gap(gap: PlaceGap, place: Place, result: ScanResult) -> str:
-    return explain(gap.code, gap.explanation, place.site.request, result)
+def _explain_site_gap(gap: SiteGap, counted: CountedSite, result: ScanResult) -> str:
+    return explain(gap.code, gap.explanation, counted.site.request, result)
 
 
 def _describe_notes(result: ScanResult, listed: Collection[str], is_brief: bool) -> list[str]:
-    """Return a sentence for each explanation of cases that is not `listed` with a place, a suspicion or the limits."""
+    """Return a sentence for each explanation of cases that is not `listed` with a site, a suspicion or the limits."""
     notes: defaultdict[str, list[Case]] = defaultdict(list)
     # A note on a write is the most likely to be damage.
     writing = {request.name for request in result.requests if request.writes}
@@ -301,14 +301,14 @@ def describe_limits(result: ScanResult) -> Iterator[str]:
         yield f"Some races of two users, which do not count: {_GAPS[Gap.ONE_RUN_AT_A_TIME]}."
 
 
-def _label_of(gap: Case | Place) -> str:
+def _label_of(gap: Case | CountedSite) -> str:
     site = gap.site
-    if isinstance(gap, Place) and gap.kind is PlaceKind.PAIR:
+    if isinstance(gap, CountedSite) and gap.kind is SiteKind.PAIR:
         return f"{site.request} of two users" if site.event == site.request else f"{site.request} beside {site.event}"
     return site_label(site) + (f" ({site.call})" if site.call else "")
 
 
-def _describe_sites(gaps: Sequence[Case | Place], is_brief: bool) -> str:
+def _describe_sites(gaps: Sequence[Case | CountedSite], is_brief: bool) -> str:
     """Return a phrase such as "GET /cart at redis (SET) and 4 more"."""
     first, *others = dict.fromkeys(without_backticks(_label_of(gap)) for gap in gaps)
     return f"{first} and {len(others)} more" if is_brief and others else format_names([first, *others])

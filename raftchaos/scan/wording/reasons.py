@@ -58,7 +58,7 @@ def report_reasons(decision: Decision, result: ScanResult) -> tuple[ReportedReas
     for first, *others in groups.values():
         text = describe_reason(first, result)
         if further_subjects := {reason.subject for reason in others} - {first.subject, ""}:
-            text += f" The same holds for {count_of(len(further_subjects), 'other place')}."
+            text += f" The same holds for {count_of(len(further_subjects), 'other site')}."
         reported.append(
             ReportedReason(kind=first.kind, code=first.code, status=first.status, name=first.name, text=text)
         )

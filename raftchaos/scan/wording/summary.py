@@ -24,7 +24,6 @@ from raftchaos.scan.model.settings import MIN_COVERAGE_PERCENT
 from raftchaos.scan.model.untouched import OVERRIDABLE_REASONS
 from raftchaos.scan.results.acceptance import acceptance_of, new_variants
 from raftchaos.scan.results.merge import merge_results
-from raftchaos.scan.results.places import PlaceKind
 from raftchaos.scan.results.scan_result import (
     DocumentedOperation,
     Finding,
@@ -33,6 +32,7 @@ from raftchaos.scan.results.scan_result import (
     ScanResult,
     severity_rank,
 )
+from raftchaos.scan.results.sites import SiteKind
 from raftchaos.scan.results.verdict import Decision, Policy, decide
 from raftchaos.scan.wording.accepted import has_run_trial, unseen_entries, updated_entries
 from raftchaos.scan.wording.coverage import (
@@ -43,7 +43,7 @@ from raftchaos.scan.wording.coverage import (
     describe_destinations,
     describe_gaps,
     describe_limits,
-    describe_places,
+    describe_sites,
     explain_gap,
 )
 from raftchaos.scan.wording.left_behind import describe_left_behind, summarize_changes
@@ -195,15 +195,15 @@ def _summary(result: ScanResult, findings: Sequence[ReportedFinding], decision: 
             return "The finding still occurs."
         return "The finding no longer occurs in its trial. A fix can bring a new weakness, so finish with a full scan."
     counts = result.coverage
-    events = counts.get(PlaceKind.EVENT)
+    events = counts.get(SiteKind.EVENT)
     if len(counts) > 1 and events is not None and events.tested == events.total:
-        del counts[PlaceKind.EVENT]
-    begun = [place for place in result.places if place.is_partly_tested]
+        del counts[SiteKind.EVENT]
+    begun = [counted for counted in result.sites if counted.is_partly_tested]
     nothing = "No check had anything to test." if result.stopped_by is None else "Nothing was tested."
     sentences = [
         as_sentence(f"{_count_findings(findings)} in {format_duration(result.duration_seconds)}"),
         f"Tested {describe_coverage(counts.values())}." if counts else nothing,
-        f"Partly tested: {describe_places(begun)}." if begun and result.stopped_by else "",
+        f"Partly tested: {describe_sites(begun)}." if begun and result.stopped_by else "",
         _describe_operations(result.operations),
         _describe_missing_time(result, decision),
     ]

@@ -103,7 +103,7 @@ def _join(first: ScanResult, second: ScanResult) -> ScanResult:
         decided_trials=(*first.decided_trials, *second.decided_trials),
         suspicions=(*first.suspicions, *second.suspicions),
         cases=(*first.cases, *second.cases),
-        places=(*first.places, *second.places),
+        sites=(*first.sites, *second.sites),
         is_replay=second.is_replay,
         has_replayed_finding=second.has_replayed_finding,
         restarts=second.restarts,

@@ -14,8 +14,8 @@ from raftchaos.scan.model.cases import AnyTrial, Exemption, Gap, Site
 from raftchaos.scan.model.trials import Phase
 from raftchaos.scan.planning.pace import Cost
 from raftchaos.scan.proxies.tracer import Tracer
-from raftchaos.scan.results.places import Place, PlaceKind
 from raftchaos.scan.results.scan_result import Dependency, ScanResult
+from raftchaos.scan.results.sites import CountedSite, SiteKind
 from raftchaos.scan.source_lines.inspector import Inspector
 
 _TYPICAL_COST: Final = Cost(kind=None, seconds=6.0)
@@ -182,9 +182,9 @@ class Workload(ABC, Generic[CheckT, TrialT, HistoryT]):
         """Return whether a trial is more than a quick failure of a call."""
         return False
 
-    def place_of(self, site: Site, item: TrialT | Exemption) -> Place:
-        """Return the place for whose coverage an item in the plan for a site counts."""
-        return Place(PlaceKind.EVENT, site)
+    def counted_site(self, site: Site, item: TrialT | Exemption) -> CountedSite:
+        """Return the site whose coverage an item counts for. `site` is the one for which a check has planned it."""
+        return CountedSite(SiteKind.EVENT, site)
 
     def timelines(
         self, history: HistoryT, weakness: Weakness

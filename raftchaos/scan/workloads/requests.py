@@ -23,12 +23,12 @@ from raftchaos.scan.model.outcomes import OutcomeKind
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.model.trials import Phase, Preparation, Procedure, Stage, Trial
 from raftchaos.scan.planning import faults, interruptions, matrix, repetitions
+from raftchaos.scan.planning.counted_sites import counted_site_of_exemption, counted_site_of_trial
 from raftchaos.scan.planning.irregular_calls import forced_misses
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.known_results import KnownResults
 from raftchaos.scan.planning.observations import Observation
 from raftchaos.scan.planning.pace import Cost, request_cost
-from raftchaos.scan.planning.places import place_of_exemption, place_of_trial
 from raftchaos.scan.planning.schedule import Schedule
 from raftchaos.scan.planning.shards import WHOLE_SCAN, Shard, ShardAssignment
 from raftchaos.scan.procedures.health import Health
@@ -42,9 +42,9 @@ from raftchaos.scan.proxies.addresses import HasAddresses
 from raftchaos.scan.proxies.rate_limit import RateLimit
 from raftchaos.scan.proxies.session import ScanSession
 from raftchaos.scan.proxies.tracer import Tracer, now
-from raftchaos.scan.results.places import Place, PlaceGap
 from raftchaos.scan.results.progress import LearningFinished, ScanEvent
 from raftchaos.scan.results.scan_result import Dependency, ScanResult, SkippedRequest, Subject
+from raftchaos.scan.results.sites import CountedSite, SiteGap
 from raftchaos.scan.source_lines.inspector import Inspector
 from raftchaos.scan.targets.base import Target
 from raftchaos.scan.workloads.background_watch import BackgroundWatch
@@ -529,10 +529,10 @@ class RequestWorkload(Workload[Check, Trial, History]):
     def is_slow(self, trial: Trial) -> bool:
         return trial.procedure is not Procedure.SEND or trial.stage is Stage.SLOW or bool(trial.only_for)
 
-    def place_of(self, site: Site, item: Trial | Exemption) -> Place:
+    def counted_site(self, site: Site, item: Trial | Exemption) -> CountedSite:
         if isinstance(item, Trial):
-            return place_of_trial(site, item, self.phase_of(item), self._knowledge.profiles[item.request])
-        return place_of_exemption(site, item, self._knowledge.profiles.get(site.request))
+            return counted_site_of_trial(site, item, self.phase_of(item), self._knowledge.profiles[item.request])
+        return counted_site_of_exemption(site, item, self._knowledge.profiles.get(site.request))
 
     def complete(self, result: ScanResult) -> ScanResult:
         requests = (
@@ -541,16 +541,16 @@ class RequestWorkload(Workload[Check, Trial, History]):
             if self.assignment.owns_request(request.name)
         )
         cases = list(result.cases)
-        places = list(result.places)
+        sites = list(result.sites)
         if (ending := result.stopped_by) is not None:
             undecided = {Site("", *key) for key in self._background.undecided_calls()}
             for index, case in enumerate(cases):
                 if case.status is CaseStatus.PASSED and case.site in undecided:
                     cases[index] = Case(case.check, case.site, CaseStatus.NOT_TESTED, reason=ending)
-            for index, place in enumerate(places):
-                if place.site in undecided:
-                    places[index] = msgspec.structs.replace(place, gaps=(PlaceGap(ending), *place.gaps))
+            for index, counted in enumerate(sites):
+                if counted.site in undecided:
+                    sites[index] = msgspec.structs.replace(counted, gaps=(SiteGap(ending), *counted.gaps))
         restarts = tuple(self._health.needed_restarts)
         return msgspec.structs.replace(
-            result, cases=tuple(cases), places=tuple(places), requests=tuple(requests), restarts=restarts
+            result, cases=tuple(cases), sites=tuple(sites), requests=tuple(requests), restarts=restarts
         )

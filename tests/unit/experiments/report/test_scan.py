@@ -23,8 +23,8 @@ from raftchaos.scan.history.jobs import ScannedWorker
 from raftchaos.scan.model.cases import Case, Gap, GapKind, Site, kind_of_gap
 from raftchaos.scan.model.untouched import UntouchedDestination, UntouchedReason
 from raftchaos.scan.results import scan_result as results
-from raftchaos.scan.results.places import Place, PlaceGap, PlaceKind
 from raftchaos.scan.results.scan_result import Dependency, DocumentedOperation, ScanResult
+from raftchaos.scan.results.sites import CountedSite, SiteGap, SiteKind
 from raftchaos.scan.wording.summary import build_scan_report, with_result
 from tests.support.report.scan_results import DUPLICATE_WRITE, FINDINGS, RESULT, TIMEOUT, finding, flaky, untested
 
@@ -247,27 +247,27 @@ def test_findings_with_different_causes_have_different_titles() -> None:
     assert len({reported.title for reported in report.findings}) == 4
 
 
-def places(kind: PlaceKind, tested: int, untested_count: int = 0, reason: str = Gap.CALL_NOT_HIT) -> list[Place]:
+def sites(kind: SiteKind, tested: int, untested_count: int = 0, reason: str = Gap.CALL_NOT_HIT) -> list[CountedSite]:
     reasons = [None] * tested + [reason] * untested_count
     return [
-        Place(kind, Site(f"POST /{number}", "db", "INSERT"), (PlaceGap(each),) if each else ())
+        CountedSite(kind, Site(f"POST /{number}", "db", "INSERT"), (SiteGap(each),) if each else ())
         for number, each in enumerate(reasons)
     ]
 
 
-def result_with(*groups: list[Place], **changes: Any) -> ScanResult:
-    all_places = tuple(place for group in groups for place in group)
-    gaps = [untested(Gap(place.reason), "timeout", place.site) for place in all_places if place.reason]
-    return ScanResult(cases=(*RESULT.passed, *gaps), places=all_places, **changes)
+def result_with(*groups: list[CountedSite], **changes: Any) -> ScanResult:
+    all_sites = tuple(counted for group in groups for counted in group)
+    gaps = [untested(Gap(counted.reason), "timeout", counted.site) for counted in all_sites if counted.reason]
+    return ScanResult(cases=(*RESULT.passed, *gaps), sites=all_sites, **changes)
 
 
-REQUIRED = [*places(PlaceKind.COMMIT_POINT, 6), *places(PlaceKind.DEPENDENCY, 3)]
+REQUIRED = [*sites(SiteKind.COMMIT_POINT, 6), *sites(SiteKind.DEPENDENCY, 3)]
 WORKER = ScannedWorker(jobs_per_second=1.0, baseline_jobs=1, forbids_duplicates=False, trials=())
-ONE_OF_THREE = result_with(REQUIRED, places(PlaceKind.CALL, 1, 2))
+ONE_OF_THREE = result_with(REQUIRED, sites(SiteKind.CALL, 1, 2))
 
 
-def test_every_format_counts_the_places() -> None:
-    result = result_with(REQUIRED, places(PlaceKind.CALL, 144), places(PlaceKind.EVENT, 4))
+def test_every_format_counts_the_sites() -> None:
+    result = result_with(REQUIRED, sites(SiteKind.CALL, 144), sites(SiteKind.EVENT, 4))
     report = with_result(build_scan_report(result), result)
     sentence = "Tested 6 of 6 commit points, 3 of 3 dependencies and 144 of 144 calls."
     assert sentence in " ".join(terminal_lines(report))
@@ -285,8 +285,8 @@ def test_every_format_counts_the_places() -> None:
     [
         (ONE_OF_THREE, {}, Verdict.INCONCLUSIVE),
         (ONE_OF_THREE, {"min_coverage": 33}, Verdict.PASSED),
-        (result_with(REQUIRED, places(PlaceKind.CALL, 1, 1)), {}, Verdict.PASSED),
-        (replace(result_with(places(PlaceKind.EVENT, 1, 2)), worker=WORKER), {}, Verdict.INCONCLUSIVE),
+        (result_with(REQUIRED, sites(SiteKind.CALL, 1, 1)), {}, Verdict.PASSED),
+        (replace(result_with(sites(SiteKind.EVENT, 1, 2)), worker=WORKER), {}, Verdict.INCONCLUSIVE),
         (replace(ONE_OF_THREE, is_replay=True), {}, Verdict.PASSED),
         (replace(ONE_OF_THREE, selected_trials=("restart",)), {}, Verdict.PASSED),
         (replace(ONE_OF_THREE, findings=(TIMEOUT,)), {}, Verdict.FAILED),
@@ -304,9 +304,9 @@ def test_a_pass_needs_half_of_the_calls(result: ScanResult, options: dict[str, A
         assert ("--min-coverage=33" in render_reports(report, form=form)) is (verdict is Verdict.INCONCLUSIVE)
 
 
-@pytest.mark.parametrize("kind", [PlaceKind.COMMIT_POINT, PlaceKind.DEPENDENCY, PlaceKind.PAIR])
-def test_no_option_excuses_a_commit_point_a_dependency_or_a_pair(kind: PlaceKind) -> None:
-    report = build_scan_report(result_with(places(kind, 99, 1), places(PlaceKind.CALL, 9)), min_coverage=0)
+@pytest.mark.parametrize("kind", [SiteKind.COMMIT_POINT, SiteKind.DEPENDENCY, SiteKind.PAIR])
+def test_no_option_excuses_a_commit_point_a_dependency_or_a_pair(kind: SiteKind) -> None:
+    report = build_scan_report(result_with(sites(kind, 99, 1), sites(SiteKind.CALL, 9)), min_coverage=0)
     assert report.verdict is Verdict.INCONCLUSIVE
     assert f"A pass needs every {kind.replace('_', ' ')}." in report.summary
 
@@ -323,7 +323,7 @@ def test_no_option_excuses_a_commit_point_a_dependency_or_a_pair(kind: PlaceKind
 def test_an_unconfirmed_weakness_prevents_a_pass_if_it_would_fail_the_scan(
     options: dict[str, Any], verdict: Verdict
 ) -> None:
-    result = result_with(REQUIRED, places(PlaceKind.CALL, 9), suspicions=(flaky("timeout:db"),))
+    result = result_with(REQUIRED, sites(SiteKind.CALL, 9), suspicions=(flaky("timeout:db"),))
     report = build_scan_report(result, **options)
     assert report.verdict is verdict
     assert ("timeout:db" in report.summary) is (verdict is Verdict.INCONCLUSIVE)
@@ -331,23 +331,23 @@ def test_an_unconfirmed_weakness_prevents_a_pass_if_it_would_fail_the_scan(
 
 
 def test_a_request_with_unknown_calls_counts_only_if_the_checks_need_calls() -> None:
-    unknown = [Place(PlaceKind.CALL, Site(f"GET /{name}"), (PlaceGap(Gap.CANNOT_BUILD),)) for name in "ab"]
+    unknown = [CountedSite(SiteKind.CALL, Site(f"GET /{name}"), (SiteGap(Gap.CANNOT_BUILD),)) for name in "ab"]
     assert build_scan_report(result_with(REQUIRED, unknown)).verdict is Verdict.PASSED
-    assert "1 of 3 calls" in build_scan_report(result_with(REQUIRED, places(PlaceKind.CALL, 1), unknown)).summary
+    assert "1 of 3 calls" in build_scan_report(result_with(REQUIRED, sites(SiteKind.CALL, 1), unknown)).summary
 
 
 @pytest.mark.parametrize(
     ("kind", "changes", "verdict"),
     [
-        (PlaceKind.CALL, {}, Verdict.PASSED),
-        (PlaceKind.CALL, {"is_replay": True}, Verdict.INCONCLUSIVE),
-        (PlaceKind.CALL, {"undisturbed_dependencies": ("redis",)}, Verdict.INCONCLUSIVE),
-        (PlaceKind.COMMIT_POINT, {}, Verdict.INCONCLUSIVE),
-        (PlaceKind.EVENT, {}, Verdict.INCONCLUSIVE),
+        (SiteKind.CALL, {}, Verdict.PASSED),
+        (SiteKind.CALL, {"is_replay": True}, Verdict.INCONCLUSIVE),
+        (SiteKind.CALL, {"undisturbed_dependencies": ("redis",)}, Verdict.INCONCLUSIVE),
+        (SiteKind.COMMIT_POINT, {}, Verdict.INCONCLUSIVE),
+        (SiteKind.EVENT, {}, Verdict.INCONCLUSIVE),
     ],
 )
-def test_only_calls_may_lack_time(kind: PlaceKind, changes: dict[str, Any], verdict: Verdict) -> None:
-    result = result_with(REQUIRED, places(kind, 9, 1, Gap.OUT_OF_TIME), stopped_by=Gap.OUT_OF_TIME, **changes)
+def test_only_calls_may_lack_time(kind: SiteKind, changes: dict[str, Any], verdict: Verdict) -> None:
+    result = result_with(REQUIRED, sites(kind, 9, 1, Gap.OUT_OF_TIME), stopped_by=Gap.OUT_OF_TIME, **changes)
     report = build_scan_report(replace(result, duration_seconds=600, missing_seconds=290))
     assert report.verdict is verdict
     assert "needs about 4 min 50 s more. To test the rest, pass --max-duration=18m." in report.summary.replace(
@@ -374,9 +374,9 @@ def test_time_is_not_blamed_if_every_case_has_had_it() -> None:
 
 def test_rare_gaps_of_commit_points_do_not_hide_that_most_calls_have_lacked_time() -> None:
     result = result_with(
-        places(PlaceKind.COMMIT_POINT, 0, 12, Gap.ONE_AT_A_TIME),
-        places(PlaceKind.COMMIT_POINT, 0, 1, Gap.NO_OUTCOME),
-        places(PlaceKind.CALL, 0, 900, Gap.OUT_OF_TIME),
+        sites(SiteKind.COMMIT_POINT, 0, 12, Gap.ONE_AT_A_TIME),
+        sites(SiteKind.COMMIT_POINT, 0, 1, Gap.NO_OUTCOME),
+        sites(SiteKind.CALL, 0, 900, Gap.OUT_OF_TIME),
     )
     gaps = [gap.partition(", namely")[0] for gap in build_scan_report(result).not_tested]
     assert gaps == ["12 commit points", "900 calls", "1 commit point"]
@@ -389,7 +389,7 @@ def test_no_cache_is_blamed_for_the_calls_that_only_some_sends_make() -> None:
 
 
 def test_a_scan_whose_trials_are_undecided_does_not_say_that_it_has_tried_nothing() -> None:
-    summary = build_scan_report(result_with(places(PlaceKind.COMMIT_POINT, 0, 3, Gap.NO_OUTCOME), trials=46)).summary
+    summary = build_scan_report(result_with(sites(SiteKind.COMMIT_POINT, 0, 3, Gap.NO_OUTCOME), trials=46)).summary
     assert "Tested 0 of 3 commit points" in summary
     assert "Nothing" not in summary
 
@@ -402,9 +402,9 @@ def test_a_socket_of_another_user_is_listed_with_its_remedy() -> None:
 
 def test_commit_points_lead_the_gaps_and_the_limits_share_the_last_line() -> None:
     result = result_with(
-        places(PlaceKind.CALL, 0, 2),
-        places(PlaceKind.CALL, 0, 1000, Gap.OUT_OF_TIME),
-        places(PlaceKind.COMMIT_POINT, 0, 1, Gap.ONE_AT_A_TIME),
+        sites(SiteKind.CALL, 0, 2),
+        sites(SiteKind.CALL, 0, 1000, Gap.OUT_OF_TIME),
+        sites(SiteKind.COMMIT_POINT, 0, 1, Gap.ONE_AT_A_TIME),
     )
     limits = [untested(reason, "leak", TIMEOUT.site) for reason in (Gap.NOT_CONCURRENT, Gap.COLD_CALL)]
     *gaps, last = build_scan_report(replace(result, cases=(*limits, *result.cases))).not_tested

@@ -15,7 +15,7 @@ from raftchaos.scan.engine.trial_log import Confirmed, Judged, conclude
 from raftchaos.scan.model.cases import Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.repetitions import UNREADABLE_WRITE
-from raftchaos.scan.results.places import Place, PlaceKind
+from raftchaos.scan.results.sites import CountedSite, SiteKind
 from tests.support.scan_findings import confirmed_findings
 from tests.support.scan_traces import call, profile
 
@@ -60,12 +60,14 @@ def test_a_case_passes_only_if_all_of_its_trials_have(plan, judgments, status, r
 UNKNOWN_WRITE = NotTested("unknown", "it is unknown", needs_verification=True)
 
 
-def reasons_of_places(plan, judgments, kind=PlaceKind.COMMIT_POINT, *, is_verified=False):
+def reasons_of_sites(plan, judgments, kind=SiteKind.COMMIT_POINT, *, is_verified=False):
     workload = SimpleNamespace(
-        place_of=lambda site, _: Place(kind, site), kind_of=lambda trial: "hold", is_slow=lambda trial: trial == LAST
+        counted_site=lambda site, _: CountedSite(kind, site),
+        kind_of=lambda trial: "hold",
+        is_slow=lambda trial: trial == LAST,
     )
-    places = coverage_of(plan, judgments).places(workload, is_verified=is_verified)
-    return [place.reason for place in places]
+    sites = coverage_of(plan, judgments).sites(workload, is_verified=is_verified)
+    return [counted.reason for counted in sites]
 
 
 @pytest.mark.parametrize(
@@ -89,8 +91,8 @@ def reasons_of_places(plan, judgments, kind=PlaceKind.COMMIT_POINT, *, is_verifi
         ([FIRST, LAST], [WEAKNESS, Gap.SIMILAR_FINDING], [None]),
     ],
 )
-def test_a_place_is_tested_if_all_of_its_possible_trials_are_decided(plan, judgments, reasons):
-    assert reasons_of_places(plan, judgments) == reasons
+def test_a_site_is_tested_if_all_of_its_possible_trials_are_decided(plan, judgments, reasons):
+    assert reasons_of_sites(plan, judgments) == reasons
 
 
 @pytest.mark.parametrize(
@@ -105,11 +107,11 @@ def test_a_place_is_tested_if_all_of_its_possible_trials_are_decided(plan, judgm
     ],
 )
 def test_a_call_with_a_decided_trial_needs_no_time_for_its_slow_one(plan, judgments, reason):
-    assert reasons_of_places(plan, judgments, PlaceKind.CALL) == [reason]
+    assert reasons_of_sites(plan, judgments, SiteKind.CALL) == [reason]
 
 
 def test_a_verification_decides_an_unknown_write():
-    assert reasons_of_places([FIRST, UNKNOWN_WRITE], [UNKNOWN_WRITE], is_verified=True) == [None]
+    assert reasons_of_sites([FIRST, UNKNOWN_WRITE], [UNKNOWN_WRITE], is_verified=True) == [None]
 
 
 @pytest.mark.parametrize(
@@ -122,7 +124,7 @@ def test_a_verification_decides_an_unknown_write():
     ],
 )
 def test_a_trial_of_a_dependency_replaces_only_one_that_could_not_be_decided(judgments, reason):
-    assert reasons_of_places([FIRST, LAST], judgments, PlaceKind.DEPENDENCY) == [reason]
+    assert reasons_of_sites([FIRST, LAST], judgments, SiteKind.DEPENDENCY) == [reason]
 
 
 def test_one_root_cause_is_one_finding():

@@ -17,9 +17,9 @@ from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.model.trials import Procedure
 from raftchaos.scan.procedures.request import FlowRun
-from raftchaos.scan.results.places import PlaceKind
 from raftchaos.scan.results.replay_id import Replay
 from raftchaos.scan.results.scan_result import Finding, ScanResult
+from raftchaos.scan.results.sites import SiteKind
 from raftchaos.scan.wording.summary import build_scan_report
 from raftchaos.scan.workflow.phases import ServicePhases
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
@@ -299,6 +299,6 @@ async def test_the_calls_leave_time_for_the_stop_without_which_a_scan_does_not_p
 
     assert result.stopped_by is Gap.OUT_OF_TIME
     assert obstacles(result) == ({Gap.OUT_OF_TIME} if is_stop_slow else set())
-    assert 0 < result.coverage[PlaceKind.CALL].tested < len(reads)
-    assert result.coverage[PlaceKind.EVENT].tested == (0 if is_stop_slow else 1)
+    assert 0 < result.coverage[SiteKind.CALL].tested < len(reads)
+    assert result.coverage[SiteKind.EVENT].tested == (0 if is_stop_slow else 1)
     assert build_scan_report(result, min_coverage=0).verdict is verdict

@@ -13,8 +13,8 @@ from raftchaos.scan.checks import recovery
 from raftchaos.scan.checks.framework.check import Check
 from raftchaos.scan.checks.framework.registry import select_checks
 from raftchaos.scan.model.cases import Gap
-from raftchaos.scan.results.places import PlaceKind
 from raftchaos.scan.results.scan_result import Finding, LearnedWrite, ScanResult
+from raftchaos.scan.results.sites import SiteKind
 from raftchaos.scan.wording.summary import build_scan_report
 from tests.support.simulated_shop.scans import SimulatedShop
 
@@ -193,7 +193,7 @@ async def test_a_service_with_one_thread_is_not_tested_for_races(shop: Simulated
     assert not shop.damaged_names("join")
     assert not result.tested
     assert {case.reason for case in result.not_tested} == {Gap.ONE_AT_A_TIME}
-    assert {(place.kind, place.reason) for place in result.places} == {(PlaceKind.COMMIT_POINT, Gap.ONE_AT_A_TIME)}
+    assert {(counted.kind, counted.reason) for counted in result.sites} == {(SiteKind.COMMIT_POINT, Gap.ONE_AT_A_TIME)}
 
 
 @pytest.mark.simulation

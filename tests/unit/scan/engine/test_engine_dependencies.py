@@ -85,7 +85,7 @@ async def test_steps_take_turns_at_further_held_calls_and_a_scan_passes_without_
     } < held
     assert any(case.reason == Gap.ENOUGH_HOLDS for case in cases)
     assert result.is_complete
-    assert not any(place.reason for place in result.places)
+    assert not any(counted.reason for counted in result.sites)
 
 
 async def test_a_replay_finds_its_trial_in_a_step_that_a_scan_does_not_choose(shop: SimulatedShop) -> None:

@@ -11,8 +11,8 @@ from raftchaos.experiments.state.statuses import Verdict
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.cases import Gap, GapKind
 from raftchaos.scan.procedures.request import FlowRun
-from raftchaos.scan.results.places import PlaceKind
 from raftchaos.scan.results.scan_result import ScanResult
+from raftchaos.scan.results.sites import SiteKind
 from raftchaos.scan.wording.summary import build_scan_report
 from tests.support.scanned_services import obstacles
 from tests.support.simulated_shop.scans import SimulatedShop
@@ -21,8 +21,8 @@ PAIRS = ["race_condition.pair"]
 
 
 def raced_pairs(result: ScanResult) -> set[tuple[str, str]]:
-    places = (place for place in result.places if place.kind is PlaceKind.PAIR and place.reason is None)
-    return {(place.site.request, place.site.event) for place in places}
+    sites = (counted for counted in result.sites if counted.kind is SiteKind.PAIR and counted.reason is None)
+    return {(counted.site.request, counted.site.event) for counted in sites}
 
 
 @pytest.mark.parametrize(
@@ -131,7 +131,7 @@ async def test_pairs_follow_the_commit_points_and_a_scan_that_ends_among_them_do
 
     result = await shop.scan("open_ticket approve pay_fee", ["race_condition"], on_trial=ends_at_first_pair)
 
-    commit_points, pairs = (result.coverage[kind] for kind in (PlaceKind.COMMIT_POINT, PlaceKind.PAIR))
+    commit_points, pairs = (result.coverage[kind] for kind in (SiteKind.COMMIT_POINT, SiteKind.PAIR))
     assert commit_points.tested == commit_points.total
     assert pairs.tested == 0 < pairs.total
     assert obstacles(result)

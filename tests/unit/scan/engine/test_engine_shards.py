@@ -21,8 +21,8 @@ from raftchaos.scan.model.roles import TableOverrides
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning.shards import WHOLE_SCAN, Shard, ShardAssignment
 from raftchaos.scan.results.merge import merge_results
-from raftchaos.scan.results.places import Place, PlaceGap, PlaceKind
 from raftchaos.scan.results.scan_result import CaseGroup, Damage, ScannedShard, ScanResult, Subject
+from raftchaos.scan.results.sites import CountedSite, SiteGap, SiteKind
 from raftchaos.scan.wording.summary import build_scan_report, merge_reports, with_result
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
 from tests.support.report.scan_results import TIMEOUT, flaky
@@ -45,7 +45,7 @@ SHARD = ScannedShard(
 def passing(number: int, **changes: object) -> ScanResult:
     case = Case("timeout", Site(f"GET /{number}", "a", "GET"), CaseStatus.PASSED)
     return ScanResult(
-        cases=(case,), places=(Place(PlaceKind.CALL, case.site),), shard=replace(SHARD, number=number, **changes)
+        cases=(case,), sites=(CountedSite(SiteKind.CALL, case.site),), shard=replace(SHARD, number=number, **changes)
     )
 
 
@@ -73,8 +73,8 @@ async def test_shards_find_what_the_whole_scan_finds_and_share_no_trial(dependen
     merged = merge_results(shards)
     assert merged.is_complete
     assert set(merged.cases) == set(whole.cases)
-    assert set(whole.places) >= set(merged.places)
-    assert merged.coverage[PlaceKind.DEPENDENCY] == whole.coverage[PlaceKind.DEPENDENCY]
+    assert set(whole.sites) >= set(merged.sites)
+    assert merged.coverage[SiteKind.DEPENDENCY] == whole.coverage[SiteKind.DEPENDENCY]
     (finding,) = merged.findings
     assert finding.requests == ("GET /a", "GET /b")
     first_trials, second_trials = ({name for case in shard.cases for name in case.trials} for shard in shards)
@@ -96,9 +96,9 @@ async def test_each_pair_belongs_to_one_shard(shop: SimulatedShop) -> None:
     shards = [await scan(Shard(number, 2)) for number in (1, 2)]
 
     merged = merge_results(shards)
-    counts = [result.coverage[PlaceKind.PAIR].total for result in shards]
+    counts = [result.coverage[SiteKind.PAIR].total for result in shards]
     assert min(counts) > 0
-    assert sum(counts) == whole.coverage[PlaceKind.PAIR].total
+    assert sum(counts) == whole.coverage[SiteKind.PAIR].total
     assert merged.coverage == whole.coverage
     assert {each.fingerprint for each in merged.findings} == {each.fingerprint for each in whole.findings} != set()
 
@@ -162,18 +162,18 @@ def test_a_fault_of_any_shard_counts_for_its_dependency() -> None:
 
 
 def test_a_dependency_needs_its_trials_in_all_shards() -> None:
-    tested = Place(PlaceKind.DEPENDENCY, Site(dependency="a"))
+    tested = CountedSite(SiteKind.DEPENDENCY, Site(dependency="a"))
     results = [
-        replace(passing(1), places=(tested,)),
-        replace(passing(2), places=(replace(tested, gaps=(PlaceGap(Gap.NO_OUTCOME),), is_partly_tested=True),)),
+        replace(passing(1), sites=(tested,)),
+        replace(passing(2), sites=(replace(tested, gaps=(SiteGap(Gap.NO_OUTCOME),), is_partly_tested=True),)),
     ]
-    assert merge_results(results).places == results[1].places
+    assert merge_results(results).sites == results[1].sites
     assert verdict_of(results) is Verdict.INCONCLUSIVE
 
 
 def test_the_minimum_coverage_applies_to_all_shards_together() -> None:
-    gaps = tuple(Place(PlaceKind.CALL, Site(name, "a", "GET"), (PlaceGap(Gap.CALL_NOT_HIT),)) for name in "abc")
-    first = replace(passing(1), places=(*passing(1).places, *gaps))
+    gaps = tuple(CountedSite(SiteKind.CALL, Site(name, "a", "GET"), (SiteGap(Gap.CALL_NOT_HIT),)) for name in "abc")
+    first = replace(passing(1), sites=(*passing(1).sites, *gaps))
     assert build_scan_report(first).verdict is Verdict.PASSED
     assert verdict_of([first, passing(2)]) is Verdict.INCONCLUSIVE
 

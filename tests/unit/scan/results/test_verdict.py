@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from raftchaos.experiments.results.scan_report import AcceptedFinding, CaseStatus, ReasonKind, Severity
 from raftchaos.experiments.state.statuses import Verdict
 from raftchaos.scan.model.cases import SCAN_FAILURES, Case, Gap, Site
-from raftchaos.scan.results.places import Place, PlaceGap, PlaceKind
 from raftchaos.scan.results.scan_result import DocumentedOperation, ScanResult, Suspicion, main_ending
+from raftchaos.scan.results.sites import CountedSite, SiteGap, SiteKind
 from raftchaos.scan.results.verdict import Policy, decide
 from raftchaos.scan.wording.accepted import updated_entries
 from raftchaos.scan.wording.summary import build_scan_report
@@ -21,18 +21,21 @@ ORDER = Site("POST /orders", "db", "INSERT orders")
 LOOKUP = Site("GET /cart", "db", "SELECT carts")
 SOUND = ScanResult(
     cases=(Case("timeout", ORDER, CaseStatus.PASSED),),
-    places=(Place(PlaceKind.COMMIT_POINT, ORDER), *(Place(PlaceKind.CALL, Site(name, "db", "GET")) for name in "abc")),
+    sites=(
+        CountedSite(SiteKind.COMMIT_POINT, ORDER),
+        *(CountedSite(SiteKind.CALL, Site(name, "db", "GET")) for name in "abc"),
+    ),
     trials=4,
 )
-UPSERT = PlaceGap("unreadable_write", "it is an upsert", needs_verification=True)
+UPSERT = SiteGap("unreadable_write", "it is an upsert", needs_verification=True)
 BOTH_SUCCEEDED = Suspicion(
     code="both_succeeded", check="race_condition", site=ORDER, subject=ORDER.request, explanation="both did"
 )
 
 
-def with_place(kind: PlaceKind, site: Site, *gaps: Gap | PlaceGap, **changes: Any) -> ScanResult:
-    place = Place(kind, site, tuple(PlaceGap(gap) if isinstance(gap, Gap) else gap for gap in gaps))
-    return replace(SOUND, places=(*SOUND.places, place), **changes)
+def with_site(kind: SiteKind, site: Site, *gaps: Gap | SiteGap, **changes: Any) -> ScanResult:
+    counted = CountedSite(kind, site, tuple(SiteGap(gap) if isinstance(gap, Gap) else gap for gap in gaps))
+    return replace(SOUND, sites=(*SOUND.sites, counted), **changes)
 
 
 def with_operations(**gaps: Gap) -> ScanResult:
@@ -52,10 +55,10 @@ def with_operations(**gaps: Gap) -> ScanResult:
         (replace(SOUND, may_lack_sqlite_files=True), "untested:sqlite_unknown"),
         (replace(SOUND, undisturbed_dependencies=("redis",)), "untested:no_fault:redis"),
         (replace(SOUND, cases=()), "untested:nothing_decided"),
-        (with_place(PlaceKind.CALL, LOOKUP, UPSERT), "untested:unreadable_write:GET /cart:db:SELECT carts"),
-        (with_place(PlaceKind.CALL, Site("GET /x"), Gap.REQUEST_FAILS), "untested:request_fails:GET /x"),
-        (with_place(PlaceKind.EVENT, Site(event="stop"), Gap.REQUEST_REJECTED), "untested:request_rejected:stop"),
-        (with_place(PlaceKind.PAIR, Site("a", event="b"), Gap.RACE_RATE_LIMITED), "untested:race_rate_limited:a:b"),
+        (with_site(SiteKind.CALL, LOOKUP, UPSERT), "untested:unreadable_write:GET /cart:db:SELECT carts"),
+        (with_site(SiteKind.CALL, Site("GET /x"), Gap.REQUEST_FAILS), "untested:request_fails:GET /x"),
+        (with_site(SiteKind.EVENT, Site(event="stop"), Gap.REQUEST_REJECTED), "untested:request_rejected:stop"),
+        (with_site(SiteKind.PAIR, Site("a", event="b"), Gap.RACE_RATE_LIMITED), "untested:race_rate_limited:a:b"),
         (with_operations(post=Gap.NO_RECORD), "untested:no_record:post"),
         (with_operations(get=Gap.NEEDS_LOGIN), "untested:needs_login:get"),
     ],
@@ -77,10 +80,10 @@ def test_a_lasting_reason_prevents_a_pass_until_it_is_accepted_by_name(result: S
     "result",
     [
         ScanResult(),
-        with_place(PlaceKind.DEPENDENCY, Site(dependency="db"), Gap.OUT_OF_TIME, stopped_by=Gap.OUT_OF_TIME),
-        with_place(PlaceKind.PAIR, Site("a"), Gap.ONE_AT_A_TIME, Gap.OUT_OF_TIME, stopped_by=Gap.UNEXPLAINED_DAMAGE),
-        with_place(PlaceKind.CALL, Site("GET /x"), Gap.OUT_OF_TIME, stopped_by=Gap.OUT_OF_TIME),
-        with_place(PlaceKind.CALL, LOOKUP, Gap.CHECK_FAILED),
+        with_site(SiteKind.DEPENDENCY, Site(dependency="db"), Gap.OUT_OF_TIME, stopped_by=Gap.OUT_OF_TIME),
+        with_site(SiteKind.PAIR, Site("a"), Gap.ONE_AT_A_TIME, Gap.OUT_OF_TIME, stopped_by=Gap.UNEXPLAINED_DAMAGE),
+        with_site(SiteKind.CALL, Site("GET /x"), Gap.OUT_OF_TIME, stopped_by=Gap.OUT_OF_TIME),
+        with_site(SiteKind.CALL, LOOKUP, Gap.CHECK_FAILED),
         with_operations(post=Gap.OUT_OF_TIME),
         replace(SOUND, suspicions=(flaky("timeout:db", code=Gap.OUT_OF_TIME),), stopped_by=Gap.OUT_OF_TIME),
         replace(SOUND, undisturbed_dependencies=("redis",), stopped_by=Gap.OUT_OF_TIME),
@@ -95,18 +98,16 @@ def test_neither_a_lack_of_time_nor_a_failure_of_the_scan_can_be_accepted(result
 
 
 def test_a_replay_needs_no_coverage_but_a_comparison_of_its_writes() -> None:
-    assert (
-        decide(with_place(PlaceKind.PAIR, ORDER, Gap.CALL_NOT_HIT, is_replay=True), Policy()).verdict is Verdict.PASSED
-    )
-    assert decide(with_place(PlaceKind.CALL, ORDER, UPSERT, is_replay=True), Policy()).verdict is Verdict.INCONCLUSIVE
+    assert decide(with_site(SiteKind.PAIR, ORDER, Gap.CALL_NOT_HIT, is_replay=True), Policy()).verdict is Verdict.PASSED
+    assert decide(with_site(SiteKind.CALL, ORDER, UPSERT, is_replay=True), Policy()).verdict is Verdict.INCONCLUSIVE
 
 
-def test_an_accepted_gap_covers_neither_another_place_nor_another_reason() -> None:
-    policy = Policy(updated_entries(with_place(PlaceKind.COMMIT_POINT, LOOKUP, UPSERT), Policy()))
+def test_an_accepted_gap_covers_neither_another_site_nor_another_reason() -> None:
+    policy = Policy(updated_entries(with_site(SiteKind.COMMIT_POINT, LOOKUP, UPSERT), Policy()))
 
     for result in (
-        with_place(PlaceKind.COMMIT_POINT, replace(LOOKUP, request="POST /new"), UPSERT),
-        with_place(PlaceKind.COMMIT_POINT, LOOKUP, UPSERT, Gap.ONE_AT_A_TIME),
+        with_site(SiteKind.COMMIT_POINT, replace(LOOKUP, request="POST /new"), UPSERT),
+        with_site(SiteKind.COMMIT_POINT, LOOKUP, UPSERT, Gap.ONE_AT_A_TIME),
     ):
         assert decide(result, policy).verdict is Verdict.INCONCLUSIVE
 
@@ -125,7 +126,7 @@ def test_a_pass_needs_a_share_of_the_reading_operations_if_a_check_tests_reads()
     assert decide(with_operations(a=Gap.NO_RECORD), Policy()).verdict is Verdict.PASSED
     assert decide(result, Policy()).verdict is Verdict.INCONCLUSIVE
     assert decide(result, Policy(min_coverage=33)).verdict is Verdict.PASSED
-    assert decide(replace(result, places=SOUND.places[:1]), Policy()).verdict is Verdict.PASSED
+    assert decide(replace(result, sites=SOUND.sites[:1]), Policy()).verdict is Verdict.PASSED
 
 
 def test_the_threshold_of_severity_applies_to_flaky_weaknesses_but_not_to_other_suspicions() -> None:

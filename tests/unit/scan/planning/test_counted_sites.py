@@ -1,4 +1,4 @@
-"""The places for which the reasons without a trial count."""
+"""The sites for which the reasons without a trial count."""
 
 from __future__ import annotations
 
@@ -8,23 +8,23 @@ import pytest
 
 from raftchaos.scan.model.cases import Gap, Site
 from raftchaos.scan.model.profiles import DistinctCall, Occurrence
-from raftchaos.scan.planning.places import place_of_exemption
-from raftchaos.scan.results.places import PlaceKind
+from raftchaos.scan.planning.counted_sites import counted_site_of_exemption
+from raftchaos.scan.results.sites import SiteKind
 from tests.support.scan_traces import call, profile
 
 
 @pytest.mark.parametrize(
     ("own_call", "unattributed_call", "kind"),
     [
-        ("SELECT orders", "UPDATE jobs", PlaceKind.COMMIT_POINT),
-        ("SELECT orders", "SELECT jobs", PlaceKind.CALL),
-        ("INSERT orders", "UPDATE jobs", PlaceKind.CALL),
+        ("SELECT orders", "UPDATE jobs", SiteKind.COMMIT_POINT),
+        ("SELECT orders", "SELECT jobs", SiteKind.CALL),
+        ("INSERT orders", "UPDATE jobs", SiteKind.CALL),
     ],
 )
 def test_a_write_that_may_be_background_work_is_a_commit_point_if_the_request_has_no_other(
-    own_call: str, unattributed_call: str, kind: PlaceKind
+    own_call: str, unattributed_call: str, kind: SiteKind
 ) -> None:
     other = DistinctCall(call("postgresql", unattributed_call), occurrence=Occurrence.UNCERTAIN)
     order = replace(profile("POST /order", [call("postgresql", own_call)]), other_calls=(other,))
 
-    assert place_of_exemption(Site(order.name, *other.key), Gap.UNATTRIBUTED_CALL, order).kind is kind
+    assert counted_site_of_exemption(Site(order.name, *other.key), Gap.UNATTRIBUTED_CALL, order).kind is kind

@@ -1,4 +1,4 @@
-"""The coverage of a scan: the *places* at which it injects faults, and how many of them it has tested."""
+"""The coverage of a scan: the *sites* at which it injects faults, and how many of them it has tested."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from raftchaos.common.records.record import Count, Record, Text
 from raftchaos.scan.model.cases import Site
 
 
-class PlaceKind(StrEnum):
-    """The kinds of place by which a scan counts its coverage."""
+class SiteKind(StrEnum):
+    """The kinds of site by which a scan counts its coverage."""
 
     COMMIT_POINT = "commit_point"
     """A commit, or a write outside of a transaction, such as a mail."""
@@ -23,32 +23,32 @@ class PlaceKind(StrEnum):
     """A start, a stop or a readiness probe of a service, or a trial of a worker."""
 
 
-class PlaceCount(Record, frozen=True):
-    """How many places of one kind a scan has tested."""
+class SiteCount(Record, frozen=True):
+    """How many sites of one kind a scan has tested."""
 
-    kind: PlaceKind
+    kind: SiteKind
     tested: Count
     total: Count
 
 
-class PlaceGap(Record, frozen=True, omit_defaults=True):
-    """A reason why a place was not tested."""
+class SiteGap(Record, frozen=True, omit_defaults=True):
+    """A reason why a site was not tested."""
 
     code: Text
     explanation: Text = ""
     """A check's wording of the reason. It is empty for a `Gap`."""
     needs_verification: bool = False
-    """Whether no trace shows what a write has stored. A pass then needs the place, whatever its kind."""
+    """Whether no trace shows what a write has stored. A pass then needs the site, whatever its kind."""
 
 
-class Place(Record, frozen=True, omit_defaults=True):
-    """A commit point, a dependency, a call or an event, for which some check needs a trial."""
+class CountedSite(Record, frozen=True, omit_defaults=True):
+    """A site that the coverage counts, because some check needs a trial there, with its kind and what it lacks."""
 
-    kind: PlaceKind
+    kind: SiteKind
     site: Site
     """A commit point has the site of its first write."""
-    gaps: tuple[PlaceGap, ...] = ()
-    """The reasons why it was not tested, the most important first. A tested place has none."""
+    gaps: tuple[SiteGap, ...] = ()
+    """The reasons why it was not tested, the most important first. A tested site has none."""
     is_partly_tested: bool = False
     """Whether it was not tested, although some of its trials have been decided."""
 
@@ -60,12 +60,12 @@ class Place(Record, frozen=True, omit_defaults=True):
     @property
     def stands_for_unknown_calls(self) -> bool:
         """Whether this is a whole request that was left out, and counts as one call."""
-        return self.kind is PlaceKind.CALL and not self.site.dependency
+        return self.kind is SiteKind.CALL and not self.site.dependency
 
 
-def count_places(places: Iterable[Place]) -> dict[PlaceKind, PlaceCount]:
-    """Return the counts of the kinds that occur, in the order of `PlaceKind`."""
-    reasons: dict[PlaceKind, list[str | None]] = {kind: [] for kind in PlaceKind}
-    for place in places:
-        reasons[place.kind].append(place.reason)
-    return {kind: PlaceCount(kind, of_kind.count(None), len(of_kind)) for kind, of_kind in reasons.items() if of_kind}
+def count_sites(sites: Iterable[CountedSite]) -> dict[SiteKind, SiteCount]:
+    """Return the counts of the kinds that occur, in the order of `SiteKind`."""
+    reasons: dict[SiteKind, list[str | None]] = {kind: [] for kind in SiteKind}
+    for counted in sites:
+        reasons[counted.kind].append(counted.reason)
+    return {kind: SiteCount(kind, of_kind.count(None), len(of_kind)) for kind, of_kind in reasons.items() if of_kind}

@@ -1,4 +1,4 @@
-"""Assigns the trials of requests, and the reasons why there are none, to the places by which coverage is counted."""
+"""Assigns the trials of requests, and the reasons why there are none, to the sites by which coverage is counted."""
 
 from __future__ import annotations
 
@@ -8,27 +8,27 @@ from raftchaos.scan.model.profiles import RequestProfile, call_key
 from raftchaos.scan.model.transactions import Transaction, may_write
 from raftchaos.scan.model.trials import Phase, Trial
 from raftchaos.scan.planning.paths import faulted_call
-from raftchaos.scan.results.places import Place, PlaceKind
+from raftchaos.scan.results.sites import CountedSite, SiteKind
 
 
-def place_of_trial(site: Site, trial: Trial, phase: Phase, profile: RequestProfile) -> Place:
-    """Return the place of a trial that a check has planned for a site. Each phase tests one kind of place."""
+def counted_site_of_trial(site: Site, trial: Trial, phase: Phase, profile: RequestProfile) -> CountedSite:
+    """Return the site whose coverage a trial counts for. `site` is the one for which a check has planned it."""
     if trial.pair is not None:
-        return Place(PlaceKind.PAIR, Site(trial.pair.earlier, event=trial.pair.later))
+        return CountedSite(SiteKind.PAIR, Site(trial.pair.earlier, event=trial.pair.later))
     if phase is Phase.DEPENDENCIES:
-        return Place(PlaceKind.DEPENDENCY, Site(dependency=trial.dependency))
+        return CountedSite(SiteKind.DEPENDENCY, Site(dependency=trial.dependency))
     if phase is Phase.CALLS:
-        return Place(PlaceKind.CALL, site)
+        return CountedSite(SiteKind.CALL, site)
     if (call := faulted_call(trial, profile)) is not None:
         # A race may also hold a lock that precedes the transaction.
         unfinished = [each for each in normal_transactions(profile) if each.calls[-1].id >= call.id]
         if unfinished:
             return _commit_point(profile, max(unfinished, key=lambda transaction: call in transaction.calls))
-    return Place(PlaceKind.COMMIT_POINT, trial.site)
+    return CountedSite(SiteKind.COMMIT_POINT, trial.site)
 
 
-def place_of_exemption(site: Site, exemption: Exemption, profile: RequestProfile | None) -> Place:
-    """Return the place that lacks a trial for some reason."""
+def counted_site_of_exemption(site: Site, exemption: Exemption, profile: RequestProfile | None) -> CountedSite:
+    """Return the site that lacks a trial for some reason."""
     if profile is not None and profile.writes:
         transactions = normal_transactions(profile)
         for transaction in transactions:
@@ -36,13 +36,13 @@ def place_of_exemption(site: Site, exemption: Exemption, profile: RequestProfile
                 return _commit_point(profile, transaction)
         call = profile.all_calls.get((site.dependency, site.call))
         if exemption is Gap.UNATTRIBUTED_CALL and not transactions and call is not None and may_write(call.example):
-            return Place(PlaceKind.COMMIT_POINT, site)  # Background work hides all that the request stores.
+            return CountedSite(SiteKind.COMMIT_POINT, site)  # Background work hides all that the request stores.
     if exemption is Gap.IRREGULAR_STEP and profile is None:  # It writes, and is no further copy of another step.
-        return Place(PlaceKind.COMMIT_POINT, site)
+        return CountedSite(SiteKind.COMMIT_POINT, site)
     if exemption in (Gap.UNREADABLE_PROTOCOL, Gap.ENCRYPTED):
-        return Place(PlaceKind.DEPENDENCY, Site(dependency=site.dependency))
-    return Place(PlaceKind.CALL, site)
+        return CountedSite(SiteKind.DEPENDENCY, Site(dependency=site.dependency))
+    return CountedSite(SiteKind.CALL, site)
 
 
-def _commit_point(profile: RequestProfile, transaction: Transaction) -> Place:
-    return Place(PlaceKind.COMMIT_POINT, Site(profile.name, *call_key(transaction.writes[0])))
+def _commit_point(profile: RequestProfile, transaction: Transaction) -> CountedSite:
+    return CountedSite(SiteKind.COMMIT_POINT, Site(profile.name, *call_key(transaction.writes[0])))

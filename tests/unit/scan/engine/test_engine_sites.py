@@ -16,8 +16,8 @@ from raftchaos.scan.checks.framework.registry import select_checks
 from raftchaos.scan.engine.loop import Engine
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.cases import Gap, Site
-from raftchaos.scan.results.places import Place, PlaceKind
 from raftchaos.scan.results.scan_result import SkippedRequest
+from raftchaos.scan.results.sites import CountedSite, SiteKind
 from raftchaos.scan.wording.summary import build_scan_report
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
 from tests.support.scanned_services import SETTINGS, Dependencies, Endpoint, engine_for, obstacles
@@ -30,8 +30,8 @@ async def test_a_sound_flow_passes_with_all_checks(shop: SimulatedShop) -> None:
 
     result = await shop.scan("open_order pay")
 
-    assert list(result.coverage) == [PlaceKind.COMMIT_POINT, PlaceKind.DEPENDENCY, PlaceKind.CALL]
-    assert not [place for place in result.places if place.reason]
+    assert list(result.coverage) == [SiteKind.COMMIT_POINT, SiteKind.DEPENDENCY, SiteKind.CALL]
+    assert not [counted for counted in result.sites if counted.reason]
     # Even the repaired shop keeps its connection to a demoted database.
     report = build_scan_report(result, accepted=[AcceptedFinding("failover:database")], min_coverage=100)
     assert report.verdict is Verdict.PASSED
@@ -43,8 +43,8 @@ async def test_all_races_in_a_transaction_count_for_its_commit_point(shop: Simul
 
     result = await shop.scan("deposit", ["race_condition"])
 
-    assert set(result.places) == {
-        Place(PlaceKind.COMMIT_POINT, Site("POST /deposit", "database", write))
+    assert set(result.sites) == {
+        CountedSite(SiteKind.COMMIT_POINT, Site("POST /deposit", "database", write))
         for write in ("INSERT accounts", "UPDATE accounts")
     }
 
@@ -57,7 +57,7 @@ async def test_a_write_that_cannot_be_compared_is_untested_unless_it_is_verified
     result = await shop.scan("rewrite", checks, verifies=verifies)
 
     assert build_scan_report(result, min_coverage=0).verdict is verdict
-    assert result.coverage[PlaceKind.COMMIT_POINT].tested == verifies
+    assert result.coverage[SiteKind.COMMIT_POINT].tested == verifies
     assert build_scan_report(result, accepts_all=True).verdict is Verdict.PASSED
 
 
@@ -74,8 +74,8 @@ async def test_such_a_write_needs_a_verification_once_the_service_has_repeated_i
 ) -> None:
     result = await shop.scan("rewrite_again", ["duplicate_write", *checks], verifies=verifies)
 
-    (place,) = (place for place in result.places if place.kind is PlaceKind.COMMIT_POINT)
-    assert reason in ([gap.code for gap in place.gaps] or [None])
+    (counted,) = (counted for counted in result.sites if counted.kind is SiteKind.COMMIT_POINT)
+    assert reason in ([gap.code for gap in counted.gaps] or [None])
     assert build_scan_report(result).verdict is (Verdict.INCONCLUSIVE if reason else Verdict.PASSED)
 
 
@@ -110,7 +110,7 @@ async def test_a_scan_that_runs_out_of_time_in_the_first_phase_never_passes(shop
     result = await shop.scan("deposit", checks, budget_seconds=0.5 * whole.duration_seconds)
 
     assert result.passed
-    assert Gap.OUT_OF_TIME in {place.reason for place in result.places}
+    assert Gap.OUT_OF_TIME in {counted.reason for counted in result.sites}
     report = build_scan_report(result, min_coverage=0)
     assert report.verdict is Verdict.INCONCLUSIVE
     assert "--max-duration=" in report.summary
@@ -171,4 +171,4 @@ async def test_a_commit_point_whose_trials_have_lost_calls_is_not_tested(depende
     workload = RequestWorkload(dependencies, Service([Endpoint("POST /order", order, writes=True)]), SETTINGS)
     result = await Engine(workload, select_checks(Check, only=["wrong_status"]).checks, SETTINGS.budget_seconds).run()
 
-    assert {place.reason for place in result.places if place.kind is PlaceKind.COMMIT_POINT} == {Gap.CALLS_DROPPED}
+    assert {counted.reason for counted in result.sites if counted.kind is SiteKind.COMMIT_POINT} == {Gap.CALLS_DROPPED}
