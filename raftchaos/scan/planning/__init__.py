@@ -4,6 +4,7 @@
 - `irregular_calls` adds the calls that only some sends make, and `clients` chooses the trials that run only once.
 - `destinations` tells a request's outside writes from alerts, and from other writes of the same name.
 - `faults`, `interruptions`, `repetitions` and `pairs` build the trials that checks choose from.
+- `data_writes` finds the writes that do the work of a request, and the call at which its first race waits.
 - `paths` compares an attempt with a clean run, and `known_results` recognizes a trial that equals an earlier one.
 - `schedule` puts the trials in order, and `shards` divides them among several scans.
 - `matrix` determines which dependencies a request needs.

@@ -9,6 +9,7 @@ comes first, then shows the rows, and the calls that the later step makes on the
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final
@@ -23,10 +24,10 @@ from raftchaos.scan.history.stale_reads import may_select_row, statement_of
 from raftchaos.scan.history.writes import stored_writes
 from raftchaos.scan.model.cases import Exemption, NotApplicable
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
-from raftchaos.scan.model.protocols import traits_of
-from raftchaos.scan.model.transactions import may_write, returns_data, split_transactions
+from raftchaos.scan.model.transactions import returns_data, split_transactions
 from raftchaos.scan.model.trials import Pair, Procedure, Stage, Trial
 from raftchaos.scan.planning import faults
+from raftchaos.scan.planning.data_writes import best_hold_point, writes_of_data
 from raftchaos.scan.planning.interruptions import selector_of
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.repetitions import HOLD_BEFORE_SERVER
@@ -34,8 +35,6 @@ from raftchaos.scan.planning.repetitions import HOLD_BEFORE_SERVER
 CHECK_NAME: Final = "race_condition.pair"
 _MAX_HELD_WRITES: Final = 3
 """A request is held before its first writes and before its last one. Between those, a race finds little that is new."""
-_MIN_STEPS_FOR_ROUTINE: Final = 4
-"""Two or three steps may well make the same change that matters, such as an increment of one balance."""
 _NO_PAIR: Final = NotApplicable("no_pair", "no other request of a flow is tried beside this call")
 
 
@@ -51,10 +50,18 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> l
     return [trial for pair in pairs for trial in trials_of(pair, knowledge)] or [_NO_PAIR]
 
 
+def first_round(pair: Pair, knowledge: Knowledge) -> list[Trial]:
+    """Return the first serial run of a pair and, once that has run, the most promising race in each order."""
+    best_races = [races[0] for races in _races_by_order(pair, knowledge) if races]
+    return [serial_run(pair, pair.later, knowledge), *best_races]
+
+
 def trials_of(pair: Pair, knowledge: Knowledge) -> list[Trial]:
-    """Return the first serial run of a pair and, once that has shown where they matter, its races."""
-    orders = knowledge.serial_orders(pair)
-    return [serial_run(pair, pair.later, knowledge), *_races(orders, knowledge)]
+    """Return all trials of a pair that are known so far, the most promising first, beginning with its `first_round`."""
+    trials = [serial_run(pair, pair.later, knowledge)]
+    for turn in itertools.zip_longest(*_races_by_order(pair, knowledge)):
+        trials += [race for race in turn if race is not None]
+    return trials
 
 
 def serial_run(pair: Pair, first: str, knowledge: Knowledge) -> Trial:
@@ -121,34 +128,7 @@ def _data_writes(profile: RequestProfile, knowledge: Knowledge) -> list[Call]:
     """Return what a writing step of a flow stores in databases, without logs and the like."""
     if profile.flow is None or not profile.writes or profile.is_refused:
         return []
-    return _of_data(stored_writes(profile.calls_until_response), profile, knowledge)
-
-
-def _is_made_by_all_steps(write: Call, profile: RequestProfile, knowledge: Knowledge) -> bool:
-    """Return whether each step stores the same values in the same row, as when it marks its token as used."""
-    steps = [each for each in knowledge.working_profiles if each.flow == profile.flow and each.calls]
-    content = _content_without_times(write)
-    is_update = write.change is not None and bool(write.change.row_digest)
-    has_content = (content in map(_content_without_times, filter(may_write, each.last_calls)) for each in steps)
-    return is_update and len(steps) >= _MIN_STEPS_FOR_ROUTINE and all(has_content)
-
-
-def _content_without_times(write: Call) -> list[object]:
-    return [
-        (change.table, change.row_digest, [each for each in change.assignments if each.kind is not ValueKind.TIME])
-        for change in write.changes
-    ]
-
-
-def _of_data(writes: Iterable[Call], profile: RequestProfile, knowledge: Knowledge) -> list[Call]:
-    return [
-        write
-        for write in writes
-        if traits_of(write.protocol).is_database
-        and write.tables_written
-        and not knowledge.classifier.classify(write, profile).role.is_incidental
-        and not _is_made_by_all_steps(write, profile, knowledge)
-    ]
+    return writes_of_data(stored_writes(profile.calls_until_response), profile, knowledge)
 
 
 def _reads_of(calls: Iterable[Call], writes: Collection[Call]) -> list[Call]:
@@ -176,7 +156,7 @@ def relevant_reads(name: str, orders: SerialOrders, knowledge: Knowledge) -> lis
     run = orders.runs[pair.later][0]
     other = orders.profiles[pair.other_than(name)]
     sender = 0 if name == pair.later else 1
-    other_writes = _of_data(run.writes_of(1 - sender), other, knowledge)
+    other_writes = writes_of_data(run.writes_of(1 - sender), other, knowledge)
     # Only the calls of one run have the same IDs.
     reads = _reads_of(run.calls_of(sender), other_writes)
     related = [read for read in reads if any(may_select_row(read, write) for write in other_writes)]
@@ -189,15 +169,29 @@ def relevant_reads(name: str, orders: SerialOrders, knowledge: Knowledge) -> lis
     return [read for read in candidates if statement_of(read) not in unrelated]
 
 
-def _races(orders: SerialOrders, knowledge: Knowledge) -> Iterator[Trial]:
-    pair = orders.pair
-    for name in pair.steps if orders.runs[pair.later] else ():
-        profile = orders.profiles[name]
-        calls = calls_when_first(name, orders)
-        for call in _hold_points(profile, calls, relevant_reads(name, orders, knowledge)):
-            selector = selector_of(replace(profile, last_calls=tuple(calls)), call)
-            fault = faults.fault_at(DistinctCall(call), "latency", HOLD_BEFORE_SERVER, **selector, count=1)
-            yield replace(serial_run(pair, name, knowledge), dependency=call.proxy, faults=(fault,), call=call.name)
+def _races_by_order(pair: Pair, knowledge: Knowledge) -> list[list[Trial]]:
+    """Return the races in which each request of a pair is held. There are none before its first serial run."""
+    orders = knowledge.serial_orders(pair)
+    if not orders.runs[pair.later]:
+        return []
+    return [_races_holding(name, orders, knowledge) for name in pair.steps]
+
+
+def _races_holding(name: str, orders: SerialOrders, knowledge: Knowledge) -> list[Trial]:
+    """Return the races in which one request of a pair is held, the most promising first."""
+    profile = orders.profiles[name]
+    calls = calls_when_first(name, orders)
+    points = _hold_points(profile, calls, relevant_reads(name, orders, knowledge))
+    if not points:
+        return []
+    best = best_hold_point(points, calls, writes_of_data(stored_writes(calls), profile, knowledge))
+    without_hold = serial_run(orders.pair, name, knowledge)
+    races = []
+    for call in sorted(points, key=lambda point: point is not best):
+        selector = selector_of(replace(profile, last_calls=tuple(calls)), call)
+        fault = faults.fault_at(DistinctCall(call), "latency", HOLD_BEFORE_SERVER, **selector, count=1)
+        races.append(replace(without_hold, dependency=call.proxy, faults=(fault,), call=call.name))
+    return races
 
 
 def _hold_points(profile: RequestProfile, calls: Sequence[Call], reads: Collection[Call]) -> list[Call]:

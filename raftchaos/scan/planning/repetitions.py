@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import itertools
 from collections import defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
@@ -18,13 +18,14 @@ from raftchaos.scan.history.effects import normal_transactions
 from raftchaos.scan.history.essential_writes import is_live_notification
 from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.totals import TotalEffect
-from raftchaos.scan.history.writes import NOT_A_WRITE, commit_points, is_job, may_manage_queue
+from raftchaos.scan.history.writes import NOT_A_WRITE, commit_points, is_job, may_manage_queue, stored_writes
 from raftchaos.scan.model.cases import Exemption, Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.profiles import CallKey, DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.transactions import Transaction, may_write, returns_data
 from raftchaos.scan.model.trials import Procedure, Stage, Trial
 from raftchaos.scan.planning import faults
+from raftchaos.scan.planning.data_writes import best_hold_point, writes_of_data
 from raftchaos.scan.planning.interruptions import selector_of
 from raftchaos.scan.planning.knowledge import Knowledge
 
@@ -59,7 +60,7 @@ def plan_for(
     planner: Planner, profile: RequestProfile, call: DistinctCall, knowledge: Knowledge
 ) -> list[Trial | Exemption]:
     """Return those of a planner's trials that have their fault at a call, or the reason why there are none."""
-    if profile.is_batch_job or not profile.writes or profile.is_refused:
+    if not _is_repeated(profile):
         return [_NOT_REPEATED]
     if knowledge.is_replay:  # A fix may only have moved the weakness to another call.
         items: list[Trial | Exemption] = [*planner(profile)]
@@ -81,17 +82,52 @@ def plan_for(
     return [*trials] if _sampled_ids(profile) >= {each.id for each in namesakes} else [*trials, Gap.TOO_MANY_CALLS]
 
 
-def in_order(profile: RequestProfile) -> list[Trial]:
-    """Return all trials of a request in the order in which they should run.
+def first_round(profile: RequestProfile, knowledge: Knowledge) -> list[Trial]:
+    """Return the most promising race and the most promising retry of a request, as far as it has any."""
+    if not _is_repeated(profile):
+        return []
+    data_writes = writes_of_data(stored_writes(profile.calls_until_response), profile, knowledge)
+    trials = []
+    if points := _hold_points(profile):
+        trials.append(_race(profile, best_hold_point(points, profile.last_calls, data_writes)))
+    if commit := _best_commit_to_fail(profile, data_writes):
+        trials.append(_failed_commit(profile, commit))
+    return trials
 
-    The races at the first and at the last call come first, because those have the widest windows. Then the retries and
-    the other races take turns, so that a long series of one kind does not delay the other.
+
+def in_order(profile: RequestProfile, knowledge: Knowledge) -> list[Trial]:
+    """Return all trials of a request, the most promising first, beginning with its `first_round`.
+
+    Of the other races, those at the last calls come first, because they have the widest windows. They take turns with
+    the retries, so that a long series of one kind does not delay the other.
     """
-    all_races = list(races(profile))
-    all_races[1:] = reversed(all_races[1:])
-    turns = itertools.chain.from_iterable(itertools.zip_longest(retries(profile), all_races[2:]))
-    later = [trial for planner in (late_commits, conflicts, crashes) for trial in planner(profile)]
-    return [*all_races[:1], *redeliveries(profile), *all_races[1:2], *filter(None, turns), *later]
+    if not _is_repeated(profile):
+        return []
+    first_trials = first_round(profile, knowledge)
+    other_races = [trial for trial in races(profile) if trial not in first_trials]
+    other_retries = [trial for trial in retries(profile) if trial not in first_trials]
+    trials = [*first_trials, *redeliveries(profile)]
+    for turn in itertools.zip_longest(reversed(other_races), other_retries):
+        trials += [trial for trial in turn if trial is not None]
+    return [*trials, *late_commits(profile), *conflicts(profile), *crashes(profile)]
+
+
+def _is_repeated(profile: RequestProfile) -> bool:
+    return profile.writes and not profile.is_batch_job and not profile.is_refused
+
+
+def _best_commit_to_fail(profile: RequestProfile, data_writes: Sequence[Call]) -> Call | None:
+    """Return the last commit of data or, without any, the last of all.
+
+    When that fails, all earlier work is stored, so a retry has the most to repeat or to mistake for the whole. It also
+    has the fewest `failed_commits` to wait for.
+    """
+    commits = _commits(profile)
+    data_ids = {write.id for write in data_writes}
+    for commit, transaction in reversed(commits):
+        if any(write.id in data_ids for write in transaction.writes):
+            return commit
+    return commits[-1][0] if commits else None
 
 
 def as_single_send(trial: Trial) -> Trial:
@@ -109,7 +145,13 @@ def redeliveries(profile: RequestProfile) -> Iterator[Trial]:
 
 
 def races(profile: RequestProfile) -> Iterator[Trial]:
-    """Yield a trial for each call before which a second copy could change the outcome.
+    """Yield a trial for each call before which a second copy could change the outcome."""
+    for call in _hold_points(profile):
+        yield _race(profile, call)
+
+
+def _hold_points(profile: RequestProfile) -> list[Call]:
+    """Return the calls at which the first copy of a race is held, in order.
 
     Those are the commits, and each write or lock that follows a read or a commit. Between two other writes, the first
     copy has learned nothing new, and has made nothing visible.
@@ -118,16 +160,26 @@ def races(profile: RequestProfile) -> Iterator[Trial]:
     commit_ids = {commit.id for commit, _ in commits}
     write_ids = {write.id for _, transaction in commits for write in transaction.writes if not returns_data(write)}
     sampled_ids = _sampled_ids(profile)
+    points = []
     has_new_state = True
     for call in profile.last_calls:
         is_write_or_lock = call.id in write_ids or call.takes_lock
         is_hold_point = call.id in commit_ids or (is_write_or_lock and has_new_state)
         if is_hold_point and call.id <= max(commit_ids, default=-1) and call.id in sampled_ids:
-            yield _trial(profile, call, Procedure.RACE, "latency", HOLD_BEFORE_SERVER)
+            points.append(call)
         if call.id in commit_ids or returns_data(call) or call.takes_lock:
             has_new_state = True
         elif call.id in write_ids:
             has_new_state = False
+    return points
+
+
+def _race(profile: RequestProfile, call: Call) -> Trial:
+    return _trial(profile, call, Procedure.RACE, "latency", HOLD_BEFORE_SERVER)
+
+
+def _failed_commit(profile: RequestProfile, commit: Call) -> Trial:
+    return _trial(profile, commit, Procedure.RETRY, "reset_peer", is_lasting=True)
 
 
 def failed_commits(profile: RequestProfile, before: Trial | None = None) -> Iterator[Trial]:
@@ -140,7 +192,7 @@ def failed_commits(profile: RequestProfile, before: Trial | None = None) -> Iter
         before: Limits the trials to those that this one needs. A SELECT of a function stores nothing countable.
     """
     for commit, transaction in reversed(_commits(profile)):
-        trial = _trial(profile, commit, Procedure.RETRY, "reset_peer", is_lasting=True)
+        trial = _failed_commit(profile, commit)
         if trial == before:
             return
         if before is None or not all(map(returns_data, transaction.writes)):

@@ -229,7 +229,7 @@ class Schedule:
     def _rank_of(self, trial: Trial, request_position: int) -> _Rank:
         profile = self._knowledge.profiles[trial.request]
         if trial.is_repetition and trial.key not in self._turns:
-            for turn, other in enumerate([*repetitions.in_order(profile), trial]):
+            for turn, other in enumerate([*repetitions.in_order(profile, self._knowledge), trial]):
                 self._turns.setdefault(other.key, turn)
         if trial.is_optional:
             calls = sorted(profile.calls_to(trial.dependency), key=lambda each: each.kind not in DATA_KINDS)

@@ -134,7 +134,7 @@ def test_a_replay_tries_the_pairs_of_a_step_at_any_of_its_calls() -> None:
         pytest.param(f"{OPEN}; SELECT * FROM users; {PAY}", [], id="a read of another table"),
         pytest.param(
             "; ".join(f"{READ}; {update('a = 1', table)}" for table in ("a", "b", "c", "d", "tickets")),
-            ["UPDATE a", "UPDATE b", "UPDATE tickets"],
+            ["UPDATE tickets", "UPDATE a", "UPDATE b"],
             id="many writes",
         ),
     ],
