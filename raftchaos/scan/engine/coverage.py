@@ -7,7 +7,7 @@ if at least one trial was planned for it, and every planned trial has passed. Wh
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
@@ -59,7 +59,7 @@ class Plans:
 
 
 class _Lack(NamedTuple):
-    """A reason why a site is not tested."""
+    """A reason why a site is not completely tested."""
 
     gap: Gap | NotTested
     substitute: object = None
@@ -174,7 +174,7 @@ class Coverage:
     # ---- Sites
 
     def sites(self, workload: Workload[Any, Any, Any], *, is_verified: bool) -> tuple[CountedSite, ...]:
-        """Return the sites for which a check needs a trial. One is tested if each check has decided its trials.
+        """Return the sites for which a check needs a trial. One is complete if each check has decided its trials.
 
         A suspicious trial counts as decided, because its suspicion prevents a pass by itself.
 
@@ -183,28 +183,37 @@ class Coverage:
         """
         lacks: defaultdict[CountedSite, list[_Lack]] = defaultdict(list)
         decided: set[object] = set()  # The sites and the kinds of the decided trials.
+        tested: set[CountedSite] = set()  # Unlike `decided`, it leaves out the sites that only had a control.
         for (check, site), plan in self._plans.items():
-            for exemption in plan.exemptions if plan.exemptions or plan.trials else [Gap.NOT_PLANNED]:
+            exemptions = plan.exemptions if plan.exemptions or plan.trials else [Gap.NOT_PLANNED]
+            for exemption in exemptions:
                 if gap := _untested(exemption, is_verified=is_verified):
                     lacks[workload.counted_site(site, gap)].append(_Lack(self._with_ending(gap)))
             for trial in plan.trials.values():
                 result = self._result(check, trial)
                 counted = workload.counted_site(site, trial)
-                is_only_control = counted.kind is SiteKind.PAIR and isinstance(result, NotApplicable)
-                if is_only_control or has_kind(result, GapKind.OUT_OF_SCOPE):
+                is_control = isinstance(result, NotApplicable)
+                if (is_control and counted.kind is SiteKind.PAIR) or has_kind(result, GapKind.OUT_OF_SCOPE):
                     continue
                 kind = (check, trial.site.dependency, workload.kind_of(trial))
                 if gap := _untested(result, is_verified=is_verified):
                     lacks[counted].append(self._lack(gap, counted, kind, is_slow=workload.is_slow(trial)))
-                else:
-                    decided.update((counted, kind))
-                    lacks.setdefault(counted, [])
+                    continue
+                lacks.setdefault(counted, [])
+                decided.update((counted, kind))
+                if not is_control:
+                    tested.add(counted)
         sites = []
         for counted, own_lacks in lacks.items():
-            gaps = sorted((lack.gap for lack in own_lacks if lack.substitute not in decided), key=self._importance)
-            site_gaps = tuple(dict.fromkeys(map(_site_gap, gaps)))
-            sites.append(replace(counted, gaps=site_gaps, is_partly_tested=bool(gaps) and counted in decided))
+            gaps = self._remaining_gaps(own_lacks, decided)
+            sites.append(replace(counted, gaps=gaps, is_partly_tested=bool(gaps) and counted in tested))
         return tuple(sites)
+
+    def _remaining_gaps(self, lacks: Iterable[_Lack], decided: Container[object]) -> tuple[SiteGap, ...]:
+        """Return the distinct gaps for which no decided trial makes up, the most important first."""
+        gaps = [lack.gap for lack in lacks if lack.substitute not in decided]
+        gaps.sort(key=self._importance)
+        return tuple(dict.fromkeys(map(_site_gap, gaps)))
 
     def _lack(self, gap: Gap | NotTested, counted: CountedSite, kind: object, *, is_slow: bool) -> _Lack:
         """Return the lack of an undecided trial, with the trials that make up for it.

@@ -57,7 +57,7 @@ def merge_results(results: Sequence[ScanResult]) -> ScanResult:
         disturbed_dependencies=tuple(sorted(disturbed)),
         undisturbed_dependencies=tuple(sorted(undisturbed)),
         untouched_destinations=_distinct(
-            (result.untouched_destinations for result in results), lambda each: (each.address, each.reason)
+            (result.untouched_destinations for result in results), lambda entry: (entry.address, entry.reason)
         ),
         left_out_services=_distinct((result.left_out_services for result in results), lambda service: service.name),
         may_lack_sqlite_files=any(result.may_lack_sqlite_files for result in results),
@@ -126,14 +126,13 @@ def _merge_cases(results: Sequence[ScanResult]) -> tuple[Case, ...]:
 
 
 def _merge_sites(results: Sequence[ScanResult]) -> tuple[CountedSite, ...]:
-    """Return each site with the gaps of all shards, so that it is tested only if none lacks one of its trials."""
+    """Return each site with the gaps of all shards, so that it is complete only if none lacks one of its trials."""
     merged: dict[tuple[SiteKind, Site], CountedSite] = {}
     for result in results:
         for counted in result.sites:
             first = merged.setdefault((counted.kind, counted.site), counted)
             gaps = tuple(dict.fromkeys((*first.gaps, *counted.gaps)))
-            has_decided_trial = any(each.is_partly_tested or not each.gaps for each in (first, counted))
-            is_partly_tested = bool(gaps) and has_decided_trial
+            is_partly_tested = bool(gaps) and (first.is_tested or counted.is_tested)
             merged[counted.kind, counted.site] = replace(first, gaps=gaps, is_partly_tested=is_partly_tested)
     return tuple(merged.values())
 

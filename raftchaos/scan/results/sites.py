@@ -28,11 +28,14 @@ class SiteCount(Record, frozen=True):
 
     kind: SiteKind
     tested: Count
+    """The sites with at least one decided trial."""
+    complete: Count
+    """Those of them that lack no trial. Only these count toward a pass."""
     total: Count
 
 
 class SiteGap(Record, frozen=True, omit_defaults=True):
-    """A reason why a site was not tested."""
+    """A reason why a site was not completely tested."""
 
     code: Text
     explanation: Text = ""
@@ -48,14 +51,24 @@ class CountedSite(Record, frozen=True, omit_defaults=True):
     site: Site
     """A commit point has the site of its first write."""
     gaps: tuple[SiteGap, ...] = ()
-    """The reasons why it was not tested, the most important first. A tested site has none."""
+    """The reasons why it was not completely tested, the most important first."""
     is_partly_tested: bool = False
-    """Whether it was not tested, although some of its trials have been decided."""
+    """Whether it has gaps, although some of its trials have been decided."""
 
     @property
     def reason(self) -> str | None:
-        """The code of the most important reason why it was not tested, or None if it was."""
+        """The code of the most important reason why it was not completely tested, or None if it was."""
         return self.gaps[0].code if self.gaps else None
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether each check has decided all trials that it needs here."""
+        return not self.gaps
+
+    @property
+    def is_tested(self) -> bool:
+        """Whether at least one trial has been decided here."""
+        return self.is_complete or self.is_partly_tested
 
     @property
     def stands_for_unknown_calls(self) -> bool:
@@ -65,7 +78,16 @@ class CountedSite(Record, frozen=True, omit_defaults=True):
 
 def count_sites(sites: Iterable[CountedSite]) -> dict[SiteKind, SiteCount]:
     """Return the counts of the kinds that occur, in the order of `SiteKind`."""
-    reasons: dict[SiteKind, list[str | None]] = {kind: [] for kind in SiteKind}
+    sites_by_kind: dict[SiteKind, list[CountedSite]] = {kind: [] for kind in SiteKind}
     for counted in sites:
-        reasons[counted.kind].append(counted.reason)
-    return {kind: SiteCount(kind, of_kind.count(None), len(of_kind)) for kind, of_kind in reasons.items() if of_kind}
+        sites_by_kind[counted.kind].append(counted)
+    counts = {}
+    for kind, of_kind in sites_by_kind.items():
+        if of_kind:
+            counts[kind] = SiteCount(
+                kind=kind,
+                tested=sum(counted.is_tested for counted in of_kind),
+                complete=sum(counted.is_complete for counted in of_kind),
+                total=len(of_kind),
+            )
+    return counts

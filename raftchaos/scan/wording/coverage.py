@@ -221,20 +221,65 @@ def _explain(case: Case, result: ScanResult) -> str:
     return explain(case.reason, case.explanation, case.site.request, result)
 
 
-def describe_coverage(counts: Iterable[SiteCount]) -> str:
-    """Return a phrase such as "5 of 6 commit points and 1 of 1 dependency"."""
-    return _join_with_and([f"{format_count(each.tested)} of {_count_of_sites(each)}" for each in counts])
+def describe_coverage(counts: Collection[SiteCount], trials: int) -> str:
+    """Return a sentence that counts the trials, and the sites at which at least one of them was decided."""
+    if trials and not any(count.tested for count in counts):
+        totals = _join_with_and([_count_of_sites(count.total, count.kind) for count in counts])
+        return f"The scan ran {count_of(trials, 'trial')}, but got no result for its {totals}."
+    shares = [f"{format_count(count.tested)} of {_count_of_sites(count.total, count.kind)}" for count in counts]
+    in_trials = f" in {count_of(trials, 'trial')}" if trials else ""
+    return f"Tested {_join_with_and(shares)}{in_trials}."
 
 
-def describe_sites(sites: Iterable[CountedSite]) -> str:
+def describe_partial_coverage(counts: Iterable[SiteCount], *, is_inconclusive: bool) -> str:
+    """Return a sentence that counts the tested sites which lack trials, or an empty string if there are none."""
+    partial_counts = {count.kind: count.tested - count.complete for count in counts if count.tested > count.complete}
+    if not partial_counts:
+        return ""
+    sites = _join_with_and([_count_of_sites(number, kind) for kind, number in partial_counts.items()])
+    verb = "was" if sum(partial_counts.values()) == 1 else "were"
+    consequence = ", which does not count toward a pass" if is_inconclusive else ""
+    return f"Of these, {sites} {verb} tested only in part{consequence}."
+
+
+def describe_uncounted_dependencies(result: ScanResult) -> str:
+    """Return why the coverage counts fewer dependencies than the scan has announced, or else an empty string."""
+    names = {counted.site.dependency for counted in result.sites_in_coverage if counted.kind is SiteKind.DEPENDENCY}
+    if not names or result.shard is not None:  # The summary counts none, or only those of one shard.
+        return ""
+    called = {call.dependency for request in result.requests for call in request.calls}
+    uncounted = [dependency.name for dependency in result.dependencies if dependency.name not in names]
+    sentences = []
+    if not_called := [name for name in uncounted if name not in called]:
+        sentences.append(f"The count leaves out {format_names(not_called)}, which no request is known to call.")
+    if not_planned := [name for name in uncounted if name in called]:
+        sentences.append(f"The count leaves out {format_names(not_planned)}, for which no check has planned an outage.")
+    return " ".join(sentences)
+
+
+def coverage_facts(counts: Iterable[SiteCount]) -> list[tuple[str, str]]:
+    """Return labels and values such as "Pairs tested" and "9 of 10, 2 completely"."""
+    facts = []
+    for count in counts:
+        value = f"{format_count(count.tested)} of {format_count(count.total)}"
+        if count.tested:
+            value += f", {'all' if count.complete == count.total else format_count(count.complete)} completely"
+        facts.append((f"{_plural_of(count.kind).capitalize()} tested", value))
+    return facts
+
+
+def _count_by_kind(sites: Iterable[CountedSite]) -> str:
     """Return a phrase such as "2 commit points and 1 call"."""
-    return _join_with_and(list(map(_count_of_sites, count_sites(sites).values())))
+    return _join_with_and([_count_of_sites(count.total, count.kind) for count in count_sites(sites).values()])
 
 
-def _count_of_sites(count: SiteCount) -> str:
-    if count.kind is SiteKind.DEPENDENCY and count.total != 1:
-        return f"{format_count(count.total)} dependencies"
-    return count_of(count.total, count.kind.replace("_", " "))
+def _count_of_sites(number: int, kind: SiteKind) -> str:
+    noun = kind.replace("_", " ") if number == 1 else _plural_of(kind)
+    return f"{format_count(number)} {noun}"
+
+
+def _plural_of(kind: SiteKind) -> str:
+    return "dependencies" if kind is SiteKind.DEPENDENCY else f"{kind.replace('_', ' ')}s"
 
 
 def _join_with_and(phrases: Sequence[str]) -> str:
@@ -262,7 +307,7 @@ def describe_gaps(result: ScanResult, *, is_brief: bool = False) -> tuple[str, .
     for explanation, sites in (*reasons[:1], *sorted(reasons[1:], key=lambda item: item[0] != main_reason)):
         distinct_sites = list(dict.fromkeys(sites))
         names = _describe_sites(distinct_sites, is_brief)
-        sentences.append(f"{describe_sites(distinct_sites)}, namely {names}: {explanation}.")
+        sentences.append(f"{_count_by_kind(distinct_sites)}, namely {names}: {explanation}.")
     operations = [each for each in result.operations if each.gap not in (None, Gap.EXCLUDED)]
     if is_brief and operations:
         sentences.append(f"{count_of(len(operations), 'operation')} of the OpenAPI document, as listed at the start.")

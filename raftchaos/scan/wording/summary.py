@@ -18,6 +18,7 @@ from raftchaos.experiments.results.scan_report import (
     ScanReport,
     Severity,
 )
+from raftchaos.experiments.state.statuses import Verdict
 from raftchaos.scan.model.cases import Gap, GapKind, kind_of_gap
 from raftchaos.scan.model.former_names import accepting_entry
 from raftchaos.scan.model.settings import MIN_COVERAGE_PERCENT
@@ -38,12 +39,14 @@ from raftchaos.scan.wording.accepted import has_run_trial, unseen_entries, updat
 from raftchaos.scan.wording.coverage import (
     call_rows,
     check_outcomes,
+    coverage_facts,
     dependency_matrix,
     describe_coverage,
     describe_destinations,
     describe_gaps,
     describe_limits,
-    describe_sites,
+    describe_partial_coverage,
+    describe_uncounted_dependencies,
     explain_gap,
 )
 from raftchaos.scan.wording.left_behind import describe_left_behind, summarize_changes
@@ -149,14 +152,19 @@ def _accept(finding: ReportedFinding, accepted: Sequence[AcceptedFinding]) -> Re
 
 def _former_findings(result: ScanResult, numbers: Mapping[str, int]) -> tuple[str, ...]:
     final = {finding.fingerprint for finding in result.findings}
-    causes = {each.fingerprint: numbers[finding.fingerprint] for finding in result.findings for each in finding.joined}
-    return tuple(
-        f"Finding {number} has the same cause as finding {causes[name]}, which now includes it."
-        if name in causes
-        else f"Finding {number} is withdrawn, because later results did not confirm it."
-        for name, number in numbers.items()
-        if name not in final
-    )
+    cause_numbers = {}
+    for finding in result.findings:
+        for variant in finding.joined:
+            cause_numbers[variant.fingerprint] = numbers[finding.fingerprint]
+    sentences = []
+    for fingerprint, number in numbers.items():
+        if fingerprint in final:
+            continue
+        if (cause_number := cause_numbers.get(fingerprint)) is not None:
+            sentences.append(f"Finding {number} has the same cause as finding {cause_number}, which now includes it.")
+        else:
+            sentences.append(f"Finding {number} is withdrawn, because later results did not confirm it.")
+    return tuple(sentences)
 
 
 def _describe(finding: Finding, number: int, accepted: Sequence[AcceptedFinding]) -> ReportedFinding:
@@ -184,7 +192,12 @@ def _facts(result: ScanResult) -> tuple[tuple[str, str], ...]:
     size = ("Requests", format_count(len(result.requests)))
     if result.worker is not None:
         size = ("Jobs per second", f"{result.worker.jobs_per_second:.1f}")
-    return (size, ("Dependencies", format_count(len(result.dependencies))), ("Trials", format_count(result.trials)))
+    return (
+        size,
+        ("Dependencies", format_count(len(result.dependencies))),
+        ("Trials", format_count(result.trials)),
+        *coverage_facts(() if result.is_replay else result.coverage.values()),
+    )
 
 
 def _summary(result: ScanResult, findings: Sequence[ReportedFinding], decision: Decision) -> str:
@@ -194,16 +207,9 @@ def _summary(result: ScanResult, findings: Sequence[ReportedFinding], decision: 
         if findings:
             return "The finding still occurs."
         return "The finding no longer occurs in its trial. A fix can bring a new weakness, so finish with a full scan."
-    counts = result.coverage
-    events = counts.get(SiteKind.EVENT)
-    if len(counts) > 1 and events is not None and events.tested == events.total:
-        del counts[SiteKind.EVENT]
-    begun = [counted for counted in result.sites if counted.is_partly_tested]
-    nothing = "No check had anything to test." if result.stopped_by is None else "Nothing was tested."
     sentences = [
         as_sentence(f"{_count_findings(findings)} in {format_duration(result.duration_seconds)}"),
-        f"Tested {describe_coverage(counts.values())}." if counts else nothing,
-        f"Partly tested: {describe_sites(begun)}." if begun and result.stopped_by else "",
+        _describe_what_was_tested(result, decision),
         _describe_operations(result.operations),
         _describe_missing_time(result, decision),
     ]
@@ -224,6 +230,20 @@ def _summary(result: ScanResult, findings: Sequence[ReportedFinding], decision: 
     if result.skipped_checks:
         sentences.append(f"Checks left out: {format_names(result.skipped_checks)}.")
     return paragraph(*sentences)
+
+
+def _describe_what_was_tested(result: ScanResult, decision: Decision) -> str:
+    counts = result.coverage
+    if not counts:
+        return "No check had anything to test." if result.stopped_by is None else "Nothing was tested."
+    events = counts.get(SiteKind.EVENT)
+    if len(counts) > 1 and events is not None and events.complete == events.total:
+        del counts[SiteKind.EVENT]  # The few starts and stops of a service are worth a mention only if one is missing.
+    return paragraph(
+        describe_coverage(counts.values(), result.trials),
+        describe_partial_coverage(counts.values(), is_inconclusive=decision.verdict is Verdict.INCONCLUSIVE),
+        describe_uncounted_dependencies(result),
+    )
 
 
 def _describe_missed_dependencies(result: ScanResult) -> str:
@@ -254,8 +274,8 @@ def _describe_missing_time(result: ScanResult, decision: Decision) -> str:
     if not result.missing_seconds:
         return "The scan ran out of time. To test more, raise --max-duration."
     minutes = math.ceil(_TIME_MARGIN * (result.duration_seconds + result.missing_seconds) / 60)
-    advice = f"To test the rest, pass --max-duration={minutes}m."
-    return f"The scan ran out of time, and needs about {format_duration(result.missing_seconds)} more. {advice}"
+    # Another scan starts from the beginning, so the time that this one lacks would be of no use to the reader.
+    return f"The scan ran out of time. To test everything, scan again with --max-duration={minutes}m."
 
 
 def _describe_restarts(restarts: Sequence[NeededRestart]) -> str:

@@ -267,17 +267,35 @@ ONE_OF_THREE = result_with(REQUIRED, sites(SiteKind.CALL, 1, 2))
 
 
 def test_every_format_counts_the_sites() -> None:
-    result = result_with(REQUIRED, sites(SiteKind.CALL, 144), sites(SiteKind.EVENT, 4))
+    result = result_with(REQUIRED, sites(SiteKind.CALL, 144), sites(SiteKind.EVENT, 4), trials=400)
     report = with_result(build_scan_report(result), result)
-    sentence = "Tested 6 of 6 commit points, 3 of 3 dependencies and 144 of 144 calls."
+    sentence = "Tested 6 of 6 commit points, 3 of 3 dependencies and 144 of 144 calls in 400 trials."
     assert sentence in " ".join(terminal_lines(report))
     for form in ("html", "markdown", "junit", "json", "sarif"):
         assert sentence in render_reports(report, form=form)
     assert json.loads(render_reports(report, form="json"))["coverage"][0] == {
         "kind": "commit_point",
         "tested": 6,
+        "complete": 6,
         "total": 6,
     }
+
+
+def test_sites_that_lack_some_trials_count_as_tested_but_not_toward_a_pass() -> None:
+    begun = [replace(counted, is_partly_tested=True) for counted in sites(SiteKind.PAIR, 0, 25, Gap.OUT_OF_TIME)]
+    result = result_with(begun, sites(SiteKind.PAIR, 2, 1, Gap.OUT_OF_TIME), trials=90, stopped_by=Gap.OUT_OF_TIME)
+    report = with_result(build_scan_report(result), result)
+    assert report.verdict is Verdict.INCONCLUSIVE
+    assert "Tested 27 of 28 pairs in 90 trials. Of these, 25 pairs were tested only in part, which" in report.summary
+    assert "27 of 28, 2 completely" in render_reports(report, form="html")
+    (count,) = json.loads(render_reports(report, form="json"))["coverage"]
+    assert count == {"kind": "pair", "tested": 27, "complete": 2, "total": 28}
+
+
+def test_the_summary_accounts_for_a_dependency_that_the_coverage_does_not_count() -> None:
+    dependencies = (Dependency("db", "postgres"), Dependency("broker", "redis"))
+    summary = build_scan_report(result_with(sites(SiteKind.DEPENDENCY, 1), dependencies=dependencies)).summary
+    assert "1 of 1 dependency. The count leaves out broker, which no request is known to call." in summary
 
 
 @pytest.mark.parametrize(
@@ -350,9 +368,7 @@ def test_only_calls_may_lack_time(kind: SiteKind, changes: dict[str, Any], verdi
     result = result_with(REQUIRED, sites(kind, 9, 1, Gap.OUT_OF_TIME), stopped_by=Gap.OUT_OF_TIME, **changes)
     report = build_scan_report(replace(result, duration_seconds=600, missing_seconds=290))
     assert report.verdict is verdict
-    assert "needs about 4 min 50 s more. To test the rest, pass --max-duration=18m." in report.summary.replace(
-        "\xa0", " "
-    )
+    assert "The scan ran out of time. To test everything, scan again with --max-duration=18m." in report.summary
 
 
 @pytest.mark.parametrize(("stopped_by", "text"), [(None, "No check had"), (Gap.OUT_OF_TIME, "Nothing was tested")])
@@ -390,7 +406,7 @@ def test_no_cache_is_blamed_for_the_calls_that_only_some_sends_make() -> None:
 
 def test_a_scan_whose_trials_are_undecided_does_not_say_that_it_has_tried_nothing() -> None:
     summary = build_scan_report(result_with(sites(SiteKind.COMMIT_POINT, 0, 3, Gap.NO_OUTCOME), trials=46)).summary
-    assert "Tested 0 of 3 commit points" in summary
+    assert "ran 46 trials, but got no result for its 3 commit points" in summary
     assert "Nothing" not in summary
 
 

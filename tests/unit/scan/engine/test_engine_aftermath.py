@@ -299,6 +299,6 @@ async def test_the_calls_leave_time_for_the_stop_without_which_a_scan_does_not_p
 
     assert result.stopped_by is Gap.OUT_OF_TIME
     assert obstacles(result) == ({Gap.OUT_OF_TIME} if is_stop_slow else set())
-    assert 0 < result.coverage[SiteKind.CALL].tested < len(reads)
-    assert result.coverage[SiteKind.EVENT].tested == (0 if is_stop_slow else 1)
+    assert 0 < result.coverage[SiteKind.CALL].complete < len(reads)
+    assert result.coverage[SiteKind.EVENT].complete == (0 if is_stop_slow else 1)
     assert build_scan_report(result, min_coverage=0).verdict is verdict

@@ -132,7 +132,7 @@ async def test_pairs_follow_the_commit_points_and_a_scan_that_ends_among_them_do
     result = await shop.scan("open_ticket approve pay_fee", ["race_condition"], on_trial=ends_at_first_pair)
 
     commit_points, pairs = (result.coverage[kind] for kind in (SiteKind.COMMIT_POINT, SiteKind.PAIR))
-    assert commit_points.tested == commit_points.total
+    assert commit_points.complete == commit_points.total
     assert pairs.tested == 0 < pairs.total
     assert obstacles(result)
 

@@ -57,7 +57,7 @@ async def test_a_write_that_cannot_be_compared_is_untested_unless_it_is_verified
     result = await shop.scan("rewrite", checks, verifies=verifies)
 
     assert build_scan_report(result, min_coverage=0).verdict is verdict
-    assert result.coverage[SiteKind.COMMIT_POINT].tested == verifies
+    assert result.coverage[SiteKind.COMMIT_POINT].complete == verifies
     assert build_scan_report(result, accepts_all=True).verdict is Verdict.PASSED
 
 
@@ -114,7 +114,7 @@ async def test_a_scan_that_runs_out_of_time_in_the_first_phase_never_passes(shop
     report = build_scan_report(result, min_coverage=0)
     assert report.verdict is Verdict.INCONCLUSIVE
     assert "--max-duration=" in report.summary
-    assert "Tested 0 of 2 commit points. Partly tested: 1 commit point." in report.summary
+    assert result.coverage[SiteKind.COMMIT_POINT].complete == 0 < result.coverage[SiteKind.COMMIT_POINT].tested
 
 
 async def test_a_weakness_at_a_call_that_does_not_show_again_prevents_a_pass(dependencies: Dependencies) -> None:
