@@ -31,7 +31,7 @@ from raftchaos.cluster.client.scans import ScanSession
 from raftchaos.common.errors import RaftchaosError, UsageError
 from raftchaos.experiments.results.scan_report import ScanReport
 from raftchaos.scan.checks.framework.check import Check, DeploymentCheck, JobCheck
-from raftchaos.scan.checks.framework.registry import select_checks
+from raftchaos.scan.checks.framework.registry import CheckSelection, select_checks
 from raftchaos.scan.compose.project import Project
 from raftchaos.scan.engine.finding_details import DetailCollector
 from raftchaos.scan.engine.loop import Engine
@@ -113,6 +113,7 @@ from raftchaos.scan.workloads.http.service import (
 )
 from raftchaos.scan.workloads.jobs import JobWorkload
 from raftchaos.scan.workloads.openapi.coverage import scanned_operations
+from raftchaos.scan.workloads.openapi.maker import FlowMaker
 from raftchaos.scan.workloads.openapi.service import AskToken, DocumentedService
 from raftchaos.scan.workloads.producer import create_job_tracker
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
@@ -153,9 +154,7 @@ class Scan:
         self._replay = Replay.parse(plan.replay) if plan.replay else None
         self._shard = plan.shard if self._replay is None else None
         self._requests: RequestWorkload | None = None
-        request_kinds = (Check, DeploymentCheck) if plan.has_requests else Check
-        check_kind = request_kinds if plan.worker is None else JobCheck
-        self._selection = select_checks(check_kind, plan.extra_checks, plan.only_checks, plan.skipped_checks)
+        self._selection = _select_checks(plan)
         self._checks = (*self._selection.checks, *self._selection.observers)
         self._check_replay()
         self._verifier = None if plan.verify is None else Verifier(plan.verify, plan.settings.recovery_seconds)
@@ -177,6 +176,7 @@ class Scan:
         self._started_at = datetime.now(UTC)
         self._api = None if plan.openapi is None else DocumentedService(plan)
         self._ask_token: AskToken | None = None
+        self._maker: FlowMaker | None = None
         self.generated_flows: list[DeclaredRequest] = []
         """The sequences that were made from the OpenAPI document."""
         self._origins = list(dict.fromkeys(request.origin for request in self._declared))
@@ -337,10 +337,10 @@ class Scan:
 
     async def _announce_data_left_behind(self) -> None:
         """Say what the requests from an OpenAPI document have left behind, if no report is going to."""
-        if self._api is not None and self.result is None:
-            left_records = await self._api.left_records()
-            if left_records or self._api.changed_records:
-                self._on_notice(DataLeftBehind(self._api.changed_records, left_records))
+        if self._maker is not None and self.result is None:
+            left_records = await self._maker.left_records()
+            if left_records or self._maker.changed_records:
+                self._on_notice(DataLeftBehind(self._maker.changed_records, left_records))
 
     def _trial_session(self, session: TraceSession) -> MaskingSession | RelayedSession:
         """Return the session as trials use it. The secrets of flows are known only once those have run."""
@@ -401,7 +401,7 @@ class Scan:
             is_step = any(request.kind is RequestKind.STEP for request in selected)
             requests = [request for request in requests if request.kind is RequestKind.STEP] if is_step else selected
         # The operations that are left out are counted by themselves, and not as requests.
-        operations = [] if self._api is None else self._api.skipped_requests
+        operations = [] if self._maker is None else self._maker.skipped_requests
         skipped = [entry for entry in self.skipped_requests if entry not in operations]
         return dataclasses.replace(service, requests=requests, skipped_requests=skipped, verifier=self._verifier)
 
@@ -434,8 +434,10 @@ class Scan:
         trials = asyncio.create_task(engine.run())
         self._guard.on_blocked = engine.cancel
         self._guard.enforce()
-        if self._api is not None:  # The flows that lack that creation would look like damage.
-            self._api.on_late_change(engine.cancel)
+        if self._maker is not None:
+            self._maker.on_late_change = engine.cancel
+            if self._maker.has_late_change:
+                engine.cancel()
         if self._compose is not None:
             self._compose.capture.supervision.failure.add_done_callback(lambda _: engine.cancel())
         try:
@@ -476,10 +478,10 @@ class Scan:
     async def _finish(self, session: ScanSession, result: ScanResult) -> ScanResult:
         for dependency in result.dependencies:
             self._record(dependency)
-        if self._api is not None:
-            left_records = await self._api.left_records()
-            result = replace(result, left_records=left_records, changed_records=self._api.changed_records)
-            if self._api.has_late_change:
+        if self._maker is not None:
+            left_records = await self._maker.left_records()
+            result = replace(result, left_records=left_records, changed_records=self._maker.changed_records)
+            if self._maker.has_late_change:
                 result = replace(result, stopped_by=Gap.CHANGED_EXISTING_RECORD)
         if (blocking_error := await self._guard.blocking_error()) is not None:
             self.workload_error = blocking_error
@@ -598,9 +600,9 @@ class Scan:
         if command is not None:
             target = RestartableService(command, declared, flows.origins, self._plan.start_timeout)
         service = Service([*singles, *steps], target, WarmUp(start_seconds, first_sends), rate_limit=flows.rate_limit)
-        if self._api is None:
+        if self._maker is None:
             return service
-        first_sends |= self._api.first_sends
+        first_sends |= self._maker.first_sends
         return dataclasses.replace(service, renew_token=session_for(self._origins[0], declared).renew_token)
 
     def _check_webhooks(self) -> None:
@@ -672,11 +674,12 @@ class Scan:
             await self._guard.check(awaits_later_work=False)  # Its start may have connected to production.
             deadline += self._guard.waited_seconds
             requests = create_http_requests(with_unique_names(self._declared), self._application, plan.secret_dir)
+            generated: list[HttpScanRequest] = []
             if self._api is not None:
                 await self._load_document(self._api, deadline)
                 notice_timer.cancel()
                 start_seconds = now() - self._created_at - self._guard.waited_seconds
-                requests += await self._try_operations(self._api, requests, command)
+                generated = await self._try_operations(self._api, requests, command)
                 deadline = time.monotonic()
             sent_requests = [request for request in requests if not (plan.is_dry_run and request.writes)]
             for request in requests:
@@ -696,6 +699,12 @@ class Scan:
             notice_timer.cancel()
         if self._api is None:
             start_seconds = now() - self._created_at - self._guard.waited_seconds
+        requests += generated
+        for request in generated:
+            if plan.is_dry_run and request.writes:
+                self._has_unsent_requests = True
+            else:
+                outcomes[request.name] = Outcome(OutcomeKind.GOOD)
         return (self._keep_working(requests, outcomes, command) if self._origins else []), start_seconds
 
     def _keep_working(
@@ -733,23 +742,27 @@ class Scan:
         if command is not None:
             command.redactor = Redactor(self._secrets())  # They now include the token.
         declared = [request.declared for request in given if request.declared.origin == self._origins[0]]
-        requests = await api.make_requests(declared, self._service_flows.rate_limit, self._guard, self._secrets)
+        check_traffic = functools.partial(self._guard.check, awaits_later_work=False)
+        maker = self._maker = api.flow_maker(declared, self._service_flows.rate_limit, check_traffic, self._secrets)
+        while await maker.next_requests() is not None:
+            pass
+        requests = maker.requests
         self.generated_flows = [request.declared for request in requests if len(request.declared.steps) > 1]
-        self.skipped_requests += api.skipped_requests
-        self.failing_requests += api.failing_requests
+        self.skipped_requests += maker.skipped_requests
+        self.failing_requests += maker.failing_requests
         if not self._plan.is_dry_run and self._replay is None:
             scanned_count = sum(len(request.declared.scanned_names) for request in requests)
             self._on_notice(
                 OperationsTried(
                     len(self.generated_flows),
                     scanned_count,
-                    api.skipped_requests,
-                    api.failing_requests,
+                    maker.skipped_requests,
+                    maker.failing_requests,
                     api.login_advice,
                 )
             )
             named = {" ".join(pattern.upper().split()) for pattern in self._plan.operations.included}
-            if missing := [entry.request for entry in api.skipped_requests if entry.request.upper() in named]:
+            if missing := [entry.request for entry in maker.skipped_requests if entry.request.upper() in named]:
                 message = f"--include names {missing[0]}, which is left out"
                 raise ScanNotStarted.because(StartProblem.NO_WORKING_REQUEST, message, hint="its line above says why")
         return requests
@@ -815,6 +828,12 @@ class Scan:
         elif any(entry.reason == UntouchedReason.OTHER_USER for entry in untouched):
             hint = "let the service connect through TCP, as to 127.0.0.1, and not through the Unix socket"
         return ScanNotStarted.because(StartProblem.NO_DEPENDENCY, message, hint=hint)
+
+
+def _select_checks(plan: ScanPlan) -> CheckSelection:
+    request_kinds = (Check, DeploymentCheck) if plan.has_requests else Check
+    check_kind = request_kinds if plan.worker is None else JobCheck
+    return select_checks(check_kind, plan.extra_checks, plan.only_checks, plan.skipped_checks)
 
 
 def _declared_requests(plan: ScanPlan) -> list[DeclaredRequest]:

@@ -7,6 +7,7 @@ request with the ID of another kind of record reaches a foreign one, which the t
 from __future__ import annotations
 
 import copy
+import functools
 import itertools
 import json
 import re
@@ -25,6 +26,7 @@ from raftchaos.scan.proxies.rate_limit import RateLimit
 from raftchaos.scan.targets.traffic_guard import TrafficGuard
 from raftchaos.scan.wording.coverage import describe_skipped
 from raftchaos.scan.workloads.http.requests import HttpScanRequest, create_http_requests, session_for
+from raftchaos.scan.workloads.openapi.maker import FlowMaker
 from raftchaos.scan.workloads.openapi.service import DocumentedService
 from tests.support.simulated_shop.service import http_server
 
@@ -73,12 +75,17 @@ class Generation(NamedTuple):
     sentences: list[str]
     login_advice: str | None
     service: DocumentedService
+    maker: FlowMaker
 
     @property
     def flows(self) -> list[list[str]]:
         """The steps of each flow. Those that get no faults are in parentheses."""
         sequences = (request.declared.roles for request in self.requests if len(request.declared.steps) > 1)
         return [[role.name if role.is_scanned else f"({role.name})" for role in roles] for roles in sequences]
+
+    @property
+    def last_writing_request(self) -> HttpScanRequest:
+        return [request for request in self.requests if request.writes][-1]
 
     @property
     def scanned(self) -> set[str]:
@@ -157,11 +164,18 @@ class DocumentedApi:
                 return web.json_response(content, status=status, headers=call.response_headers)
         return web.json_response({}, status=404)
 
-    async def generate(self, *urls: str, then: Callable[[Generation], Any] | None = None, **plan: Any) -> Generation:
+    async def generate(
+        self,
+        *urls: str,
+        before_flows: Callable[[FlowMaker], Any] | None = None,
+        then: Callable[[Generation], Any] | None = None,
+        **plan: Any,
+    ) -> Generation:
         """Let the scan make its requests, check that each of them works again, and await `then`.
 
         Args:
             urls: The user's own requests, with paths in the place of URLs.
+            before_flows: Is awaited before any flow is made, and may ask for the first ones itself.
             plan: Fields of the `ScanPlan`. Writes are allowed by default.
         """
         self._file.write_text(json.dumps(self.document))
@@ -172,18 +186,23 @@ class DocumentedApi:
             service = DocumentedService(scan_plan)
             await service.load_document(origin, time.monotonic() + 30)
             await service.log_in(session_for(origin, create_http_requests(given, None, None)), None)
-            requests = await service.make_requests(
-                given, RateLimit(30), TrafficGuard(scan_plan), lambda: service.secrets
-            )
+            check_traffic = functools.partial(TrafficGuard(scan_plan).check, awaits_later_work=False)
+            maker = service.flow_maker(given, RateLimit(30), check_traffic, lambda: service.secrets)
+            if before_flows is not None:
+                await before_flows(maker)
+            while await maker.next_requests() is not None:
+                pass
+            requests = maker.requests
             for request in [] if scan_plan.is_dry_run else requests:
                 outcome = await request.warm_up(30)
                 assert outcome.is_good, (request.name, outcome)
             generation = Generation(
                 requests,
-                {entry.request: entry.reason for entry in service.skipped_requests},
-                describe_skipped(service.skipped_requests, service.failing_requests),
+                {entry.request: entry.reason for entry in maker.skipped_requests},
+                describe_skipped(maker.skipped_requests, maker.failing_requests),
                 service.login_advice,
                 service,
+                maker,
             )
             if then is not None:
                 await then(generation)

@@ -3,12 +3,14 @@
 A flow consists of exactly the requests that have worked in two runs. An operation that fails is tried again later in
 its flow, and then on a new record with all kinds of children. So `ship` finds its place after `pay`, and `cancel` gets
 a flow of its own. The steps that only provide a parent or remove it get no faults, since they have their own flow.
+
+The flows are made on demand, so that the trials of one need not wait for the others. No record outlasts a demand.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Sequence
+from collections.abc import AsyncIterator, Collection, Sequence
 from typing import Final, NamedTuple
 
 from raftchaos.scan.inputs.declared_requests import DeclaredRequest
@@ -17,6 +19,7 @@ from raftchaos.scan.inputs.openapi.document import Operation
 from raftchaos.scan.inputs.openapi.drafts import Purpose
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.workloads.openapi.attempts import Failure, Goal
+from raftchaos.scan.workloads.openapi.grouping import child_creators, group_by_record
 from raftchaos.scan.workloads.openapi.resources import Resources
 from raftchaos.scan.workloads.openapi.steps import RunPair, Sender, Step, declare
 
@@ -24,6 +27,8 @@ MAX_CONTENTS: Final = 2
 """The number of children that a record gets before it is deleted."""
 _MAX_READS_PER_FLOW: Final = 5
 """Each trial of a write costs a run of its whole flow, so further reads get another one."""
+_MAX_SINGLE_READS: Final = 10
+"""The number of single reads that are learned together. Each such set costs one watch of the idle service."""
 
 
 class Flow(NamedTuple):
@@ -34,33 +39,97 @@ class Flow(NamedTuple):
     scanned: Sequence[Step]
 
 
+class _RecordGoals(NamedTuple):
+    """Some goals that concern the record of a step."""
+
+    record: Step
+    goals: Sequence[Goal]
+
+
 class FlowGenerator:
-    """Makes the flows for the selected operations."""
+    """Makes the flows for the selected operations. Exhaust `writing_flows` first, and then `reading_flows`."""
 
     def __init__(self, origin: str, operations: Sequence[Operation], resources: Resources, sender: Sender) -> None:
         self._origin = origin
         self._operations = operations
         self._resources = resources
         self._sender = sender
-        self.flows: list[Flow] = []
-        """The flows and the single requests so far."""
+        self._new_flows: list[Flow] = []
         self._unscanned = set(operations)
+        self._unfinished = set(operations)
+        """The operations that have not been tried yet, or will be tried again."""
         self._failures: dict[Operation, Failure] = {}
+        self._retries: list[_RecordGoals] = []
+        """The goals that may work on a record in another state. They wait until all its children are known."""
+        self._further_reads: list[_RecordGoals] = []
+        self._reading_groups: list[list[Operation]] = []
 
-    async def generate(self) -> None:
-        """Try all operations. Afterwards, `Resources.clean_up` must delete the records that are left."""
+    async def writing_flows(self) -> AsyncIterator[list[Flow]]:
+        """Yield the flows of each kind of record that the scan may write, and then those of the second attempts."""
+        writing_groups = []
+        for group in group_by_record(self._resources.catalog, self._operations):
+            is_writing = any(operation.writes for operation in group)
+            (writing_groups if is_writing else self._reading_groups).append(group)
+        for group in writing_groups:
+            await self._try_group(group)
+            yield self.take_new_flows()
+        async for flows in self._retried_flows():
+            yield flows
+
+    async def reading_flows(self) -> AsyncIterator[list[Flow]]:
+        """Yield the single reads in sets, and the flows that create a record only in order to read it."""
+        for group in self._reading_groups:
+            await self._try_group(group)
+            if len(self._new_flows) >= _MAX_SINGLE_READS or any(len(flow.steps) > 1 for flow in self._new_flows):
+                yield self.take_new_flows()
+        yield self.take_new_flows()
+        for record, goals in self._further_reads:
+            await self._add_flow([record], goals)
+            self._finish_or_retry(record, goals)
+            yield self.take_new_flows()
+        async for flows in self._retried_flows():
+            yield flows
+
+    def take_new_flows(self) -> list[Flow]:
+        """Return the flows and the single requests that were made since the previous call."""
+        flows = self._new_flows
+        self._new_flows = []
+        return flows
+
+    def without_flows_with(self, flows: Sequence[Flow], operation_names: Collection[str]) -> list[Flow]:
+        """Return the flows that send none of some operations, and leave out what the others would have scanned."""
+        kept_flows = []
+        for flow in flows:
+            if not any(step.operation.name in operation_names for step in flow.steps):
+                kept_flows.append(flow)
+                continue
+            for step in flow.scanned:
+                self._unscanned.add(step.operation)
+                self._failures.pop(step.operation, None)
+        return kept_flows
+
+    def left_out(self) -> dict[Operation, Failure]:
+        """Return the reason for each operation that is in no flow, and will not be tried again."""
+        failures = {}
+        for operation in self._operations:
+            if operation in self._unscanned and operation not in self._unfinished:
+                failures[operation] = self._failures.get(operation, Failure(Gap.NO_RECORD))
+        return failures
+
+    async def _try_group(self, group: Sequence[Operation]) -> None:
+        """Find the records that some operations need, and add the first flow of each record."""
         resources = self._resources
-        # The lists come first, so that none has a record that is about to be deleted.
-        sources = [each for each in self._operations if not (each.writes or each.variables)]
-        sources += [each for each in self._operations if each in resources.catalog.creators]
-        for operation in sources:
+        sources = [operation for operation in group if not (operation.writes or operation.variables)]
+        sources += [operation for operation in group if operation in resources.catalog.creators]
+        for operation in (*sources, *child_creators(resources.catalog, group, self._operations)):
             await resources.result_of(operation)
-        goals = {each: await resources.goal_for(each) for each in self._operations if each not in sources}
+        goals = {operation: await resources.goal_for(operation) for operation in group if operation not in sources}
         await resources.clean_up()
 
+        self._unfinished.difference_update(group)
         by_record: defaultdict[Step, list[Goal]] = defaultdict(list)
         others = []
-        for operation in self._operations:
+        for operation in group:
             result = resources.results.get(operation) if operation in sources or operation.writes else None
             goal = result or goals[operation]
             if isinstance(goal, Failure):
@@ -76,22 +145,10 @@ class FlowGenerator:
         for goal in others:
             await self._add_flow([], [goal])
 
-    def drop_flows_with(self, operation_names: Collection[str]) -> None:
-        """Remove the flows that send any of some operations, and leave out the operations that they have scanned."""
-        for flow in list(self.flows):
-            if any(step.operation.name in operation_names for step in flow.steps):
-                self.flows.remove(flow)
-                for step in flow.scanned:
-                    self._unscanned.add(step.operation)
-                    self._failures.pop(step.operation, None)
-
-    def left_out(self) -> dict[Operation, Failure]:
-        """Return the reason for each operation that is in no flow so far."""
-        unscanned = (each for each in self._operations if each in self._unscanned)
-        return {each: self._failures.get(each, Failure(Gap.NO_RECORD)) for each in unscanned}
-
     async def add_flows(self, record: Step, goals: Sequence[Goal], contents: Sequence[Step] = ()) -> None:
-        """Add the flows that begin with the creation of a record, and then pursue some goals.
+        """Add the flow that begins with the creation of a record, and then pursues some goals.
+
+        The goals that fail there, and the reads that do not fit, get further flows later.
 
         Args:
             contents: Steps that add to the record in its first flow, so that its deletion has something to remove.
@@ -101,28 +158,50 @@ class FlowGenerator:
             self._failures.pop(goal.operation, None)
         deleter = self._resources.deleters.get(record)
         goals = sorted(
-            (each for each in goals if deleter is None or each.operation is not deleter.operation), key=_rank
+            (goal for goal in goals if deleter is None or goal.operation is not deleter.operation), key=_rank
         )
-        further_reads = [each for each in goals if each.purpose is Purpose.READ][_MAX_READS_PER_FLOW:]
-        results = self._resources.results.values()
-        children = [
-            each for each in results if isinstance(each, Step) and each.operation.writes and record in each.needs
-        ]
+        further_reads = [goal for goal in goals if goal.purpose is Purpose.READ][_MAX_READS_PER_FLOW:]
+        first_goals = [goal for goal in goals if goal not in further_reads]
         if deleter is not None:
-            in_path = (each for each in children if each.operation.route.startswith(deleter.operation.route))
-            contents = [each for each in in_path if set(each.needs) <= set(record.with_needs())]
-        await self._add_flow([record, *contents[:MAX_CONTENTS]], [each for each in goals if each not in further_reads])
-        for start in range(0, len(further_reads), _MAX_READS_PER_FLOW):
-            await self._add_flow([record], further_reads[start : start + _MAX_READS_PER_FLOW])
+            contents = []
+            for child in self._children_of(record):
+                is_in_path = child.operation.route.startswith(deleter.operation.route)
+                if is_in_path and set(child.needs) <= set(record.with_needs()):
+                    contents.append(child)
+        await self._add_flow([record, *contents[:MAX_CONTENTS]], first_goals)
         if deleter is not None and deleter.operation in self._unscanned:  # An action has used the record up.
             await self._add_flow([record], [])
-        has_changes = any(each.operation.writes and each.operation not in self._unscanned for each in goals)
-        while (children or has_changes) and (failed := self._worth_retrying(goals)):
-            if not await self._add_flow([record, *children], failed):
-                break
-        for goal in self._worth_retrying(goals):
-            if deleter is not None and intents.follows_deletion(goal.operation):
-                await self._add_flow([record, deleter], [goal])
+        self._finish_or_retry(record, first_goals)
+        self._unfinished.update(goal.operation for goal in further_reads)
+        for start in range(0, len(further_reads), _MAX_READS_PER_FLOW):
+            self._further_reads.append(_RecordGoals(record, further_reads[start : start + _MAX_READS_PER_FLOW]))
+
+    def _children_of(self, record: Step) -> list[Step]:
+        """Return the creations so far that need a record."""
+        steps = [result for result in self._resources.results.values() if isinstance(result, Step)]
+        return [step for step in steps if step.operation.writes and record in step.needs]
+
+    def _finish_or_retry(self, record: Step, goals: Sequence[Goal]) -> None:
+        self._unfinished.difference_update(goal.operation for goal in goals)
+        if failed := self._worth_retrying(goals):
+            self._unfinished.update(goal.operation for goal in failed)
+            self._retries.append(_RecordGoals(record, goals))
+
+    async def _retried_flows(self) -> AsyncIterator[list[Flow]]:
+        """Yield flows for the goals that work on a new record with all kinds of children, or on a deleted one."""
+        while self._retries:
+            record, goals = self._retries.pop(0)
+            children = self._children_of(record)
+            has_changes = any(goal.operation.writes and goal.operation not in self._unscanned for goal in goals)
+            while (children or has_changes) and (failed := self._worth_retrying(goals)):
+                if not await self._add_flow([record, *children], failed):
+                    break
+            deleter = self._resources.deleters.get(record)
+            for goal in self._worth_retrying(goals):
+                if deleter is not None and intents.follows_deletion(goal.operation):
+                    await self._add_flow([record, deleter], [goal])
+            self._unfinished.difference_update(goal.operation for goal in goals)
+            yield self.take_new_flows()
 
     def _worth_retrying(self, goals: Sequence[Goal]) -> list[Goal]:
         failures = ((goal, self._failures.get(goal.operation)) for goal in goals if goal.operation in self._unscanned)
@@ -139,6 +218,7 @@ class FlowGenerator:
                 self._failures[refusal.step.operation] = Failure(Gap.FAILS_WHEN_REPEATED, refusal.reply)
         set_up = [step for step in set_up if step in runs.steps]
         steps = await self._pursue(goals, runs)
+        await self._resources.clean_up()  # A field of a goal may have called for a further kind of record.
         needed = {each for step in (*set_up, *steps) for each in step.with_needs()}
         deleters = {step: self._resources.deleters.get(step) for step in reversed(runs.steps)}
         if len(set_up) > 1 and (deleter := deleters[set_up[0]]) is not None and await runs.send(deleter) is None:
@@ -156,8 +236,8 @@ class FlowGenerator:
         return bool(steps)
 
     async def _works(self, flow: Sequence[Step]) -> bool:
-        """Send a flow in new runs. It continues after a refusal, so that it deletes what it has created."""
-        runs = RunPair(self._sender)
+        """Send a flow in a new run. It continues after a refusal, so that it deletes what it has created."""
+        runs = RunPair(self._sender, count=1)  # Earlier runs have shown that its steps can be repeated.
         refusals = [await runs.send(step) for step in flow]
         return not any(refusals) and runs.steps == flow
 
@@ -190,7 +270,7 @@ class FlowGenerator:
         scanned = [step for step in candidates if step in steps and step.operation in self._unscanned]
         if scanned:
             self._unscanned.difference_update(step.operation for step in scanned)
-            self.flows.append(Flow(declare(self._origin, steps, scanned), steps, scanned))
+            self._new_flows.append(Flow(declare(self._origin, steps, scanned), steps, scanned))
 
 
 def _rank(goal: Goal) -> tuple[bool, bool, bool, bool]:

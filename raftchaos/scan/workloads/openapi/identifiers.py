@@ -90,24 +90,24 @@ def distinct(values: Iterable[Value]) -> list[Value]:
 
 
 def unique_texts(step: Step) -> list[str]:
-    """Return the texts that only the first sample of a step has sent."""
-    templates = (match[0] for template in step.request.templates() for match in _UNIQUE_TEXT.finditer(template))
-    return [str(step.samples[0].render(template)) for template in templates]
+    """Return the templates of the texts that a step sends in only one run."""
+    return [match[0] for template in step.request.templates() for match in _UNIQUE_TEXT.finditer(template)]
 
 
 def has_unique_field(creation: Step, read: Step) -> bool:
     """Return whether the record in a response has a text that only its creation has sent, in a field of its own."""
-    texts = unique_texts(creation)
+    texts = [str(read.samples[0].render(template)) for template in unique_texts(creation)]
     return any(text in str(each.value).lower() for each in _fields_of(read) for text in texts)
 
 
 def agrees_with(creation: Step, read: Step) -> bool:
     """Return whether a read has other fields than its identifier in common with a creation, and all are equal."""
-    sample = creation.samples[0]
+    sample = read.samples[0]
+    response = sample.run_responses.get(creation, creation.samples[0].response)
     created = {
         words_of(name): sample.render(each) for name, each in creation.inputs.items() if isinstance(each, str | int)
     }
-    created |= {each.name: each.value for each in _fields_of(creation)}
+    created |= {each.name: each.value for each in records.fields_of(response.text, record_noun(creation.operation))}
     shared = {each.name: each.value for each in _fields_of(read) if each.name in created}
     has_content = any(len(name) > 1 or not names_identifier("".join(name)) for name in shared)
     return has_content and all(str(value) == str(created[name]) for name, value in shared.items())
@@ -117,6 +117,7 @@ def may_name_something_else(creation: Step, key: Value, parent_key: Value | None
     """Return whether the likeliest identifier in a response may be that of a background job or of the parent."""
     if has_unique_field(creation, creation):
         return False
-    is_parents = parent_key is not None and str(parent_key.example) == str(key.example) and key.template != key.example
+    parent_value = None if parent_key is None else str(creation.samples[0].render(parent_key.template))
+    is_parents = parent_value == str(key.example) and key.template != key.example
     is_sent = key.template in creation.inputs.values()
     return not is_sent and (is_parents or creation.samples[0].response.status == HTTPStatus.ACCEPTED)

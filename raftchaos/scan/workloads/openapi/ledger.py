@@ -48,9 +48,10 @@ class Ledger:
             trace.on_trace = self._note_trace
         self.changed_records: dict[str, ChangedRecord] = {}
         """The creations that have changed an existing record and are sent no more, by the names of their operations."""
-        self.on_change: Callable[[], None] = lambda: None
-        """Is called when one is added."""
+        self.on_change: Callable[[str], None] = lambda _: None
+        """Is called with the name of the operation when one is added."""
         self._runs: dict[str, Run] = {}
+        self._kept_runs: dict[str, Run] = {}
         self._finished_leftovers: tuple[LeftRecords, ...] = ()
         self._unjudged: list[Exchange] = []
         """The writes whose calls may not all have arrived."""
@@ -64,12 +65,19 @@ class Ledger:
     def leftovers(self) -> tuple[LeftRecords, ...]:
         """Return the records that the runs so far have created and not deleted, by operation."""
         self._judge_until(now())
-        current = [entry for run in self._runs.values() for entry in leftovers_of(run)]
+        runs = [*self._kept_runs.values(), *self._runs.values()]
+        current = [entry for run in runs for entry in leftovers_of(run)]
         return add_up([*self._finished_leftovers, *current])
+
+    def keep_run(self, values: Mapping[str, CapturedValue]) -> None:
+        """Keep a run however many follow, because later flows are made from its evidence. Call this before it sends."""
+        self._kept_runs.setdefault(str(values[UNIQUE_NAME]), Run())
 
     def run_of(self, values: Mapping[str, CapturedValue]) -> Run:
         """Return the run that has these values for its placeholders."""
         name = str(values[UNIQUE_NAME])
+        if name in self._kept_runs:
+            return self._kept_runs[name]
         run = self._runs.pop(name, None) or Run()
         self._runs[name] = run
         if len(self._runs) > _MAX_RUNS:
@@ -161,7 +169,7 @@ class Ledger:
             step.has_existing_record = True
         elif change.operation not in self.changed_records:
             self.changed_records[change.operation] = change
-            self.on_change()
+            self.on_change(change.operation)
 
 
 def _is_during(exchange: Exchange, time: float) -> bool:

@@ -24,6 +24,7 @@ from raftchaos.scan.inputs.openapi.values import UNIQUE, type_of
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.workloads.openapi import identifiers
 from raftchaos.scan.workloads.openapi.attempts import GUESS, Attempts, Failure, Goal
+from raftchaos.scan.workloads.openapi.grouping import likely_creator
 from raftchaos.scan.workloads.openapi.identifiers import identifiers_of, same_field, values_in
 from raftchaos.scan.workloads.openapi.steps import RunPair, Sender, Step, Value
 
@@ -117,10 +118,28 @@ class Resources:
         with self._working_out(operation):
             if operation.writes and self._attempts.allow_writes and not operation.variables:
                 await self._working(self.catalog.readers.get(operation.route))  # It shows which records exist already.
-            result = await self.find_step(await self.goal_for(operation))
+            goal = await self.goal_for(operation)
+            result = await self.find_step(goal)
+            may_need_contents = operation.writes and isinstance(result, Failure) and result.may_depend_on_state
+            if may_need_contents and await self._fill_records():
+                result = await self.find_step(goal)
         if isinstance(result, Step) or result.reply is not None or not self._awaited:
             self.results[operation] = result
         return result
+
+    async def _fill_records(self) -> bool:
+        """Give the current records the known children that they lack, as a cart needs an item before it is ordered.
+
+        Returns:
+            Whether any child was added.
+        """
+        has_added = False
+        for step in list(self.results.values()):
+            if not isinstance(step, Step) or step.purpose is not Purpose.CREATE or step in self.runs.steps:
+                continue
+            if step.subject in self.runs.steps and await self.runs.send(step) is None:
+                has_added = True
+        return has_added
 
     @contextlib.contextmanager
     def _working_out(self, subject: Operation | str) -> Iterator[None]:
@@ -432,6 +451,8 @@ class Resources:
             if variable is None or not intents.deletes_record(operation):
                 continue
             key = self._keys.get(variable.route)
+            if key is None and likely_creator(self.catalog, variable) is step.operation:
+                key = await self._key(variable)
             if key is None or key.step is not step:
                 is_same_kind = key is not None and key.step is not None and key.step.operation is step.operation
                 if not (is_same_kind or step.operation in self.catalog.creators_of(variable.collection)):

@@ -66,6 +66,7 @@ class LiveSender:
 
     async def send(self, step: Step, values: Mapping[str, CapturedValue]) -> Reply:
         await self._before_send()
+        self._ledger.keep_run(values)
         await self._session.renew_token()
         reply = await self._send_once(step, values)
         if reply.outcome.blames_client and await self._session.renew_token():

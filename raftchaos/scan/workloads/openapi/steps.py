@@ -165,6 +165,8 @@ class Sample(NamedTuple):
     values: Mapping[str, CapturedValue]
     response: HttpResponse
     sender: Sender
+    run_responses: Mapping[Step, HttpResponse]
+    """The responses to all steps of its run. The samples of those steps may come from earlier runs."""
 
     def render(self, template: CapturedValue) -> CapturedValue:
         """Return what the request had in the place of a template."""
@@ -216,11 +218,11 @@ class _Run:
 
 
 class RunPair:
-    """Two runs that get the same steps."""
+    """Two runs that get the same steps. A `count` of 1 is enough for steps that have their samples."""
 
-    def __init__(self, sender: Sender) -> None:
+    def __init__(self, sender: Sender, count: int = 2) -> None:
         self._sender = sender
-        self._runs = (_Run(), _Run())
+        self._runs = [_Run() for _ in range(count)]
         self.steps: list[Step] = []
         """The steps that have worked in both, in their order."""
 
@@ -250,7 +252,7 @@ class RunPair:
                     return Refusal(step, result, is_repetition=bool(samples))
                 reply = result.response
             run.responses[step] = reply
-            samples.append(Sample(values, reply, self._sender))
+            samples.append(Sample(values, reply, self._sender, run.responses))
         if not step.samples:
             step.samples = samples
             step.possible_needs = self._additions_before(step)

@@ -212,4 +212,5 @@ async def test_only_a_new_account_is_changed(tmp_path: Path, has_sign_up: bool) 
     assert ({"PATCH /users/me", "DELETE /users/me"} <= generation.scanned) == has_sign_up
     if has_sign_up:
         generation = await api.generate(credentials=ANN, operations=OperationOptions(included=("DELETE /users/me",)))
-        assert generation.flows == [["(POST /users/signup)", "(POST /login)", "(POST /notes)", "DELETE /users/me"]]
+        set_up = ["(POST /users/signup)", "(POST /login)", "(POST /notes)"]
+        assert generation.flows == [[*set_up, "DELETE /users/me", "(DELETE /notes/{note_id})"]]

@@ -76,7 +76,7 @@ async def test_a_later_run_that_gets_an_existing_record_leaves_it_alone(
         api.add("POST /tags", lambda _: respond_with(tags.rows["1"]))
         api.received.clear()
         await run_trial(step_of(generation, name))
-        assert not (await generation.requests[-1].warm_up(TIMEOUT_SECONDS)).is_good
+        assert not (await generation.last_writing_request.warm_up(TIMEOUT_SECONDS)).is_good
 
     assert not (await api.generate(then=return_existing_tag)).left_out
     assert set(writes_to(api, "/tags")) == {"POST /tags"}
@@ -113,7 +113,7 @@ async def test_a_record_that_only_the_location_names_is_read_back_in_each_run(ap
     generation = await api.generate()
     assert not generation.left_out
     assert list(cats.rows) == ["1", "2"]
-    assert not await generation.service.left_records()
+    assert not await generation.maker.left_records()
 
 
 async def test_an_equal_number_in_another_field_shows_nothing(api: DocumentedApi) -> None:
@@ -170,7 +170,7 @@ async def test_the_identifier_of_a_parent_is_not_taken_for_that_of_a_new_record(
     tasks = api.add_collection("/tasks")
     api.add("POST /tasks", lambda call: (201, tasks.add({"parent_task_id": 1, **call.body})), **body_of({"name": TEXT}))
     generation = await api.generate()
-    assert not generation.service.changed_records
+    assert not generation.maker.changed_records
     assert not generation.left_out
 
 
@@ -308,9 +308,9 @@ async def test_an_upsert_is_reported_and_sent_no_more(api: DocumentedApi, is_lis
     api.add("GET /rates", lambda _: (200, list(rates.rows.values()) if is_listed else []))
     generation = await api.generate()
     assert generation.left_out["POST /rates"] is Gap.CHANGED_EXISTING_RECORD
-    assert generation.service.changed_records == (ChangedRecord(operation="POST /rates", identifier="1"),)
+    assert generation.maker.changed_records == (ChangedRecord(operation="POST /rates", identifier="1"),)
     assert writes_to(api, "/") == ["POST /rates"] * send_count
-    assert not await generation.service.left_records()
+    assert not await generation.maker.left_records()
 
 
 async def test_an_upsert_in_a_trial_ends_the_scan(api: DocumentedApi) -> None:
@@ -322,7 +322,7 @@ async def test_an_upsert_in_a_trial_ends_the_scan(api: DocumentedApi) -> None:
     has_ended = asyncio.Event()
 
     async def overwrite(generation: Generation) -> None:
-        generation.service.on_late_change(has_ended.set)
+        generation.maker.on_late_change = has_ended.set
         assert not has_ended.is_set()
         add_upsert(api, rates)
         api.received.clear()
@@ -340,13 +340,13 @@ async def test_an_upsert_in_a_trial_ends_the_scan(api: DocumentedApi) -> None:
 async def test_a_flow_that_cleans_up_leaves_nothing(api: DocumentedApi) -> None:
     api.add_collection("/teams")
     api.add_collection("/teams/{team_id}/members")
-    assert not await (await api.generate()).service.left_records()
+    assert not await (await api.generate()).maker.left_records()
 
 
 async def test_the_records_without_a_deletion_are_listed(api: DocumentedApi) -> None:
     orders = api.add_collection("/orders")
     api.remove("DELETE /orders/{order_id}")
-    left_records = await (await api.generate()).service.left_records()
+    left_records = await (await api.generate()).maker.left_records()
     identifiers = list(orders.rows)[2:]
     assert [(entry.operation, entry.count, entry.possible_count) for entry in left_records] == [
         ("POST /orders", len(identifiers), 0)
@@ -359,7 +359,7 @@ async def test_the_second_record_of_a_race_is_listed(api: DocumentedApi) -> None
     generation = await api.generate(then=lambda generation: run_trial(step_of(generation, "POST /orders"), copies=2))
     (identifier,) = list(orders.rows)[2:]
     expected = LeftRecords(operation="POST /orders", count=1, identifiers=(identifier,))
-    assert await generation.service.left_records() == (expected,)
+    assert await generation.maker.left_records() == (expected,)
 
 
 @pytest.mark.parametrize("name", ["POST /orders", "DELETE /orders/{order_id}"])
@@ -368,7 +368,7 @@ async def test_a_server_error_leaves_open_whether_a_record_exists(api: Documente
 
     async def fail(generation: Generation) -> None:
         api.add(name, lambda _: (503, {}))
-        await generation.requests[-1].warm_up(TIMEOUT_SECONDS)
+        await generation.last_writing_request.warm_up(TIMEOUT_SECONDS)
 
     generation = await api.generate(then=fail)
-    assert await generation.service.left_records() == (LeftRecords(operation="POST /orders", possible_count=1),)
+    assert await generation.maker.left_records() == (LeftRecords(operation="POST /orders", possible_count=1),)

@@ -1,0 +1,238 @@
+"""Gives a scan the requests of an OpenAPI document, one flow at a time, and keeps track of what is left out."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import AsyncIterator, Callable, Sequence
+from http import HTTPStatus
+from typing import Final
+
+from raftchaos.scan.inputs.declared_requests import DeclaredRequest
+from raftchaos.scan.inputs.openapi import security
+from raftchaos.scan.inputs.openapi.catalog import Catalog
+from raftchaos.scan.inputs.openapi.document import Document, Operation
+from raftchaos.scan.inputs.plan import ScanPlan
+from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.procedures.learn import Period
+from raftchaos.scan.proxies.rate_limit import RateLimit
+from raftchaos.scan.results.left_behind import ChangedRecord, LeftRecords
+from raftchaos.scan.results.scan_result import ScannedRequest, SkippedRequest
+from raftchaos.scan.workloads.http import readiness
+from raftchaos.scan.workloads.http.requests import HttpScanRequest, OriginSession
+from raftchaos.scan.workloads.openapi.accounts import create_account
+from raftchaos.scan.workloads.openapi.attempts import Attempts, Failure
+from raftchaos.scan.workloads.openapi.flows import Flow, FlowGenerator
+from raftchaos.scan.workloads.openapi.ledger import GeneratedRequest, Ledger
+from raftchaos.scan.workloads.openapi.resources import Resources
+from raftchaos.scan.workloads.openapi.senders import DryRunSender, LiveSender
+from raftchaos.scan.workloads.openapi.steps import Reply
+
+log = logging.getLogger(__name__)
+
+CLEAN_UP_SECONDS: Final = 10.0
+"""How long a flow that is being made when the scan ends may take to delete its records."""
+
+
+class FlowMaker:
+    """Makes the flows of a document on demand. Between two demands, it sends nothing and keeps no record.
+
+    Args:
+        given: The user's own requests, which take the place of the operations with their names.
+    """
+
+    def __init__(
+        self,
+        plan: ScanPlan,
+        document: Document,
+        catalog: Catalog,
+        session: OriginSession,
+        given: Sequence[DeclaredRequest],
+        ledger: Ledger,
+        live_sender: LiveSender,
+        rate_limit: RateLimit,
+    ) -> None:
+        self._plan = plan
+        self._document = document
+        self._session = session
+        self._ledger = ledger
+        self._rate_limit = rate_limit
+        taken_names = {request.name for request in given}
+        self.operations = [entry for entry in document.select(plan.operations) if entry.name not in taken_names]
+        """The operations to scan."""
+        self.requests: list[HttpScanRequest] = []
+        """The flows and the single requests that `next_requests` has returned."""
+        self.first_sends: dict[str, Period] = live_sender.first_sends
+        """The time of each operation's first good request."""
+        self.is_exhausted = False
+        """Whether `next_requests` will return no more."""
+        self.has_late_change = False
+        """Whether a creation in one of `requests` has changed an existing record. The scan must then end."""
+        self.on_late_change: Callable[[], None] = lambda: None
+        self.on_clean_up: Callable[[], None] = lambda: None
+        """Is called when a cancellation has to wait for the deletion of records."""
+        self._left_out: dict[Operation, Failure] = {}
+        self._failed_flows: dict[Operation, Failure] = {}
+        """The operations whose flow has failed when it was first sent as a whole."""
+        self._is_ending = False
+
+        sender = DryRunSender(document, live_sender) if plan.is_dry_run else live_sender
+        attempts = Attempts(
+            document,
+            catalog,
+            plan.openapi_headers,
+            {request.name: request.steps[0] for request in given if len(request.steps) == 1},
+            allow_writes=plan.allow_writes,
+            is_out_of_time=lambda: self._is_ending,
+        )
+        self._resources = Resources(catalog, plan.operations, attempts, sender)
+        self._generator = FlowGenerator(session.http.plan.origin, self.operations, self._resources, sender)
+        self._flow_sets = self._generate()
+        ledger.on_change = self._note_change
+
+    async def next_requests(self) -> list[HttpScanRequest] | None:
+        """Return the next flows or single requests that work, or None once there are no more.
+
+        A cancellation ends all further making. It takes up to `CLEAN_UP_SECONDS`, in which records are deleted.
+        """
+        if self.is_exhausted:
+            return None
+        making = asyncio.create_task(self._make_next())
+        try:
+            requests = await asyncio.shield(making)
+        except BaseException:
+            self.is_exhausted = True
+            await self._end_making(making)
+            raise
+        self._left_out = self._generator.left_out() | self._failed_flows
+        self.requests += requests
+        self.is_exhausted = not requests
+        return requests or None
+
+    async def _end_making(self, making: asyncio.Task[list[HttpScanRequest]]) -> None:
+        """Let the flow in progress try no further operation, and give it some time to delete its records."""
+        if making.done():
+            return
+        self._is_ending = True
+        self.on_clean_up()
+        try:
+            await asyncio.wait([making], timeout=CLEAN_UP_SECONDS)
+        finally:
+            making.cancel()
+            (outcome,) = await asyncio.gather(making, return_exceptions=True)
+        if isinstance(outcome, BaseException):  # The ledger lists the records that are left.
+            log.debug("the clean-up of a flow was given up: %r", outcome)
+
+    async def _make_next(self) -> list[HttpScanRequest]:
+        await self._session.prepare()  # A restart may have ended the login.
+        async for flows in self._flow_sets:
+            if self._is_ending:
+                break
+            requests = []
+            for flow in self._generator.without_flows_with(flows, self._ledger.changed_records):
+                request = GeneratedRequest(flow.declared, self._session, flow.steps, self._ledger)
+                if await self._warm_up(request, flow):
+                    requests.append(request)
+            if requests:
+                return requests
+        return []
+
+    async def _generate(self) -> AsyncIterator[list[Flow]]:
+        async for flows in self._generator.writing_flows():
+            yield flows
+        await self._add_account_flows()
+        await self._resources.clean_up()
+        yield self._generator.take_new_flows()
+        async for flows in self._generator.reading_flows():
+            yield flows
+
+    async def _add_account_flows(self) -> None:
+        """Let a new account try the operations that would change the user's own."""
+        login = self._session.token_login
+        left_out = self._generator.left_out()
+        on_account = [operation for operation, failure in left_out.items() if failure.gap is Gap.OWN_ACCOUNT]
+        # With any further credentials, a request of the new account might still act as the user's.
+        if not on_account or login is None or self._plan.openapi_headers or has_own_login(self._session):
+            return
+        account = await create_account(self._document, login, self._resources, is_dry_run=self._plan.is_dry_run)
+        if account is not None:
+            goals = account.goals_for(self._document, on_account)
+            is_deleted = any(goal.operation.method == "DELETE" for goal in goals)
+            possessions = await account.create_possessions(self._resources) if is_deleted else []
+            await self._generator.add_flows(account.login, goals, possessions)
+
+    async def _warm_up(self, request: HttpScanRequest, flow: Flow) -> bool:
+        """Send a flow once as a whole, as trials will, and return whether it works."""
+        if self._is_ending:
+            return False
+        if self._plan.is_dry_run and request.writes:
+            return True
+        timeout = self._plan.settings.timeout_seconds
+        outcomes = await readiness.warm_up([request], timeout, time.monotonic(), rate_limit=self._rate_limit)
+        outcome = outcomes[request.name]
+        await self._ledger.catch_up()
+        if not self._generator.without_flows_with([flow], self._ledger.changed_records):
+            return False
+        if not outcome.is_good:
+            for step in flow.scanned:
+                self._failed_flows[step.operation] = Failure(Gap.REQUEST_FAILS, Reply(outcome, None))
+        return outcome.is_good
+
+    # ---- What is left out
+
+    @property
+    def skipped_requests(self) -> list[SkippedRequest]:
+        """The operations that are in no request, and will not be tried again."""
+        gaps = {operation.name: self._gap_of(operation) for operation in self.operations}
+        return [SkippedRequest(gap, name) for name, gap in gaps.items() if gap is not None]
+
+    @property
+    def failing_requests(self) -> list[ScannedRequest]:
+        """Those of them that the service has refused."""
+        failing = []
+        for operation, failure in self._left_out.items():
+            is_refused = self._gap_of(operation) in (Gap.OPERATION_FAILS, Gap.FAILS_WHEN_REPEATED, Gap.REQUEST_FAILS)
+            if is_refused and failure.reply is not None:
+                failing.append(ScannedRequest(operation.name, operation.writes, failure.reply.outcome, 0.0))
+        return failing
+
+    def _gap_of(self, operation: Operation) -> Gap | None:
+        if operation.writes and not self._plan.allow_writes:
+            return Gap.WRITES_NOT_ALLOWED
+        failure = self._left_out.get(operation)
+        if failure is None:
+            return None
+        if operation.name in self._ledger.changed_records:
+            return Gap.CHANGED_EXISTING_RECORD
+        if not failure.is_forbidden or failure.gap is Gap.REQUEST_FAILS:
+            return failure.gap
+        has_login = self._session.token_login is not None or bool(self._session.http.plan.login)
+        has_header = bool(self._plan.openapi_headers or self._session.http.plan.headers)
+        needs_no_login = failure.status == HTTPStatus.FORBIDDEN and not security.schemes_of(self._document)
+        is_known = has_login or needs_no_login or (has_header and failure.status == HTTPStatus.FORBIDDEN)
+        return Gap.FORBIDDEN if is_known else Gap.NEEDS_LOGIN
+
+    # ---- What is left behind
+
+    @property
+    def changed_records(self) -> tuple[ChangedRecord, ...]:
+        """The creations that have turned out to change an existing record."""
+        return tuple(self._ledger.changed_records.values())
+
+    async def left_records(self) -> tuple[LeftRecords, ...]:
+        """Return the records that the requests so far have created and not deleted. It may add `changed_records`."""
+        await self._ledger.catch_up()
+        return self._ledger.leftovers()
+
+    def _note_change(self, operation_name: str) -> None:
+        """End the scan if trials use the creation. The flows that lack it from now on would look like damage."""
+        for request in self.requests:
+            if any(role.name == operation_name for role in request.declared.roles):
+                self.has_late_change = True
+                self.on_late_change()
+
+
+def has_own_login(session: OriginSession) -> bool:
+    """Return whether an Application gives each request a login or some headers."""
+    return bool(session.http.plan.login or session.http.plan.headers)
