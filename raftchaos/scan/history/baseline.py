@@ -31,7 +31,7 @@ MIN_SERIAL_RUNS: Final = 2
 """The number of runs that must agree before the first trial. The control of each new weakness adds another."""
 MAX_LEASE_SECONDS: Final = 900.0
 """A key that expires within this time is a lease. A longer one outlasts the retries of most clients."""
-_NAME_NUMBER: Final = re.compile(r" \(\d+\)$")
+_NAME_NUMBER: Final = re.compile(r" \(\d+(, with [^()]+)?\)$")
 
 _Value = TypeVar("_Value", bound=Hashable)
 

@@ -19,6 +19,10 @@ from msgspec.structs import replace
 from raftchaos.experiments.results.scan_report import AcceptedFinding
 
 _REMOTE_CALL: Final = re.compile(r" \(([A-Za-z_$][^ ()]*)\)")
+API_VERSION: Final = re.compile(r"[0-9]{1,2}\.[0-9]{1,2}")
+"""A segment of a path that the name of a step keeps, although it has digits."""
+_VERSION_IN_PATH: Final = re.compile(rf"(?<=/){API_VERSION.pattern}(?![\w.-])")
+_NUMBER_WITH_FIELDS: Final = re.compile(r" \(([0-9]+), with [^()]+\)")
 
 
 class FormerCheck(NamedTuple):
@@ -69,9 +73,19 @@ def without_damage(check: str, name: str) -> str:
     return name.rpartition(":")[0] if check == "race_condition" else name
 
 
+def with_former_step_names(text: str) -> str:
+    """Return a text with the names that the steps of a program had in 0.2.0.
+
+    So `PUT /2.0/tickets (1, with Owner)` becomes `PUT /*/tickets`, and `PUT /a (2, with Cc)` becomes `PUT /a (2)`.
+    """
+    text = _VERSION_IN_PATH.sub("*", text)
+    return _NUMBER_WITH_FIELDS.sub(lambda match: "" if match[1] == "1" else f" ({match[1]})", text)
+
+
 def request_spellings(text: str) -> tuple[str, ...]:
-    """Return a text with names such as `POST /api (Pay)`, and the same with `POST /api?Pay` and with `POST /api`."""
-    return (text, _REMOTE_CALL.sub(r"?\1", text), _REMOTE_CALL.sub("", text))
+    """Return a text, and the same with the former names of its requests, as `POST /api?Pay` for `POST /api (Pay)`."""
+    former = with_former_step_names(text)
+    return (text, former, _REMOTE_CALL.sub(r"?\1", text), _REMOTE_CALL.sub("", text))
 
 
 def accepting_fingerprints(fingerprint: str) -> tuple[str, ...]:

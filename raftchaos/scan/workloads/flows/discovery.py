@@ -9,7 +9,7 @@ from http import HTTPStatus
 from typing import Final
 
 from raftchaos.common.text import format_names
-from raftchaos.scan.inputs.declared_requests import has_delivery_id, looks_like_webhook, unique_name
+from raftchaos.scan.inputs.declared_requests import has_delivery_id, looks_like_webhook
 from raftchaos.scan.inputs.plan import ScanNotStarted, StartProblem
 from raftchaos.scan.model.outcomes import OutcomeKind
 from raftchaos.scan.targets.traffic_guard import TrafficGuard
@@ -17,6 +17,7 @@ from raftchaos.scan.wording.sentences import describe_outcome
 from raftchaos.scan.workloads.flows.patterns import RequestPattern, StepCounter, StepKey, common_patterns, display_name
 from raftchaos.scan.workloads.flows.program import ProgramFlow, ProgramRequest, StepBaseline
 from raftchaos.scan.workloads.flows.runner import FlowRunner, StepDescription
+from raftchaos.scan.workloads.flows.step_names import name_steps
 from raftchaos.scan.workloads.flows.values import find_sources
 from raftchaos.scan.workloads.http.readiness import GATEWAY_STATUSES
 
@@ -65,14 +66,17 @@ async def discover_steps(
 
     patterns = common_patterns(*([request.pattern for request in run] for run in (first_run, second_run)))
     first_requests = _answered_steps(first_run, patterns)
-    names = set(taken_names)
+    second_requests = _answered_steps(second_run, patterns)
+    declarations = {
+        key: (first_requests[key].declaration, request.declaration)
+        for key, request in second_requests.items()
+        if key in first_requests
+    }
     steps = {}
     step_requests = []
-    for key, request in _answered_steps(second_run, patterns).items():
-        if (first := first_requests.get(key)) is None:
-            continue
-        name = unique_name(display_name(key[0], patterns), names)
-        names.add(name)
+    for key, name in name_steps(declarations, patterns, taken_names).items():
+        first = first_requests[key]
+        request = second_requests[key]
         if first.outcome.is_good and not request.outcome.is_good:
             outcomes = f"{describe_outcome(first.outcome)} in its first run, but {describe_outcome(request.outcome)}"
             raise _not_repeatable_error(flow, f"{name} {outcomes} in its second")
