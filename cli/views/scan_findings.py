@@ -1,4 +1,4 @@
-"""The findings of a scan in the terminal. Each is printed as soon as it is confirmed, and again if it gets worse.
+"""The findings of a scan in the terminal. Each is printed once, as soon as it is confirmed.
 
 They go to stdout, like the rest of the report. So a redirected report is complete, and a log of both streams has no
 finding twice. The end of the report lists their titles, with whatever the scan has learned about them since.
@@ -38,23 +38,27 @@ class FindingsView:
         self.verbose = verbose
         self._replay_arguments = replay_arguments
         self._printed_findings: dict[str, ReportedFinding] = {}
-        """The latest version of each finding, by its fingerprint."""
+        """The version of each finding that the reader has seen in full, by its fingerprint."""
+        self._announced_severities: dict[str, Severity] = {}
         self._first_number_by_code: dict[str, int] = {}
 
     def lines(self, finding: ReportedFinding) -> list[str]:
-        """Return a whole finding. If it was shown before, its title says so."""
-        remark = ""
-        if (earlier := self._printed_findings.get(finding.fingerprint)) is not None:
-            remark = "with new evidence" if earlier.severity is finding.severity else f"was {earlier.severity}"
-        return self._lines(finding, None, remark=remark)
+        """Return a whole finding if it is new, only its title if its severity has changed, and otherwise nothing."""
+        former_severity = self._announced_severities.get(finding.fingerprint)
+        self._announced_severities[finding.fingerprint] = finding.severity
+        if former_severity is None:
+            self._printed_findings[finding.fingerprint] = finding
+            return self._lines(finding, None)
+        if former_severity is finding.severity:
+            return []
+        return [_title(finding, remark=f"was {former_severity}")]
 
     def final_lines(self, findings: Sequence[ReportedFinding]) -> list[str]:
         """Return the findings that are still to be shown and, if others were shown during the scan, a list of all."""
         needs_list = bool(self._printed_findings and findings)
         lines = []
         for finding in findings:
-            earlier = self._printed_findings.get(finding.fingerprint)
-            if earlier is None or earlier.severity is not finding.severity:
+            if finding.fingerprint not in self._printed_findings:
                 lines += ["", *self.lines(finding)]
         if needs_list:
             lines += ["", "[bold]Findings, most severe first[/]"]
@@ -62,21 +66,16 @@ class FindingsView:
                 lines += self._lines(finding, self._printed_findings[finding.fingerprint], margin="  ")
         return lines
 
-    def _lines(
-        self, finding: ReportedFinding, earlier: ReportedFinding | None, margin: str = "", remark: str = ""
-    ) -> list[str]:
+    def _lines(self, finding: ReportedFinding, earlier: ReportedFinding | None, margin: str = "") -> list[str]:
         """Return the title of a finding, and all of it that differs from an earlier version."""
-        self._printed_findings[finding.fingerprint] = finding
-        label = f"{margin}{finding.number}. "
-        indent = " " * len(label)
+        indent = " " * len(f"{margin}{finding.number}. ")
         body = [
             *self._evidence_lines(finding, earlier, indent),
             *self._fix_lines(finding, earlier, indent),
         ]
         if earlier is None or earlier.replay != finding.replay:
             body += self._replay_lines(finding, indent)
-        status = f"[{_SEVERITY_STYLES[finding.severity]}]{status_label(finding)}[/]"
-        title = f"{label}[bold]{escape(one_line(finding.title))}[/] ({', '.join(filter(None, (status, remark)))})"
+        title = margin + _title(finding, remark=None if earlier is None else _describe_change(finding, earlier))
         return [title, *(escape(line).rstrip() for line in body)]
 
     def _details(self, finding: ReportedFinding) -> FindingDetails:
@@ -117,6 +116,20 @@ class FindingsView:
         # A command is not wrapped, so that it can be copied.
         command = shlex.join(["raftchaos", "scan", f"--replay={finding.replay}", *arguments])
         return [one_line(f"{indent}Replay: {command}")]
+
+
+def _title(finding: ReportedFinding, remark: str | None) -> str:
+    status = f"[{_SEVERITY_STYLES[finding.severity]}]{status_label(finding)}[/]"
+    if remark is not None:
+        status += f", {remark}"
+    return f"{finding.number}. [bold]{escape(one_line(finding.title))}[/] ({status})"
+
+
+def _describe_change(finding: ReportedFinding, earlier: ReportedFinding) -> str | None:
+    """Return why a finding has other evidence than when it was printed, or None if that has stayed the same."""
+    if earlier.severity is not finding.severity:
+        return f"was {earlier.severity}"
+    return None if earlier.replay == finding.replay else "now shown with a later trial"
 
 
 def _new_sentences(text: str, earlier_text: str) -> str:

@@ -233,6 +233,8 @@ class ScanDisplay:
             self.print_line(one_line(f"Found: {finding.number}. {finding.title} ({status_label(finding)})"))
             return
         lines = self._findings.lines(finding)
+        if not lines:
+            return
         headline = f"Found: {render_markup(lines[0], color=False)}"
         if self._output != "table":
             self.print_line(headline)

@@ -36,7 +36,8 @@ from raftchaos.scan.wording.workers import describe_trials, queue_label
 _CALL_OF_REQUEST: Final = NotApplicable("call_of_request", "the check tests the calls between requests")
 TOO_RARE: Final = NotTested(
     "too_rare",
-    "the service repeats the call too rarely. Shorten its interval, or raise `--timeout` above it",
+    "the service repeats the call too rarely for a fault to meet it. That is normal for a job queue's own calls. To "
+    "test a poller of yours, shorten its interval, or raise `--timeout` above it",
     GapKind.UNTESTED,
 )
 

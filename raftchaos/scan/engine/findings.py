@@ -63,6 +63,7 @@ def _unconfirmed_weakness(
         site=finding.site,
         subject=finding.fingerprint,
         explanation=finding.description.text,
+        title=finding.description.title,
         severity=finding.severity,
         replay=finding.replay,
     )

@@ -21,6 +21,7 @@ _MAX_CALLS: Final = 12
 _MAX_WRITES: Final = 40
 """Writes and commits matter even far from the fault. A trial that keeps sending its request has hundreds of them."""
 _MAX_BYSTANDERS: Final = 3
+_TRANSACTION_BOUNDARIES: Final = (CallKind.BEGIN, CallKind.COMMIT, CallKind.ROLLBACK)
 _RESOLUTION_SECONDS: Final = 0.001
 _FAULT_LABELS: Final = {
     "reset_peer": "connection reset",
@@ -116,18 +117,37 @@ def trial_timeline(history: History) -> tuple[TimelineEvent, ...]:
             for other in history.bystanders
             if not other.outcome.is_good
         ][:_MAX_BYSTANDERS]
+    if history.trial.sends_once:
+        calls = _without_idle_transactions(calls, since=sent_at + history.seconds)
     if later_calls := _later_calls_in_transaction(history):
         milestones.append(Milestone(later_calls[0].started_at - _RESOLUTION_SECONDS, "next user of the connection"))
     return timeline([*calls, *later_calls], milestones, sent_at)
+
+
+def _without_idle_transactions(calls: Sequence[Call], since: float) -> tuple[Call, ...]:
+    """Leave out the BEGIN and the COMMIT of each later transaction that has neither a write nor a fault.
+
+    While a trial waits for missing work, it meets pollers that are too rare to be known. Their COMMIT would look as if
+    the work had been stored.
+    """
+    hidden_ids: set[int] = set()
+    for transaction in split_transactions(calls):
+        has_fault = any(call.fault_ids for call in transaction.calls)
+        is_idle = not (transaction.is_open or transaction.attempted_writes or has_fault)
+        if is_idle and transaction.calls[0].started_at >= since:
+            hidden_ids.update(call.id for call in transaction.calls if call.kind in _TRANSACTION_BOUNDARIES)
+    return tuple(call for call in calls if call.id not in hidden_ids)
 
 
 def _later_calls_in_transaction(history: History) -> list[Call]:
     """Return the calls after the trial that belong to a transaction which its request had begun."""
     own_ids = {call.id for call in history.calls}
     later_ids = {call.id for call in history.later_calls}
-    transactions = split_transactions((*history.trace, *history.later_calls))
-    own_transactions = (each for each in transactions if any(call.id in own_ids for call in each.calls))
-    return [call for transaction in own_transactions for call in transaction.calls if call.id in later_ids]
+    later_calls = []
+    for transaction in split_transactions((*history.trace, *history.later_calls)):
+        if any(call.id in own_ids for call in transaction.calls):
+            later_calls += [call for call in transaction.calls if call.id in later_ids]
+    return later_calls
 
 
 def call_event(call: Call, sent_at: float) -> TimelineEvent:

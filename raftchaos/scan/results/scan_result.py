@@ -166,6 +166,8 @@ class Suspicion(Record, frozen=True, kw_only=True):
     """The fingerprint of a weakness, or else the request, the pair or the dependency. It is the same in every scan."""
     explanation: Text
     """A check's wording of its reason, or the text that a weakness would have as a finding."""
+    title: Text | None = None
+    """The title that a weakness would have as a finding."""
     severity: Severity | None = None
     """The severity of a weakness, or None if the check has seen none."""
     replay: Text | None = None

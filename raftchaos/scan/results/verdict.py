@@ -90,6 +90,8 @@ class Reason:
     """The fingerprint of an entry that accepts it, or None if it cannot be accepted."""
     explanation: str = ""
     """A check's wording. It is empty for a `Gap`, except that of a weakness."""
+    title: str | None = None
+    """The title that a weakness would have as a finding."""
     site: Site | None = None
     replay: str | None = None
     """The ID that selects the trial of a weakness in another scan."""
@@ -177,6 +179,7 @@ def _suspicion(suspicion: Suspicion, policy: Policy) -> Reason:
         requirement=Requirement.NO_SUSPICION,
         name=name,
         explanation=suspicion.explanation,
+        title=suspicion.title,
         site=suspicion.site,
         replay=suspicion.replay,
     )
@@ -306,16 +309,16 @@ def _shortfalls(result: ScanResult, reasons: Sequence[Reason], min_coverage: int
     if result.shard is not None:  # Shards must reach the shares together.
         return {}
     totals = {kind: count.total for kind, count in result.coverage.items()}
-    in_scope = [each for each in result.operations if each.gap is None or kind_of_gap(each.gap) is GapKind.UNTESTED]
+    gaps = [operation.gap for operation in result.operations]
+    operations_in_scope = sum(gap is None or kind_of_gap(gap) is GapKind.UNTESTED for gap in gaps)
+    tolerated = [reason for reason in reasons if reason.status is ReasonStatus.TOLERATED]
     shortfalls = {}
     for requirement, total in (
         (Requirement.SHARE_OF_CALLS, totals.get(SiteKind.CALL, 0)),
         (Requirement.SHARE_OF_TRIALS, totals.get(SiteKind.EVENT, 0)),
-        (Requirement.SHARE_OF_OPERATIONS, len(in_scope)),
+        (Requirement.SHARE_OF_OPERATIONS, operations_in_scope),
     ):
-        missing = {
-            each.site for each in reasons if each.requirement is requirement and each.status is ReasonStatus.TOLERATED
-        }
+        missing = {reason.site for reason in tolerated if reason.requirement is requirement}
         if 100 * (total - len(missing)) < min_coverage * total:
             shortfalls[requirement] = 100 * (total - len(missing)) // total
     return shortfalls

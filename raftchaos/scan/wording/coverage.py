@@ -71,7 +71,8 @@ _GAPS: Final = {
     Gap.ENCRYPTED: "TLS hides the calls. Turn it off for the scan, as with `sslmode=disable` for PostgreSQL, "
     "or name a mail server with `--allow-host smtp://HOST:PORT`",
     Gap.COLD_CALL: "only some sends make the call, as when a connection is set up or a cache is filled",
-    Gap.UNATTRIBUTED_CALL: "the calls may be background traffic. Stop pollers and other clients during the scan",
+    Gap.UNATTRIBUTED_CALL: "the same calls also occur between requests, so they may be background traffic. That is "
+    "normal for a job queue's own calls. If they come from another client or a poller of yours, stop it for the scan",
     Gap.NOT_PLANNED: "the check planned nothing. Let its `plan` yield a trial or a reason",
     Gap.NO_OUTCOME: "the request was still waiting when the fault ended. Shorten its timeouts and retries",
     Gap.CALL_GONE: "the call of this finding does not occur. Pass the same requests, or leave out `--replay`",

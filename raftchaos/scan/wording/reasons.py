@@ -34,7 +34,7 @@ _SHARES: Final = {
 
 def describe_reason(reason: Reason, result: ScanResult) -> str:
     """Return what a reason is about and what to do, in full sentences. Code is enclosed in backticks."""
-    subject = without_backticks(reason.subject)
+    subject = without_backticks(_label_of(reason))
     if reason.replay is not None:
         if reason.code == Gap.NOT_REPRODUCED:
             status = f"Flaky: {subject} showed in a trial, but not reliably when that was repeated."
@@ -71,7 +71,7 @@ def describe_decision(decision: Decision, min_coverage: int, *, is_replay: bool)
     sentences = [f"You have accepted {accepted}." if accepted else ""]
     obstacles = decision.obstacles
     if suspicions := [reason for reason in obstacles if reason.requirement is Requirement.NO_SUSPICION]:
-        subjects = list(dict.fromkeys(reason.subject for reason in suspicions))
+        subjects = list(dict.fromkeys(map(_label_of, suspicions)))
         sentences.append(f"Suspicious: {format_names(subjects)}.")
     if decision.verdict is not Verdict.INCONCLUSIVE:
         return paragraph(*sentences)
@@ -87,8 +87,15 @@ def describe_decision(decision: Decision, min_coverage: int, *, is_replay: bool)
         sentences.append("No check could decide its trials.")
     # A replay does not read the accepted-findings file.
     if obstacles and not is_replay and all(reason.name is not None for reason in obstacles):
+        if any(reason.replay is not None for reason in obstacles):
+            sentences.append("An unconfirmed weakness may be real, so read its description and replay it first.")
         sentences.append(f"To pass in spite of {_count_reasons(obstacles)}, add --accepted FILE --update-accepted.")
     return paragraph(*sentences)
+
+
+def _label_of(reason: Reason) -> str:
+    """Return what a reason is about. The subject of a weakness is its fingerprint, which is not meant for reading."""
+    return reason.subject if reason.title is None else f'"{reason.title}"'
 
 
 def _count_reasons(reasons: Sequence[Reason]) -> str:

@@ -53,6 +53,9 @@ def describe_outcome(outcome: Outcome) -> str:
 
 def describe_failure_without_faults(outcome: Outcome) -> str:
     """Return a clause that says how a request fails, with the step and the remedy if they are known."""
+    if outcome.kind is OutcomeKind.NOT_REACHED:
+        reason = f": {outcome.detail}" if outcome.detail else ""
+        return f"its flow does not get that far, even without faults{reason}"
     if outcome.detail and outcome.kind in (OutcomeKind.BAD_STATUS, OutcomeKind.NO_CONNECTION, OutcomeKind.NO_RESPONSE):
         return f"it {describe_outcome(outcome)} even without faults ({outcome.detail})"
     return f"it {describe_outcome(outcome)} even without faults"

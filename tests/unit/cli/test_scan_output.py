@@ -135,18 +135,20 @@ def test_the_end_accounts_for_a_finding_that_another_one_explains() -> None:
     assert "Finding 1 is withdrawn" in ending(result)
 
 
-@pytest.mark.parametrize("is_announced", [True, False])
-def test_a_finding_that_becomes_more_severe_is_printed_again_whole(capsys: Capture, is_announced: bool) -> None:
-    first = replace(TIMEOUT, details=FindingDetails(location=(SourceLine("shop.py", 7),), timeline=events("GET!")))
-    worse = replace(first, severity=Severity.HIGH)
+def test_a_finding_is_printed_once_and_the_end_has_only_its_worst_trial(capsys: Capture) -> None:
+    first = replace(TIMEOUT, details=FindingDetails(timeline=events("GET!")), replay="timeout-first")
+    second = replace(first, replay="timeout-second")
+    worst = replace(TIMEOUT, details=FindingDetails(timeline=events("SET!")), severity=Severity.HIGH, replay="worst-id")
     view = FindingsView()
-    ScanDisplay(view).update(progress.FindingConfirmed(first, 1))
-    heading, *body = capsys.readouterr().out.strip().splitlines()
-    if is_announced:
-        ScanDisplay(view).update(progress.FindingConfirmed(worse, 1))
-    later = capsys.readouterr().out + ending(replace(RESULT, findings=(worse,)), view)
-    assert "shop.py:7" in "".join(body)
-    assert later.count("\n".join([heading.replace("(medium)", "(high, was medium)"), *body])) == 1
+    display = ScanDisplay(view)
+    display.update(progress.FindingConfirmed(first, 1))
+    assert first.replay in capsys.readouterr().out
+    for version in (second, worst, worst):
+        display.update(progress.FindingConfirmed(version, 1))
+    title = f"1. {TIMEOUT.description.title} (high, was medium)"
+    assert capsys.readouterr().out.strip() == title
+    end = ending(replace(RESULT, findings=(worst,)), view)
+    assert end.count(title) == end.count("SET") == end.count("--replay") == end.count(worst.replay) == 1
 
 
 def test_findings_stay_out_of_json_and_an_accepted_one_takes_one_line(capsys: Capture) -> None:

@@ -21,6 +21,14 @@ def scan_report_of(task: TaskView) -> ScanReport | None:
     return replace(report, verdict=task.verdict, summary=as_sentence(explain_verdict(task)))
 
 
+def report_title(report: ScanReport) -> str:
+    """Return a title such as "Scan of gunicorn at http://localhost:8000", as far as the report has these facts."""
+    facts = dict(report.facts)
+    program = facts.get("Compose service") or facts.get("Command")
+    subject = " at ".join(filter(None, (program, facts.get("Address"))))
+    return f"Scan of {subject}" if subject else "Scan"
+
+
 def new_findings(report: ScanReport) -> list[ReportedFinding]:
     """Return the findings that were not accepted before this scan. A report shows their evidence."""
     return [finding for finding in report.findings if finding.accepted is None or finding.is_newly_accepted]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from typing import Final
 
 from raftchaos.experiments.report.html_page import (
     data_table,
@@ -19,6 +20,7 @@ from raftchaos.experiments.report.scan.findings import (
     fix_text,
     new_findings,
     replay_advice,
+    report_title,
     status_label,
     suspicion_notes,
 )
@@ -27,43 +29,44 @@ from raftchaos.experiments.report.text import format_duration
 from raftchaos.experiments.results.finding_details import FindingDetails, details_of
 from raftchaos.experiments.results.scan_report import DependencyMatrix, ReportedFinding, ScanReport, TrialTable
 
+_MAX_OPEN_ENTRIES: Final = 8
+"""The rest of a longer list is folded, so that the sections after it are not lost. The most important come first."""
+
 
 def render(report: ScanReport) -> str:
     """Return the report as an HTML page."""
     facts = {**dict(report.facts), "Duration": format_duration(report.duration_seconds), "Task": report.task_id}
     calls = data_table(["Request", "Dependency", "Calls"], report.calls)
-    header = [tag("h1", "Scan"), verdict_box(report.verdict, report.summary)]
+    title = report_title(report)
+    header = [tag("h1", title), verdict_box(report.verdict, report.summary)]
     sections = [
         _findings_section(report),
         *map(_finding_section, new_findings(report)),
         _list_section("Suspicious", map(with_code_spans, suspicion_notes(report))),
+        _list_section("Left behind", ([line] for line in report.left_behind)),
+        section("About this scan", definition_list(facts)),
         _matrix_section(report.matrix),
         None if report.trials is None else _trials_section(report.trials),
         _list_section("Accepted findings", ([note] for note in acceptance_notes(report))),
         _list_section("Not tested", map(with_code_spans, report.not_tested)),
         _list_section("Called without faults", map(with_code_spans, report.untouched_destinations)),
-        _list_section("Left behind", ([line] for line in report.left_behind)),
         section("Calls without faults", calls) if report.calls else None,
-        section("About this scan", definition_list(facts)),
     ]
-    return render_page(f"Scan: {report.verdict}", header, sections)
+    return render_page(f"{title}: {report.verdict}", header, sections)
 
 
 def _findings_section(report: ScanReport) -> Markup | None:
-    """Return the list of all findings. Each of those whose evidence follows is a link."""
+    """Return the list of all findings. Each of those whose evidence follows is a link.
+
+    The list is ordered by severity, so it leaves out the numbers, which give the order of discovery.
+    """
     detailed = new_findings(report)
-    entries = [
-        tag(
-            "li",
-            tag("a", finding.title, href=f"#finding-{finding.number}") if finding in detailed else finding.title,
-            " ",
-            _status_badge(finding),
-            value=finding.number,
-        )
-        for finding in report.findings
-    ]
+    entries = []
+    for finding in report.findings:
+        title = tag("a", finding.title, href=f"#finding-{finding.number}") if finding in detailed else finding.title
+        entries.append(tag("li", title, " ", _status_badge(finding)))
     notes = [tag("p", note, class_="hint") for note in report.former_findings]
-    return section("Findings", tag("ol", *entries, class_="findings"), *notes) if entries or notes else None
+    return section("Findings", tag("ul", *entries, class_="findings"), *notes) if entries or notes else None
 
 
 def _status_badge(finding: ReportedFinding) -> Markup:
@@ -76,13 +79,18 @@ def _finding_section(finding: ReportedFinding) -> Markup:
     sample_code = tag("details", tag("summary", "Sample code"), code_note, tag("pre", details.fix_code))
     return tag(
         "section",
-        tag("h2", f"{finding.number}. {finding.title} ", _status_badge(finding)),
+        tag("h2", f"{finding.title} ", _status_badge(finding)),
         tag("p", finding.text),
         *_details(details),
         tag("p", tag("b", "Fix: "), *with_code_spans(finding.fix if details.fix_code else fix_text(finding))),
         sample_code if details.fix_code else None,
         tag("p", tag("b", "Replay: "), *with_code_spans(replay_advice(finding))),
-        tag("p", "Fingerprint: ", tag("code", finding.fingerprint), class_="hint"),
+        tag(
+            "p",
+            f"Finding {finding.number} of this scan. Fingerprint: ",
+            tag("code", finding.fingerprint),
+            class_="hint",
+        ),
         id=f"finding-{finding.number}",
         class_="finding",
     )
@@ -124,4 +132,9 @@ def _trials_section(table: TrialTable) -> Markup:
 
 def _list_section(title: str, entries: Iterable[Sequence[str]]) -> Markup | None:
     list_items = [tag("li", *fragments) for fragments in entries]
-    return section(title, tag("ul", *list_items)) if list_items else None
+    if not list_items:
+        return None
+    folded = None
+    if further_items := list_items[_MAX_OPEN_ENTRIES:]:
+        folded = tag("details", tag("summary", f"{len(further_items)} more"), tag("ul", *further_items))
+    return section(title, tag("ul", *list_items[:_MAX_OPEN_ENTRIES]), folded)

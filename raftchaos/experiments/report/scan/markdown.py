@@ -11,6 +11,7 @@ from raftchaos.experiments.report.scan.findings import (
     fix_text,
     new_findings,
     replay_advice,
+    report_title,
     status_label,
     suspicion_notes,
 )
@@ -24,9 +25,9 @@ def render(report: ScanReport) -> str:
 
 
 def _lines(report: ScanReport) -> Iterator[str]:
-    yield from (f"# Scan: {report.verdict}", "", f"**{escape(report.summary)}**")
+    yield from (f"# {escape(report_title(report))}: {report.verdict}", "", f"**{escape(report.summary)}**")
     for finding in new_findings(report):
-        yield from ("", f"## {finding.number}. {escape(finding.title)} ({status_label(finding)})")
+        yield from ("", f"## {escape(finding.title)} ({status_label(finding)})")
         yield from ("", escape(finding.text))
         if details := detail_lines(details_of(finding)):
             # Unlike a fenced block of code, an indented one cannot be ended by its content.
@@ -34,6 +35,7 @@ def _lines(report: ScanReport) -> Iterator[str]:
         yield from ("", f"**Fix:** {escape_outside_code(fix_text(finding))}")
         yield from fix_code_lines(details_of(finding))
         yield from ("", f"**Replay:** {escape_outside_code(replay_advice(finding))}")
+        yield from ("", f"Finding {finding.number} of this scan.")
     if report.former_findings:
         yield from ("", escape(" ".join(report.former_findings)))
     yield from _list_lines("Suspicious", map(escape_outside_code, suspicion_notes(report)))

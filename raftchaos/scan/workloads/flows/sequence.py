@@ -15,6 +15,7 @@ from raftchaos.scan.inputs.declared_requests import (
     with_unique_names,
 )
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.wording.sentences import describe_outcome
 from raftchaos.scan.workloads.flows.runner import StepDescription
 from raftchaos.scan.workloads.http.requests import HttpScanRequest
 
@@ -77,7 +78,8 @@ class SequenceFlow:
         if latest is not None and latest.is_kept_back:
             self._kept_back[latest.position] = latest
         elif latest is not None and not (latest.outcome.is_good or latest.is_failure_hidden):
-            self.failure = Outcome(OutcomeKind.NOT_REACHED, latest.outcome.status, detail=latest.outcome.detail)
+            detail = f"{self.steps[latest.position].name} {describe_outcome(latest.outcome)}"
+            self.failure = Outcome(OutcomeKind.NOT_REACHED, latest.outcome.status, detail=detail)
             return None
         position = await self._sequence.next_position(self._iteration, 0 if latest is None else latest.position + 1)
         if position == len(self.steps):

@@ -268,6 +268,9 @@ def retry_after_seconds(response: HttpResponse | None) -> float | None:
 def failure_outcome(failure: ProbeFailure, status: int | None, response: HttpResponse | None = None) -> Outcome:
     """Classify a failure. `status` is that of the response to the request that failed, if there was one."""
     cause = _cause_of(failure)
+    if isinstance(failure, UnexpectedStatus) and failure.baseline:
+        # A probe calls its baseline the time before the fault, but a scan also words failures without one.
+        failure = replace(failure, expected=failure.baseline, baseline=())
     detail = describe_failure(failure)
     if isinstance(cause, UnexpectedStatus):
         return Outcome(

@@ -16,6 +16,7 @@ from raftchaos.experiments.report import render_reports
 from raftchaos.experiments.results.finding_details import FindingDetails, SourceLine
 from raftchaos.experiments.results.scan_report import AcceptedFinding, CaseStatus, ScanReport, Severity
 from raftchaos.experiments.state.statuses import Verdict
+from raftchaos.scan.checks.background import TOO_RARE
 from raftchaos.scan.checks.duplicate_write import WriteRepeated
 from raftchaos.scan.checks.timeout import StillWaiting
 from raftchaos.scan.checks.wrong_status import MisleadingStatus
@@ -25,6 +26,7 @@ from raftchaos.scan.model.untouched import UntouchedDestination, UntouchedReason
 from raftchaos.scan.results import scan_result as results
 from raftchaos.scan.results.scan_result import Dependency, DocumentedOperation, ScanResult
 from raftchaos.scan.results.sites import CountedSite, SiteGap, SiteKind
+from raftchaos.scan.wording.coverage import explain_gap
 from raftchaos.scan.wording.summary import build_scan_report, with_result
 from tests.support.report.scan_results import DUPLICATE_WRITE, FINDINGS, RESULT, TIMEOUT, finding, flaky, untested
 
@@ -115,7 +117,11 @@ def test_a_finding_has_the_number_of_its_announcement_in_every_format() -> None:
     for form, text in {**texts, "terminal": "\n".join(terminal_lines(report))}.items():
         for number, each in ((1, TIMEOUT), (3, DUPLICATE_WRITE)):
             label = f"Finding {number}:" if form in ("junit", "sarif") else f"{number}."
-            assert f"{label} {each.description.title}" in text
+            if form in ("html", "markdown"):  # Numbers in their headings would seem to be out of order.
+                assert f"{label} {each.description.title}" not in text
+                assert text.rindex(each.description.title) < text.index(f"Finding {number} of this scan.")
+            else:
+                assert f"{label} {each.description.title}" in text
         assert "Finding 2 is withdrawn" in text
 
 
@@ -123,9 +129,40 @@ def test_the_html_report_begins_with_links_to_the_findings_and_folds_their_code(
     result = replace(RESULT, findings=(replace(TIMEOUT, details=FindingDetails(fix_code="set_timeout()")),))
     page = render_reports(with_result(build_scan_report(result), result), form="html")
     first_section, second_section = page.split("<section")[1:3]
-    assert '<li value="1"><a href="#finding-1">' in first_section
+    assert '<li><a href="#finding-1">' in first_section
     assert 'id="finding-1"' in second_section
     assert "set_timeout()" in second_section.partition("<details>")[2].partition("</details>")[0]
+
+
+@pytest.mark.parametrize("form", ["html", "markdown"])
+def test_the_title_names_what_was_scanned(form: str) -> None:
+    report = replace(build_scan_report(RESULT), facts=(("Address", "localhost"), ("Command", "gunicorn shop")))
+    assert "Scan of gunicorn shop at localhost: failed" in render_reports(report, form=form)
+
+
+def test_a_page_without_findings_begins_with_the_coverage_and_folds_a_long_list() -> None:
+    gaps = tuple(f"Gap {number}." for number in range(100))
+    page = render_reports(replace(build_scan_report(result_with(REQUIRED)), not_tested=gaps), form="html")
+    assert "Commit points tested" in page.split("<section")[1]
+    visible, _, folded = page.partition("<details>")
+    assert (visible.count("<li>"), folded.count("<li>")) == (8, 92)
+
+
+def test_an_unconfirmed_weakness_is_named_by_its_title_and_is_to_be_replayed_before_it_is_accepted() -> None:
+    suspicion = replace(flaky("timeout:db"), title="No timeout for db")
+    report = build_scan_report(result_with(REQUIRED, suspicions=(suspicion,)))
+    (reason,) = report.reasons
+    assert reason.name == "flaky:timeout:db"
+    for text in (report.summary, reason.text):
+        assert '"No timeout for db"' in text
+        assert "timeout:db" not in text
+    assert report.summary.index("replay it first") < report.summary.index("--update-accepted")
+
+
+def test_the_advice_on_background_calls_allows_for_those_of_a_job_queue() -> None:
+    for text in (explain_gap(Gap.UNATTRIBUTED_CALL), TOO_RARE.explanation):
+        assert "normal for a job queue's own calls" in text
+        assert "a poller of yours" in text
 
 
 def test_only_a_newly_accepted_finding_is_shown_with_its_evidence() -> None:

@@ -12,13 +12,14 @@ from msgspec.structs import replace
 
 from raftchaos.experiments.results.finding_details import EventKind
 from raftchaos.proxy.calls.sql_literals import without_literals
+from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.evidence.logs import TrialLogs, error_messages, logged_frames
 from raftchaos.scan.evidence.stacks import Frame, Origin, Snapshots, Stack, find_caller, waiting_stacks
 from raftchaos.scan.evidence.timeline import normal_timeline, trial_timeline
 from raftchaos.scan.secrets.redaction import Redactor, secrets_in
 from raftchaos.scan.source_lines.hooks import python_stacks
 from raftchaos.scan.source_lines.process_inspector import command_words
-from tests.support.scan_traces import RESET, bad, call, interrupted, profile
+from tests.support.scan_traces import RESET, bad, call, good, interrupted, profile
 
 HANDLER = Frame("shop.py", 10, "cart")
 OTHER = Frame("shop.py", 20, "refresh")
@@ -240,3 +241,14 @@ def test_a_timeline_keeps_a_write_that_is_far_from_the_fault() -> None:
     request = profile("POST /orders", [*calls, call("postgresql", "UPDATE totals")])
     events = trial_timeline(interrupted(request, [*calls, call("postgresql", "UPDATE totals", **RESET)], bad()))
     assert [event.text for event in events if event.kind is EventKind.WRITE] == ["INSERT orders", "UPDATE totals"]
+
+
+def test_the_commit_of_an_unknown_poller_does_not_look_like_that_of_a_lost_write() -> None:
+    def transaction(statement: str) -> list[Call]:
+        return [call("postgresql", name, in_transaction=name != "BEGIN") for name in ("BEGIN", statement, "COMMIT")]
+
+    request = profile("POST /uploads", [call("postgresql", "INSERT uploads")])
+    later = [*transaction("SELECT schedules"), *transaction("INSERT errors")]
+    history = interrupted(request, [call("postgresql", "INSERT uploads", **RESET)], good(), after_response=later)
+    texts = [event.text for event in trial_timeline(history) if event.dependency]
+    assert texts == ["INSERT uploads", "SELECT schedules", "BEGIN", "INSERT errors", "COMMIT"]

@@ -17,6 +17,7 @@ from raftchaos.common.errors import UsageError
 from raftchaos.scan.inputs.openapi.document import OperationOptions
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.proxies.rate_limit import RateLimit
+from raftchaos.scan.wording.sentences import describe_failure_without_faults
 from raftchaos.scan.workloads.flows.runner import FlowRunner, StepRequest, ignore_response
 from raftchaos.scan.workloads.flows.sequence import SequenceFlow
 from tests.support.services.documented_api import NUMBER, TEXT, Call, DocumentedApi, Generation, Json, Table, body_of
@@ -325,6 +326,24 @@ async def test_a_flow_does_not_delete_a_record_whose_creation_was_refused(api: D
 
     assert not (await api.generate(then=refuse_creation)).left_out
     assert {method for method, _, _ in api.received} == {"POST"}
+
+
+async def test_a_step_that_is_not_reached_names_the_step_that_has_failed(api: DocumentedApi) -> None:
+    api.add_collection("/uploads")
+    texts = []
+
+    async def refuse_creation(generation: Generation) -> None:
+        api.add("POST /uploads", lambda _: (400, {}))
+        flow = SequenceFlow(generation.requests[-1], ())
+        for position in (0, len(flow.steps) - 1):
+            step = StepRequest(FlowRunner(30, RateLimit(30)), flow, position)
+            await step.set_up(ignore_response)
+            texts.append(describe_failure_without_faults(await step.send(30)))
+            await step.tear_down(ignore_response)
+
+    await api.generate(then=refuse_creation)
+    assert "before the fault" not in texts[0]
+    assert texts[1] == "its flow does not get that far, even without faults: POST /uploads got 400"
 
 
 async def test_a_value_that_the_user_gives_is_read_but_not_changed(api: DocumentedApi) -> None:
