@@ -36,6 +36,7 @@ from raftchaos.scan.results.sites import CountedSite, SiteCount, SiteGap, SiteKi
 from raftchaos.scan.wording.sentences import (
     describe_failure_without_faults,
     describe_outcome,
+    join_with_and,
     request_label,
     site_label,
     without_backticks,
@@ -224,12 +225,14 @@ def _explain(case: Case, result: ScanResult) -> str:
 
 def describe_coverage(counts: Collection[SiteCount], trials: int) -> str:
     """Return a sentence that counts the trials, and the sites at which at least one of them was decided."""
-    if trials and not any(count.tested for count in counts):
-        totals = _join_with_and([_count_of_sites(count.total, count.kind) for count in counts])
+    if not any(count.tested for count in counts):
+        totals = join_with_and([_count_of_sites(count.total, count.kind) for count in counts])
+        if not trials:
+            return f"The scan found {totals} to test, but finished no trial."
         return f"The scan ran {count_of(trials, 'trial')}, but got no result for its {totals}."
     shares = [f"{format_count(count.tested)} of {_count_of_sites(count.total, count.kind)}" for count in counts]
     in_trials = f" in {count_of(trials, 'trial')}" if trials else ""
-    return f"Tested {_join_with_and(shares)}{in_trials}."
+    return f"Tested {join_with_and(shares)}{in_trials}."
 
 
 def describe_partial_coverage(counts: Iterable[SiteCount], *, is_inconclusive: bool) -> str:
@@ -237,7 +240,7 @@ def describe_partial_coverage(counts: Iterable[SiteCount], *, is_inconclusive: b
     partial_counts = {count.kind: count.tested - count.complete for count in counts if count.tested > count.complete}
     if not partial_counts:
         return ""
-    sites = _join_with_and([_count_of_sites(number, kind) for kind, number in partial_counts.items()])
+    sites = join_with_and([_count_of_sites(number, kind) for kind, number in partial_counts.items()])
     verb = "was" if sum(partial_counts.values()) == 1 else "were"
     consequence = ", which does not count toward a pass" if is_inconclusive else ""
     return f"Of these, {sites} {verb} tested only in part{consequence}."
@@ -271,7 +274,7 @@ def coverage_facts(counts: Iterable[SiteCount]) -> list[tuple[str, str]]:
 
 def _count_by_kind(sites: Iterable[CountedSite]) -> str:
     """Return a phrase such as "2 commit points and 1 call"."""
-    return _join_with_and([_count_of_sites(count.total, count.kind) for count in count_sites(sites).values()])
+    return join_with_and([_count_of_sites(count.total, count.kind) for count in count_sites(sites).values()])
 
 
 def _count_of_sites(number: int, kind: SiteKind) -> str:
@@ -281,10 +284,6 @@ def _count_of_sites(number: int, kind: SiteKind) -> str:
 
 def _plural_of(kind: SiteKind) -> str:
     return "dependencies" if kind is SiteKind.DEPENDENCY else f"{kind.replace('_', ' ')}s"
-
-
-def _join_with_and(phrases: Sequence[str]) -> str:
-    return " and ".join(filter(None, (", ".join(phrases[:-1]), *phrases[-1:])))
 
 
 def describe_gaps(result: ScanResult, *, is_brief: bool = False) -> tuple[str, ...]:

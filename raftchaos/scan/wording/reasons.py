@@ -13,7 +13,7 @@ from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.results.scan_result import ScanResult
 from raftchaos.scan.results.verdict import Decision, Reason, Requirement
 from raftchaos.scan.wording.coverage import explain, explain_gap
-from raftchaos.scan.wording.sentences import paragraph, without_backticks
+from raftchaos.scan.wording.sentences import join_with_and, paragraph, without_backticks
 
 _DEMANDS: Final = {
     Requirement.EVERY_COMMIT_POINT: "every commit point",
@@ -77,7 +77,7 @@ def describe_decision(decision: Decision, min_coverage: int, *, is_replay: bool)
         return paragraph(*sentences)
     missed = {reason.requirement for reason in obstacles}
     if demands := [text for requirement, text in _DEMANDS.items() if requirement in missed]:
-        sentences.append(f"A pass needs {' and '.join(demands)}.")
+        sentences.append(f"A pass needs {join_with_and(demands)}.")
     for requirement, percent in decision.shortfalls.items():
         sentences.append(
             f"A pass needs {min_coverage}\N{NO-BREAK SPACE}% of the {_SHARES[requirement]}. Follow the advice for "

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
+from collections.abc import Sequence
 from typing import Final, assert_never
 
 from raftchaos.common.text import format_names
@@ -91,6 +92,11 @@ def describe_guess(guess: TableGuess) -> str:
 def paragraph(*sentences: str) -> str:
     """Join sentences, some of which may be empty."""
     return " ".join(filter(None, sentences))
+
+
+def join_with_and(phrases: Sequence[str]) -> str:
+    """Return a phrase such as "a, b and c". Unlike `format_names`, it never shortens the list."""
+    return " and ".join(filter(None, (", ".join(phrases[:-1]), *phrases[-1:])))
 
 
 def site_label(site: Site) -> str:

@@ -447,6 +447,11 @@ def test_a_scan_whose_trials_are_undecided_does_not_say_that_it_has_tried_nothin
     assert "Nothing" not in summary
 
 
+def test_a_scan_that_has_finished_no_trial_says_so() -> None:
+    result = result_with(sites(SiteKind.PAIR, 0, 3, Gap.OUT_OF_TIME), stopped_by=Gap.OUT_OF_TIME)
+    assert "The scan found 3 pairs to test, but finished no trial." in build_scan_report(result).summary
+
+
 def test_a_socket_of_another_user_is_listed_with_its_remedy() -> None:
     socket = UntouchedDestination("unix:/run/postgresql/.s.PGSQL.5432", UntouchedReason.OTHER_USER)
     (sentence,) = build_scan_report(result_with(REQUIRED, untouched_destinations=(socket,))).untouched_destinations

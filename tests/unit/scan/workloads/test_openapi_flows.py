@@ -334,7 +334,8 @@ async def test_a_step_that_is_not_reached_names_the_step_that_has_failed(api: Do
 
     async def refuse_creation(generation: Generation) -> None:
         api.add("POST /uploads", lambda _: (400, {}))
-        flow = SequenceFlow(generation.requests[-1], ())
+        flows = [SequenceFlow(request, ()) for request in generation.requests]
+        flow = next(flow for flow in flows if flow.steps[0].name == "POST /uploads")
         for position in (0, len(flow.steps) - 1):
             step = StepRequest(FlowRunner(30, RateLimit(30)), flow, position)
             await step.set_up(ignore_response)
