@@ -3,6 +3,8 @@
 - `document` parses it, and selects its *operations*: one for each method of each path.
 - `nouns` compares the names of collections, parameters and fields.
 - `values` lists plausible values for a schema, and `drafts` builds the request for an operation from them.
+- `encoding` turns a draft into an HTTP request.
+- `safeguards` rules out the values that grant a role, force an action, or are real addresses.
 - `refusals` reads what the service has to say about a request that it does not accept.
 - `records` finds the identifiers of *records*, such as an order, in responses.
 - `intents` guesses from its names what an operation does, and `key_fields` which fields may identify a record.

@@ -16,7 +16,7 @@ from raftchaos.scan.inputs.openapi.document import (
     UnusableDefinitionError,
 )
 from raftchaos.scan.inputs.openapi.drafts import stated_values
-from raftchaos.scan.inputs.openapi.nouns import Words, is_plural, shared_ending, stem, words_of
+from raftchaos.scan.inputs.openapi.nouns import Words, is_plural, is_same_word, shared_ending, words_of
 from raftchaos.scan.inputs.openapi.values import described_values
 
 _MAX_MATCHES: Final = 4
@@ -45,15 +45,14 @@ def record_noun(operation: Operation) -> Words:
 
 def is_same_collection(first: str, second: str) -> bool:
     """Return whether two routes differ at most in their verbs and their number, as `/users` and `/user/add` do."""
-    first_stems, second_stems = (
-        [stem(word) for words in _segments_of(route) for word in words] for route in (first, second)
-    )
-    return first_stems == second_stems
+    first_words = list(itertools.chain(*_segments_of(first)))
+    second_words = list(itertools.chain(*_segments_of(second)))
+    return len(first_words) == len(second_words) and all(map(is_same_word, first_words, second_words))
 
 
 def is_same_noun(first: Words, second: Words) -> bool:
     """Return whether two names differ at most in their number and in the spaces between their words."""
-    return bool(first) and stem("".join(first)) == stem("".join(second))
+    return bool(first) and is_same_word("".join(first), "".join(second))
 
 
 def _distance(route: str, near: str) -> tuple[int, int]:

@@ -5,6 +5,9 @@ may have, and its absence. A *draft* chooses one alternative for each field. If 
 refusal, the next draft has the values that it suggests for them, or else their next alternatives. If it names none, the
 next draft has the document's examples, and the one after that adds the optional fields.
 
+The *extent* of a draft says how many optional fields it starts with. A nearly empty request skips most of what a
+service does with its data, so the caller tries the largest extent first.
+
 A draft does not know any record. It has a `Reference` wherever it may need one, which the caller fills in. Any text
 or number may identify a record, so one that is unique to the run comes first in a request that writes. The draft lists
 its other values as `FixedField`s, and the caller decides whether they may be sent.
@@ -14,19 +17,16 @@ from __future__ import annotations
 
 import datetime
 import json
-import re
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from typing import Any, Final, NamedTuple
-from urllib.parse import quote
 
 from raftchaos.probes.spec.destructive_requests import appears_destructive
-from raftchaos.probes.spec.http_requests import PLACEHOLDER, SECRET_KEY, SequenceRequest
+from raftchaos.probes.spec.http_requests import PLACEHOLDER, SECRET_KEY
 from raftchaos.scan.inputs.declared_requests import FORM_MEDIA_TYPE
-from raftchaos.scan.inputs.openapi import refusals, values
+from raftchaos.scan.inputs.openapi import refusals, safeguards, values
 from raftchaos.scan.inputs.openapi.document import (
-    PATH_VARIABLE,
     Document,
     Json,
     Operation,
@@ -42,9 +42,9 @@ _MAX_VALUES: Final = 2_000
 """The number of fields and parts of examples that one request may have. Schemas and YAML aliases can be recursive."""
 _MAX_OPTIONAL_DEPTH: Final = 3
 _MAX_BRANCHES: Final = 3
+_MAX_EXAMPLE_ELEMENTS: Final = 5
 _MAX_REFERENCE_RANKS: Final = 3
-_MULTIPART_MEDIA_TYPE: Final = "multipart/form-data"
-_BOUNDARY: Final = "raftchaos-boundary"
+MULTIPART_MEDIA_TYPE: Final = "multipart/form-data"
 _IGNORED_HEADERS: Final = ("accept", "content-type", "authorization")
 """The header parameters that the OpenAPI specification tells clients to ignore."""
 _ENVELOPES: Final = ("data", "attributes")
@@ -64,6 +64,17 @@ class Purpose(Enum):
     CHANGE = auto()
     """It changes one text of a record, and keeps its name, from which the record's address may be derived."""
     ACT = auto()
+
+
+class Extent(Enum):
+    """The optional fields of a body that a draft starts with, the largest extent first."""
+
+    FULL = auto()
+    """Those of the examples, and the record's arrays, flags and enumerations."""
+    EXAMPLE = auto()
+    """Those for which the document has an example, at any depth."""
+    MINIMAL = auto()
+    """Those that a service often demands although its document does not, such as a name."""
 
 
 class _Presence(Enum):
@@ -106,6 +117,11 @@ class FixedField(NamedTuple):
 class Choices:
     """The alternatives of a draft."""
 
+    extent: Extent = Extent.MINIMAL
+    is_second_edit: bool = False
+    """Whether it changes other fields than the first edit of its record, so that a race of both can lose an update."""
+    current_values: Json = field(default_factory=dict)
+    """The fields of the record that it changes. An edit prefers other values."""
     indexes: Mapping[Pointer, int] = field(default_factory=dict)
     """The index of each field's alternative, unless that is 0."""
     has_optional_fields: bool = False
@@ -138,6 +154,8 @@ class Draft(NamedTuple):
     open_object: Pointer
     """The object to which an undocumented field belongs: one without any documented field, or else the body."""
     fixed_fields: Mapping[Pointer, FixedField]
+    extras: frozenset[Pointer]
+    """The optional fields that its extent calls for."""
 
     def leaves(self) -> list[Any]:
         """Return the values that are neither objects nor arrays."""
@@ -189,7 +207,9 @@ class Draft(NamedTuple):
             return advanced
         if not choices.has_examples:
             return replace(choices, indexes={}, has_examples=True)
-        return None if choices.has_optional_fields else replace(choices, indexes={}, has_optional_fields=True)
+        if choices.has_optional_fields or choices.extent is not Extent.MINIMAL:
+            return None
+        return replace(choices, indexes={}, has_optional_fields=True)
 
 
 def record_fields(body: object) -> dict[str, Any]:
@@ -246,7 +266,7 @@ def body_description(document: Document, operation: Operation) -> tuple[str | No
     for media_type, description in content.items():
         if media_type.partition(";")[0].endswith("json") or media_type == "*/*":
             return ("application/json" if "*" in media_type else media_type), description
-    for media_type in (FORM_MEDIA_TYPE, _MULTIPART_MEDIA_TYPE, "text/plain", "application/octet-stream"):
+    for media_type in (FORM_MEDIA_TYPE, MULTIPART_MEDIA_TYPE, "text/plain", "application/octet-stream"):
         if media_type in content:
             return media_type, content[media_type]
     if request_body.get("required"):
@@ -269,6 +289,12 @@ class _DraftBuilder:
         self._open_object: Pointer = ()
         self._record_pointers: set[Pointer] = {("body",)}
         """The objects that have the fields of the record itself: the body, and any envelope in it."""
+        self._documented: set[Pointer] = set()
+        """The members that have a schema, as opposed to those that only an example shows."""
+        self._free_form_objects: set[Pointer] = set()
+        """The documented objects that may have any members. A service stores such *content* as it is."""
+        self._extras: set[Pointer] = set()
+        self._has_change = False
 
     def build(self) -> Draft:
         fields: dict[str, dict[str, Any]] = {"query": {}, "header": {}, "body": {}}
@@ -296,7 +322,17 @@ class _DraftBuilder:
             schema = description.get("schema", {})
             body = self._field(("body",), schema, stated_values(self._document, description), _Presence.REQUIRED)
             fields["body"] = {"": {} if body is _ABSENT else body}
-        return Draft(fields, media_type, self._choices, self._counts, self._open_object, self._fixed_fields)
+        if self._choices.is_second_edit and not (self._has_change or self._extras):
+            raise UnusableDefinitionError
+        return Draft(
+            fields=fields,
+            media_type=media_type,
+            choices=self._choices,
+            alternative_counts=self._counts,
+            open_object=self._open_object,
+            fixed_fields=self._fixed_fields,
+            extras=frozenset(self._extras),
+        )
 
     def _field(self, pointer: Pointer, node: object, examples: list[Any], presence: _Presence, name: str = "") -> Any:
         """Return the chosen alternative of a field. The last is its absence or, if it is required, an empty array."""
@@ -317,6 +353,8 @@ class _DraftBuilder:
             alternatives = self._scalars(pointer, name or pointer[-1], schema, examples, presence)
             count = len(alternatives)
         is_required = presence is _Presence.REQUIRED
+        if is_required and count == 0:  # It has only values that the safeguards rule out.
+            raise UnusableDefinitionError
         self._counts[pointer] = count + (not is_required or type_of(schema) == "array")
         if index >= count:
             return [] if is_required and type_of(schema) == "array" else _ABSENT
@@ -328,11 +366,14 @@ class _DraftBuilder:
         schema = self._schema_of(node, examples, branch=index)
         examples = [*examples, *stated_values(self._document, schema)]
         if type_of(schema) == "array":
-            return self._array(pointer, name or pointer[-1], schema, examples)
+            elements = self._array(pointer, name or pointer[-1], schema, examples, is_required=is_required)
+            return elements if elements or is_required else _ABSENT
         if type_of(schema) == "object":
             return self._object(pointer, schema, next(filter(None, map(as_mapping, examples)), {}))
         alternatives = self._scalars(pointer, name or pointer[-1], schema, examples, presence)
         plain_values = [value for value in alternatives if value is not _ABSENT and not isinstance(value, Reference)]
+        if not plain_values:
+            raise UnusableDefinitionError
         return self._chosen(pointer, name or pointer[-1], schema, plain_values[0])
 
     def _chosen(self, pointer: Pointer, name: str, schema: Json, value: Any) -> Any:
@@ -347,47 +388,83 @@ class _DraftBuilder:
         example = next(iter([*examples, *stated_values(self._document, schema)]), None)
         return schema if type_of(schema) else {**schema, "type": _SCHEMA_TYPES.get(type(example))}
 
-    def _array(self, pointer: Pointer, name: str, schema: Json, examples: list[Any]) -> list[Any]:
+    def _is_content(self, pointer: Pointer) -> bool:
+        """Return whether a field is a free-form object, or lies within one."""
+        return any(pointer[:length] in self._free_form_objects for length in range(1, len(pointer) + 1))
+
+    def _array(self, pointer: Pointer, name: str, schema: Json, examples: list[Any], *, is_required: bool) -> list[Any]:
         example = next(filter(None, map(as_list, examples)), [])
         length = min(max(1, int(values.number_at(schema, "minItems") or 0)), values.MAX_GENERATED_LENGTH)
-        nodes = as_list(schema.get("prefixItems")) or [schema.get("items")] * length
-        elements = (
-            self._field((*pointer, f"[{index}]", name), node, example[index : index + 1], _Presence.REQUIRED, name)
-            for index, node in enumerate(nodes)
-        )
-        return [element for element in elements if element is not _ABSENT]
+        item_schema = self._flatten_or_ignore(schema.get("items"))
+        has_free_form_items = type_of(item_schema) == "object" and not item_schema["properties"]
+        if has_free_form_items and pointer in self._documented:
+            self._free_form_objects.add(pointer)
+        if self._is_content(pointer) and examples:  # Any other elements would get equal unique values.
+            length = max(min(len(example), _MAX_EXAMPLE_ELEMENTS), length if is_required else 0)
+        presence = _Presence.REQUIRED if is_required else _Presence.INCLUDED
+        elements = []
+        for index, node in enumerate(as_list(schema.get("prefixItems")) or [schema.get("items")] * length):
+            element = self._field((*pointer, f"[{index}]", name), node, example[index : index + 1], presence, name)
+            if element is not _ABSENT and (is_required or element != {}):
+                elements.append(element)
+        return elements
 
     def _object(self, pointer: Pointer, schema: Json, example: Json) -> dict[str, Any]:
         nodes = {**{str(name): {} for name in example}, **schema["properties"]}
         if pointer == ("body",) or (not nodes and len(self._open_object) <= 1):
             self._open_object = pointer
-        added = sorted(each[-1] for each in self._choices.added if each[:-1] == pointer)
-        nodes |= {name: {} for name in added}
-        schemas = {name: self._flatten_or_ignore(node) for name, node in nodes.items()}
-        writable = {name: each for name, each in schemas.items() if not each.get("readOnly") and name != SECRET_KEY}
         is_record = pointer in self._record_pointers
-        objects = (name for name, each in writable.items() if is_record and type_of(each) == "object")
-        envelopes = {name for name in objects if len(writable) == 1 or name in _ENVELOPES}
-        self._record_pointers.update((*pointer, name) for name in envelopes)
-        included = envelopes | {
-            name for name, each in writable.items() if self._is_included(pointer, name, each, example)
-        }
-        may_change = is_record and not envelopes and self._purpose is not Purpose.READ
-        changed_name = self._field_to_change(writable) if may_change else None
-        if changed_name and (self._purpose is Purpose.CHANGE or not (included or schema["required"])):
-            included.add(changed_name)
+        self._documented.update((*pointer, name) for name in schema["properties"])
+        if pointer in self._documented and not (is_record or schema["properties"]):
+            self._free_form_objects.add(pointer)
+        added = sorted(added[-1] for added in self._choices.added if added[:-1] == pointer)
+        nodes |= {name: {} for name in added}
+        writable = {}
+        for name, node in nodes.items():
+            member_schema = self._flatten_or_ignore(node)
+            if not member_schema.get("readOnly") and name != SECRET_KEY:
+                writable[name] = member_schema
+        required = {*schema["required"], *added}
+        included, changed_name = self._select_members(pointer, writable, required, example)
         members = {}
         for name in writable:
             is_nested_id = not is_record and len(words_of(name)) == 1 and names_identifier(name)
-            is_changed = self._purpose is Purpose.CHANGE and name == changed_name
             members[name] = self._field(
                 (*pointer, name),
-                {"allOf": [nodes[name]], "x-changed": True} if is_changed else nodes[name],
+                {"allOf": [nodes[name]], "x-changed": True} if name == changed_name else nodes[name],
                 [] if example.get(name) is None else [example[name]],
-                presence=_presence(is_required=name in (*schema["required"], *added), is_included=name in included),
+                presence=_presence(is_required=name in required, is_included=name in included),
                 name=f"{pointer[-1]}_{name}" if is_nested_id else name,
             )
         return {name: value for name, value in members.items() if value is not _ABSENT}
+
+    def _select_members(
+        self, pointer: Pointer, schemas: Mapping[str, Json], required: set[str], example: Json
+    ) -> tuple[set[str], str | None]:
+        """Return the optional members that an object starts with, and the member that an edit changes, if any."""
+        is_record = pointer in self._record_pointers
+        objects = (name for name, schema in schemas.items() if is_record and type_of(schema) == "object")
+        envelopes = {name for name in objects if len(schemas) == 1 or name in _ENVELOPES}
+        self._record_pointers.update((*pointer, name) for name in envelopes)
+        included = envelopes | {name for name in schemas if self._is_included(pointer, name, schemas[name], example)}
+        extras = {name for name in schemas.keys() - required if self._is_extra(pointer, name, schemas[name], example)}
+        has_own_fields = is_record and not envelopes and self._purpose is not Purpose.READ
+        candidates = _changeable_fields(schemas) if has_own_fields else []
+        if self._choices.is_second_edit and candidates:
+            first_edit = candidates.pop(0)
+            included.discard(first_edit)
+            extras.discard(first_edit)
+            # The address of a record may be derived from its name.
+            is_found_by_id = any(names_identifier(variable.name) for variable in self._operation.variables[-1:])
+            names = [name for name in candidates if values.names_record(name)]
+            candidates = [name for name in candidates if name not in names] + (names if is_found_by_id else [])
+        self._extras.update((*pointer, name) for name in extras)
+        if candidates and self._purpose is Purpose.CHANGE:
+            self._has_change = True
+            return {*included, *extras, candidates[0]}, candidates[0]
+        if not (included or required):  # A service may refuse an empty body.
+            included.update(candidates[:1])
+        return included | extras, None
 
     def _flatten_or_ignore(self, node: object) -> Json:
         try:
@@ -396,8 +473,8 @@ class _DraftBuilder:
             return {}
 
     def _is_included(self, parent: Pointer, name: str, schema: Json, example: Json) -> bool:
-        """Return whether the request has an optional property at first."""
-        if len(parent) > _MAX_OPTIONAL_DEPTH:
+        """Return whether a request of any extent has an optional property at first."""
+        if len(parent) > _MAX_OPTIONAL_DEPTH or _is_ruled_out(name, schema):
             return False
         is_record = parent in self._record_pointers
         if self._purpose is Purpose.CHANGE and _names_version(name):
@@ -413,23 +490,26 @@ class _DraftBuilder:
         has_example = name in example or "example" in schema or "examples" in schema
         return is_whole_record and (is_name or has_example)
 
-    def _field_to_change(self, schemas: Mapping[str, Json]) -> str | None:
-        """Return the property that a change sets: some prose, or else a name, an amount, a text or a flag."""
-
-        def rank(name: str) -> tuple[bool, ...]:
-            is_text = values.is_free_text(name, schemas[name])
-            return (
-                is_text and values.is_prose(name),
-                is_text and values.names_record(name),
-                type_of(schemas[name]) in ("integer", "number") and values.is_measure(name, schemas[name]),
-                is_text,
-                type_of(schemas[name]) not in ("integer", "number"),
-            )
-
-        scalars = (name for name, each in schemas.items() if type_of(each) not in ("object", "array", None))
-        return max(
-            (name for name in scalars if not (names_identifier(name) or _names_version(name))), key=rank, default=None
-        )
+    def _is_extra(self, parent: Pointer, name: str, schema: Json, example: Json) -> bool:
+        """Return whether the extent of the draft calls for an optional property."""
+        is_record = parent in self._record_pointers
+        is_own_identifier = is_record and words_of(name) in (("id",), ("ids",))
+        if self._choices.extent is Extent.MINIMAL or parent[0] != "body" or is_own_identifier:
+            return False
+        if _is_ruled_out(name, schema):
+            return False
+        if example.get(name) is not None:
+            return True
+        # Many documents give each foreign key an example, which says nothing about its importance.
+        if ("example" in schema or "examples" in schema) and not names_identifier(name):
+            return len(parent) <= _MAX_OPTIONAL_DEPTH
+        # The fields of an action are options whose effects are unknown, and not data.
+        if self._choices.extent is not Extent.FULL or not is_record or self._purpose is Purpose.ACT:
+            return False
+        if type_of(schema) == "boolean":
+            # A flag of a new record without a parent is set by its edit. All other flows depend on that record.
+            return self._purpose is Purpose.CHANGE or bool(self._operation.variables)
+        return type_of(schema) == "array" or "enum" in schema
 
     def _scalars(
         self, pointer: Pointer, name: str, schema: Json, examples: list[Any], presence: _Presence
@@ -438,17 +518,21 @@ class _DraftBuilder:
         stated = [self._copy(value) for value in (*examples, *stated_values(self._document, schema))]
         stated = [value for value in stated if value is not _ABSENT]
         is_changed = bool(schema.get("x-changed"))
-        own_values = self._own_values(name, schema, [] if is_changed else stated)
+        own_values = self._own_values(pointer, name, schema, [] if is_changed else stated)
         absence = [_ABSENT] if presence is _Presence.INCLUDED else []
         has_current_value = pointer[:-1] in self._record_pointers and self._purpose is Purpose.CHANGE
         current = [Reference(pointer, name, schema, is_current_value=True)] if has_current_value else []
         references = [Reference(pointer, name, schema, rank) for rank in range(_MAX_REFERENCE_RANKS)]
-        if type_of(schema) == "boolean" or "enum" in schema or "const" in schema or isinstance(own_values[0], File):
+        is_file = any(isinstance(value, File) for value in own_values)
+        if is_file or self._is_choice(name, schema):
             alternatives = [*own_values[:1], *absence, *own_values[1:], *current]
         elif names_identifier(name):
             is_lookup = self._purpose is Purpose.READ and len(words_of(name)) > 1
             alternatives = [*current, *references, *absence, *(stated if is_lookup else ())]
             alternatives.append(values.unused_identifier(schema))
+        elif self._is_content(pointer) and stated:
+            verbatim = stated[:1] if isinstance(stated[0], str) and not values.has_format(name, schema) else []
+            alternatives = [*verbatim, *own_values[:2], *references[:1], *absence]
         elif is_changed:
             is_plain = type_of(schema) == "string" or values.is_measure(name, schema)
             alternatives = [*([] if is_plain else references[:1]), *own_values, *stated, *current]
@@ -458,29 +542,65 @@ class _DraftBuilder:
             # Such a number is large, which does not suit an amount. So it is left out if it may be.
             alternatives = [*current, *references[:1], *absence, *own_values[:1], *references[1:], *own_values[1:]]
         else:
-            alternatives = [*references[:1], *own_values[:1], *absence, *current, *references[1:], *own_values[1:]]
+            first = own_values[: 2 if pointer in self._extras and stated else 1]  # The second one is the example.
+            alternatives = [*references[:1], *first, *absence, *current, *references[1:], *own_values[1:]]
         if pointer in self._choices.complaints:
             suggested = values.suggested_values(name, self._choices.complaints[pointer], self._suffix)
             # The identifier of a record has the right form anyway, and a made-up one names none.
             alternatives = [*alternatives, *suggested] if names_identifier(name) else [*suggested, *alternatives]
-        return [value for index, value in enumerate(alternatives) if value not in alternatives[:index]]
+        distinct = [value for index, value in enumerate(alternatives) if value not in alternatives[:index]]
+        return [value for value in distinct if self._purpose is Purpose.READ or not safeguards.is_forbidden(value)]
 
-    def _own_values(self, name: str, schema: Json, stated: list[Any]) -> list[Any]:
+    def _is_choice(self, name: str, schema: Json) -> bool:
+        """Return whether a field is a flag or an enumeration whose values can be sent without asking what they name."""
+        listed = values.listed_values(schema)
+        if not listed or self._purpose is Purpose.READ:
+            return bool(listed) or type_of(schema) == "boolean"
+        # A number counts as an ID until the service has refused a unique one, and has not looked for a record.
+        may_be_id = type(listed[0]) is int and 0 not in listed and not values.is_measure(name, schema)
+        return not (may_be_id or names_identifier(name))
+
+    def _choice_values(self, pointer: Pointer, name: str, schema: Json, stated: list[Any]) -> list[Any]:
+        """Return the values of a flag or an enumeration, the preferred one first."""
+        writes = self._purpose is not Purpose.READ
+        if allowed := values.listed_values(schema):
+            preferred = [value for value in stated if value in allowed]
+            ordered = safeguards.lowest_role_first(name, [*preferred, *allowed])
+            ordered = [value for value in ordered if not (writes and safeguards.is_forbidden(value))]
+        elif writes and safeguards.must_stay_false(name):
+            return [False]
+        else:
+            examples = [value for value in stated if isinstance(value, bool) and value != schema.get("default")]
+            is_true = examples[0] if examples else pointer in self._extras or values.is_usually_true(name)
+            ordered = [is_true, not is_true]
+        is_free_to_change = schema.get("x-changed") or (allowed and pointer in self._extras)
+        if self._purpose is Purpose.CHANGE and is_free_to_change:
+            current_value = self._choices.current_values.get(name, schema.get("default", False))
+            ordered.sort(key=lambda value: (safeguards.is_dead_end(value), value == current_value))
+        distinct = [value for index, value in enumerate(ordered) if value not in ordered[:index]]
+        return distinct[: values.MAX_ENUM_VALUES]
+
+    def _own_values(self, pointer: Pointer, name: str, schema: Json, stated: list[Any]) -> list[Any]:
         """Return the values of a field that come from no record."""
+        if self._is_choice(name, schema):
+            return self._choice_values(pointer, name, schema, stated)
+        if values.listed_values(schema):
+            listed = self._choice_values(pointer, name, schema, stated)
+            unique = values.unique_to_run(name, {"type": "integer"}, self._suffix)
+            return [*listed, *unique] if self._choices.has_examples else [*unique, *listed]
         own_values = values.scalar_values(name, schema, stated, self._suffix, is_change=bool(schema.get("x-changed")))
         if self._choices.has_varying_values:
             own_values = [*values.varying_values(name, schema, self._suffix), *own_values]
         else:
             # With a new short text in each run, an upsert would overwrite one existing record after the other.
             own_values = list(map(_without_chance, own_values))
-        has_listed_values = type_of(schema) == "boolean" or "enum" in schema or "const" in schema
-        is_harmless = has_listed_values or isinstance(own_values[0], File) or values.is_measure(name, schema)
+        is_harmless = isinstance(own_values[0], File) or values.is_measure(name, schema)
         if self._purpose is Purpose.READ or is_harmless or values.is_unique(own_values[0]):
             return own_values
         unique = values.unique_to_run(name, schema, self._suffix)
         is_text = type_of(schema) not in ("integer", "number")
         # An example such as `"action": "destroy"` stays first, so that the caller withholds the request.
-        is_warning = own_values[0] in stated and appears_destructive("POST", "", {}, _as_json({name: own_values[0]}))
+        is_warning = own_values[0] in stated and appears_destructive("POST", "", {}, json.dumps({name: own_values[0]}))
         if own_values[0] == schema.get("default") or is_warning or (is_text and self._choices.has_examples):
             return [*own_values[:1], *unique, *own_values[1:]]
         return [*unique, *own_values]
@@ -489,10 +609,10 @@ class _DraftBuilder:
         """Return a stated scalar as JSON data. One that could refer to a secret or a captured value is absent."""
         if isinstance(value, datetime.date):  # YAML reads an unquoted date as such.
             return value.isoformat()
-        is_plain = isinstance(value, int | float) or (
-            isinstance(value, str) and value.isprintable() and not PLACEHOLDER.search(value)
-        )
-        return value if is_plain else _ABSENT
+        if isinstance(value, int | float):
+            return value
+        is_text = isinstance(value, str) and "".join(value.split()).isprintable()
+        return safeguards.with_reserved_addresses(value) if is_text and not PLACEHOLDER.search(value) else _ABSENT
 
     def _count_value(self) -> None:
         self._remaining_values -= 1
@@ -500,73 +620,33 @@ class _DraftBuilder:
             raise UnusableDefinitionError
 
 
+def _is_ruled_out(name: str, schema: Json) -> bool:
+    """Return whether the safeguards keep an optional property out of a request, unless the service asks for it."""
+    return safeguards.must_stay_false(name) if type_of(schema) == "boolean" else safeguards.is_sensitive(name)
+
+
+def _changeable_fields(schemas: Mapping[str, Json]) -> list[str]:
+    """Return the properties that an edit may set, the best first: prose, a name, an amount, a text, and a flag."""
+
+    def rank(name: str) -> tuple[bool, ...]:
+        is_text = values.is_free_text(name, schemas[name])
+        is_number = type_of(schemas[name]) in ("integer", "number")
+        return (
+            is_text and values.is_prose(name),
+            is_text and values.names_record(name),
+            is_number and values.is_measure(name, schemas[name]),
+            is_text,
+            not is_number,
+        )
+
+    names = []
+    for name, schema in schemas.items():
+        is_scalar = type_of(schema) not in ("object", "array", None)
+        if is_scalar and not (names_identifier(name) or _names_version(name) or _is_ruled_out(name, schema)):
+            names.append(name)
+    return sorted(names, key=rank, reverse=True)
+
+
 def _without_chance(value: Any) -> Any:
     """Return one sample in the place of a generated value that is not unique."""
     return value.generate() if isinstance(value, Generated) and not value.is_unique else value
-
-
-def to_request(
-    document: Document, operation: Operation, path_values: Mapping[str, Any], draft: Draft
-) -> SequenceRequest:
-    """Return the request for a draft whose `Reference` and `Generated` values have been replaced by placeholders."""
-    assert not any(isinstance(leaf, Reference | Generated) for leaf in draft.leaves()), "all values are filled in"
-    path = PATH_VARIABLE.sub(lambda variable: _encode(_as_text(path_values[variable[1]])), operation.path)
-    query = []
-    for name, value in draft.fields["query"].items():
-        parameter = operation.parameters["query", name]
-        is_exploded = parameter.get("explode", not document.is_swagger) or parameter.get("collectionFormat") == "multi"
-        query += _pairs({name: value}) if is_exploded else [(name, _as_text(value))]
-    path += f"?{_encode_pairs(query)}" if query else ""
-    headers = {name: _as_text(value) for name, value in draft.fields["header"].items()}
-    body = None
-    if draft.media_type is not None:
-        has_file = any(isinstance(leaf, File) for leaf in draft.leaves())
-        headers["Content-Type"], body = _serialize(draft.fields["body"][""], draft.media_type, has_file=has_file)
-    return SequenceRequest(path=path, method=operation.method, headers=dict(headers), body=body)
-
-
-def _serialize(body: Any, media_type: str, *, has_file: bool) -> tuple[str, str]:
-    """Return the Content-Type and the text of a body."""
-    if isinstance(body, dict) and (has_file or media_type == _MULTIPART_MEDIA_TYPE):
-        parts = []
-        for name, value in body.items():
-            for element in value if isinstance(value, list) else [value]:
-                head = f'--{_BOUNDARY}\r\nContent-Disposition: form-data; name="{_encode(name)}"'
-                if isinstance(element, File):
-                    head += f'; filename="{values.UNIQUE}-{element.name}"\r\nContent-Type: {element.media_type}'
-                parts.append(f"{head}\r\n\r\n{_as_text(element)}\r\n")
-        return f"{_MULTIPART_MEDIA_TYPE}; boundary={_BOUNDARY}", f"{''.join(parts)}--{_BOUNDARY}--\r\n"
-    if media_type == FORM_MEDIA_TYPE:
-        return media_type, _encode_pairs(_pairs(as_mapping(body)))
-    return media_type, _as_json(body) if "json" in media_type else _as_text(body)
-
-
-def _pairs(fields: Json) -> list[tuple[str, str]]:
-    """Return the fields of a form or a query, with one for each element of an array and each member of an object."""
-    pairs = []
-    for name, value in fields.items():
-        members = value.items() if isinstance(value, dict) else [(name, each) for each in as_list(value) or [value]]
-        pairs += [(key, _as_text(member)) for key, member in members]
-    return pairs
-
-
-def _encode_pairs(pairs: list[tuple[str, str]]) -> str:
-    return "&".join(f"{_encode(name)}={_encode(value)}" for name, value in pairs)
-
-
-def _as_json(value: Any) -> str:
-    return json.dumps(map_leaves(value, lambda leaf: leaf.content if isinstance(leaf, File) else leaf), default=str)
-
-
-def _as_text(value: Any) -> str:
-    """Return a value as it is written in a URL, a header or a form."""
-    if isinstance(value, list):
-        return ",".join(map(_as_text, value))
-    if isinstance(value, File):
-        return value.content
-    return value if isinstance(value, str) else _as_json(value)
-
-
-def _encode(text: str) -> str:
-    """Percent-encode a part of a URL, except for its placeholders."""
-    return re.sub(r"%24%7B(\w+)%7D", r"${\1}", quote(text, safe=""))

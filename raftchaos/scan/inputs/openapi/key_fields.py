@@ -2,12 +2,15 @@
 
 Such a field gets only a value that is unique to the run, or the ID of one of the run's records. With any other value,
 the request might overwrite an existing record, or attach it to a new one whose deletion then takes it along. The name
-of a foreign key need not show what it is, so a number counts as one unless something says otherwise.
+of a foreign key need not show what it is, so a number counts as one unless something says otherwise. It makes
+no difference whether the document offers an ID as an example, as a default or in an enumeration.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
+from typing import Final
 from urllib.parse import parse_qsl
 
 from raftchaos.probes.spec.http_requests import PLACEHOLDER, SequenceRequest
@@ -18,6 +21,9 @@ from raftchaos.scan.inputs.openapi.document import Operation
 from raftchaos.scan.inputs.openapi.drafts import Draft, FixedField, Pointer, Reference
 from raftchaos.scan.inputs.openapi.nouns import names_identifier
 from raftchaos.scan.inputs.openapi.records import is_unguessable, split_attribute
+
+_HEXADECIMAL_ID: Final = re.compile(r"[0-9a-f-]{24,}", re.IGNORECASE)
+"""A text in an enumeration that is no word, such as a UUID."""
 
 
 def unsafe_fields(catalog: Catalog, operation: Operation, draft: Draft, *, has_own_path: bool) -> list[Pointer]:
@@ -33,16 +39,33 @@ def unsafe_fields(catalog: Catalog, operation: Operation, draft: Draft, *, has_o
     for pointer, field in draft.fixed_fields.items():
         # If nothing ties a request to its run, any of its texts may be the key of the record that it writes.
         may_be_key = pointer[0] == "body" and not is_tied_to_run
-        may_identify = (may_be_key or _may_identify(catalog, draft, pointer)) and not _is_harmless(catalog, field)
-        if may_identify or catalog.is_key_of(operation, field.name):
+        if catalog.is_key_of(operation, field.name) or _is_unsafe(catalog, draft, pointer, may_be_key=may_be_key):
             unsafe.append(pointer)
     return unsafe
 
 
-def _is_harmless(catalog: Catalog, field: FixedField) -> bool:
-    """Return whether a value selects from a fixed list, is the default, is zero, or is an amount or a time."""
-    if "enum" in field.schema or "const" in field.schema or field.value in (field.schema.get("default"), 0):
-        return True
+def _is_unsafe(catalog: Catalog, draft: Draft, pointer: Pointer, *, may_be_key: bool) -> bool:
+    field = draft.fixed_fields[pointer]
+    if field.value == 0:
+        return False
+    if field.value in values.listed_values(field.schema):
+        return pointer in draft.choices.lookups or _lists_records(catalog, field)
+    if _is_amount_or_time(catalog, field):
+        return False
+    is_default = field.value == field.schema.get("default")
+    return (may_be_key and not is_default) or _may_identify(catalog, draft, pointer)
+
+
+def _lists_records(catalog: Catalog, field: FixedField) -> bool:
+    """Return whether an enumeration appears to list existing records, rather than states or kinds."""
+    if not isinstance(field.value, str):
+        return _names_other_record(catalog, field.name)
+    # The words of a list that nobody can add to, such as that of `GET /currencies`, are no data of a user.
+    has_creator = bool(catalog.creators_named(split_attribute(field.name)[0], ""))
+    return has_creator or names_identifier(field.name) or _HEXADECIMAL_ID.fullmatch(field.value) is not None
+
+
+def _is_amount_or_time(catalog: Catalog, field: FixedField) -> bool:
     # A `priority` is an ID if the document has priorities.
     is_foreign_key = values.type_of(field.schema) == "integer" and _names_other_record(catalog, field.name)
     return values.is_measure(field.name, field.schema) and not (is_foreign_key or names_identifier(field.name))
@@ -52,7 +75,12 @@ def _may_identify(catalog: Catalog, draft: Draft, pointer: Pointer) -> bool:
     field = draft.fixed_fields[pointer]
     if pointer in draft.choices.lookups or _names_other_record(catalog, field.name):
         return True
-    if values.type_of(field.schema) in ("integer", "number") or isinstance(field.value, int | float):
+    is_quoted_number = str(field.value).isdecimal() and "pattern" not in field.schema
+    if (
+        values.type_of(field.schema) in ("integer", "number")
+        or isinstance(field.value, int | float)
+        or is_quoted_number
+    ):
         return pointer not in draft.choices.limited
     noun, attribute = split_attribute(field.name)
     return (attribute is not None and not noun) or is_unguessable(field.value)

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import functools
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from raftchaos.scan.inputs.openapi.document import PATH_VARIABLE
@@ -12,18 +13,41 @@ ID_WORDS: Final = ("id", "uuid", "pk", "uid", "guid")
 """The names of a record's identifier, the most common first."""
 _WORD: Final = re.compile(r"[A-Z]{2,}s?(?![a-z])|[A-Z]?[a-z]+|[A-Z]|[0-9]+")
 """A word in snake_case, kebab-case or camelCase, such as `user` and `IDs` in `userIDs`."""
+_PLURAL_ENDINGS: Final = (
+    (re.compile(r"(?<=[^s])s$"), ""),
+    (re.compile(r"(?:(?<=[sxzo])|(?<=[cs]h))es$"), ""),
+    (re.compile(r"ies$"), "y"),
+    (re.compile(r"children$"), "child"),
+    (re.compile(r"people$"), "person"),
+)
+"""The endings of English plurals, each with that of the singular."""
+_CACHED_WORDS: Final = 16_384
+"""A large document compares its few thousand names with each other again and again."""
 
 Words = tuple[str, ...]
 
 
+@functools.lru_cache(maxsize=_CACHED_WORDS)
 def words_of(name: str) -> Words:
     """Return the words of a name in lower case. The variables of a path have none."""
     return tuple(word.lower() for word in _WORD.findall(PATH_VARIABLE.sub("/", name)))
 
 
-def stem(word: str) -> str:
-    """Return what the singular and the plural of a noun have in common, such as `categori`."""
-    return re.sub("y$", "i", word.replace("children", "child").replace("people", "person").rstrip("es"))
+@functools.lru_cache(maxsize=_CACHED_WORDS)
+def _forms_of(word: str) -> frozenset[str]:
+    """Return a word and each singular that it may have. Only a dictionary could tell `caches` from `batches`."""
+    return frozenset([word, *(plural.sub(singular, word) for plural, singular in _PLURAL_ENDINGS)])
+
+
+def is_same_word(first: str, second: str) -> bool:
+    """Return whether two words in lower case are equal, or one is the plural of the other."""
+    return first in _forms_of(second) or second in _forms_of(first)
+
+
+def has_word(name: str, wanted_words: Iterable[str]) -> bool:
+    """Return whether a name contains any of some words, or its plural."""
+    forms = {form for word in words_of(name) for form in _forms_of(word)}
+    return not forms.isdisjoint(wanted_words)
 
 
 def is_plural(word: str) -> bool:
@@ -41,9 +65,17 @@ def shared_ending(first: Sequence[str], second: Sequence[str]) -> int:
 
     For example, `parent_task` and `/projects/{}/tasks` share `task`. Words may be run together in either name.
     """
-    first_nouns, second_nouns = (
-        {"".join(map(stem, words[start:])) for start in range(len(words))}
-        | {stem("".join(words[start:])) for start in range(len(words))}
-        for words in (first, second)
-    )
-    return max(map(len, first_nouns & second_nouns), default=0)
+    shared_nouns = _endings_of(tuple(first)) & _endings_of(tuple(second))
+    # The shortest form of a noun counts, so that a plural does not match better than its singular.
+    return max((min(map(len, _forms_of(noun))) for noun in shared_nouns), default=0)
+
+
+@functools.lru_cache(maxsize=_CACHED_WORDS)
+def _endings_of(words: Words) -> frozenset[str]:
+    """Return the last word of a name, its last two run together, and so on, each also with singulars."""
+    singulars = [min(_forms_of(word), key=len) for word in words]
+    endings: set[str] = set()
+    for start in range(len(words)):
+        endings |= _forms_of("".join(words[start:]))
+        endings |= _forms_of("".join([*singulars[start:-1], words[-1]]))
+    return frozenset(endings)

@@ -22,7 +22,7 @@ from raftchaos.scan.inputs.openapi.document import (
     as_mapping,
     pointer_tokens,
 )
-from raftchaos.scan.inputs.openapi.nouns import ID_WORDS, Words, names_identifier, shared_ending, stem, words_of
+from raftchaos.scan.inputs.openapi.nouns import ID_WORDS, Words, is_same_word, names_identifier, shared_ending, words_of
 
 ATTRIBUTE_WORDS: Final = (*ID_WORDS, "slug", "key", "name", "number", "code", "username", "email", "title", "url")
 """The fields by which a request may name a record, the most common first."""
@@ -182,7 +182,7 @@ def paths_of_identifiers(body: str) -> list[str]:
 def split_attribute(name: str) -> tuple[Words, str | None]:
     """Split the name of a field or a variable, such as `team_slug`, into the kind of record and its attribute."""
     words = words_of(name)
-    attribute = next((each for each in ATTRIBUTE_WORDS if words and stem(words[-1]) == stem(each)), None)
+    attribute = next((word for word in ATTRIBUTE_WORDS if words and is_same_word(words[-1], word)), None)
     return (words, None) if attribute is None else (words[:-1], attribute)
 
 

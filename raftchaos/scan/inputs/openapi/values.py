@@ -30,7 +30,8 @@ from raftchaos.scan.inputs.openapi.refusals import demanded_pattern, suggested_t
 MAX_GENERATED_LENGTH: Final = 100
 """The largest `minItems` or `minLength` that is satisfied."""
 UNIQUE: Final = f"${{{UNIQUE_NAME}}}"
-_MAX_ENUM_VALUES: Final = 3
+MAX_ENUM_VALUES: Final = 3
+"""The number of a field's enumerated values that are tried."""
 _MAX_PATTERN_ATTEMPTS: Final = 50
 _PATTERN_REPETITIONS: Final = 10
 """The longest repetition for `*` and `+` in a pattern."""
@@ -74,7 +75,7 @@ _QUANTITY_WORDS: Final = frozenset(
 _WORDS_OF_TRUE_FLAGS: Final = frozenset(
     ["active", "enabled", "accept", "agree", "consent", "terms", "confirm", "visible", "published", "available"]
 )
-"""Any other flag is false at first, since it may mean `force`, `admin` or `default`."""
+"""The flags that a service may demand to be true. Any other required flag is false at first."""
 _WORDS_OF_ENDS: Final = frozenset(
     ["end", "ends", "until", "to", "due", "expires", "expiry", "expiration", "deadline", "out", "stop", "close"]
 )
@@ -124,6 +125,8 @@ _TEXTS_BY_FORMAT: Final = {
 }
 _MEASURE_FORMATS: Final = ("date", "date-time", "time", "duration", "decimal", "byte", "color", "cron")
 """The formats of the texts that describe a record, and name none."""
+_ADDRESS_FORMATS: Final = ("hostname", "ipv4", "ipv6", "phone")
+"""The formats whose examples may be real addresses, and cannot be moved to a reserved domain."""
 _FORMAT_ALIASES: Final = {"url": "uri", "iri": "uri", "idn-email": "email", "datetime": "date-time", "uuid4": "uuid"}
 _QUOTED_WORD: Final = re.compile(r"""[`'"]([a-zA-Z][\w-]{0,39})[`'"]""")
 _DESCRIBES_EMAIL: Final = re.compile(r"(\S+ ){0,2}e-?mail address", re.IGNORECASE)
@@ -191,6 +194,23 @@ def is_free_text(name: str, schema: Json) -> bool:
     return type_of(schema) == "string" and not is_constrained
 
 
+def has_format(name: str, schema: Json) -> bool:
+    """Return whether a text field holds something like an email address or a date."""
+    return _format_of(name, schema) is not None
+
+
+def listed_values(schema: Json) -> list[Any]:
+    """Return the constant or the enumerated values of a schema, without empty ones."""
+    if "const" in schema:
+        return [schema["const"]]
+    return [value for value in as_list(schema.get("enum")) if value not in (None, "")]
+
+
+def is_usually_true(flag_name: str) -> bool:
+    """Return whether a service may refuse a request, or the later ones, unless a flag is true."""
+    return not _WORDS_OF_TRUE_FLAGS.isdisjoint(words_of(flag_name))
+
+
 def is_unique(value: object) -> bool:
     """Return whether a value from this module is unique to its run."""
     if isinstance(value, Generated):
@@ -225,7 +245,7 @@ def unused_identifier(schema: Json) -> object:
 
 
 def scalar_values(name: str, schema: Json, stated: list[Any], suffix: str, *, is_change: bool) -> list[Any]:
-    """Return values for a field that is neither an object nor an array. Texts may contain placeholders.
+    """Return values for a text, a number or a file that has no `listed_values`. Texts may contain placeholders.
 
     Args:
         schema: Its flattened schema.
@@ -233,14 +253,7 @@ def scalar_values(name: str, schema: Json, stated: list[Any], suffix: str, *, is
         suffix: Letters that tell the unique texts of this request from those of the flow's other requests.
         is_change: Whether the request changes a record. A number then differs from the one at its creation.
     """
-    if "const" in schema:
-        return [schema["const"]]
-    if allowed := [value for value in as_list(schema.get("enum")) if value not in (None, "")]:
-        return [*(value for value in stated if value in allowed), *allowed[:_MAX_ENUM_VALUES]]
     match type_of(schema):
-        case "boolean":
-            is_true = not _WORDS_OF_TRUE_FLAGS.isdisjoint(words_of(name))
-            return [is_true, not is_true]
         case "integer" | "number":
             numbers = [_number_near(schema, preferred) for preferred in ((2, 1, 10) if is_change else (1, 10, 0))]
             return [*filter(None, stated), *numbers]  # Generators of documents put in 0 for any number.
@@ -249,7 +262,8 @@ def scalar_values(name: str, schema: Json, stated: list[Any], suffix: str, *, is
     if schema.get("format") == "binary" or "contentMediaType" in schema:
         return list(_FILES)
     texts = list(_texts(name, schema, UNIQUE + suffix))
-    stated = [value for value in stated if value not in ("", "string")]
+    may_be_real_address = _format_of(name, schema) in _ADDRESS_FORMATS
+    stated = [] if may_be_real_address else [value for value in stated if value not in ("", "string")]
     prefers_own_text = names_record(name) or is_prose(name) or _format_of(name, schema) in ("uuid", "email", "password")
     # A schema without a type may also mean an object or a number.
     others = described_values(schema) if type_of(schema) == "string" else [{}, 1]
@@ -271,7 +285,7 @@ def suggested_values(name: str, complaint: str, suffix: str) -> list[Any]:
 
 def described_values(schema: Json) -> list[str]:
     """Return the first words that a description quotes. They are often the values that no `enum` lists."""
-    return _QUOTED_WORD.findall(str(schema.get("description")))[:_MAX_ENUM_VALUES]
+    return _QUOTED_WORD.findall(str(schema.get("description")))[:MAX_ENUM_VALUES]
 
 
 def varying_values(name: str, schema: Json, suffix: str) -> list[Any]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import string
 from collections.abc import Awaitable, Callable, Mapping
@@ -14,21 +15,22 @@ import msgspec
 from raftchaos.probes.spec.http_requests import SequenceRequest
 from raftchaos.scan.inputs.declared_requests import with_default_headers
 from raftchaos.scan.inputs.openapi import intents, key_fields
-from raftchaos.scan.inputs.openapi.catalog import Catalog, noun_of
-from raftchaos.scan.inputs.openapi.document import Document, Operation, UnusableDefinitionError
+from raftchaos.scan.inputs.openapi.catalog import Catalog, noun_of, record_noun
+from raftchaos.scan.inputs.openapi.document import Document, Json, Operation, UnusableDefinitionError
 from raftchaos.scan.inputs.openapi.drafts import (
     Choices,
     Draft,
+    Extent,
     Pointer,
     Purpose,
     Reference,
     build_draft,
     map_leaves,
     record_fields,
-    to_request,
 )
+from raftchaos.scan.inputs.openapi.encoding import to_request
 from raftchaos.scan.inputs.openapi.nouns import Words, shared_ending, words_of
-from raftchaos.scan.inputs.openapi.records import split_attribute
+from raftchaos.scan.inputs.openapi.records import record_in, split_attribute
 from raftchaos.scan.inputs.openapi.values import Generated
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.model.outcomes import OutcomeKind
@@ -37,6 +39,8 @@ from raftchaos.scan.workloads.openapi.steps import Refusal, Reply, RunPair, Step
 
 _MAX_REQUESTS: Final = 8
 """The number of different requests for one operation. Each refusal usually settles all the fields that it names."""
+_MAX_LARGER_REQUESTS: Final = 3
+"""The same for each extent above the minimal one, which the operation can do without."""
 _MAX_DRAFTS: Final = 60
 """A draft with a reference to no record is revised without a request."""
 _REVISABLE_STATUSES: Final = (
@@ -85,6 +89,8 @@ class Goal:
     subject: Value | None = None
     """The identifier of the record that the operation concerns, or within which it creates one."""
     headers: Mapping[str, Value] = field(default_factory=dict)
+    is_second_edit: bool = False
+    """Whether it is to change other fields than the first step of the same operation."""
 
     @property
     def has_own_subject(self) -> bool:
@@ -134,16 +140,37 @@ class Attempts:
             step = Step(goal.operation, request, purpose=goal.purpose, is_given=True, has_existing_record=has_existing)
             refusal = await runs.send(step)
             return step if refusal is None else _failure_of(goal, refusal)
-        return await self._revise_until_accepted(goal, runs, resolve)
+        for choices in self._larger_choices(goal):
+            result = await self._revise_until_accepted(goal, choices, runs, resolve, _MAX_LARGER_REQUESTS)
+            if isinstance(result, Step):
+                return result
+        return await self._revise_until_accepted(goal, _first_choices(goal), runs, resolve, _MAX_REQUESTS)
 
-    async def _revise_until_accepted(self, goal: Goal, runs: RunPair, resolve: Resolver) -> Step | Failure:
+    def _larger_choices(self, goal: Goal) -> list[Choices]:
+        """Return the first choices of the extents that are tried before the minimal one, the largest first."""
+        operation = goal.operation
+        # The first PATCH changes a single field, and leaves the others to the second.
+        is_first_patch = goal.purpose is Purpose.CHANGE and operation.method == "PATCH" and not goal.is_second_edit
+        concerns_own_record = goal.purpose is Purpose.CREATE or goal.has_own_subject
+        if not (operation.writes and concerns_own_record) or is_first_patch or intents.is_destructive(operation):
+            return []
+        by_extras: dict[frozenset[Pointer], Choices] = {}
+        for extent in (Extent.FULL, Extent.EXAMPLE):
+            choices = replace(_first_choices(goal), extent=extent)
+            with contextlib.suppress(UnusableDefinitionError):  # An optional part may be endless, or in another file.
+                by_extras.setdefault(build_draft(self._document, operation, goal.purpose, "", choices).extras, choices)
+        return [choices for extras, choices in by_extras.items() if extras]
+
+    async def _revise_until_accepted(
+        self, goal: Goal, first_choices: Choices, runs: RunPair, resolve: Resolver, max_requests: int
+    ) -> Step | Failure:
         failure = refusal = None
         suffix = next(self._suffixes)
-        choices: Choices | None = Choices()
+        choices: Choices | None = first_choices
         sent_fields: list[object] = []
         gap_without_request = Gap.CANNOT_BUILD
         for _ in range(_MAX_DRAFTS):
-            if choices is None or len(sent_fields) == _MAX_REQUESTS:
+            if choices is None or len(sent_fields) == max_requests:
                 break
             try:
                 draft = build_draft(self._document, goal.operation, goal.purpose, suffix, choices)
@@ -204,11 +231,23 @@ class Attempts:
             ),
             needs=tuple(dict.fromkeys(filter(None, needs))),
             purpose=goal.purpose,
+            is_second_edit=goal.is_second_edit,
+            has_extras=bool(draft.extras),
             subject=None if goal.subject is None else goal.subject.step,
             own_records=tuple(own_records),
             generators={name: generated for generated, name in names.items()},
             inputs={**filled.fields["query"], **record_fields(filled.fields["body"].get(""))},
         )
+
+
+def _first_choices(goal: Goal) -> Choices:
+    """Return the choices of the minimal extent, before any refusal."""
+    creation = None if goal.subject is None else goal.subject.step
+    current_values: Json = {}
+    if creation is not None and creation.samples:
+        shown = record_in(creation.samples[0].response.text, record_noun(creation.operation))
+        current_values = {**creation.inputs, **shown}
+    return Choices(is_second_edit=goal.is_second_edit, current_values=current_values)
 
 
 def _own_records(goal: Goal, values: Mapping[Reference, Value]) -> list[tuple[Words, Value]]:
@@ -226,7 +265,8 @@ def _own_records(goal: Goal, values: Mapping[Reference, Value]) -> list[tuple[Wo
 def _without(draft: Draft, unsafe: list[Pointer], refusal: Refusal | None) -> Choices | None:
     """Return the choices with other values for some fields or, if they have none left, those after the last refusal."""
     choices = draft.advance(unsafe)
-    if choices is None and refusal is not None and not draft.choices.has_optional_fields:
+    may_add_fields = draft.choices.extent is Extent.MINIMAL and not draft.choices.has_optional_fields
+    if choices is None and refusal is not None and may_add_fields:
         return replace(draft.choices, indexes={}, has_examples=True, has_optional_fields=True)
     return choices
 
@@ -251,7 +291,8 @@ def _revise(draft: Draft, refusal: Refusal) -> Choices | None:
     if (refusal.is_repetition or response.status == HTTPStatus.CONFLICT) and not choices.has_varying_values:
         return replace(choices, has_varying_values=True)
     if refusal.is_repetition:  # Each attempt leaves another record behind, so only one more follows.
-        return None if choices.has_optional_fields else replace(choices, has_optional_fields=True)
+        is_last = choices.has_optional_fields or choices.extent is not Extent.MINIMAL
+        return None if is_last else replace(choices, has_optional_fields=True)
     return draft.revise(response.text, is_not_found=response.status == HTTPStatus.NOT_FOUND)
 
 

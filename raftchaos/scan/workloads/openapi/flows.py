@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import AsyncIterator, Collection, Sequence
+from dataclasses import replace
 from typing import Final, NamedTuple
 
 from raftchaos.scan.inputs.declared_requests import DeclaredRequest
@@ -253,10 +254,20 @@ class FlowGenerator:
                 if (step := await self._try(goal, runs)) is None:
                     failed.append(goal)
                 else:
-                    steps.append(step)
+                    steps += [step, *await self._second_edits(goal, runs)]
                     retries = self._worth_retrying(failed) if goal.operation.writes else retries
             pending = retries
         return steps + [step for goal in destructive if (step := await self._try(goal, runs)) is not None]
+
+    async def _second_edits(self, goal: Goal, runs: RunPair) -> list[Step]:
+        """Return a step that changes other fields than the PATCH which has just worked, if the service accepts one.
+
+        A race of the two shows whether either overwrites the other's change. A PUT is meant to do that.
+        """
+        if goal.purpose is not Purpose.CHANGE or goal.operation.method != "PATCH":
+            return []
+        result = await self._resources.find_step(replace(goal, is_second_edit=True), runs)
+        return [result] if isinstance(result, Step) else []
 
     async def _try(self, goal: Goal, runs: RunPair) -> Step | None:
         result = await self._resources.find_step(goal, runs)

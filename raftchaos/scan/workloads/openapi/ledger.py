@@ -47,7 +47,7 @@ class Ledger:
         if trace is not None:
             trace.on_trace = self._note_trace
         self.changed_records: dict[str, ChangedRecord] = {}
-        """The creations that have changed an existing record and are sent no more, by the names of their operations."""
+        """The requests that have changed an existing record and are sent no more, by the names of their operations."""
         self.on_change: Callable[[str], None] = lambda _: None
         """Is called with the name of the operation when one is added."""
         self._runs: dict[str, Run] = {}
@@ -59,8 +59,8 @@ class Ledger:
         """Those, and the writes that overlap with them."""
         self._calls: dict[int, Call] = {}
         """The calls to databases since the first of those was sent."""
-        self._first_creations: dict[Step, Exchange] = {}
-        """The first good send of each creation."""
+        self._first_writes: dict[Step, Exchange] = {}
+        """The first good send of each step that is inspected for changes to existing records."""
 
     def leftovers(self) -> tuple[LeftRecords, ...]:
         """Return the records that the runs so far have created and not deleted, by operation."""
@@ -141,7 +141,7 @@ class Ledger:
             self._unjudged.remove(exchange)
             if has_all_calls:
                 exchange.rows = self._row_changes(exchange)
-            if exchange.step.purpose is Purpose.CREATE:
+            if exchange.step.purpose is Purpose.CREATE or exchange.step.has_extras:
                 self._inspect(exchange)
         horizon = min((exchange.sent_at for exchange in self._unjudged), default=time)
         self._recent_writes = [each for each in self._recent_writes if (each.ended_at or horizon) >= horizon]
@@ -156,13 +156,13 @@ class Ledger:
         other_runs.discard(exchange.run_name)
         return RowChanges.of(sorted(calls, key=lambda call: call.id), other_runs=len(other_runs))
 
-    def _inspect(self, creation: Exchange) -> None:
-        step = creation.step
+    def _inspect(self, write: Exchange) -> None:
+        step = write.step
         # Only the first two runs are compared. Later ones overlap, and may get the ID of a deleted record.
-        earlier = None if step.samples else self._first_creations.get(step)
-        change = self._detector.inspect(creation, earlier)
-        if creation.is_accepted:
-            self._first_creations.setdefault(step, creation)
+        earlier = None if step.samples else self._first_writes.get(step)
+        change = self._detector.inspect(write, earlier)
+        if write.is_accepted:
+            self._first_writes.setdefault(step, write)
         if change is None:
             return
         if step.is_given:  # The user has asked for this very request.

@@ -1,5 +1,8 @@
 """Notices that a creation has changed a record which existed before. No rule for requests can exclude that.
 
+The calls of an edit or an action with optional fields are inspected too, since a flag such as `homepage` may be taken
+away from another record.
+
 Each of these is evidence:
 
 - The request has updated or deleted more rows of a table than the service has inserted since the scan began.
@@ -24,6 +27,7 @@ from raftchaos.scan.history.classifier import Classifier
 from raftchaos.scan.inputs.openapi import records
 from raftchaos.scan.inputs.openapi.catalog import Catalog, record_noun
 from raftchaos.scan.inputs.openapi.document import Json
+from raftchaos.scan.inputs.openapi.drafts import Purpose
 from raftchaos.scan.inputs.openapi.nouns import shared_ending, words_of
 from raftchaos.scan.model.roles import TableOverrides
 from raftchaos.scan.results.left_behind import ChangedRecord
@@ -82,7 +86,7 @@ class OverwriteDetector:
             earlier: The same step in the run before, if that has ended and its record has not been deleted.
         """
         name = creation.step.operation.name
-        has_overwritten_record = self._inspect_response(creation, earlier)
+        has_overwritten_record = creation.step.purpose is Purpose.CREATE and self._inspect_response(creation, earlier)
         for overwrite in creation.rows.overwrites:
             if self._changes_record(overwrite.change) and self._meets_existing_row(overwrite, creation, earlier):
                 return ChangedRecord(operation=name, table=overwrite.change.table)
@@ -133,7 +137,7 @@ class OverwriteDetector:
             return True
         if change.row_digest and _same_writes(change, earlier):
             return True
-        if not (is_own_table and creation.is_accepted) or step.own_records:
+        if not (is_own_table and creation.is_accepted) or step.own_records or step.purpose is not Purpose.CREATE:
             return False
         if change.operation is WriteOperation.UPSERT:
             return earlier is not None and not step.has_unique_value  # Both runs have sent the same key.

@@ -23,7 +23,7 @@ from raftchaos.probes.spec.http_requests import UNIQUE_NAME, UUID_NAME, Capture
 from raftchaos.scan.inputs.openapi import records
 from raftchaos.scan.inputs.openapi.catalog import is_same_noun, record_noun
 from raftchaos.scan.inputs.openapi.document import Json, Operation, as_mapping
-from raftchaos.scan.inputs.openapi.nouns import Words, shared_ending, stem, words_of
+from raftchaos.scan.inputs.openapi.nouns import Words, is_same_word, shared_ending, words_of
 from raftchaos.scan.workloads.openapi.row_changes import RowChanges
 from raftchaos.scan.workloads.openapi.steps import Claim, Step, render
 
@@ -166,8 +166,8 @@ def _may_be_other_record(noun: Words, operation: Operation) -> bool:
     own_noun = record_noun(operation)
     if is_same_noun(noun, own_noun) or not shared_ending(noun, own_noun):
         return False
-    route_stems = set(map(stem, words_of(operation.route)))
-    return any(stem(word) not in route_stems for word in noun[:-1])
+    route_words = words_of(operation.route)
+    return not all(any(is_same_word(word, route_word) for route_word in route_words) for word in noun[:-1])
 
 
 def _record_around(source: Exchange, claim: Claim) -> Json:

@@ -19,7 +19,7 @@ from raftchaos.scan.inputs.openapi import intents, records
 from raftchaos.scan.inputs.openapi.catalog import Catalog, is_same_collection, is_same_noun, noun_of
 from raftchaos.scan.inputs.openapi.document import Operation, OperationOptions, PathVariable
 from raftchaos.scan.inputs.openapi.drafts import Purpose, Reference
-from raftchaos.scan.inputs.openapi.nouns import Words, names_identifier, stem, words_of
+from raftchaos.scan.inputs.openapi.nouns import Words, has_word, names_identifier, words_of
 from raftchaos.scan.inputs.openapi.values import UNIQUE, type_of
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.workloads.openapi import identifiers
@@ -28,7 +28,7 @@ from raftchaos.scan.workloads.openapi.grouping import likely_creator
 from raftchaos.scan.workloads.openapi.identifiers import identifiers_of, same_field, values_in
 from raftchaos.scan.workloads.openapi.steps import RunPair, Sender, Step, Value
 
-_USER_NOUNS: Final = frozenset(map(stem, ["user", "owner", "author", "assignee", "creator", "member"]))
+_USER_NOUNS: Final = ("user", "owner", "author", "assignee", "creator", "member")
 _DIRECTIONS: Final = ("to", "from")
 _MAX_CANDIDATES: Final = 5
 """The number of a response's values that are tried for one variable."""
@@ -39,7 +39,7 @@ _Roles = dict[Step, Words]
 
 
 def _may_mean_user(noun: Words) -> bool:
-    return any(stem(word) in _USER_NOUNS for word in noun[-1:])
+    return bool(noun) and has_word(noun[-1], _USER_NOUNS)
 
 
 def _is_numbered_within_parent(key: Value) -> bool:

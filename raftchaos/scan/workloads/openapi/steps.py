@@ -77,6 +77,10 @@ class Step:
     needs: tuple[Step, ...] = ()
     """The steps that must precede it in its run."""
     purpose: Purpose = Purpose.ACT
+    is_second_edit: bool = False
+    """Whether it follows another step of its operation, and changes other fields."""
+    has_extras: bool = False
+    """Whether its request has more than the minimal extent."""
     subject: Step | None = None
     """The step that provides the record which it concerns, or within which it creates one."""
     own_records: tuple[tuple[Words, Value], ...] = ()
@@ -97,6 +101,11 @@ class Step:
     """Its first good exchange in each of the two runs."""
     possible_needs: tuple[Step, ...] = ()
     """The steps that had added to its records when it first worked, such as an item of the order that it pays."""
+
+    @property
+    def name(self) -> str:
+        """Its name in a scan. Findings ignore the number, so both edits of a record share theirs."""
+        return f"{self.operation.name} (2)" if self.is_second_edit else self.operation.name
 
     @property
     def is_static(self) -> bool:
@@ -285,7 +294,7 @@ def declare(origin: str, steps: Sequence[Step], scanned: Collection[Step]) -> De
 
     roles = tuple(
         StepRole(
-            step.operation.name,
+            step.name,
             step in scanned,
             frozenset(each for each in range(position) if steps[each] in step.needs),
         )

@@ -12,7 +12,9 @@ from raftchaos.common.errors import UsageError
 from raftchaos.probes.spec.http_requests import SequenceRequest
 from raftchaos.scan.inputs.declared_requests import FORM_MEDIA_TYPE
 from raftchaos.scan.inputs.openapi.document import Document, UnusableDefinitionError, parse_document
-from raftchaos.scan.inputs.openapi.drafts import Choices, Purpose, Reference, build_draft, map_leaves, to_request
+from raftchaos.scan.inputs.openapi.drafts import Choices, Purpose, Reference, build_draft, map_leaves
+from raftchaos.scan.inputs.openapi.encoding import to_request
+from raftchaos.scan.inputs.openapi.nouns import is_same_word, shared_ending
 from raftchaos.scan.inputs.openapi.values import Generated
 
 
@@ -131,3 +133,32 @@ def test_a_schema_that_is_elsewhere_missing_or_endless_is_unusable(reference: st
 def test_other_documents_are_refused(text: str) -> None:
     with pytest.raises(UsageError):
         parse_document(text, "api.json")
+
+
+@pytest.mark.parametrize(
+    ("singular", "plural"),
+    [
+        ("fee", "fees"),
+        ("status", "statuses"),
+        ("address", "addresses"),
+        ("cache", "caches"),
+        ("batch", "batches"),
+        ("category", "categories"),
+        ("movie", "movies"),
+        ("person", "people"),
+        ("child", "children"),
+    ],
+)
+def test_a_noun_matches_its_plural(singular: str, plural: str) -> None:
+    assert is_same_word(singular, plural)
+    assert shared_ending(("parent", singular), ("shop", plural))
+
+
+@pytest.mark.parametrize(("first", "second"), [("states", "stats"), ("fees", "f"), ("notes", "not"), ("cases", "ca")])
+def test_nouns_that_only_begin_alike_do_not_match(first: str, second: str) -> None:
+    assert not is_same_word(first, second)
+    assert not shared_ending((first,), (second,))
+
+
+def test_the_words_of_a_noun_may_be_run_together() -> None:
+    assert shared_ending(("order", "items"), ("shop", "orderitem")) > shared_ending(("order", "items"), ("item",))

@@ -1,0 +1,73 @@
+"""Keeps the values of a request that writes from doing more than storing data in the run's own records.
+
+No request grants a role, forces an action, or names an address outside the domains that are reserved for examples
+(RFC 2606). Roles and actions are recognized by English words, so a field with an unusual name can be missed.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from typing import Any, Final
+
+from raftchaos.probes.spec.destructive_requests import names_destructive_action
+from raftchaos.scan.inputs.openapi.nouns import has_word
+
+_PRIVILEGES: Final = ("admin", "administrator", "superadmin", "superuser", "staff", "root", "sudo", "moderator")
+_ROLE_FIELDS: Final = ("role", "permission", "privilege", "scope", "grant", "acl", "access")
+_HIGH_ROLES: Final = (*_PRIVILEGES, "owner", "manager", "maintainer")
+_LOW_ROLES: Final = ("none", "guest", "viewer", "read", "reader", "readonly", "user", "member")
+"""The roles that a request chooses from if it must name one, the lowest first."""
+_FORCING_WORDS: Final = ("force", "overwrite", "override", "replace", "upsert", "cascade", "bypass", "hard", "all")
+_SIDE_EFFECT_FLAGS: Final = ("skip", "ignore", "notify", "send", "invite", "owner", "verified")
+_EXCLUSIVE_FLAGS: Final = ("default", "primary", "main", "current", "preferred")
+"""A service may take such a flag away from the existing record that has it."""
+_DEAD_ENDS: Final = (
+    *("archived", "locked", "closed", "hidden", "disabled", "inactive", "deleted", "cancelled", "canceled"),
+    *("suspended", "blocked", "draft", "dry"),
+)
+"""The states in which a record may refuse the later steps of its flow."""
+_HOST: Final = re.compile(r"(?P<prefix>://(?:[^/@\s]*@)?|(?<=\w)@(?=[\w-]+\.))(?P<host>[\w.-]*\w|\[[\w:.]+])(:\d+)?")
+"""The host and the port of a URL, or the domain of an email address."""
+_RESERVED_HOST: Final = re.compile(r"(.+\.)?example\.(com|org|net)", re.IGNORECASE)
+
+
+def is_sensitive(field_name: str) -> bool:
+    """Return whether a field may grant a role or force an action, so that it is sent only if the service needs it."""
+    return has_word(field_name, (*_PRIVILEGES, *_ROLE_FIELDS, *_FORCING_WORDS))
+
+
+def must_stay_false(flag_name: str) -> bool:
+    """Return whether a flag may grant or force something, take something from another record, or end a flow."""
+    has_other_effect = has_word(flag_name, (*_SIDE_EFFECT_FLAGS, *_EXCLUSIVE_FLAGS, *_DEAD_ENDS))
+    return has_other_effect or is_sensitive(flag_name) or names_destructive_action(flag_name)
+
+
+def is_forbidden(value: object) -> bool:
+    """Return whether a value names a high role or a forced action, as `ADMIN` and `overwrite` do. Prose does not."""
+    is_keyword = isinstance(value, str) and re.fullmatch(r"[\w:*-]+", value) is not None
+    return is_keyword and ("*" in str(value) or has_word(str(value), (*_HIGH_ROLES, *_FORCING_WORDS)))
+
+
+def is_dead_end(value: object) -> bool:
+    """Return whether a value names a state such as `archived`, which an edit does not choose."""
+    return has_word(str(value), _DEAD_ENDS) or names_destructive_action(str(value))
+
+
+def lowest_role_first(field_name: str, values: Iterable[Any]) -> list[Any]:
+    """Return the values of a field in their order or, if they are roles, beginning with the lowest one."""
+
+    def rank(value: Any) -> int:
+        ranks = (index for index, role in enumerate(_LOW_ROLES) if has_word(str(value), (role,)))
+        return next(ranks, len(_LOW_ROLES))
+
+    return sorted(values, key=rank) if has_word(field_name, _ROLE_FIELDS) else list(values)
+
+
+def with_reserved_addresses(text: str) -> str:
+    """Return a text in which all URLs and email addresses are at a domain that is reserved for examples."""
+
+    def replace_host(address: re.Match[str]) -> str:
+        return address[0] if _RESERVED_HOST.fullmatch(address["host"]) else f"{address['prefix']}example.com"
+
+    return _HOST.sub(replace_host, text)
