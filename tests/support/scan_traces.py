@@ -16,7 +16,7 @@ from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import Background, RequestKind, RequestProfile, RequestTraits, Sample, learn_profile
 from raftchaos.scan.model.settings import ScanSettings
-from raftchaos.scan.model.trials import Stage
+from raftchaos.scan.model.trials import Impact
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
 
@@ -123,7 +123,7 @@ def interrupted(
     sequence = in_sequence([*calls, *after_response, *later])
     trace = sequence[: len(calls) + len(after_response)]
     selected = next(request.all_calls[each.proxy, each.name] for each in trace if each.fault_ids)
-    trial = faults.trial_at(request, selected, faults.fault_at(selected, fault, {}), Stage.LASTING_FAILURE)
+    trial = faults.trial_at(request, selected, faults.fault_at(selected, fault, {}), Impact.LASTING_FAILURE)
     seconds = trace[len(calls) - 1].started_at + CALL_SECONDS
     return History(trial, outcome, seconds, True, trace, trace=trace, later_calls=sequence[len(trace) :])
 

@@ -26,7 +26,7 @@ from raftchaos.scan.model.cases import Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.profiles import RequestProfile
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.settings import WorkerSettings
-from raftchaos.scan.model.trials import Procedure
+from raftchaos.scan.model.trials import ProcedureName
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.background import BackgroundCall
 from raftchaos.scan.planning.knowledge import Knowledge
@@ -60,7 +60,7 @@ def plan_background(call: BackgroundCall, knowledge: Knowledge) -> Plan:
 
 def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
     deviations = history.recovery.deviations
-    is_own_trial = history.trial.procedure is Procedure.IDLE and history.took_effect
+    is_own_trial = history.trial.procedure is ProcedureName.IDLE and history.took_effect
     if is_own_trial and history.recovery.exit_code is not None:
         return Gap.SERVICE_EXITED
     if deviations.lacks(CallOrigin.SUBSCRIPTION):

@@ -38,7 +38,7 @@ from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import DistinctCall, Occurrence, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.transactions import may_write
-from raftchaos.scan.model.trials import Procedure, Stage, Trial
+from raftchaos.scan.model.trials import Impact, ProcedureName, Trial
 from raftchaos.scan.planning import faults, interruptions
 from raftchaos.scan.planning.irregular_calls import forced_misses
 from raftchaos.scan.planning.knowledge import Knowledge
@@ -136,7 +136,9 @@ def _plan_source(profile: RequestProfile, call: DistinctCall) -> Plan:
         yield Gap.COLD_CALL
     else:
         for failure in faults.lasting_failures(profile, call):
-            refill = replace(failure, stage=Stage.SLOW, procedure=Procedure.REFILL, needs_outcome=True, only_for=_NAME)
+            refill = replace(
+                failure, impact=Impact.SLOW, procedure=ProcedureName.REFILL, needs_outcome=True, only_for=_NAME
+            )
             yield replace(refill, context=faults.forced_miss(profile, cache).faults)
 
 
@@ -146,12 +148,12 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     if call is not None and call.occurrence is Occurrence.AFTER_START:
         return _judge_first_send(history, profile, call, knowledge)
     wrong = history.wrong_responses  # It is None if no responses could be compared.
-    if trial.procedure is Procedure.REFILL and wrong != ():
+    if trial.procedure is ProcedureName.REFILL and wrong != ():
         return _cached(history, "poisoned", wrong, knowledge) if wrong else NOT_COMPARABLE
-    if trial.procedure is Procedure.SEND and trial.only_for == _NAME:
+    if trial.procedure is ProcedureName.SEND and trial.only_for == _NAME:
         return _judge_forced_miss(history, profile, knowledge)
     is_confirmed = history.outcome.is_good and history.outcome.status != HTTPStatus.ACCEPTED
-    if trial.procedure is Procedure.READ_BACK and is_confirmed and wrong != ():
+    if trial.procedure is ProcedureName.READ_BACK and is_confirmed and wrong != ():
         return _cached(history, "stale", wrong, knowledge) if wrong else NOT_VISIBLE
     return None if history.has_response else Gap.NO_OUTCOME
 

@@ -37,7 +37,7 @@ from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.roles import Basis, Classification, Role
 from raftchaos.scan.model.transactions import DATA_KINDS
-from raftchaos.scan.model.trials import Procedure
+from raftchaos.scan.model.trials import ProcedureName
 from raftchaos.scan.planning import faults, interruptions
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
@@ -113,7 +113,7 @@ def _late_replies(profile: RequestProfile, call: DistinctCall, knowledge: Knowle
     holds = [past for past in knowledge.past_at_call(call.dependency, call.name) if past.trial.request == profile.name]
     if is_commit_point and not profile.is_concurrent:  # Its client is held only once, perhaps at another call.
         holds = holds or [past for past in knowledge.held_call_trials if past.trial.dependency == call.dependency]
-    if profile.writes and any(past.trial.procedure is Procedure.HOLD and past.outcome.is_good for past in holds):
+    if profile.writes and any(past.trial.procedure is ProcedureName.HOLD and past.outcome.is_good for past in holds):
         yield from [
             interruptions.late_reply(profile, each) for each in profile.last_calls if call_key(each) == call.key
         ][:1]

@@ -26,7 +26,7 @@ from raftchaos.scan.model.cases import Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.transactions import may_write
-from raftchaos.scan.model.trials import Stage, Trial
+from raftchaos.scan.model.trials import Impact, Trial
 from raftchaos.scan.planning import faults, interruptions
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
@@ -73,7 +73,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     if not history.has_response:
         return Gap.NO_OUTCOME
     comparison = EffectComparison(history, profile)
-    if history.trial.stage is not Stage.LASTING_FAILURE or not comparison.is_meaningful or profile.is_batch_job:
+    if history.trial.impact is not Impact.LASTING_FAILURE or not comparison.is_meaningful or profile.is_batch_job:
         return None
     writes = (call for call in history.affected_calls if may_write(call) or call.kind is CallKind.COMMIT)
     failure = next((call for call in writes if call.name == history.trial.call), None)
@@ -132,7 +132,7 @@ def _announces_success(effect: Call, trial: Trial, knowledge: Knowledge) -> bool
     """Return whether the request has left the effect's dependency alone when one of its writes has failed for good."""
     write_names = names_of(filter(may_write, knowledge.profiles[trial.request].last_calls))
     return any(
-        past.trial.stage is Stage.LASTING_FAILURE
+        past.trial.impact is Impact.LASTING_FAILURE
         and past.trial.call in write_names
         and effect.proxy not in past.reached_dependencies
         for past in knowledge.past_trials(trial.request, trial.dependency)

@@ -23,7 +23,7 @@ from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.content import Content, StableContent
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
-from raftchaos.scan.model.trials import Procedure, Stage, Trial
+from raftchaos.scan.model.trials import Impact, ProcedureName, Trial
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding
@@ -65,7 +65,7 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
 
 def _cut_reply(profile: RequestProfile, call: DistinctCall, kept_bytes: int) -> Trial:
     fault = faults.fault_at(call, "http_modify", {"keepBytes": kept_bytes})
-    return replace(faults.trial_at(profile, call, fault, Stage.LASTING_FAILURE), only_for=_NAME)
+    return replace(faults.trial_at(profile, call, fault, Impact.LASTING_FAILURE), only_for=_NAME)
 
 
 def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
@@ -73,7 +73,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     call = profile.all_calls.get((trial.dependency, trial.call))
     if not history.has_response:
         return Gap.NO_OUTCOME
-    if call is None or trial.stage is not Stage.LASTING_FAILURE or trial.procedure is not Procedure.SEND:
+    if call is None or trial.impact is not Impact.LASTING_FAILURE or trial.procedure is not ProcedureName.SEND:
         return None
     if not history.outcome.is_good or history.outcome.status != profile.outcome.status:
         return None

@@ -25,7 +25,7 @@ from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.transactions import may_write
-from raftchaos.scan.model.trials import Procedure, Stage, Trial
+from raftchaos.scan.model.trials import Impact, ProcedureName, Trial
 from raftchaos.scan.planning.faults import MIN_REFUSALS
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
@@ -72,7 +72,7 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
         fault_type, parameters = traits.demotion
         fault = TrialFault(fault_type, call.dependency, fault_type, parameters, spares_new_connections=True)
         yield Trial(
-            profile.name, call.dependency, (fault,), Stage.SLOW, procedure=Procedure.KEEP_SENDING, only_for=_NAME
+            profile.name, call.dependency, (fault,), Impact.SLOW, procedure=ProcedureName.KEEP_SENDING, only_for=_NAME
         )
 
 

@@ -23,7 +23,7 @@ from raftchaos.scan.history.requests import History
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import WHOLE_DEPENDENCY, Gap, GapKind, NotTested
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
-from raftchaos.scan.model.trials import Procedure
+from raftchaos.scan.model.trials import ProcedureName
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding
@@ -67,7 +67,7 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
         yield NO_INDEPENDENT_REQUEST
     else:
         names = tuple(other.name for other in bystanders[:_MAX_BYSTANDERS])
-        yield replace(faults.hang(profile, call.dependency), procedure=Procedure.SATURATE, bystanders=names)
+        yield replace(faults.hang(profile, call.dependency), procedure=ProcedureName.SATURATE, bystanders=names)
 
 
 def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:

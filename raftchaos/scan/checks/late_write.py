@@ -23,7 +23,7 @@ from raftchaos.scan.model.cases import Gap, GapKind, NotTested
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.transactions import may_write
-from raftchaos.scan.model.trials import Stage
+from raftchaos.scan.model.trials import Impact
 from raftchaos.scan.planning import faults, interruptions
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
@@ -80,7 +80,7 @@ def _is_original(write: Call, comparison: EffectComparison) -> bool:
         return True
     # During an outage, the first attempt never leaves the client.
     first_call = comparison.profile.calls_to(write.proxy)[0]
-    if comparison.history.trial.stage is Stage.OUTAGE and first_call.key == call_key(write):
+    if comparison.history.trial.impact is Impact.OUTAGE and first_call.key == call_key(write):
         return write.digest in first_call.stable_digests or not first_call.stable_digests
     # A handler that keeps running after its deadline continues the same transaction.
     same_transaction = (call for each in comparison.effects.committed if write in each.writes for call in each.writes)

@@ -24,7 +24,7 @@ from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import WHOLE_DEPENDENCY, Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
 from raftchaos.scan.model.protocols import traits_of
-from raftchaos.scan.model.trials import Stage, Trial
+from raftchaos.scan.model.trials import Impact, Trial
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding
 from raftchaos.scan.wording.sentences import precise_duration, request_label
@@ -60,7 +60,7 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
         yield gap
     elif sum(other.count for other in calls if other.is_regular) >= _MIN_SEQUENTIAL_CALLS:
         fault = TrialFault("latency", call.dependency, "latency", {"latencyMs": 1000 * _ADDED_LATENCY_SECONDS})
-        yield Trial(profile.name, call.dependency, (fault,), Stage.SLOW)
+        yield Trial(profile.name, call.dependency, (fault,), Impact.SLOW)
     elif sum(other.max_count for other in calls) >= _MIN_SEQUENTIAL_CALLS:
         yield Gap.COLD_CALL
     else:

@@ -30,7 +30,7 @@ from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.transactions import DATA_KINDS, may_write, split_transactions
-from raftchaos.scan.model.trials import Procedure, Stage
+from raftchaos.scan.model.trials import Impact, ProcedureName
 from raftchaos.scan.planning import faults, interruptions
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
@@ -83,7 +83,7 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
         trials = faults.lasting_failures(profile, call)
         # An HTTP client returns an error status, but raises a reset. Other clients raise both.
         for trial in reversed(trials) if traits_of(call.protocol).is_http else trials[-1:]:
-            yield replace(trial, stage=Stage.SLOW, procedure=Procedure.FAIL_REPEATEDLY, only_for=_NAME)
+            yield replace(trial, impact=Impact.SLOW, procedure=ProcedureName.FAIL_REPEATEDLY, only_for=_NAME)
 
 
 def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
@@ -173,7 +173,9 @@ def judge_transaction(history: History, profile: RequestProfile, knowledge: Know
         )
         if is_inherited:
             committed = names_of(write for write in stored_writes(transaction.calls) if write.id in own_ids)
-            evidence = TransactionInherited(committed, history.outcome, history.trial.procedure is Procedure.REPLY_LATE)
+            evidence = TransactionInherited(
+                committed, history.outcome, history.trial.procedure is ProcedureName.REPLY_LATE
+            )
             severity = harms.FAULT_AMPLIFIED if transaction.is_aborted else harms.DATA_CONTRADICTORY
             return Weakness(severity, evidence, "transaction", grace_seconds=BACKGROUND_WORK_SECONDS)
     return NOT_USED_AGAIN if has_abandoned_transaction(history) else None

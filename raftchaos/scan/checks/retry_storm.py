@@ -27,7 +27,7 @@ from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, GapKind, NotTested
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
-from raftchaos.scan.model.trials import Stage
+from raftchaos.scan.model.trials import Impact
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding
@@ -79,10 +79,10 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
 
 def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
     trial = history.trial
-    if trial.stage is Stage.SINGLE_FAILURE and trial.has_fault("http_error"):
+    if trial.impact is Impact.SINGLE_FAILURE and trial.has_fault("http_error"):
         return _judge_retry_after(history, profile)
     calls = [call for call in history.calls if call.proxy == trial.dependency]
-    if trial.stage not in (Stage.LASTING_FAILURE, Stage.OUTAGE):
+    if trial.impact not in (Impact.LASTING_FAILURE, Impact.OUTAGE):
         return None
     failing_call = profile.all_calls.get((trial.dependency, trial.call))
     is_connecting = failing_call is None or failing_call.is_setup

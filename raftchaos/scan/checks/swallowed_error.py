@@ -55,7 +55,7 @@ from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.settings import WorkerSettings
-from raftchaos.scan.model.trials import Procedure, Trial
+from raftchaos.scan.model.trials import ProcedureName, Trial
 from raftchaos.scan.planning import faults, interruptions, repetitions
 from raftchaos.scan.planning.deployments import is_health_check
 from raftchaos.scan.planning.knowledge import Knowledge
@@ -156,7 +156,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
 def follow_up(history: History, profile: RequestProfile, knowledge: Knowledge) -> Trial | None:
     """Return a single send with the same faults, if a request needed no retry although it has lost its main write."""
     trial = history.trial
-    if trial.procedure not in (Procedure.RETRY, Procedure.CONFLICT) or len(history.copies) != 1:
+    if trial.procedure not in (ProcedureName.RETRY, ProcedureName.CONFLICT) or len(history.copies) != 1:
         return None
     comparison = EffectComparison(history, profile, essential_writes(profile, knowledge.classifier))
     is_lost = history.outcome.is_good and bool(comparison.absent) and _lacks_purpose(comparison, knowledge)

@@ -23,7 +23,7 @@ from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import WHOLE_DEPENDENCY, Gap, GapKind, NotTested
 from raftchaos.scan.model.profiles import DistinctCall, Occurrence, RequestProfile
 from raftchaos.scan.model.protocols import traits_of
-from raftchaos.scan.model.trials import Procedure, Stage
+from raftchaos.scan.model.trials import Impact, ProcedureName
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
@@ -63,9 +63,9 @@ def _timeouts_may_add_up(profile: RequestProfile, dependency: str, knowledge: Kn
     if profile.is_batch_job:
         return False
     past_trials = knowledge.past_trials(profile.name, dependency)
-    held = [past for past in past_trials if past.trial.procedure is Procedure.HOLD]
+    held = [past for past in past_trials if past.trial.procedure is ProcedureName.HOLD]
     # A request that needs the dependency, yet survives a held call, has tried again. It may do so without limit.
-    is_required = any(past.trial.stage is Stage.OUTAGE and not past.outcome.is_good for past in past_trials)
+    is_required = any(past.trial.impact is Impact.OUTAGE and not past.outcome.is_good for past in past_trials)
     if is_required and any(past.outcome.is_good for past in held):
         return True
     wait = max((past.seconds for past in held), default=0.0)
@@ -83,10 +83,10 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     if profile.is_batch_job and not history.has_pending_call:
         return None
     # Added latency and other sends make a trial slow even if each call has a timeout.
-    if trial.has_fault("latency") or trial.procedure not in (Procedure.SEND, Procedure.HOLD):
+    if trial.has_fault("latency") or trial.procedure not in (ProcedureName.SEND, ProcedureName.HOLD):
         return None
     # A single error reply has asked for a pause, with `Retry-After`.
-    if trial.stage is Stage.SINGLE_FAILURE and trial.has_fault("http_error"):
+    if trial.impact is Impact.SINGLE_FAILURE and trial.has_fault("http_error"):
         return None
     call = profile.all_calls.get((trial.dependency, trial.call))
     evidence = StillWaiting(history.seconds, call is not None and call.is_setup, history.late_response_seconds)

@@ -18,7 +18,7 @@ from raftchaos.scan.history.requests import History
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
-from raftchaos.scan.model.trials import Procedure
+from raftchaos.scan.model.trials import ProcedureName
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding
@@ -54,7 +54,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     if not HTTPStatus.MULTIPLE_CHOICES <= status < HTTPStatus.INTERNAL_SERVER_ERROR or status in _RETRYABLE_STATUSES:
         return None
     # After a lost reply, the write has happened, so "it exists already" is true. Concurrent requests may conflict.
-    if history.trial.has_fault("lose_reply") or history.trial.procedure is not Procedure.SEND:
+    if history.trial.has_fault("lose_reply") or history.trial.procedure is not ProcedureName.SEND:
         return None
     return Weakness(harms.MISLEADING_RESPONSE, MisleadingStatus(status, normal_status), str(status))
 

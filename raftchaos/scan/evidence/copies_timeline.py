@@ -20,7 +20,7 @@ from raftchaos.scan.history.stale_reads import statement_of
 from raftchaos.scan.history.writes import is_job, resource_of
 from raftchaos.scan.model.profiles import RequestProfile, call_key
 from raftchaos.scan.model.transactions import returns_data, split_transactions
-from raftchaos.scan.model.trials import Procedure
+from raftchaos.scan.model.trials import ProcedureName
 
 
 def copies_timeline(
@@ -41,7 +41,7 @@ def copies_timeline(
         if call.fault_ids and history.hold is not None:
             at = history.hold.released_at
             event = replace(event, fault="held until now" if event.fault == "delayed" else "held, then rejected")
-        elif call.fault_ids and history.trial.procedure is Procedure.CRASH:
+        elif call.fault_ids and history.trial.procedure is ProcedureName.CRASH:
             event = replace(event, fault="service killed")
         elif call.rows_changed == 0:
             event = replace(event, text=f"{event.text} (no change)")

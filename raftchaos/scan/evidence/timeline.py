@@ -15,7 +15,7 @@ from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import RequestProfile, call_key
 from raftchaos.scan.model.transactions import returns_data, split_transactions
-from raftchaos.scan.model.trials import Procedure
+from raftchaos.scan.model.trials import ProcedureName
 
 _MAX_CALLS: Final = 12
 _MAX_WRITES: Final = 40
@@ -106,10 +106,10 @@ def trial_timeline(history: History) -> tuple[TimelineEvent, ...]:
         return ()
     sent_at = history.sent_at or calls[0].started_at
     response = response_text(history.outcome)
-    if history.trial.procedure in (Procedure.KEEP_SENDING, Procedure.FAIL_REPEATEDLY):
+    if history.trial.procedure in (ProcedureName.KEEP_SENDING, ProcedureName.FAIL_REPEATEDLY):
         response = f"last {response}"
     milestones = [Milestone(sent_at + history.seconds, response)]
-    if history.trial.procedure is Procedure.IDLE:
+    if history.trial.procedure is ProcedureName.IDLE:
         milestones = []
     elif history.bystanders:
         milestones = [

@@ -26,7 +26,7 @@ from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect, Writte
 from raftchaos.scan.history.writes import is_job, resource_of, stored_writes
 from raftchaos.scan.model.profiles import call_key
 from raftchaos.scan.model.roles import Basis, Role
-from raftchaos.scan.model.trials import Procedure
+from raftchaos.scan.model.trials import ProcedureName
 
 _DERIVED_KINDS: Final = (ValueKind.NUMBER, ValueKind.DOCUMENT)
 """The kinds of value that services compute from what they have read. Flags and texts are equal for other reasons."""
@@ -79,7 +79,7 @@ class Comparison:
         self.history = history
         self.baseline = baseline
         # No write fails in a race, so none has an excuse for being absent.
-        self._optional = set() if history.trial.procedure is Procedure.RACE else baseline.optional
+        self._optional = set() if history.trial.procedure is ProcedureName.RACE else baseline.optional
         effects = Effects.of(history)
         self.total = TotalEffect(write for transaction in effects.committed for write in transaction.writes)
         unknown = TotalEffect(write for transaction in effects.unknown for write in transaction.writes)
@@ -148,7 +148,7 @@ class Comparison:
         ]
         anomalies += [Anomaly(AnomalyKind.OVERWRITTEN, column) for column in self._columns if self._is_undone(column)]
         anomalies.sort(key=lambda anomaly: self.baseline.once.writes[anomaly.quantity][-1].id)
-        if self.history.trial.procedure is Procedure.COMMIT_LATE:
+        if self.history.trial.procedure is ProcedureName.COMMIT_LATE:
             return anomalies
         anomalies = doubted(anomalies, self._follows_response)
         return [anomaly for anomaly in anomalies if anomaly.quantity not in self._optional]

@@ -142,11 +142,11 @@ class History:
     reported_calls: tuple[Call, ...] = ()
     """The calls that the report shows if `calls` is empty. They are not attributed well enough for a judgment."""
 
-    # ---- Of `Procedure.READ_BACK` and `Procedure.REFILL`
+    # ---- Of `ProcedureName.READ_BACK` and `ProcedureName.REFILL`
     wrong_responses: tuple[WrongResponse, ...] | None = None
     """The responses that were still wrong after the time to recover, or None if none could be compared."""
 
-    # ---- Of `Procedure.HOLD`, in which a call gets no reply
+    # ---- Of `ProcedureName.HOLD`, in which a call gets no reply
     has_pending_call: bool = False
     """Whether the client had neither closed the connection of a held call, nor cancelled the call, by the end."""
     late_response_seconds: float | None = None
@@ -154,7 +154,7 @@ class History:
     was_repeated: bool = False
     """Whether a repetition at the same time was still waiting too or, without one, the release let it succeed."""
 
-    # ---- Of `Procedure.SATURATE`
+    # ---- Of `ProcedureName.SATURATE`
     bystanders: tuple[Response, ...] = ()
     """The responses to other requests, which were sent while this one was waiting."""
     concurrent_sends: int = 1
@@ -162,7 +162,7 @@ class History:
     is_second_attempt_late: bool = False
     """Whether failed bystanders were sent again, and one of the earliest sends ended before they finished."""
 
-    # ---- Of `Procedure.KEEP_SENDING` and `Procedure.FAIL_REPEATEDLY`
+    # ---- Of `ProcedureName.KEEP_SENDING` and `ProcedureName.FAIL_REPEATEDLY`
     failed_sends: int = 0
     """The number of sends that failed, if the trial keeps sending."""
     keeps_old_connection: bool = False

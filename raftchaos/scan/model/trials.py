@@ -27,8 +27,8 @@ class Phase(IntEnum):
     """Each other call gets a reset and an error reply."""
 
 
-class Stage(IntEnum):
-    """The weight of a fault. Among trials of equal value, those run first that are quick and do the least damage."""
+class Impact(IntEnum):
+    """How much a trial disturbs the service. Among trials of equal value, those with the least impact run first."""
 
     SINGLE_FAILURE = auto()
     """One call fails once."""
@@ -42,8 +42,8 @@ class Stage(IntEnum):
     """The trial takes seconds, and cannot overlap with others."""
 
 
-class Procedure(Enum):
-    """The way in which a trial is carried out."""
+class ProcedureName(Enum):
+    """The name of the procedure that carries out a trial."""
 
     SEND = auto()
     """Send the request once, and wait for it to end."""
@@ -82,17 +82,23 @@ class Procedure(Enum):
 
 
 _SINGLE_SEND_PROCEDURES: Final = frozenset(
-    {Procedure.SEND, Procedure.REPLY_LATE, Procedure.AWAIT_RELAY, Procedure.READ_BACK, Procedure.REFILL}
+    {
+        ProcedureName.SEND,
+        ProcedureName.REPLY_LATE,
+        ProcedureName.AWAIT_RELAY,
+        ProcedureName.READ_BACK,
+        ProcedureName.REFILL,
+    }
 )
 _REPEATING_PROCEDURES: Final = frozenset(
     {
-        Procedure.RACE,
-        Procedure.PAIR,
-        Procedure.RETRY,
-        Procedure.CRASH,
-        Procedure.REDELIVER,
-        Procedure.COMMIT_LATE,
-        Procedure.CONFLICT,
+        ProcedureName.RACE,
+        ProcedureName.PAIR,
+        ProcedureName.RETRY,
+        ProcedureName.CRASH,
+        ProcedureName.REDELIVER,
+        ProcedureName.COMMIT_LATE,
+        ProcedureName.CONFLICT,
     }
 )
 
@@ -136,10 +142,10 @@ class Trial:
     dependency: str
     """The dependency that a finding would name."""
     faults: tuple[TrialFault, ...]
-    stage: Stage
+    impact: Impact
     call: str = ""
     """The name of the call that the faults select, or an empty string if they affect the whole dependency."""
-    procedure: Procedure = Procedure.SEND
+    procedure: ProcedureName = ProcedureName.SEND
     needs_outcome: bool = True
     """Whether the faults stay until the request has ended. Otherwise its first second or two tell enough."""
     bystanders: tuple[str, ...] = ()
@@ -153,14 +159,14 @@ class Trial:
     An exit or late damage still counts.
     """
     pair: Pair | None = None
-    """The steps of a `Procedure.PAIR`. `request` is the one that is sent first."""
+    """The steps of a `ProcedureName.PAIR`. `request` is the one that is sent first."""
     is_optional: bool = False
     """Whether the trial runs last, and only if there is time to spare. A scan can pass without it."""
 
     @cached_property
     def site(self) -> Site:
         """The site of the faults."""
-        return Site("" if self.procedure is Procedure.IDLE else self.request, self.dependency, self.call)
+        return Site("" if self.procedure is ProcedureName.IDLE else self.request, self.dependency, self.call)
 
     @property
     def name(self) -> str:
@@ -200,7 +206,7 @@ class Trial:
     @property
     def sends_once(self) -> bool:
         """Whether the calls in the trial's history are those of a single send to the warm service."""
-        return self.procedure in (Procedure.SEND, Procedure.REPLY_LATE) and self.preparation is Preparation.NONE
+        return self.procedure in (ProcedureName.SEND, ProcedureName.REPLY_LATE) and self.preparation is Preparation.NONE
 
     @property
     def traces_one_send(self) -> bool:

@@ -17,7 +17,7 @@ from raftchaos.scan.model.cases import WHOLE_DEPENDENCY, Exemption
 from raftchaos.scan.model.profiles import CallKey, DistinctCall, Occurrence, RequestProfile
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.transactions import DATA_KINDS, may_write
-from raftchaos.scan.model.trials import Preparation, Procedure, Trial
+from raftchaos.scan.model.trials import Preparation, ProcedureName, Trial
 from raftchaos.scan.planning.deployments import is_health_check
 from raftchaos.scan.planning.knowledge import Knowledge
 
@@ -97,12 +97,12 @@ def _kind_of(trial: Trial, call: DistinctCall) -> Hashable | None:
     if trial.call and call.is_setup:
         return kind, trial.call
     is_within_transaction = call.example.in_transaction and call.kind is not CallKind.COMMIT
-    if trial.procedure is Procedure.REPLY_LATE and not (is_within_transaction and trial.call == call.name):
+    if trial.procedure is ProcedureName.REPLY_LATE and not (is_within_transaction and trial.call == call.name):
         return None  # Whether a repetition does harm depends on the commit point.
     if trial.has_fault("blackhole") and trial.call and not (trial.is_repetition or trial.is_optional):
         # An HTTP client takes a timeout with each call.
         return kind, trial.call if traits_of(call.protocol).is_http else None
-    return kind if trial.procedure is Procedure.KEEP_SENDING else None
+    return kind if trial.procedure is ProcedureName.KEEP_SENDING else None
 
 
 def _rank(site: tuple[RequestProfile, DistinctCall]) -> tuple[bool, ...]:

@@ -12,7 +12,7 @@ from raftchaos.scan.history.deployments import DeploymentEvent, DeploymentTrial
 from raftchaos.scan.model.cases import Exemption, GapKind, NotApplicable, NotTested, Site
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
 from raftchaos.scan.model.protocols import traits_of
-from raftchaos.scan.model.trials import Procedure
+from raftchaos.scan.model.trials import ProcedureName
 from raftchaos.scan.planning import matrix
 from raftchaos.scan.planning.knowledge import Knowledge
 
@@ -125,5 +125,5 @@ def call_to_hold(profile: RequestProfile, knowledge: Knowledge) -> tuple[Distinc
     """Return an early call for which a request waits, and the seconds for which it can be held without a timeout."""
     call = (_required_calls(profile, knowledge) or profile.calls)[0]
     past_trials = knowledge.past_trials(profile.name, call.dependency)
-    held = (past for past in past_trials if past.trial.procedure is Procedure.HOLD and past.trial.call == call.name)
+    held = (past for past in past_trials if past.trial.procedure is ProcedureName.HOLD and past.trial.call == call.name)
     return call, min([_MAX_HOLD_SECONDS, *(past.seconds / 2 for past in held)])

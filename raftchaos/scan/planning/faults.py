@@ -17,7 +17,7 @@ from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.model.profiles import DistinctCall, Occurrence, RequestProfile
 from raftchaos.scan.model.protocols import traits_of
-from raftchaos.scan.model.trials import Preparation, Procedure, Stage, Trial
+from raftchaos.scan.model.trials import Impact, Preparation, ProcedureName, Trial
 
 MAX_CALLS_PER_NAME: Final = 5
 """More calls of one name usually come from a loop. Only some of them are tried, so their case cannot pass."""
@@ -33,13 +33,13 @@ _PREPARATIONS: Final = {
 }
 
 
-def trial_at(profile: RequestProfile, call: DistinctCall, fault: TrialFault, stage: Stage) -> Trial:
+def trial_at(profile: RequestProfile, call: DistinctCall, fault: TrialFault, impact: Impact) -> Trial:
     """Return the trial of a fault at a call, with whatever it takes to make the request reach that call."""
     return Trial(
         request=profile.name,
         dependency=call.dependency,
         faults=(fault,),
-        stage=stage if call.occurrence is Occurrence.ALWAYS else max(stage, Stage.LASTING_FAILURE),
+        impact=impact if call.occurrence is Occurrence.ALWAYS else max(impact, Impact.LASTING_FAILURE),
         call=call.name,
         preparation=_PREPARATIONS.get(call.occurrence, Preparation.NONE),
         context=outage(profile, [call.fallback_for]).faults if call.fallback_for else (),
@@ -64,7 +64,7 @@ def single_failure(
 ) -> Trial:
     """Return the trial in which a fault affects a call once."""
     fault = fault_at(call, fault_type, parameters, count=1, **selector)
-    return trial_at(profile, call, fault, Stage.SINGLE_FAILURE)
+    return trial_at(profile, call, fault, Impact.SINGLE_FAILURE)
 
 
 def lasting_failures(profile: RequestProfile, call: DistinctCall, **selector: str) -> list[Trial]:
@@ -76,7 +76,7 @@ def lasting_failures(profile: RequestProfile, call: DistinctCall, **selector: st
     if error_reply is not None and (call.kind in (CallKind.READ, CallKind.WRITE) or is_sql_routine) and has_error_reply:
         faults.append(fault_at(call, error_reply.type, error_reply.parameters, **selector))
     return [
-        dataclasses.replace(trial_at(profile, call, fault, Stage.LASTING_FAILURE), needs_outcome=profile.writes)
+        dataclasses.replace(trial_at(profile, call, fault, Impact.LASTING_FAILURE), needs_outcome=profile.writes)
         for fault in faults
     ]
 
@@ -106,7 +106,7 @@ def held_calls(profile: RequestProfile, call: DistinctCall) -> list[Trial | Gap]
         steps = (step for step in profile.other_calls if step.kind is CallKind.HANDSHAKE)
         call = next((step for step in steps if step.dependency == call.dependency), call)
     if call.occurrence is not Occurrence.ALWAYS:
-        return [trial_at(profile, call, fault_at(call, "blackhole", {}), Stage.SLOW)]
+        return [trial_at(profile, call, fault_at(call, "blackhole", {}), Impact.SLOW)]
     if not profile.is_concurrent:
         return [held_call(profile, call)]
     return at_each_position(call, partial(held_call, profile, call))
@@ -114,40 +114,40 @@ def held_calls(profile: RequestProfile, call: DistinctCall) -> list[Trial | Gap]
 
 def held_call(profile: RequestProfile, call: DistinctCall, **selector: int) -> Trial:
     """Return the trial in which a call that every send makes gets no reply."""
-    stage = Stage.HELD_CALL if profile.is_concurrent else Stage.SLOW
+    impact = Impact.HELD_CALL if profile.is_concurrent else Impact.SLOW
     fault = fault_at(call, "blackhole", {}, count=1, **selector)
     return Trial(
         request=profile.name,
         dependency=call.dependency,
         faults=(fault,),
-        stage=stage,
+        impact=impact,
         call=call.name,
-        procedure=Procedure.HOLD,
+        procedure=ProcedureName.HOLD,
     )
 
 
 def outage(profile: RequestProfile, dependencies: Sequence[str]) -> Trial:
     """Return the trial in which dependencies are down: all of their connections are reset, even idle and new ones."""
     faults = tuple(TrialFault(f"reset_peer-{index}", name, "reset_peer") for index, name in enumerate(dependencies))
-    return Trial(profile.name, dependencies[-1], faults, Stage.OUTAGE)
+    return Trial(profile.name, dependencies[-1], faults, Impact.OUTAGE)
 
 
 def idle_outage(profile: RequestProfile, dependency: str) -> Trial:
     """Return the trial in which a dependency is down between requests. `profile` may be that of any request."""
     trial = outage(profile, [dependency])
-    return dataclasses.replace(trial, stage=Stage.SLOW, procedure=Procedure.IDLE, only_for="background")
+    return dataclasses.replace(trial, impact=Impact.SLOW, procedure=ProcedureName.IDLE, only_for="background")
 
 
 def forced_miss(profile: RequestProfile, cache: str) -> Trial:
     """Return the trial in which each lookup in Redis finds nothing."""
     fault = TrialFault("redis_error", cache, "redis_error", {"error": "miss"})
-    return Trial(profile.name, cache, (fault,), Stage.LASTING_FAILURE, only_for="cache")
+    return Trial(profile.name, cache, (fault,), Impact.LASTING_FAILURE, only_for="cache")
 
 
 def half_open(profile: RequestProfile, dependency: str) -> Trial:
     """Return the trial in which the open connections to a dependency go silent, while new ones work."""
     fault = TrialFault("half_open", dependency, "half_open")
-    return Trial(profile.name, dependency, (fault,), Stage.SLOW, procedure=Procedure.KEEP_SENDING)
+    return Trial(profile.name, dependency, (fault,), Impact.SLOW, procedure=ProcedureName.KEEP_SENDING)
 
 
 def brief_delay(dependency: str, calls: int) -> TrialFault:
@@ -157,4 +157,4 @@ def brief_delay(dependency: str, calls: int) -> TrialFault:
 
 def hang(profile: RequestProfile, dependency: str) -> Trial:
     """Return the trial in which a dependency replies to no call."""
-    return Trial(profile.name, dependency, (TrialFault("blackhole", dependency, "blackhole"),), Stage.SLOW)
+    return Trial(profile.name, dependency, (TrialFault("blackhole", dependency, "blackhole"),), Impact.SLOW)

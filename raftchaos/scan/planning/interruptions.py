@@ -14,7 +14,7 @@ from raftchaos.scan.model.outcomes import OutcomeKind
 from raftchaos.scan.model.profiles import CallKey, DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.protocols import FaultTemplate, traits_of
 from raftchaos.scan.model.transactions import Transaction, may_write
-from raftchaos.scan.model.trials import Procedure, Stage, Trial
+from raftchaos.scan.model.trials import Impact, ProcedureName, Trial
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
 
@@ -72,7 +72,7 @@ def late_reply(profile: RequestProfile, statement: Call) -> Trial:
     """Return the trial in which the reply to a statement arrives well after its client has given up."""
     call = profile.all_calls[call_key(statement)]
     trial = faults.single_failure(profile, call, "blackhole", {}, **selector_of(profile, statement))
-    return replace(trial, stage=Stage.SLOW, procedure=Procedure.REPLY_LATE)
+    return replace(trial, impact=Impact.SLOW, procedure=ProcedureName.REPLY_LATE)
 
 
 def readers_of(dependency: str, knowledge: Knowledge) -> tuple[str, ...]:
@@ -82,7 +82,7 @@ def readers_of(dependency: str, knowledge: Knowledge) -> tuple[str, ...]:
 
 def read_back(failure: Trial, readers: tuple[str, ...]) -> Trial:
     """Return the trial in which other requests show what a failed write has changed."""
-    return replace(failure, stage=Stage.SLOW, procedure=Procedure.READ_BACK, bystanders=readers)
+    return replace(failure, impact=Impact.SLOW, procedure=ProcedureName.READ_BACK, bystanders=readers)
 
 
 def conditional_trials(profile: RequestProfile, key: CallKey, knowledge: Knowledge) -> list[Trial]:
@@ -112,12 +112,12 @@ def relay_outages(knowledge: Knowledge) -> Iterator[Trial]:
     for dependency in sorted({call.proxy for call in calls if may_write(call)} - direct):
         for profile in writers[:_MAX_RELAY_REQUESTS]:
             outage = faults.outage(profile, [dependency])
-            yield replace(outage, stage=Stage.SLOW, procedure=Procedure.AWAIT_RELAY, only_for="recovery")
+            yield replace(outage, impact=Impact.SLOW, procedure=ProcedureName.AWAIT_RELAY, only_for="recovery")
 
 
 def has_no_timeout_to_exceed(trial: Trial, knowledge: Knowledge) -> bool:
     """Return whether a reply is meant to be late, but earlier requests have waited for the dependency without limit."""
-    if trial.procedure is not Procedure.REPLY_LATE:
+    if trial.procedure is not ProcedureName.REPLY_LATE:
         return False
     held = [past for past in knowledge.held_call_trials if past.trial.dependency == trial.dependency]
     similar = [past for past in held if past.trial.site == trial.site] or held

@@ -35,7 +35,7 @@ from raftchaos.scan.model.profiles import (
     group_by_key,
 )
 from raftchaos.scan.model.transactions import may_write
-from raftchaos.scan.model.trials import Stage, Trial
+from raftchaos.scan.model.trials import Impact, Trial
 from raftchaos.scan.planning.faults import forced_miss
 
 
@@ -97,7 +97,7 @@ def forced_misses(profile: RequestProfile, *, has_invariant: bool) -> list[Trial
 def with_fallback_calls(profile: RequestProfile, history: History) -> RequestProfile:
     """Return a profile with the further calls by which the request has survived an outage or a forced miss."""
     trial = history.trial
-    is_outage = trial.stage is Stage.OUTAGE and len(trial.faults) == 1
+    is_outage = trial.impact is Impact.OUTAGE and len(trial.faults) == 1
     if not history.outcome.is_good or not (is_outage or trial == forced_miss(profile, trial.dependency)):
         return profile
     earlier_calls = (call for call in history.calls if call.started_at <= history.responded_at)

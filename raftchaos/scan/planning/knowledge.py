@@ -28,7 +28,7 @@ from raftchaos.scan.model.profiles import (
 )
 from raftchaos.scan.model.roles import TableOverrides
 from raftchaos.scan.model.settings import ScanSettings
-from raftchaos.scan.model.trials import Pair, Procedure, Trial
+from raftchaos.scan.model.trials import Pair, ProcedureName, Trial
 from raftchaos.scan.planning.background import BackgroundCall
 from raftchaos.scan.planning.destinations import Destinations
 from raftchaos.scan.planning.irregular_calls import with_cold_start, with_fallback_calls, with_irregular_calls
@@ -219,7 +219,7 @@ class Knowledge:
         self.past[trial.key] = past
         self._past_by_request.setdefault(trial.request, {})[trial.key] = past
         self._past_by_call.setdefault((trial.dependency, trial.call), {})[trial.key] = past
-        if trial.procedure in (Procedure.HOLD, Procedure.REPLY_LATE):
+        if trial.procedure in (ProcedureName.HOLD, ProcedureName.REPLY_LATE):
             self.held_call_trials.append(past)
 
     def has_timeout(self, dependency: str) -> bool:

@@ -21,7 +21,7 @@ from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import resource_of, stored_writes
 from raftchaos.scan.model.transactions import may_write, split_transactions
-from raftchaos.scan.model.trials import Preparation, Procedure, Trial
+from raftchaos.scan.model.trials import Preparation, ProcedureName, Trial
 from raftchaos.scan.planning.paths import selected_calls
 
 _MAX_CALLS: Final = 200_000
@@ -54,7 +54,7 @@ class KnownResults:
     def history_of(self, trial: Trial) -> History | None:
         """Return the history that a trial would have, or None if it has to run."""
         key = _key_without_position(trial)
-        is_same_experiment = _meets_same_lock if trial.procedure is Procedure.RACE else _selects_same_calls
+        is_same_experiment = _meets_same_lock if trial.procedure is ProcedureName.RACE else _selects_same_calls
         histories = () if key is None else self._histories.get(key, ())
         return next((replace(each, trial=trial) for each in histories if is_same_experiment(trial, each)), None)
 
@@ -101,9 +101,9 @@ def _claims(calls: Iterable[Call]) -> set[tuple[str, str]]:
 
 def _key_without_position(trial: Trial) -> bytes | None:
     """Return a value that is equal for plain sends, and for races, that differ in no more than the selected calls."""
-    if trial.procedure is Procedure.RACE:
+    if trial.procedure is ProcedureName.RACE:
         return pack((trial.request, trial.dependency))
-    is_plain = trial.procedure is Procedure.SEND and trial.preparation is Preparation.NONE and not trial.context
+    is_plain = trial.procedure is ProcedureName.SEND and trial.preparation is Preparation.NONE and not trial.context
     if not is_plain or len(trial.faults) != 1:
         return None
     (fault,) = trial.faults

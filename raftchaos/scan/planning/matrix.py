@@ -15,7 +15,7 @@ from raftchaos.experiments.results.scan_report import Criticality
 from raftchaos.proxy.results.calls import CallKind, CallProtocol
 from raftchaos.scan.model.outcomes import OutcomeKind
 from raftchaos.scan.model.profiles import DistinctCall, Occurrence, RequestProfile
-from raftchaos.scan.model.trials import Stage, Trial
+from raftchaos.scan.model.trials import Impact, Trial
 from raftchaos.scan.planning.faults import outage
 from raftchaos.scan.planning.knowledge import Knowledge, PastTrial
 from raftchaos.scan.results.scan_result import DependencyCriticality
@@ -85,7 +85,7 @@ def _past_outages(profile: RequestProfile, knowledge: Knowledge) -> dict[FaultSe
     return {
         past.trial.dependencies: past
         for past in knowledge.past_of_request(profile.name)
-        if past.trial.stage is Stage.OUTAGE
+        if past.trial.impact is Impact.OUTAGE
     }
 
 

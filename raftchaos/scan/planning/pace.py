@@ -12,7 +12,7 @@ from collections.abc import Callable, Hashable, Iterable, Sequence
 from typing import Final, Generic, NamedTuple, TypeVar
 
 from raftchaos.scan.model.cases import AnyTrial
-from raftchaos.scan.model.trials import Preparation, Procedure, Stage, Trial
+from raftchaos.scan.model.trials import Impact, Preparation, ProcedureName, Trial
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.paths import can_share_run
 
@@ -28,7 +28,7 @@ _OUTLIER_FACTOR: Final = 10.0
 """A trial counts with at most this multiple of its expected time. More is spent on damage that an earlier one did."""
 _HOLDS_AT_ONCE: Final = 8
 """The typical number of held calls that share one wait."""
-_WAITING_PROCEDURES: Final = (Procedure.KEEP_SENDING, Procedure.IDLE, Procedure.AWAIT_RELAY)
+_WAITING_PROCEDURES: Final = (ProcedureName.KEEP_SENDING, ProcedureName.IDLE, ProcedureName.AWAIT_RELAY)
 """These may wait for as long as a call that hangs."""
 _LASTING_FAILURES_RUN: Final = 0.1
 """The share of lasting failures that need a run. Most have the result of a single failure."""
@@ -89,12 +89,12 @@ def request_cost(trial: Trial, knowledge: Knowledge, start_seconds: float) -> Co
         flow_steps = [each for each in knowledge.working_profiles if not each.is_concurrent]
         steps = [profile] if profile.is_concurrent else flow_steps
         seconds = _SENDS_WHEN_ALONE * sum(step.seconds + _SEND_OVERHEAD_SECONDS for step in steps)
-    if trial.preparation is Preparation.RESTART or trial.procedure is Procedure.CRASH:
+    if trial.preparation is Preparation.RESTART or trial.procedure is ProcedureName.CRASH:
         seconds += start_seconds
-    elif trial.stage is Stage.HELD_CALL:
+    elif trial.impact is Impact.HELD_CALL:
         seconds += knowledge.settings.timeout_seconds / _HOLDS_AT_ONCE
     elif trial.has_fault("blackhole") or trial.procedure in _WAITING_PROCEDURES:
         seconds += knowledge.settings.timeout_seconds
-    elif trial.stage is Stage.LASTING_FAILURE and not knowledge.has_invariant:
+    elif trial.impact is Impact.LASTING_FAILURE and not knowledge.has_invariant:
         seconds *= _LASTING_FAILURES_RUN
-    return Cost((trial.procedure, trial.stage, trial.preparation, profile.kind), seconds)
+    return Cost((trial.procedure, trial.impact, trial.preparation, profile.kind), seconds)

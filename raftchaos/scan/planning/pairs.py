@@ -25,7 +25,7 @@ from raftchaos.scan.history.writes import stored_writes
 from raftchaos.scan.model.cases import Exemption, NotApplicable
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.transactions import returns_data, split_transactions
-from raftchaos.scan.model.trials import Pair, Procedure, Stage, Trial
+from raftchaos.scan.model.trials import Impact, Pair, ProcedureName, Trial
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.data_writes import best_hold_point, writes_of_data
 from raftchaos.scan.planning.interruptions import selector_of
@@ -68,7 +68,7 @@ def serial_run(pair: Pair, first: str, knowledge: Knowledge) -> Trial:
     """Return the trial that sends one request of a pair, and then the other."""
     write = next(write for name in (first, pair.earlier) for write in _data_writes(knowledge.profiles[name], knowledge))
     return Trial(
-        first, write.proxy, (), Stage.SINGLE_FAILURE, write.name, Procedure.PAIR, only_for=CHECK_NAME, pair=pair
+        first, write.proxy, (), Impact.SINGLE_FAILURE, write.name, ProcedureName.PAIR, only_for=CHECK_NAME, pair=pair
     )
 
 

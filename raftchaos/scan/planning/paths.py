@@ -21,7 +21,7 @@ from raftchaos.scan.history.writes import is_job, stored_writes
 from raftchaos.scan.model.profiles import Background, CallKey, RequestKind, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.transactions import DATA_KINDS
-from raftchaos.scan.model.trials import Procedure, Stage, Trial
+from raftchaos.scan.model.trials import Impact, ProcedureName, Trial
 
 
 def can_share_run(trial: Trial, profile: RequestProfile) -> bool:
@@ -29,9 +29,9 @@ def can_share_run(trial: Trial, profile: RequestProfile) -> bool:
     if profile.is_batch_job:
         return False
     if trial.is_repetition:
-        return trial.procedure not in (Procedure.CRASH, Procedure.PAIR)
-    is_plain = trial.procedure is Procedure.SEND and trial.sends_once and not (trial.context or trial.only_for)
-    return is_plain and trial.stage is not Stage.SLOW
+        return trial.procedure not in (ProcedureName.CRASH, ProcedureName.PAIR)
+    is_plain = trial.procedure is ProcedureName.SEND and trial.sends_once and not (trial.context or trial.only_for)
+    return is_plain and trial.impact is not Impact.SLOW
 
 
 def closes_connections(trial: Trial) -> bool:
@@ -72,7 +72,7 @@ def follows_path(history: History, profile: RequestProfile, background: Backgrou
     Only the numbers of calls are compared, because concurrent ones change their order.
     """
     # An outage may have met only an idle connection.
-    has_met_fault = history.affected_calls or (history.trial.stage is Stage.OUTAGE and history.took_effect)
+    has_met_fault = history.affected_calls or (history.trial.impact is Impact.OUTAGE and history.took_effect)
     usual_call = faulted_call(history.trial, profile) if has_met_fault else None
     if usual_call is None:
         second_sent_at = history.copies[1].sent_at if len(history.copies) > 1 else math.inf

@@ -23,7 +23,7 @@ from raftchaos.scan.model.cases import Exemption, Gap, GapKind, NotApplicable, N
 from raftchaos.scan.model.profiles import CallKey, DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.transactions import Transaction, may_write, returns_data
-from raftchaos.scan.model.trials import Procedure, Stage, Trial
+from raftchaos.scan.model.trials import Impact, ProcedureName, Trial
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.data_writes import best_hold_point, writes_of_data
 from raftchaos.scan.planning.interruptions import selector_of
@@ -32,12 +32,12 @@ from raftchaos.scan.planning.knowledge import Knowledge
 HOLD_BEFORE_SERVER: Final = {"latencyMs": 60_000, "direction": "upstream"}
 """The parameters of a delay that keeps a call from its server until the procedure reverts it."""
 _CHECK_NAMES: Final = {
-    Procedure.RACE: "race_condition",
-    Procedure.RETRY: "unsafe_retry",
-    Procedure.CRASH: "unsafe_retry.crash",
-    Procedure.REDELIVER: "redelivery",
-    Procedure.COMMIT_LATE: "late_commit",
-    Procedure.CONFLICT: "transaction_conflict",
+    ProcedureName.RACE: "race_condition",
+    ProcedureName.RETRY: "unsafe_retry",
+    ProcedureName.CRASH: "unsafe_retry.crash",
+    ProcedureName.REDELIVER: "redelivery",
+    ProcedureName.COMMIT_LATE: "late_commit",
+    ProcedureName.CONFLICT: "transaction_conflict",
 }
 _NOT_REPEATED: Final = NotApplicable("not_repeated", "only an HTTP request that is meant to write is sent twice")
 LATER_WORK: Final = NotTested(
@@ -132,7 +132,7 @@ def _best_commit_to_fail(profile: RequestProfile, data_writes: Sequence[Call]) -
 
 def as_single_send(trial: Trial) -> Trial:
     """Return a trial with the same faults that sends the request only once, and that every check judges."""
-    return replace(trial, procedure=Procedure.SEND, only_for=None)
+    return replace(trial, procedure=ProcedureName.SEND, only_for=None)
 
 
 # ---- The planners
@@ -141,7 +141,7 @@ def as_single_send(trial: Trial) -> Trial:
 def redeliveries(profile: RequestProfile) -> Iterator[Trial]:
     """Yield the one trial that sends a request again after its success, if the request has an ID for that case."""
     if profile.has_delivery_id and profile.effect:
-        yield _trial(profile, profile.effect[0].example, Procedure.REDELIVER)
+        yield _trial(profile, profile.effect[0].example, ProcedureName.REDELIVER)
 
 
 def races(profile: RequestProfile) -> Iterator[Trial]:
@@ -175,11 +175,11 @@ def _hold_points(profile: RequestProfile) -> list[Call]:
 
 
 def _race(profile: RequestProfile, call: Call) -> Trial:
-    return _trial(profile, call, Procedure.RACE, "latency", HOLD_BEFORE_SERVER)
+    return _trial(profile, call, ProcedureName.RACE, "latency", HOLD_BEFORE_SERVER)
 
 
 def _failed_commit(profile: RequestProfile, commit: Call) -> Trial:
-    return _trial(profile, commit, Procedure.RETRY, "reset_peer", is_lasting=True)
+    return _trial(profile, commit, ProcedureName.RETRY, "reset_peer", is_lasting=True)
 
 
 def failed_commits(profile: RequestProfile, before: Trial | None = None) -> Iterator[Trial]:
@@ -203,13 +203,13 @@ def retries(profile: RequestProfile) -> Iterator[Trial]:
     """Yield the trials in which a commit or an outside write fails or loses its reply, and the client tries again."""
     yield from failed_commits(profile)
     for commit, _ in _commits(profile):
-        yield _trial(profile, commit, Procedure.RETRY, "lose_reply")
+        yield _trial(profile, commit, ProcedureName.RETRY, "lose_reply")
 
 
 def crashes(profile: RequestProfile) -> Iterator[Trial]:
     """Yield the trials in which the service is killed while it waits for the reply to a commit or an outside write."""
     for commit, _ in _commits(profile):
-        yield _trial(profile, commit, Procedure.CRASH, "blackhole")
+        yield _trial(profile, commit, ProcedureName.CRASH, "blackhole")
 
 
 def late_commits(profile: RequestProfile) -> Iterator[Trial]:
@@ -217,7 +217,7 @@ def late_commits(profile: RequestProfile) -> Iterator[Trial]:
     commits = [commit for commit, _ in _commits(profile) if traits_of(commit.protocol).is_database]
     if any(map(is_job, profile.last_calls)):
         for commit in [commit for commit in commits if _follows_job(profile, commit)] or commits[-1:]:
-            yield _trial(profile, commit, Procedure.COMMIT_LATE, "latency", HOLD_BEFORE_SERVER)
+            yield _trial(profile, commit, ProcedureName.COMMIT_LATE, "latency", HOLD_BEFORE_SERVER)
 
 
 def conflicts(profile: RequestProfile) -> Iterator[Trial]:
@@ -228,7 +228,7 @@ def conflicts(profile: RequestProfile) -> Iterator[Trial]:
             continue
         for call, error in ((transaction.writes[-1], traits.write_conflict), (commit, traits.commit_conflict)):
             if error is not None:
-                yield _trial(profile, call, Procedure.CONFLICT, *error)
+                yield _trial(profile, call, ProcedureName.CONFLICT, *error)
 
 
 def _commits(profile: RequestProfile) -> list[tuple[Call, Transaction]]:
@@ -298,7 +298,7 @@ def _sampled_ids(profile: RequestProfile) -> set[int]:
 def _trial(
     profile: RequestProfile,
     call: Call,
-    procedure: Procedure,
+    procedure: ProcedureName,
     fault_type: str | None = None,
     parameters: dict[str, Any] | None = None,
     *,
@@ -310,7 +310,7 @@ def _trial(
         request=profile.name,
         dependency=call.proxy,
         faults=() if fault_type is None else (faults.fault_at(distinct, fault_type, parameters or {}, **selector),),
-        stage=Stage.SINGLE_FAILURE,
+        impact=Impact.SINGLE_FAILURE,
         call=call.name,
         procedure=procedure,
         only_for=_CHECK_NAMES[procedure],

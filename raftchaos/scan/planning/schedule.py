@@ -18,7 +18,7 @@ from raftchaos.scan.history.writes import is_outside_write
 from raftchaos.scan.model.profiles import RequestProfile
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.transactions import DATA_KINDS, Transaction, returns_data
-from raftchaos.scan.model.trials import Pair, Phase, Preparation, Procedure, Stage, Trial
+from raftchaos.scan.model.trials import Impact, Pair, Phase, Preparation, ProcedureName, Trial
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.paths import can_share_run, closes_connections, faulted_call
@@ -77,7 +77,7 @@ class _Rank(NamedTuple):
     keeps_connection: bool
     """Such trials follow each other, because the request must be verified before a trial closes their connection."""
     call: int
-    stage: Stage
+    impact: Impact
     is_error_reply: bool
 
 
@@ -108,7 +108,7 @@ class Schedule:
         self._ranks: dict[bytes, _Rank] = {}
         self._transactions: dict[str, list[Transaction]] = {}
         self._turns: dict[bytes, int] = {}
-        self._first_trials: set[tuple[str, _Group, Procedure]] = set()
+        self._first_trials: set[tuple[str, _Group, ProcedureName]] = set()
         """The kinds of trial that each dependency gets in the second phase."""
         self._first_senders: dict[tuple[str, str], str] = {}
         """For each outside write that follows a response, the request in which the first phase interrupts it."""
@@ -135,7 +135,7 @@ class Schedule:
             (trials[-1] for trials in self._queues.values()),
             key=lambda trial: (self._priority(trial), distance(trial), self._ranks[trial.key]),
         )
-        return self._overlapping_with(first, pending) if first.stage is Stage.HELD_CALL else [first]
+        return self._overlapping_with(first, pending) if first.impact is Impact.HELD_CALL else [first]
 
     def phase_of(self, trial: Trial) -> Phase:
         """Return the phase of a pending trial."""
@@ -194,13 +194,13 @@ class Schedule:
             return _Group.TWO_USERS if trial.pair.is_of_two_users else _Group.NEIGHBORS
         if trial.preparation is Preparation.RESTART:
             return _Group.COLD_CALL
-        if trial.procedure is Procedure.CRASH:
+        if trial.procedure is ProcedureName.CRASH:
             return _Group.CRASH
         call = faulted_call(trial, profile)
         transactions = self._transactions_of(profile) if call is not None and call.name == trial.call else []
         transaction = next((each for each in transactions if call in each.calls), None)
         is_sure = transaction is None or _surely_commits(transaction, profile)
-        if trial.procedure is Procedure.CONFLICT and call is not None and _has_conflict_at_commit_too(call):
+        if trial.procedure is ProcedureName.CONFLICT and call is not None and _has_conflict_at_commit_too(call):
             return _Group.CALL
         if trial.is_repetition:
             return _Group.COMMIT_POINT if is_sure else _Group.POSSIBLE_COMMIT_POINT
@@ -216,11 +216,11 @@ class Schedule:
                 and self._first_senders.setdefault((trial.dependency, trial.call), profile.name) == profile.name
             ):
                 return _Group.POSSIBLE_COMMIT_POINT
-        if not self._can_restart and profile.is_concurrent and trial.stage is Stage.SINGLE_FAILURE:
+        if not self._can_restart and profile.is_concurrent and trial.impact is Impact.SINGLE_FAILURE:
             return _Group.CALL_BEFORE_DEPENDENCIES
         group = _group_if_first(trial)
         # The slow faults that do not overlap are planned only once for each client of the dependency.
-        is_of_client = group is _Group.FIRST_SLOW_FAULT and trial.stage is Stage.SLOW
+        is_of_client = group is _Group.FIRST_SLOW_FAULT and trial.impact is Impact.SLOW
         if group is not None and (is_of_client or (trial.dependency, group, trial.procedure) not in self._first_trials):
             self._first_trials.add((trial.dependency, group, trial.procedure))
             return group
@@ -243,10 +243,10 @@ class Schedule:
             turn=self._turns.get(trial.key, 0),
             request=request_position,
             stores_data=any(commit_id <= last_id for commit_id in commits),
-            is_outage=trial.stage is Stage.OUTAGE,
+            is_outage=trial.impact is Impact.OUTAGE,
             keeps_connection=not closes_connections(trial),
             call=0 if call is None else call.id,
-            stage=trial.stage,
+            impact=trial.impact,
             is_error_reply=not trial.has_fault("reset_peer"),
         )
 
@@ -268,7 +268,11 @@ class Schedule:
         launch_ranks: dict[bytes, tuple[int, int]] = {}
         for trial in pending.values():
             is_in_round = self._rounds.get(trial.key) == self._rounds.get(first.key)
-            if trial.stage is Stage.HELD_CALL and is_in_round and self._priority(trial)[1] == self._priority(first)[1]:
+            if (
+                trial.impact is Impact.HELD_CALL
+                and is_in_round
+                and self._priority(trial)[1] == self._priority(first)[1]
+            ):
                 dependencies = self._knowledge.profiles[trial.request].dependencies
                 counts[trial.request, trial.dependency] += 1
                 position = dependencies.index(trial.dependency)
@@ -279,11 +283,11 @@ class Schedule:
 
 def _group_if_first(trial: Trial) -> _Group | None:
     """Return the group that a trial has if it is the first of its kind at its dependency."""
-    if trial.stage is Stage.SINGLE_FAILURE and trial.has_fault("reset_peer"):
+    if trial.impact is Impact.SINGLE_FAILURE and trial.has_fault("reset_peer"):
         return _Group.FIRST_RESET
-    if trial.stage is Stage.OUTAGE:
+    if trial.impact is Impact.OUTAGE:
         return _Group.FIRST_OUTAGE
-    return _Group.FIRST_SLOW_FAULT if trial.procedure in (Procedure.HOLD, Procedure.KEEP_SENDING) else None
+    return _Group.FIRST_SLOW_FAULT if trial.procedure in (ProcedureName.HOLD, ProcedureName.KEEP_SENDING) else None
 
 
 def _surely_commits(transaction: Transaction, profile: RequestProfile) -> bool:
@@ -305,7 +309,7 @@ def _interrupts_commit(trial: Trial, call: Call | None, transaction: Transaction
     Checks compare the reactions to those resets. And a finding at a write can be replayed after a fix has removed
     the transaction.
     """
-    if trial.procedure is not Procedure.SEND:
+    if trial.procedure is not ProcedureName.SEND:
         return False
     if trial.has_fault("reset_peer"):
         return call in (transaction.commit, transaction.writes[0])

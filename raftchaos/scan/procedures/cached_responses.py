@@ -10,7 +10,7 @@ from raftchaos.scan.history.aftermath import WrongResponse
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.content import StableContent
 from raftchaos.scan.model.outcomes import Outcome
-from raftchaos.scan.model.trials import Procedure, Trial
+from raftchaos.scan.model.trials import ProcedureName, Trial
 from raftchaos.scan.procedures.aftermath import RESEND_PAUSE_SECONDS
 from raftchaos.scan.procedures.service import ScannedService
 from raftchaos.scan.proxies.tracer import now
@@ -32,7 +32,7 @@ class CachedResponses:
 
     async def run(self, trial: Trial, send_under_faults: _SendUnderFaults) -> History:
         """Carry out a trial whose procedure is `READ_BACK` or `REFILL`."""
-        if trial.procedure is Procedure.READ_BACK:
+        if trial.procedure is ProcedureName.READ_BACK:
             return await self._read_back(trial, send_under_faults)
         return await self._refill(trial, send_under_faults)
 

@@ -32,7 +32,7 @@ from raftchaos.scan.model.profiles import RequestKind, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.settings import CIRCUIT_BREAKER_FACTOR
 from raftchaos.scan.model.transactions import may_write
-from raftchaos.scan.model.trials import Stage, Trial
+from raftchaos.scan.model.trials import Impact, Trial
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.procedures.aftermath import Aftermath, background_keys, requests_without_later_work
 from raftchaos.scan.procedures.in_flight import send_once
@@ -107,7 +107,7 @@ class Health:
         """Record that the faults of a trial are about to be injected."""
         self._tracer.rate_limit.is_only_remedy = not self._may_restart
         if not self._is_batch_job:  # Each of its runs is a new process, with closed circuit breakers.
-            self._may_have_opened_breaker |= trial.stage is not Stage.SINGLE_FAILURE
+            self._may_have_opened_breaker |= trial.impact is not Impact.SINGLE_FAILURE
         for profile in self._knowledge.working_profiles:
             self._disturbances.setdefault(profile.name, set()).update(trial.dependencies)
 

@@ -14,7 +14,7 @@ from raftchaos.scan.history.requests import History, Response
 from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, is_job, stored_writes
 from raftchaos.scan.model.profiles import RequestKind, RequestProfile
 from raftchaos.scan.model.transactions import may_write
-from raftchaos.scan.model.trials import Procedure, Stage, Trial
+from raftchaos.scan.model.trials import Impact, ProcedureName, Trial
 from raftchaos.scan.planning.faults import CONCURRENT_REQUESTS
 from raftchaos.scan.procedures.in_flight import send_once
 from raftchaos.scan.procedures.request import ScanRequest
@@ -61,7 +61,7 @@ async def watch_later_work(tracer: Tracer, profile: RequestProfile, response: Re
 
 async def watch_for_late_writes(tracer: Tracer, trial: Trial, profile: RequestProfile, response: Response) -> None:
     """Send nothing for a while after the faults, if the service may still have a write of the failed request."""
-    if trial.procedure is Procedure.REPLY_LATE:
+    if trial.procedure is ProcedureName.REPLY_LATE:
         await tracer.watch(_MIN_WATCH_SECONDS + profile.seconds)
         return
     calls = [call.example for call in profile.calls_to(trial.dependency) if trial.call in ("", call.name)]
@@ -71,7 +71,7 @@ async def watch_for_late_writes(tracer: Tracer, trial: Trial, profile: RequestPr
         return
     has_blocked_write = any(may_write(call) or call.kind is CallKind.COMMIT for call in calls)
     # The history of a single reset may stand for that of a lasting one, so both are watched alike.
-    is_reset = trial.stage is not Stage.SLOW and trial.has_fault("reset_peer")
+    is_reset = trial.impact is not Impact.SLOW and trial.has_fault("reset_peer")
     if response.outcome.is_good or not (profile.writes and has_blocked_write and is_reset):
         return
     reverted_at = now()

@@ -19,7 +19,7 @@ from raftchaos.scan.evidence.stacks import Snapshots, Stack, common_stacks, find
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.profiles import DistinctCall, Occurrence, RequestProfile, call_key
 from raftchaos.scan.model.transactions import DATA_KINDS
-from raftchaos.scan.model.trials import Stage, Trial
+from raftchaos.scan.model.trials import Impact, Trial
 from raftchaos.scan.planning import faults
 from raftchaos.scan.procedures.in_flight import Send, Sends, tear_down_flows
 from raftchaos.scan.procedures.service import ScannedService
@@ -56,7 +56,7 @@ def locating_trial(history: History, blamed: Call | None, profile: RequestProfil
         return None
     position = {key: selector[key] for key in _POSITION_KEYS if key in selector and selector.get("name") == call.name}
     delay = faults.fault_at(call, "latency", {"latencyMs": _HOLD_MS}, count=1, **position)
-    return faults.trial_at(profile, call, delay, Stage.HELD_CALL)
+    return faults.trial_at(profile, call, delay, Impact.HELD_CALL)
 
 
 def _only_affected_call(history: History, profile: RequestProfile) -> DistinctCall | None:

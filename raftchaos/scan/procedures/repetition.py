@@ -17,7 +17,7 @@ from raftchaos.scan.history.requests import History, Hold, SecondCopy, is_accept
 from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, is_job, stored_writes
 from raftchaos.scan.model.outcomes import OutcomeKind
 from raftchaos.scan.model.profiles import CallKey
-from raftchaos.scan.model.trials import Procedure, Trial
+from raftchaos.scan.model.trials import ProcedureName, Trial
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.procedures.health import Health
 from raftchaos.scan.procedures.in_flight import Send, Sends
@@ -71,9 +71,9 @@ class Repetition:
             first = self._start_copy()
             if not self._trial.faults:
                 took_effect = await self._send_in_sequence(first)
-            elif procedure in (Procedure.RACE, Procedure.PAIR, Procedure.COMMIT_LATE):
+            elif procedure in (ProcedureName.RACE, ProcedureName.PAIR, ProcedureName.COMMIT_LATE):
                 took_effect = await self._hold_and_release(first)
-            elif procedure is Procedure.CRASH:
+            elif procedure is ProcedureName.CRASH:
                 took_effect = await self._crash(first)
             else:
                 await self._sends.wait([first], self._profile.response_timeout_seconds)
@@ -119,7 +119,7 @@ class Repetition:
         if not await self._reach_fault(first):
             return False
         second_copy = None
-        if self._trial.procedure is not Procedure.COMMIT_LATE:
+        if self._trial.procedure is not ProcedureName.COMMIT_LATE:
             second_copy = await self._run_second_copy()
         else:
             await self._tracer.watch(_COMMIT_DELAY_SECONDS + 2 * LaterWork.of(self._profile).seconds)
@@ -182,7 +182,9 @@ class Repetition:
             outcome = copy.response().outcome
             if not is_temporary_failure(outcome) or outcome.kind is OutcomeKind.NO_RESPONSE:
                 return
-            if self._trial.procedure is Procedure.CONFLICT:  # That retry is not judged, and only lets the flow go on.
+            if (
+                self._trial.procedure is ProcedureName.CONFLICT
+            ):  # That retry is not judged, and only lets the flow go on.
                 return
             await self._tracer.refresh()
             if outcome.status == baseline.second_status and self._is_as_usual():

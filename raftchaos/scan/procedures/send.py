@@ -23,7 +23,7 @@ from raftchaos.scan.model.cases import Gap, ScanStopped
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import RequestKind, RequestProfile
 from raftchaos.scan.model.transactions import may_write
-from raftchaos.scan.model.trials import Pair, Preparation, Procedure, Stage, Trial
+from raftchaos.scan.model.trials import Impact, Pair, Preparation, ProcedureName, Trial
 from raftchaos.scan.planning.faults import CONCURRENT_REQUESTS, MIN_REFUSALS, brief_delay, outage
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.paths import follows_path, path_shows_health
@@ -89,14 +89,14 @@ class TrialRunner:
         Args:
             resends: Whether a step that has failed, and has stored nothing, may show its recovery in the same run.
         """
-        if trial.procedure is Procedure.HOLD and trial.faults:
+        if trial.procedure is ProcedureName.HOLD and trial.faults:
             return (await self.run_overlapping([trial], grace_seconds)).histories[trial.key]
-        if trial.procedure is Procedure.IDLE:
+        if trial.procedure is ProcedureName.IDLE:
             history = await self.idle_service.run(trial)
             return replace(history, reported_calls=self._tracer.affected_calls())
         # A grace period means that the trial reproduces later failures, which have used up the pool's connections.
-        breaks_pool = trial.stage is Stage.OUTAGE or trial.preparation is Preparation.RECONNECT
-        is_first_outage = trial.stage is Stage.OUTAGE and trial.dependency not in self._filled_pools
+        breaks_pool = trial.impact is Impact.OUTAGE or trial.preparation is Preparation.RECONNECT
+        is_first_outage = trial.impact is Impact.OUTAGE and trial.dependency not in self._filled_pools
         if is_first_outage or (breaks_pool and (grace_seconds or self._knowledge.is_replay)):
             await self._fill_pool(trial)
         await self._begin([trial])
@@ -150,14 +150,14 @@ class TrialRunner:
             history = await self._send_pair(trial, trial.pair)
         elif trial.is_repetition:
             history = await self._repeat(trial, grace_seconds)
-        elif trial.procedure is Procedure.SATURATE:
+        elif trial.procedure is ProcedureName.SATURATE:
             history = await self._saturate(trial)
             await self._tracer.watch(grace_seconds)
-        elif trial.procedure is Procedure.FAIL_REPEATEDLY:
+        elif trial.procedure is ProcedureName.FAIL_REPEATEDLY:
             history = await fail_repeatedly(trial, self._service)
-        elif trial.procedure in (Procedure.READ_BACK, Procedure.REFILL):
+        elif trial.procedure in (ProcedureName.READ_BACK, ProcedureName.REFILL):
             history = await CachedResponses(self._service).run(trial, lambda: self._send_once(trial, grace_seconds))
-        elif trial.procedure is Procedure.KEEP_SENDING:
+        elif trial.procedure is ProcedureName.KEEP_SENDING:
             history = await self._keep_sending(trial, grace_seconds)
         else:
             history = await self._send_once(trial, grace_seconds)
@@ -190,7 +190,7 @@ class TrialRunner:
             grace_seconds
         )
         if len(history.affected_calls) > 1:  # The service's own retries may have opened a circuit breaker.
-            self._health.note_faults(replace(trial, stage=Stage.LASTING_FAILURE))
+            self._health.note_faults(replace(trial, impact=Impact.LASTING_FAILURE))
         return history
 
     async def _send_pair(self, trial: Trial, pair: Pair) -> History:
@@ -213,12 +213,12 @@ class TrialRunner:
     async def _finish_repetition(self, history: History) -> History:
         trial = history.trial
         flow_failure = await tear_down_flows(self._requests.values(), self._tracer, may_repeat=False)
-        if trial.procedure is Procedure.CRASH and trial.faults:
+        if trial.procedure is ProcedureName.CRASH and trial.faults:
             await self._requests[trial.request].prepare()
         # A copy that has succeeded after the faults shows the recovery, which saves a run of the flow.
         has_recovered = any(copy.outcome.is_good for copy in history.copies) and self._health.exit_code() is None
         usual_status = self._knowledge.profiles[trial.request].outcome.status
-        may_have_left_damage = trial.procedure in (Procedure.RETRY, Procedure.CRASH) and (
+        may_have_left_damage = trial.procedure in (ProcedureName.RETRY, ProcedureName.CRASH) and (
             len(history.copies) == 1 or history.copies[-1].outcome.status != usual_status
         )
         may_have_left_damage = may_have_left_damage or self.may_have_stopped_work(history)
@@ -338,7 +338,9 @@ class TrialRunner:
             response = send.response()
             await self._tracer.refresh()
             work_seconds = 2 * profile.linger_seconds if response.outcome.is_good else 0.0
-            late_seconds = full_wait if trial.procedure is Procedure.AWAIT_RELAY else _LATE_CALL_SECONDS + work_seconds
+            late_seconds = (
+                full_wait if trial.procedure is ProcedureName.AWAIT_RELAY else _LATE_CALL_SECONDS + work_seconds
+            )
             await self._tracer.wait_until(lambda: self._took_effect(trial, faults, send.sent_at), late_seconds)
             if faults and not self._tracer.has_any_effect:
                 late_effects.expect_no_work_without_job(self._tracer, profile, send.sent_at)
@@ -346,7 +348,7 @@ class TrialRunner:
             await self._tracer.watch(profile.trailing_seconds)
             if trial.has_fault("redis_error") and response.outcome.is_good:
                 await self._tracer.watch(_LATE_CALL_SECONDS)  # A cache is often filled again after the response.
-            if trial.procedure is Procedure.REPLY_LATE and send.has_ended:
+            if trial.procedure is ProcedureName.REPLY_LATE and send.has_ended:
                 await late_effects.outlast_client(self._tracer, faults, response)
             await self._tracer.revert_all()
             if send.has_ended and not profile.is_batch_job:
@@ -396,7 +398,7 @@ class TrialRunner:
         return send
 
     def _took_effect(self, trial: Trial, faults: Sequence[TrialFault], sent_at: float) -> bool:
-        if trial.stage is Stage.OUTAGE:
+        if trial.impact is Impact.OUTAGE:
             # A client whose idle connection has been reset notices the outage without any call.
             return all(map(self._tracer.has_had_effect, faults))
         # A reconnection between two sends counts, unless it may be that of a poller.

@@ -25,7 +25,7 @@ from raftchaos.scan.history.requests import History, Recovery
 from raftchaos.scan.model.content import Content
 from raftchaos.scan.model.outcomes import ClientFailure
 from raftchaos.scan.model.profiles import CallKey, RequestProfile, call_key
-from raftchaos.scan.model.trials import Stage, Trial
+from raftchaos.scan.model.trials import Impact, Trial
 from raftchaos.scan.planning.paths import (
     can_share_run,
     closes_connections,
@@ -156,7 +156,9 @@ class SharedRuns:
         await self._tracer.wait_for_later_work()
         self._tracer.forget()
         if trial.faults:  # A series of failures may open a circuit breaker, as a lasting one does.
-            self._health.note_faults(replace(trial, stage=Stage.LASTING_FAILURE) if name in self._unverified else trial)
+            self._health.note_faults(
+                replace(trial, impact=Impact.LASTING_FAILURE) if name in self._unverified else trial
+            )
         connection_count = max((len(self._tracer.open_connections(each)) for each in trial.dependencies), default=0)
         history = with_closed_connections(await self._runner.attempt(trial), self._tracer)
         profile = self._knowledge.profiles[name]
@@ -170,7 +172,9 @@ class SharedRuns:
         if trial.is_repetition:
             history = await self._after_copies(history)
         else:
-            history = await self._after_send(history, breaks_pool=trial.stage is Stage.OUTAGE and connection_count > 1)
+            history = await self._after_send(
+                history, breaks_pool=trial.impact is Impact.OUTAGE and connection_count > 1
+            )
         if has_trial_data or name in self._unverified:
             self._provisional.add(trial.key)
         return history

@@ -12,7 +12,7 @@ from raftchaos.scan.history.effects import Effects
 from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.requests import History, Recovery
 from raftchaos.scan.model.cases import Gap, ScanStopped
-from raftchaos.scan.model.trials import Preparation, Procedure, Trial
+from raftchaos.scan.model.trials import Preparation, ProcedureName, Trial
 from raftchaos.scan.planning.known_results import KnownResults
 from raftchaos.scan.planning.observations import ControlSend
 from raftchaos.scan.procedures.aftermath import requests_without_later_work
@@ -41,7 +41,7 @@ class _AwaitedWork(NamedTuple):
 def has_stopped_work(history: History) -> bool:
     """Return whether background work has stopped after a trial that does not wait for such work by itself."""
     recovery = history.recovery
-    return recovery.is_complete and bool(recovery.deviations) and history.trial.procedure is not Procedure.IDLE
+    return recovery.is_complete and bool(recovery.deviations) and history.trial.procedure is not ProcedureName.IDLE
 
 
 def _has_needed_restart_for_work(history: History) -> bool:
@@ -50,7 +50,7 @@ def _has_needed_restart_for_work(history: History) -> bool:
 
 
 def _may_restart_service(trial: Trial) -> bool:
-    return trial.preparation is Preparation.RESTART or trial.procedure in (Procedure.CRASH, Procedure.IDLE)
+    return trial.preparation is Preparation.RESTART or trial.procedure in (ProcedureName.CRASH, ProcedureName.IDLE)
 
 
 class Investigator:

@@ -18,7 +18,7 @@ from raftchaos.scan.history.requests import History, SecondCopy, is_accepted
 from raftchaos.scan.history.writes import stored_writes
 from raftchaos.scan.model.cases import Exemption, Gap
 from raftchaos.scan.model.profiles import call_key
-from raftchaos.scan.model.trials import Procedure, Trial
+from raftchaos.scan.model.trials import ProcedureName, Trial
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.planning.observations import SerialCopies
 from raftchaos.scan.planning.paths import faulted_call
@@ -28,9 +28,9 @@ from raftchaos.scan.procedures.shared_runs import SharedRuns
 
 _MAX_MISSES: Final = 2
 """A background call may take the fault of a prerequisite, which then gets a second try."""
-_ALWAYS_TRIED: Final = (Procedure.RACE, Procedure.RETRY)
+_ALWAYS_TRIED: Final = (ProcedureName.RACE, ProcedureName.RETRY)
 """The procedures whose further trials run even if their request has a finding. Another call may show worse damage."""
-_INTERRUPTING_PROCEDURES: Final = (Procedure.RETRY, Procedure.CRASH, Procedure.CONFLICT)
+_INTERRUPTING_PROCEDURES: Final = (ProcedureName.RETRY, ProcedureName.CRASH, ProcedureName.CONFLICT)
 
 
 class RepetitionTrials:
@@ -48,7 +48,7 @@ class RepetitionTrials:
         """The calls that are optional, or after whose lost reply the request stores no more than if it was killed."""
         self._later_work: set[tuple[str, int]] = set()
         """The transactions for which their request does not wait, such as that in which a quick worker takes a job."""
-        self._findings: set[tuple[str, Procedure]] = set()
+        self._findings: set[tuple[str, ProcedureName]] = set()
         self._has_crashed = False
         self.preliminary_histories: list[History] = []
         """The histories of the prerequisites with faults."""
@@ -57,17 +57,17 @@ class RepetitionTrials:
         """Return why a trial is impossible or not worth its time, or None."""
         if trial.procedure not in _ALWAYS_TRIED and (trial.request, trial.procedure) in self._findings:
             return Gap.SIMILAR_FINDING
-        if trial.procedure is Procedure.RACE and trial.request in self._sequential_requests:
+        if trial.procedure is ProcedureName.RACE and trial.request in self._sequential_requests:
             return Gap.ONE_AT_A_TIME
         if self._later_work and self._transaction_of(trial) in self._later_work:
             return repetitions.LATER_WORK
-        if trial.procedure is not Procedure.CRASH:
+        if trial.procedure is not ProcedureName.CRASH:
             return None
         if not self._health.can_kill:
             return Gap.CANNOT_KILL
         if self._would_leave_lease(trial):
             return Gap.LONG_LEASE
-        if (trial.request, Procedure.RETRY) in self._findings:
+        if (trial.request, ProcedureName.RETRY) in self._findings:
             return Gap.SIMILAR_FINDING
         # One crash is always tried, since only a start shows what the service does with unfinished work.
         is_represented = self._has_crashed and _point_of(trial) in self._represented_points
@@ -83,7 +83,7 @@ class RepetitionTrials:
     def _would_leave_lease(self, trial: Trial) -> bool:
         """Return whether a crash would rightly block all later sends for longer than the scan waits."""
         baseline = self._knowledge.baselines.get(trial.request)
-        if trial.procedure is not Procedure.CRASH or baseline is None:
+        if trial.procedure is not ProcedureName.CRASH or baseline is None:
             return False
         return baseline.shared_lease_seconds() >= self._knowledge.settings.recovery_seconds
 
@@ -122,7 +122,7 @@ class RepetitionTrials:
         if len(baseline.runs) < MIN_SERIAL_RUNS or self._would_leave_lease(trial):
             return History(trial, baseline.profile.outcome, seconds=0.0, took_effect=False)
         history = await self._runner.run(trial)
-        self._has_crashed |= trial.procedure is Procedure.CRASH
+        self._has_crashed |= trial.procedure is ProcedureName.CRASH
         self._learn_from(history)
         return history
 

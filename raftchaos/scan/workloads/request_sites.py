@@ -10,7 +10,7 @@ from raftchaos.proxy.results.calls import CallKind
 from raftchaos.scan.checks.framework.check import Check, Plan
 from raftchaos.scan.model.cases import Exemption, Gap, GapKind, NotApplicable, NotTested, Site
 from raftchaos.scan.model.profiles import Occurrence, RequestProfile
-from raftchaos.scan.model.trials import Preparation, Procedure, Stage, Trial
+from raftchaos.scan.model.trials import Impact, Preparation, ProcedureName, Trial
 from raftchaos.scan.planning.clients import ClientTrials
 from raftchaos.scan.planning.knowledge import Knowledge
 
@@ -48,15 +48,15 @@ def _needs_independent_sends(item: Trial | Exemption) -> bool:
     """Return whether a trial needs several new requests under its faults, and not only the retries of a failed one."""
     return isinstance(item, Trial) and (
         item.preparation is Preparation.RECONNECT
-        or item.stage is Stage.HELD_CALL
-        or item.procedure in (Procedure.SATURATE, Procedure.READ_BACK, Procedure.REFILL)
+        or item.impact is Impact.HELD_CALL
+        or item.procedure in (ProcedureName.SATURATE, ProcedureName.READ_BACK, ProcedureName.REFILL)
         or item.has_fault("half_open")
     )
 
 
 def _needs_no_usual_call(item: Trial | Exemption) -> bool:
     """Return whether an item of a plan holds even if an ordinary trial cannot reach its call."""
-    return isinstance(item, NotApplicable) or (isinstance(item, Trial) and item.procedure is Procedure.REFILL)
+    return isinstance(item, NotApplicable) or (isinstance(item, Trial) and item.procedure is ProcedureName.REFILL)
 
 
 class RequestSites:

@@ -21,7 +21,7 @@ from raftchaos.scan.history.requests import History, Recovery
 from raftchaos.scan.model.cases import Case, Exemption, Gap, NotTested, ScanStopped, Site
 from raftchaos.scan.model.outcomes import OutcomeKind
 from raftchaos.scan.model.settings import ScanSettings
-from raftchaos.scan.model.trials import Phase, Preparation, Procedure, Stage, Trial
+from raftchaos.scan.model.trials import Impact, Phase, Preparation, ProcedureName, Trial
 from raftchaos.scan.planning import faults, interruptions, matrix, repetitions
 from raftchaos.scan.planning.counted_sites import counted_site_of_exemption, counted_site_of_trial
 from raftchaos.scan.planning.irregular_calls import forced_misses
@@ -257,9 +257,9 @@ class RequestWorkload(Workload[Check, Trial, History]):
     def _time_limit(self, trial: Trial) -> _TimeLimit | None:
         if trial.preparation is Preparation.RESTART:
             return _TimeLimit((trial.preparation, trial.dependency), _COLD_TRIALS_SECONDS, Gap.COLD_CALL)
-        if trial.procedure is Procedure.FAIL_REPEATEDLY:
+        if trial.procedure is ProcedureName.FAIL_REPEATEDLY:
             return _TimeLimit((trial.procedure, trial.dependency), _REPEATED_FAILURES_SECONDS, Gap.ENOUGH_LOAD)
-        if trial.procedure is Procedure.CRASH and not self._knowledge.is_replay:
+        if trial.procedure is ProcedureName.CRASH and not self._knowledge.is_replay:
             seconds = _CRASH_BUDGET_SHARE * self._knowledge.settings.budget_seconds - self._service.warm_up.seconds
             return _TimeLimit(trial.procedure, max(0.0, seconds), Gap.ENOUGH_CRASHES)
         if trial.is_optional:
@@ -268,7 +268,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
 
     def _shares_run(self, trial: Trial) -> bool:
         # The first outage of a dependency fills its pool.
-        is_first_outage = trial.stage is Stage.OUTAGE and self.phase_of(trial) is Phase.DEPENDENCIES
+        is_first_outage = trial.impact is Impact.OUTAGE and self.phase_of(trial) is Phase.DEPENDENCIES
         return self._shared_runs.accepts(trial) and not is_first_outage
 
     def reason_to_skip(self, trial: Trial, *, has_similar_finding: bool) -> Exemption | None:
@@ -280,7 +280,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
             return self._repetitions.reason_to_skip(trial) or lacks_time
         if interruptions.has_no_timeout_to_exceed(trial, self._knowledge):
             return Gap.NO_OUTCOME
-        if has_similar_finding and (trial.has_fault("blackhole") or (trial.only_for and trial.stage is Stage.SLOW)):
+        if has_similar_finding and (trial.has_fault("blackhole") or (trial.only_for and trial.impact is Impact.SLOW)):
             return Gap.SIMILAR_FINDING
         return lacks_time
 
@@ -334,7 +334,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
     async def _run_alone(self, batch: Sequence[Trial]) -> list[History]:
         trial = batch[0]
         started_at = now()
-        if trial.procedure is Procedure.HOLD:
+        if trial.procedure is ProcedureName.HOLD:
             histories = await self._hold(batch)
         elif trial.pair is not None:
             histories = await self._pairs.run(trial, trial.pair)
@@ -368,14 +368,14 @@ class RequestWorkload(Workload[Check, Trial, History]):
     async def _send(self, trial: Trial) -> History:
         trial = self._with_short_wait(trial)
         started_at = now()
-        resends = trial.preparation is Preparation.RESTART or trial.procedure is Procedure.KEEP_SENDING
+        resends = trial.preparation is Preparation.RESTART or trial.procedure is ProcedureName.KEEP_SENDING
         history = await self._runner.run(trial, resends=resends)
         is_excused = self._health.has_excused_slow_recovery(trial.request, history.recovery)
-        if is_excused and trial.stage is Stage.SINGLE_FAILURE and self._health.can_restart:
+        if is_excused and trial.impact is Impact.SINGLE_FAILURE and self._health.can_restart:
             await self._health.restart()  # Only earlier trials can have opened a circuit breaker.
             await self._health.wait_for_start([trial.request])
             history = await self._runner.run(trial)
-        if self._knowledge.is_replay and trial.stage is Stage.OUTAGE and history.recovery.failed_requests:
+        if self._knowledge.is_replay and trial.impact is Impact.OUTAGE and history.recovery.failed_requests:
             history = await self._worst_recovery(history, started_at + _REPLAYED_OUTAGES_SECONDS)
         return history
 
@@ -388,14 +388,14 @@ class RequestWorkload(Workload[Check, Trial, History]):
 
     def _with_short_wait(self, trial: Trial) -> Trial:
         """Return an outage that does not wait for the response, if an earlier one of its dependency got none."""
-        earlier = self._knowledge.past_at_call(trial.dependency, "") if trial.stage is Stage.OUTAGE else ()
-        outcomes = (past.outcome.kind for past in earlier if past.trial.stage is Stage.OUTAGE)
+        earlier = self._knowledge.past_at_call(trial.dependency, "") if trial.impact is Impact.OUTAGE else ()
+        outcomes = (past.outcome.kind for past in earlier if past.trial.impact is Impact.OUTAGE)
         return replace(trial, needs_outcome=False) if OutcomeKind.NO_RESPONSE in outcomes else trial
 
     def attempts_allowed(self, trial: Trial) -> int:
         if trial.has_fault("http_modify"):  # It has no effect on a reply without a body, however often it is tried.
             return 1
-        waits_for_background = trial.procedure in (Procedure.IDLE, Procedure.AWAIT_RELAY)
+        waits_for_background = trial.procedure in (ProcedureName.IDLE, ProcedureName.AWAIT_RELAY)
         return MAX_ATTEMPTS if trial.preparation is Preparation.NONE and not waits_for_background else 1
 
     async def look_for_late_damage(self, upcoming: Sequence[Trial]) -> None:
@@ -454,8 +454,8 @@ class RequestWorkload(Workload[Check, Trial, History]):
     async def does_the_same_without_faults(self, history: History) -> bool:
         return await self._investigator.does_the_same_without_faults(history)
 
-    def kind_of(self, trial: Trial) -> tuple[Stage, bool]:
-        return (trial.stage, trial.key in self._shared_runs.suspects)
+    def kind_of(self, trial: Trial) -> tuple[Impact, bool]:
+        return (trial.impact, trial.key in self._shared_runs.suspects)
 
     def note_unconfirmed_weakness(self, trial: Trial) -> None:
         self._known_results.forget(trial)
@@ -506,7 +506,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
         profiles = (self._knowledge.profiles[copy.request] for copy in history.copies)
         name = next((each.name for each in profiles if calls[0] in each.last_calls), history.trial.request)
         trials = [locating_trial(history, call, self._knowledge.profiles[name]) for call in calls]
-        if trials[0] is None or history.trial.procedure is Procedure.IDLE:
+        if trials[0] is None or history.trial.procedure is ProcedureName.IDLE:
             return ()
         if new_trials := [trial for trial in trials if trial is not None and not self._stacks.get(trial.key)]:
             await self._shared_runs.leave()
@@ -527,7 +527,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
         return tuple(dependencies)
 
     def is_slow(self, trial: Trial) -> bool:
-        return trial.procedure is not Procedure.SEND or trial.stage is Stage.SLOW or bool(trial.only_for)
+        return trial.procedure is not ProcedureName.SEND or trial.impact is Impact.SLOW or bool(trial.only_for)
 
     def counted_site(self, site: Site, item: Trial | Exemption) -> CountedSite:
         if isinstance(item, Trial):

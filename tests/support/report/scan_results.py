@@ -18,7 +18,7 @@ from raftchaos.scan.checks.wrong_status import MisleadingStatus
 from raftchaos.scan.history.aftermath import Deviations, WrongResponse
 from raftchaos.scan.model.cases import Case, Gap, Site, kind_of_gap
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
-from raftchaos.scan.model.trials import Stage, Trial
+from raftchaos.scan.model.trials import Impact, Trial
 from raftchaos.scan.model.untouched import UntouchedDestination
 from raftchaos.scan.results import scan_result as results
 from tests.support.scan_findings import confirmed_findings
@@ -41,7 +41,7 @@ def finding(
     cause: str = "",
 ) -> results.Finding:
     """Return the finding of a built-in check, in that check's wording."""
-    trial = Trial(request, dependency, (), Stage.SINGLE_FAILURE, call)
+    trial = Trial(request, dependency, (), Impact.SINGLE_FAILURE, call)
     weakness = (select_checks(Check, only=[check]).checks[0], trial, Weakness(severity, evidence, cause))
     return confirmed_findings([weakness], [results.Dependency("payments", "http")])[0]
 

@@ -18,7 +18,7 @@ from raftchaos.scan.history.jobs import WorkerTrialResult
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.cases import AnyTrial
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
-from raftchaos.scan.model.trials import Procedure, Trial
+from raftchaos.scan.model.trials import ProcedureName, Trial
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.observations import ColdStart, NormalSends, SerialCopies
 from raftchaos.scan.recording.entries import Entry
@@ -95,7 +95,7 @@ def _is_sensitive(value: Any, knowledge: Knowledge) -> bool:
 def _has_crashed_or_hung(history: History) -> bool:
     recovery = history.recovery
     outcomes = [response.outcome for response in history.copies] or [history.outcome]
-    if history.trial.procedure is Procedure.CRASH and history.took_effect:  # The scan has cut off the first copy.
+    if history.trial.procedure is ProcedureName.CRASH and history.took_effect:  # The scan has cut off the first copy.
         outcomes = outcomes[1:]
     outcomes += [response.outcome for response in (*history.bystanders, *(history.wrong_responses or ()))]
     outcomes += [] if recovery.last_failure is None else [recovery.last_failure]

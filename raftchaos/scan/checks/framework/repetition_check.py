@@ -20,7 +20,7 @@ from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import RequestProfile
 from raftchaos.scan.model.roles import Role
 from raftchaos.scan.model.settings import ScanSettings
-from raftchaos.scan.model.trials import Procedure
+from raftchaos.scan.model.trials import ProcedureName
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Damage, Dependency, Description, Finding, severity_rank
@@ -134,7 +134,11 @@ def _is_tolerated(anomaly: Anomaly, comparison: Comparison) -> bool:
         doubled, single = (each.quantity for each in comparison.unbalanced())
         return (doubled.is_outside or single.is_outside) and doubled.measure is not Measure.CALLS
     if anomaly.kind is AnomalyKind.DUPLICATE:
-        is_resent = comparison.history.trial.procedure in (Procedure.RETRY, Procedure.CRASH, Procedure.REDELIVER)
+        is_resent = comparison.history.trial.procedure in (
+            ProcedureName.RETRY,
+            ProcedureName.CRASH,
+            ProcedureName.REDELIVER,
+        )
         is_expected = is_job(comparison.baseline.first_write(quantity)) or comparison.baseline.may_grow(quantity)
         return is_expected or (is_resent and comparison.is_expected_again(quantity))
     return comparison.baseline.is_incidental(quantity)

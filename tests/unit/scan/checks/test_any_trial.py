@@ -16,7 +16,7 @@ from raftchaos.scan.checks.framework.check import Check, Weakness
 from raftchaos.scan.checks.swallowed_error import MAY_BE_BEST_EFFORT, MAY_BE_SHOWN_LATER, Loss
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.profiles import Background, RequestProfile
-from raftchaos.scan.model.trials import Preparation, Procedure, Stage, Trial
+from raftchaos.scan.model.trials import Impact, Preparation, ProcedureName, Trial
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.workloads.judging import judge_request
@@ -148,7 +148,7 @@ def test_a_second_outage_is_blamed_only_if_it_is_that_of_a_fallback(second: str,
 )
 def test_a_forged_miss_must_not_lose_the_effect_if_redis_is_a_cache(after_miss: list[Call], expected: object) -> None:
     request = profile("POST /orders", [LOOKUP, INSERT])
-    trial = Trial(request.name, "redis", (FORGED_MISS,), Stage.LASTING_FAILURE, only_for="cache")
+    trial = Trial(request.name, "redis", (FORGED_MISS,), Impact.LASTING_FAILURE, only_for="cache")
     history = success(trial, [structs.replace(LOOKUP, fault_ids=("miss",)), *after_miss])
     assert verdict(swallowed_error.CHECK, history, knowledge_of(request)) == expected
 
@@ -156,11 +156,11 @@ def test_a_forged_miss_must_not_lose_the_effect_if_redis_is_a_cache(after_miss: 
 @pytest.mark.parametrize(
     ("changes", "expected"),
     [
-        ({"stage": Stage.SINGLE_FAILURE}, Severity.HIGH),
+        ({"impact": Impact.SINGLE_FAILURE}, Severity.HIGH),
         ({"preparation": Preparation.RESTART}, Severity.HIGH),
-        ({"procedure": Procedure.REFILL, "context": (FORGED_MISS,), "only_for": "cache"}, Severity.HIGH),
-        ({"procedure": Procedure.SATURATE}, None),
-        ({"procedure": Procedure.KEEP_SENDING, "only_for": "failover"}, Severity.HIGH),
+        ({"procedure": ProcedureName.REFILL, "context": (FORGED_MISS,), "only_for": "cache"}, Severity.HIGH),
+        ({"procedure": ProcedureName.SATURATE}, None),
+        ({"procedure": ProcedureName.KEEP_SENDING, "only_for": "failover"}, Severity.HIGH),
     ],
 )
 def test_each_trial_with_the_trace_of_one_send_is_judged(changes: dict[str, object], expected: object) -> None:

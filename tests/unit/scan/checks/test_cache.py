@@ -17,7 +17,7 @@ from raftchaos.scan.history.requests import History, Recovery
 from raftchaos.scan.model.cases import Gap, NotApplicable
 from raftchaos.scan.model.former_names import current_fingerprint
 from raftchaos.scan.model.outcomes import Outcome
-from raftchaos.scan.model.trials import Procedure, Trial
+from raftchaos.scan.model.trials import ProcedureName, Trial
 from raftchaos.scan.planning import faults, interruptions
 from tests.support.scan_traces import (
     bad,
@@ -146,7 +146,7 @@ def test_a_forced_miss_reveals_the_call_behind_a_required_cache(name: str, calls
     knowledge.remember(History(miss, good(), 0.1, took_effect=True, calls=in_sequence([GET, SELECT, SET])))
     request = knowledge.profiles[name]
     trials = cache.plan(request, request.all_calls["postgresql", SELECT.name], knowledge)
-    assert (trials[0].procedure, trials[0].context) == (Procedure.REFILL, miss.faults)
+    assert (trials[0].procedure, trials[0].context) == (ProcedureName.REFILL, miss.faults)
 
 
 def test_each_kind_of_weakness_has_the_fingerprint_of_its_former_check():
@@ -155,7 +155,7 @@ def test_each_kind_of_weakness_has_the_fingerprint_of_its_former_check():
     outage, miss = cache.plan(items, items.calls[0], knowledge)
     knowledge.remember(History(outage, bad(), 0.1, took_effect=True))
     wrong = (WrongResponse(items.name, good()),)
-    refill = dataclasses.replace(miss, procedure=Procedure.REFILL)
+    refill = dataclasses.replace(miss, procedure=ProcedureName.REFILL)
     histories = {
         "cache_fallback:redis": History(miss, good(), 0.1, took_effect=True, calls=(GET, SELECT, SET)),
         "stale_cache:redis:PUT /name": History(READ_BACK, good(), 0.1, took_effect=True, wrong_responses=wrong),

@@ -24,7 +24,7 @@ from raftchaos.scan.history.aftermath import Deviations, WrongResponse
 from raftchaos.scan.history.requests import History, Recovery, Response
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
-from raftchaos.scan.model.trials import Stage, Trial
+from raftchaos.scan.model.trials import Impact, Trial
 from raftchaos.scan.planning import faults
 from tests.support.scan_traces import (
     REJECTED,
@@ -381,7 +381,7 @@ def test_many_calls_that_each_fail_once_are_no_storm():
 @pytest.mark.parametrize(("pause", "is_ignored"), [(0.9, True), (2.0, False)])
 def test_retry_after(pause, is_ignored):
     request = profile("POST /orders", [charge()])
-    (trial,) = (trial for trial in planned(retry_storm, request) if trial.stage is Stage.SINGLE_FAILURE)
+    (trial,) = (trial for trial in planned(retry_storm, request) if trial.impact is Impact.SINGLE_FAILURE)
     calls = in_sequence([charge(status=429, **REJECTED), charge()], pause)
     assert isinstance(evidence(retry_storm, request, trial, calls=calls), retry_storm.RetryAfterIgnored) is is_ignored
 

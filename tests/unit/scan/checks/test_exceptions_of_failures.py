@@ -23,7 +23,7 @@ from raftchaos.scan.checks.framework.check import Check, Weakness
 from raftchaos.scan.history.requests import History, Recovery
 from raftchaos.scan.model.cases import Gap, NotApplicable
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
-from raftchaos.scan.model.trials import Procedure
+from raftchaos.scan.model.trials import ProcedureName
 from raftchaos.scan.planning import faults
 from raftchaos.scan.workloads.judging import judge_request
 from tests.support.scan_traces import (
@@ -81,7 +81,7 @@ def test_a_reply_comes_late_only_if_the_client_retries_after_its_timeout(outcome
     knowledge = knowledge_of(request)
     knowledge.remember(History(faults.held_calls(request, request.calls[0])[0], outcome, 2.0, took_effect=True))
     procedures = [trial.procedure for trial in duplicate_write.CHECK.plan(request, request.calls[0], knowledge)]
-    assert (Procedure.REPLY_LATE in procedures) is outcome.is_good
+    assert (ProcedureName.REPLY_LATE in procedures) is outcome.is_good
 
 
 @pytest.mark.parametrize(("command", "is_effect"), [("SET", False), ("LPUSH", True)])

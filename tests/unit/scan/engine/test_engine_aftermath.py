@@ -15,7 +15,7 @@ from raftchaos.scan.checks.framework.registry import select_checks
 from raftchaos.scan.history.aftermath import CallOrigin
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.cases import Gap
-from raftchaos.scan.model.trials import Procedure
+from raftchaos.scan.model.trials import ProcedureName
 from raftchaos.scan.procedures.request import FlowRun
 from raftchaos.scan.results.replay_id import Replay
 from raftchaos.scan.results.scan_result import Finding, ScanResult
@@ -263,7 +263,7 @@ async def test_a_worker_that_the_outage_of_a_read_has_stopped_costs_no_restart_f
     result = await shop.scan(
         "open_order roster buy endorse",
         ["recovery"],
-        on_trial=lambda history, _: history.trial.procedure is Procedure.HOLD,
+        on_trial=lambda history, _: history.trial.procedure is ProcedureName.HOLD,
     )
 
     assert fingerprints(result) == {"recovery:database:work_stopped"}
@@ -273,7 +273,7 @@ async def test_a_worker_that_the_outage_of_a_read_has_stopped_costs_no_restart_f
 
 async def test_a_dependency_that_only_a_stopped_worker_calls_is_not_charged_to_a_step(shop: SimulatedShop) -> None:
     def stop_worker(history: History, run: FlowRun) -> None:
-        if history.trial.procedure is Procedure.HOLD and history.trial.dependency == "database":
+        if history.trial.procedure is ProcedureName.HOLD and history.trial.dependency == "database":
             shop.service.stop_worker()
 
     result = await shop.scan("open_order members remind remind_again", ["recovery"], on_trial=stop_worker)

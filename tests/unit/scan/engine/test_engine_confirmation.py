@@ -16,7 +16,7 @@ from raftchaos.scan.engine.finding_details import DetailCollector
 from raftchaos.scan.engine.loop import Engine
 from raftchaos.scan.evidence.stacks import Frame, Stack
 from raftchaos.scan.model.profiles import RequestKind
-from raftchaos.scan.model.trials import Procedure
+from raftchaos.scan.model.trials import ProcedureName
 from raftchaos.scan.recording.entries import Occasion
 from raftchaos.scan.results.progress import FindingConfirmed, ScanEvent
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
@@ -143,7 +143,7 @@ async def test_a_weakness_of_low_severity_is_confirmed_after_the_first_phase_or_
     checks = ["race_condition", "unsafe_retry"]
     minor = "race_condition:POST /register:server_error"
 
-    stopped = await shop.scan(flow, checks, on_trial=lambda history, _: history.trial.procedure is Procedure.RETRY)
+    stopped = await shop.scan(flow, checks, on_trial=lambda history, _: history.trial.procedure is ProcedureName.RETRY)
     complete = await shop.scan(flow, checks)
     cut_short = await shop.scan(flow, checks, budget_seconds=complete.duration_seconds / 2)
 

@@ -12,7 +12,7 @@ from raftchaos.scan.checks import recovery, wrong_status
 from raftchaos.scan.checks.framework.check import Check
 from raftchaos.scan.checks.framework.registry import select_checks
 from raftchaos.scan.model.cases import Gap
-from raftchaos.scan.model.trials import Phase, Procedure
+from raftchaos.scan.model.trials import Phase, ProcedureName
 from raftchaos.scan.recording.entries import Occasion
 from raftchaos.scan.results.progress import FindingConfirmed, ScanEvent, TrialStarted
 from raftchaos.scan.workloads.base import AnyHistory
@@ -165,7 +165,7 @@ async def test_a_further_crash_is_not_begun_unless_its_start_fits_into_the_time_
         await asyncio.sleep(start_seconds)
         await shop.service.start()
 
-    procedures: list[Procedure] = []
+    procedures: list[ProcedureName] = []
     shop.service.restart = start_slowly
 
     await shop.scan(
@@ -175,8 +175,8 @@ async def test_a_further_crash_is_not_begun_unless_its_start_fits_into_the_time_
         start_seconds=start_seconds,
     )
 
-    assert (procedures.count(Procedure.CRASH) > 1) is is_crashed_again
-    assert Procedure.CRASH in procedures
+    assert (procedures.count(ProcedureName.CRASH) > 1) is is_crashed_again
+    assert ProcedureName.CRASH in procedures
 
 
 async def test_a_dependency_whose_fault_has_broken_the_service_is_tested_before_the_calls(

@@ -10,7 +10,7 @@ import pytest
 from raftchaos.experiments.results.scan_report import CaseStatus
 from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.requests import History
-from raftchaos.scan.model.trials import Procedure, Trial
+from raftchaos.scan.model.trials import ProcedureName, Trial
 from raftchaos.scan.procedures.request import FlowRun
 from tests.support.scanned_services import fingerprints
 from tests.support.simulated_shop.scans import SimulatedShop
@@ -34,7 +34,7 @@ async def test_the_first_run_with_faults_has_a_race_in_each_writing_step(shop: S
 
     first_run = next(iter(log.runs.values()))
     assert [(trial.procedure, trial.request) for trial in first_run] == [
-        (Procedure.RACE, f"POST /{step}") for step in ("open_order", "deposit", "join")
+        (ProcedureName.RACE, f"POST /{step}") for step in ("open_order", "deposit", "join")
     ]
 
 

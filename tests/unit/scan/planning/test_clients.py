@@ -13,7 +13,7 @@ from raftchaos.scan.checks.framework.check import Check
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import DistinctCall, Occurrence, RequestKind, RequestProfile
-from raftchaos.scan.model.trials import Preparation, Procedure, Trial
+from raftchaos.scan.model.trials import Preparation, ProcedureName, Trial
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.clients import ClientTrials
 from tests.support.scan_traces import bad, call, good, knowledge_of, profile, sql_transaction
@@ -47,7 +47,9 @@ def trials_of(
 
 
 def held_calls(*requests: RequestProfile, check: Check = timeout.CHECK) -> list[tuple[str, str]]:
-    return [(trial.request, trial.call) for trial in trials_of(check, *requests) if trial.procedure is Procedure.HOLD]
+    return [
+        (trial.request, trial.call) for trial in trials_of(check, *requests) if trial.procedure is ProcedureName.HOLD
+    ]
 
 
 @pytest.mark.parametrize("check", [timeout.CHECK, recovery.CHECK], ids=lambda check: check.name)
@@ -94,7 +96,7 @@ def test_neither_a_health_check_nor_later_work_stands_in_for_a_call_that_a_step_
 def test_only_one_transaction_of_a_flow_gets_a_late_reply() -> None:
     flow = [step(name, *sql_transaction("INSERT orders", "COMMIT")) for name in ("POST /a", "POST /b")]
     trials = trials_of(leak.TRANSACTION_CHECK, *flow)
-    assert [trial.request for trial in trials if trial.procedure is Procedure.REPLY_LATE] == ["POST /a"]
+    assert [trial.request for trial in trials if trial.procedure is ProcedureName.REPLY_LATE] == ["POST /a"]
 
 
 @pytest.mark.parametrize(("outcome", "expected"), [(good(), ["POST /a", "POST /b"]), (bad(), [])])
@@ -105,7 +107,7 @@ def test_each_commit_point_gets_a_late_reply_if_its_client_has_got_over_a_held_c
     held = History(faults.held_calls(reader, reader.calls[0])[0], outcome, 1.0, took_effect=True)
     flow = [step(name, call("redis", "LPUSH")) for name in ("POST /a", "POST /b")]
     trials = trials_of(duplicate_write.CHECK, reader, *flow, past=[held])
-    assert [trial.request for trial in trials if trial.procedure is Procedure.REPLY_LATE] == expected
+    assert [trial.request for trial in trials if trial.procedure is ProcedureName.REPLY_LATE] == expected
 
 
 def test_a_failover_that_cannot_be_judged_goes_to_the_next_request_but_not_to_all() -> None:

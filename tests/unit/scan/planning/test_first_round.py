@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.scan.model.trials import Procedure, Trial
+from raftchaos.scan.model.trials import ProcedureName, Trial
 from raftchaos.scan.planning import pairs, repetitions
 from tests.support.request_pairs import EARLIER, LATER, OPEN, PAY, READ, TITLE, commuting, step, update
 from tests.support.scan_traces import knowledge_of
@@ -34,13 +34,17 @@ def first_round(send: str) -> list[Trial]:
 def test_the_first_race_is_at_the_write_that_depends_on_a_read(send: str, held_call: str) -> None:
     race, _ = first_round(send)
 
-    assert (race.procedure, race.call) == (Procedure.RACE, held_call)
+    assert (race.procedure, race.call) == (ProcedureName.RACE, held_call)
 
 
 def test_the_first_retry_fails_the_last_commit_of_data() -> None:
     _, retry = first_round(f"{TOKEN}; {READ}; {OPEN}; {PAY}; mail; {LOG}")
 
-    assert (retry.procedure, retry.call, retry.has_fault("reset_peer")) == (Procedure.RETRY, "INSERT payments", True)
+    assert (retry.procedure, retry.call, retry.has_fault("reset_peer")) == (
+        ProcedureName.RETRY,
+        "INSERT payments",
+        True,
+    )
 
 
 def test_a_request_that_stores_nothing_has_no_first_round() -> None:

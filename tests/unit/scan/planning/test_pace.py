@@ -4,32 +4,32 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.scan.model.trials import Stage, Trial
+from raftchaos.scan.model.trials import Impact, Trial
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.pace import Cost, Pace, request_cost
 from tests.support.scan_traces import call, knowledge_of, profile
 
-GUESSES = {Stage.SINGLE_FAILURE: 0.1, Stage.LASTING_FAILURE: 0.1, Stage.HELD_CALL: 10.0}
+GUESSES = {Impact.SINGLE_FAILURE: 0.1, Impact.LASTING_FAILURE: 0.1, Impact.HELD_CALL: 10.0}
 
 
-def trials(stage: Stage, count: int) -> list[Trial]:
-    return [Trial(f"GET /{stage}/{number}", "redis", (), stage) for number in range(count)]
+def trials(impact: Impact, count: int) -> list[Trial]:
+    return [Trial(f"GET /{impact}/{number}", "redis", (), impact) for number in range(count)]
 
 
 @pytest.fixture
 def pace() -> Pace[Trial]:
-    return Pace(lambda trial: Cost(trial.stage, GUESSES[trial.stage]), lambda trial: False)
+    return Pace(lambda trial: Cost(trial.impact, GUESSES[trial.impact]), lambda trial: False)
 
 
 def test_measurements_correct_only_the_guesses_of_their_own_kind(pace: Pace[Trial]) -> None:
-    for trial in trials(Stage.SINGLE_FAILURE, 100):
+    for trial in trials(Impact.SINGLE_FAILURE, 100):
         pace.note([trial], 0.5)
-    assert pace.seconds_for(trials(Stage.SINGLE_FAILURE, 10)) == pytest.approx(5.0, rel=0.02)
-    assert pace.seconds_for(trials(Stage.HELD_CALL, 2)) == 20.0
+    assert pace.seconds_for(trials(Impact.SINGLE_FAILURE, 10)) == pytest.approx(5.0, rel=0.02)
+    assert pace.seconds_for(trials(Impact.HELD_CALL, 2)) == 20.0
 
 
 def test_one_trial_that_meets_a_restart_weighs_little_but_a_slow_kind_is_learned(pace: Pace[Trial]) -> None:
-    pending = trials(Stage.SINGLE_FAILURE, 100)
+    pending = trials(Impact.SINGLE_FAILURE, 100)
     pace.note(pending[:1], 60.0)
     assert pace.seconds_for(pending) < 60.0
     for trial in pending:
@@ -38,14 +38,14 @@ def test_one_trial_that_meets_a_restart_weighs_little_but_a_slow_kind_is_learned
 
 
 def test_trials_that_overlap_or_need_no_run_lower_the_estimate(pace: Pace[Trial]) -> None:
-    pace.note(trials(Stage.HELD_CALL, 9), 10.0)
-    pace.note(trials(Stage.LASTING_FAILURE, 9), 0.0)
-    assert pace.seconds_for(trials(Stage.HELD_CALL, 10)) == pytest.approx(20.0)
-    assert pace.seconds_for(trials(Stage.LASTING_FAILURE, 100)) == pytest.approx(1.0)
+    pace.note(trials(Impact.HELD_CALL, 9), 10.0)
+    pace.note(trials(Impact.LASTING_FAILURE, 9), 0.0)
+    assert pace.seconds_for(trials(Impact.HELD_CALL, 10)) == pytest.approx(20.0)
+    assert pace.seconds_for(trials(Impact.LASTING_FAILURE, 100)) == pytest.approx(1.0)
 
 
 def test_slow_trials_that_will_be_skipped_do_not_count() -> None:
-    pending = trials(Stage.HELD_CALL, 10)
+    pending = trials(Impact.HELD_CALL, 10)
     assert Pace[Trial](lambda trial: Cost(None, 10.0), lambda trial: trial in pending[2:]).seconds_for(pending) == 20.0
     assert Pace[Trial](lambda trial: Cost(None, 10.0, 25.0), lambda trial: False).seconds_for(pending) == 30.0
 
@@ -54,7 +54,7 @@ def test_only_a_trial_that_hangs_alone_is_expected_to_take_the_whole_timeout() -
     cart = profile("GET /cart", [call("redis", "GET")])
     knowledge = knowledge_of(cart)
     (overlapping,) = faults.held_calls(cart, cart.calls[0])
-    delayed = Trial(cart.name, "redis", (faults.brief_delay("redis", 1),), Stage.SLOW)
+    delayed = Trial(cart.name, "redis", (faults.brief_delay("redis", 1),), Impact.SLOW)
 
     for trial, takes_timeout in ((faults.hang(cart, "redis"), True), (overlapping, False), (delayed, False)):
         seconds = request_cost(trial, knowledge, start_seconds=0.0).seconds

@@ -14,7 +14,7 @@ from raftchaos.scan.checks.framework.registry import select_checks
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import WARM_SENDS, RequestKind
-from raftchaos.scan.model.trials import Procedure, Stage, Trial
+from raftchaos.scan.model.trials import Impact, ProcedureName, Trial
 from raftchaos.scan.planning import matrix
 from raftchaos.scan.planning.schedule import Schedule
 from raftchaos.scan.results.scan_result import DependencyCriticality
@@ -73,7 +73,7 @@ def batches_of(request, *, is_separated=False):
 
 
 def test_held_calls_overlap_with_the_later_call_first():
-    (batch,) = (batch for batch in batches_of(PRODUCT) if batch[0].stage is Stage.HELD_CALL)
+    (batch,) = (batch for batch in batches_of(PRODUCT) if batch[0].impact is Impact.HELD_CALL)
     assert [trial.dependency for trial in batch] == ["postgresql", "redis"]
 
 
@@ -84,15 +84,15 @@ def test_separated_trials_do_not_overlap():
 def test_commits_come_first_and_then_one_reset_one_outage_and_one_held_call_of_each_dependency():
     order = profile("POST /orders", [CACHE_READ, *sql_transaction(QUERY, "INSERT orders", "COMMIT")])
     trials = [trial for batch in batches_of(order) for trial in batch]
-    first_outage = next(position for position, trial in enumerate(trials) if trial.stage is Stage.OUTAGE)
+    first_outage = next(position for position, trial in enumerate(trials) if trial.impact is Impact.OUTAGE)
     *at_commits, redis_reset, postgresql_reset = trials[:first_outage]
     assert {trial.call for trial in at_commits} == {"INSERT orders", "COMMIT"}
     assert (redis_reset.call, postgresql_reset.call) == ("GET", "SELECT products")
-    assert [(trial.stage, trial.dependency) for trial in trials[first_outage : first_outage + 4]] == [
-        (Stage.OUTAGE, "redis"),
-        (Stage.OUTAGE, "postgresql"),
-        (Stage.HELD_CALL, "postgresql"),
-        (Stage.HELD_CALL, "redis"),
+    assert [(trial.impact, trial.dependency) for trial in trials[first_outage : first_outage + 4]] == [
+        (Impact.OUTAGE, "redis"),
+        (Impact.OUTAGE, "postgresql"),
+        (Impact.HELD_CALL, "postgresql"),
+        (Impact.HELD_CALL, "redis"),
     ]
 
 
@@ -109,8 +109,10 @@ def test_the_work_after_the_response_comes_last_unless_it_leaves_the_service():
     later = [call("postgresql", "UPDATE jobs"), call("redis", "LPUSH")]
     order = profile("POST /orders", [QUERY, *sql_transaction("INSERT orders", "COMMIT")], later=later)
     trials = [trial for batch in batches_of(order) for trial in batch]
-    first_outage = next(position for position, trial in enumerate(trials) if trial.stage is Stage.OUTAGE)
-    quick_calls = [trial.call for trial in trials if trial.procedure is Procedure.SEND and trial.stage < Stage.SLOW]
+    first_outage = next(position for position, trial in enumerate(trials) if trial.impact is Impact.OUTAGE)
+    quick_calls = [
+        trial.call for trial in trials if trial.procedure is ProcedureName.SEND and trial.impact < Impact.SLOW
+    ]
     assert "LPUSH" in {trial.call for trial in trials[:first_outage]}
     assert set(quick_calls[quick_calls.index("UPDATE jobs") :]) <= {"UPDATE jobs", "LPUSH"}
 
@@ -124,7 +126,7 @@ def test_the_repeated_redis_calls_of_a_step_wait_until_its_database_is_tested():
 
 
 def test_checks_share_a_trial():
-    assert sum(batch[0].stage is Stage.OUTAGE for batch in batches_of(CART)) == 1
+    assert sum(batch[0].impact is Impact.OUTAGE for batch in batches_of(CART)) == 1
 
 
 def test_a_batch_job_gets_its_trials_in_the_same_order():

@@ -24,7 +24,7 @@ from raftchaos.scan.model.content import Content
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.roles import TableOverrides
 from raftchaos.scan.model.settings import ScanSettings, WorkerSettings
-from raftchaos.scan.model.trials import Procedure
+from raftchaos.scan.model.trials import ProcedureName
 from raftchaos.scan.planning.background import BackgroundCall
 from raftchaos.scan.planning.observations import BackgroundWork, NormalSends, SerialCopies
 from raftchaos.scan.recording.entries import Entry, Occasion, ScanOptions
@@ -244,7 +244,7 @@ def test_a_trial_that_gets_past_a_refusal_is_removed() -> None:
 
 @pytest.mark.parametrize(("second_status", "is_kept"), [(404, True), (200, False), (409, False), (429, False)])
 def test_a_race_that_gets_past_a_limit_is_removed(second_status: int, is_kept: bool) -> None:
-    trial = dataclasses.replace(HISTORY.trial, procedure=Procedure.RACE, only_for="race_condition")
+    trial = dataclasses.replace(HISTORY.trial, procedure=ProcedureName.RACE, only_for="race_condition")
     first = Response(ORDER.name, good(), 0.1)
     second = Response(ORDER.name, bad(second_status), 0.1, sent_at=1.0)
     serial = SerialCopies(changed(trial=dataclasses.replace(trial, faults=()), outcome=good(), copies=(first, second)))
