@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import hmac
+import hashlib
 import math
 from typing import Final
 
@@ -199,4 +199,7 @@ class CallRecorder(TrafficFault):
         return Assignment(column, value.kind, digest, is_step_of_one=value == STEP_OF_ONE, item_count=value.item_count)
 
     def _digest(self, content: bytes) -> str:
-        return hmac.digest(self._digest_key, content, "sha256")[:_DIGEST_BYTES].hex() if content else ""
+        if not content:
+            return ""
+        # BLAKE2 with a key is a message authentication code (RFC 7693), and several times as fast as an HMAC.
+        return hashlib.blake2b(content, key=self._digest_key, digest_size=_DIGEST_BYTES).hexdigest()

@@ -7,28 +7,30 @@ import re
 from typing import Final
 
 _MAX_LENGTH: Final = 300
-_CACHED_STATEMENTS: Final = 256
+_CACHED_STATEMENTS: Final = 512
 """A call is reported several times, and most statements recur."""
-_TOKEN: Final = re.compile(
-    rb"""(?P<name>[a-z_\x80-\xff][\w$\x80-\xff]*+|\$\d++|`[^`]*+`)
-    |(?P<quoted>"[^"\\]*+")
-    |(?P<literal>(?:'[^'\\]*+')+|\d[\w.]*+)
+_TOKENS: Final = rb"""
+    (?P<code>(?:%(quoted_name)s | [\s,.()=]++ | [a-z_\x80-\xff][\w$\x80-\xff]*+ | \$\d++)+)
+    |(?P<literal>"[^"\\]*+" | (?:'[^'\\]*+')+ | \d[\w.]*+)
     |(?P<comment>--\s[^\n'"]*+(?:\n|\Z)|/\*(?:(?!/\*).)*?\*/)
-    |(?P<doubtful>(?:['"`$\#]|/\*|--).*)""",
-    re.DOTALL | re.IGNORECASE | re.VERBOSE,
-)
+    |(?P<doubtful>(?:['"`$\#]|/\*|--).*)"""
 """Where a backslash, a dollar quote or a nested comment ends depends on the server, so all that follows is doubtful."""
+_QUOTED_NAME: Final = {False: rb'"[^"\\]*+" | `[^`]*+`', True: rb"`[^`]*+`"}
+"""The key is True for MySQL, where double quotes enclose a literal."""
+_TOKEN: Final = {
+    mysql: re.compile(_TOKENS % {b"quoted_name": quoted_name}, re.DOTALL | re.IGNORECASE | re.VERBOSE)
+    for mysql, quoted_name in _QUOTED_NAME.items()
+}
+_REPLACEMENTS: Final = {"literal": b"?", "comment": b" ", "doubtful": b"..."}
 _LONG_COLUMN_LIST: Final = re.compile(r"^(select) (?:(?! from ).){60,}", re.IGNORECASE)
 
 
 @functools.lru_cache(_CACHED_STATEMENTS)
 def without_literals(sql: bytes, *, mysql: bool) -> str:
     """Return a statement on one line, with `?` for each literal and without comments. A long one is shortened."""
-
-    def replacement(token: re.Match[bytes]) -> bytes:
-        if token.lastgroup == "name" or (token.lastgroup == "quoted" and not mysql):
-            return token[0]
-        return {"comment": b" ", "doubtful": b"..."}.get(str(token.lastgroup), b"?")
-
-    text = " ".join(_TOKEN.sub(replacement, sql).decode(errors="replace").split())
+    text = " ".join(_TOKEN[mysql].sub(_replace_token, sql).decode(errors="replace").split())
     return _LONG_COLUMN_LIST.sub(r"\1 ...", text)[:_MAX_LENGTH]
+
+
+def _replace_token(token: re.Match[bytes]) -> bytes:
+    return _REPLACEMENTS.get(str(token.lastgroup), token[0])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import hashlib
 import re
 import time
@@ -21,6 +22,7 @@ HIDDEN_NAME: Final = "*"
 
 _HASH_BYTES: Final = 16
 _MAX_SCALAR_BYTES: Final = 64  # A longer text is neither a number nor a time.
+_CACHED_SCALARS: Final = 1024  # The queries of one request repeat a few IDs and flags.
 _UNITS_PER_SECOND: Final = (1, 10**3, 10**6, 10**9)
 _CURRENT_TIME_SECONDS: Final = 400 * 86400  # This includes the expiry of something that lasts a year.
 _NUMBER: Final = re.compile(rb"[-+]?(?:(?:0|[1-9]\d{0,19})(?:\.\d*)?|\.\d+)(?:[eE](?:[-+]\d{1,3}|0))?")
@@ -129,6 +131,11 @@ def text_value(text: bytes) -> Value:
         return document_value(text, item_count)
     if len(text) > _MAX_SCALAR_BYTES:
         return opaque_value(text)
+    return _scalar_value(text)
+
+
+@functools.lru_cache(_CACHED_SCALARS)
+def _scalar_value(text: bytes) -> Value:
     if _UUID.fullmatch(text):  # Some drivers leave out the hyphens.
         return opaque_value(text.replace(b"-", b""))
     if _NUMBER.fullmatch(text):

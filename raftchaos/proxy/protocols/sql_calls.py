@@ -6,15 +6,16 @@ call's name, so that it selects the same call with and without a scan. For a sca
 
 from __future__ import annotations
 
+import functools
 import re
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from raftchaos.probes.traffic.operations import OTHER_OPERATIONS
-from raftchaos.proxy.calls.call import ActiveCall, CallDescription
+from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.calls.tracker import CallTracker
-from raftchaos.proxy.calls.writes import MAX_ASSIGNMENTS, Value
-from raftchaos.proxy.protocols.sql_statements import OutlinedStatement, outline_statements
+from raftchaos.proxy.calls.writes import MAX_ASSIGNMENTS, Value, Write
+from raftchaos.proxy.protocols.sql_statements import MAX_CACHED_SQL_BYTES, OutlinedStatement, outline_statements
 from raftchaos.proxy.results.calls import CallKind, CallProtocol
 
 if TYPE_CHECKING:
@@ -24,6 +25,8 @@ MAX_QUERY_BYTES: Final = 256 * 1024
 """How much of a message is read while a fault needs calls. It bounds the memory of a connection and the time taken."""
 MAX_PREPARED_BYTES: Final = 4 * 1024 * 1024
 """Once the prepared statements of a connection have this size, only the start of each further one is kept."""
+_CACHED_QUERIES: Final = 512
+"""A scan sends the same requests many times, so most queries recur even with their values."""
 _MAX_SHOWN_BYTES: Final = 4096
 _MAX_CHANGE_ITEMS: Final = 4 * MAX_ASSIGNMENTS
 """The number of changes and assignments that are listed for one query. It bounds the size of a trace."""
@@ -47,6 +50,20 @@ class Query(NamedTuple):
     """For a prepared statement, a function that takes the number of parameters and returns those that it can read."""
 
 
+class _Analysis(NamedTuple):
+    """All that a query shows before its reply. Calls of the same query share it, so no part of it may be changed."""
+
+    description: CallDescription
+    leaves_transaction_open: bool
+    first_commit: int | None
+    facts: QueryFacts | None
+    """The results of the parser, which runs only for a scan."""
+    statements: Sequence[StatementFacts]
+    """The statements to which the results in the reply belong, or none if that is unknown."""
+    writes: tuple[Write, ...]
+    has_unknown_fate: bool
+
+
 class SqlCall:
     """The call of one query. It assigns the counts in the reply to the query's statements."""
 
@@ -59,62 +76,22 @@ class SqlCall:
             content: The first part of the request, as for `CallTracker.begin`.
             in_transaction: Whether a transaction is open before the query.
         """
-        mysql = query.protocol is CallProtocol.MYSQL
-        outlines = outline_statements(query.sql, mysql=mysql, is_complete=query.is_complete)
-        facts = None
-        if calls.is_recorded:
-            from raftchaos.proxy.protocols.sql_parser.queries import read_query
-
-            facts = read_query(outlines, mysql=mysql, read_parameters=query.read_parameters)
-        self._statements: Sequence[StatementFacts] = facts.statements if facts else ()
+        is_cached = calls.is_recorded and query.read_parameters is None and len(query.sql) <= MAX_CACHED_SQL_BYTES
+        analyze = _analyze_with_cache if is_cached else _analyze
+        analysis = analyze(query, in_transaction=in_transaction, is_recorded=calls.is_recorded)
+        self._statements = analysis.statements
         self._counts: list[int | None] = []
-        kinds = [each.kind for each in self._statements or outlines]
-        begins = [
-            each.kind is CallKind.BEGIN or _CHAIN.search(each.sql) is not None
-            for each in outlines
-            if each.kind in (CallKind.BEGIN, *_ENDING_KINDS)
-        ]
-        self.leaves_transaction_open = begins[-1] if begins else in_transaction
+        self._first_commit = analysis.first_commit
+        self.leaves_transaction_open = analysis.leaves_transaction_open
         """Whether a transaction is open after the query, if it succeeds."""
-        self._first_commit = _first_commit(kinds, commits_each_write=mysql and not in_transaction)
-        kind = _kind_of(kinds, outlines, leaves_transaction_open=self.leaves_transaction_open)
-        has_data = kind in (*_WRITING_KINDS, CallKind.READ)
-        commits = has_data and in_transaction and CallKind.COMMIT in kinds
-        sql = query.sql
-        description = CallDescription(
-            protocol=query.protocol,
-            name=_name_of(outlines),
-            kind=kind,
-            is_idempotent=_is_idempotent(kind, facts),
-            in_transaction=(commits or self.leaves_transaction_open)
-            if has_data
-            else in_transaction and kind is not CallKind.BEGIN,
-            commits=commits,
-            sql=facts.summary if facts and facts.summary and len(sql) > _MAX_SHOWN_BYTES else sql[:_MAX_SHOWN_BYTES],
-        )
-        self.call = calls.begin(description, now, content)
-        if self.call is not None and facts is not None:
-            self._record(self.call, facts)
-            self.call.has_unknown_fate = kind is not CallKind.ROLLBACK and _hides_boundary(
-                kinds, outlines, leaves_transaction_open=self.leaves_transaction_open
-            )
-        if mysql and any(each.verb == "call" for each in outlines):
-            self._statements = ()  # A procedure may send any number of results.
-
-    @staticmethod
-    def _record(call: ActiveCall, facts: QueryFacts) -> None:
-        call.access = facts.access
-        call.takes_lock = facts.takes_lock
-        statements = [each for each in facts.statements if each.kind in _WRITING_KINDS]
-        changes = [each.write for each in statements if each.write is not None]
-        item_count = sum(1 + len(write.assignments) for write in changes)
-        if (
-            call.description.kind is CallKind.WRITE
-            and len(changes) == len(statements)
-            and item_count <= _MAX_CHANGE_ITEMS
-        ):
-            call.write = changes[0]
-            call.further_writes = tuple(changes[1:])
+        self.call = calls.begin(analysis.description, now, content)
+        if self.call is not None and analysis.facts is not None:
+            self.call.access = analysis.facts.access
+            self.call.takes_lock = analysis.facts.takes_lock
+            self.call.has_unknown_fate = analysis.has_unknown_fate
+            if analysis.writes:
+                self.call.write = analysis.writes[0]
+                self.call.further_writes = analysis.writes[1:]
 
     def on_error(self) -> None:
         """Handle that a statement has failed, after which the server skips the rest. Earlier ones may be permanent."""
@@ -145,6 +122,72 @@ class SqlCall:
             changes = zip((self.call.write, *self.call.further_writes), counts, strict=True)
             self.call.write, *further = (write._replace(rows_changed=rows) for write, rows in changes)
             self.call.further_writes = tuple(further)
+
+
+def _analyze(query: Query, *, in_transaction: bool, is_recorded: bool) -> _Analysis:
+    mysql = query.protocol is CallProtocol.MYSQL
+    outlines = outline_statements(query.sql, mysql=mysql, is_complete=query.is_complete)
+    facts = None
+    if is_recorded:
+        from raftchaos.proxy.protocols.sql_parser.queries import read_query
+
+        facts = read_query(outlines, mysql=mysql, read_parameters=query.read_parameters)
+    statements = facts.statements if facts else ()
+    kinds = [statement.kind for statement in statements or outlines]
+    leaves_transaction_open = _leaves_transaction_open(outlines, in_transaction=in_transaction)
+    kind = _kind_of(kinds, outlines, leaves_transaction_open=leaves_transaction_open)
+    has_data = kind in (*_WRITING_KINDS, CallKind.READ)
+    commits = has_data and in_transaction and CallKind.COMMIT in kinds
+    if has_data:
+        is_within_transaction = commits or leaves_transaction_open
+    else:
+        is_within_transaction = in_transaction and kind is not CallKind.BEGIN
+    sql = query.sql
+    description = CallDescription(
+        protocol=query.protocol,
+        name=_name_of(outlines),
+        kind=kind,
+        is_idempotent=_is_idempotent(kind, facts),
+        in_transaction=is_within_transaction,
+        commits=commits,
+        sql=facts.summary if facts and facts.summary and len(sql) > _MAX_SHOWN_BYTES else sql[:_MAX_SHOWN_BYTES],
+    )
+    calls_procedure = mysql and any(outline.verb == "call" for outline in outlines)
+    hides_boundary = _hides_boundary(kinds, outlines, leaves_transaction_open=leaves_transaction_open)
+    return _Analysis(
+        description=description,
+        leaves_transaction_open=leaves_transaction_open,
+        first_commit=_first_commit(kinds, commits_each_write=mysql and not in_transaction),
+        facts=facts,
+        statements=() if calls_procedure else statements,  # A procedure may send any number of results.
+        writes=_listed_writes(statements) if kind is CallKind.WRITE else (),
+        has_unknown_fate=hides_boundary and kind is not CallKind.ROLLBACK,
+    )
+
+
+_analyze_with_cache: Final = functools.lru_cache(_CACHED_QUERIES)(_analyze)
+
+
+def _leaves_transaction_open(outlines: Sequence[OutlinedStatement], *, in_transaction: bool) -> bool:
+    for outline in reversed(outlines):
+        if outline.kind is CallKind.BEGIN:
+            return True
+        if outline.kind in _ENDING_KINDS:
+            return _CHAIN.search(outline.sql) is not None
+    return in_transaction
+
+
+def _listed_writes(statements: Sequence[StatementFacts]) -> tuple[Write, ...]:
+    """Return the writes of a query, or none if one of them is unknown or they are too large for the trace."""
+    writes = []
+    for statement in statements:
+        if statement.kind not in _WRITING_KINDS:
+            continue
+        if statement.write is None:
+            return ()
+        writes.append(statement.write)
+    item_count = sum(1 + len(write.assignments) for write in writes)
+    return tuple(writes) if item_count <= _MAX_CHANGE_ITEMS else ()
 
 
 def _name_of(statements: Sequence[OutlinedStatement]) -> str:

@@ -42,13 +42,16 @@ _LITERAL: Final = {
 """Patterns for the literals whose end is certain, which excludes those with a quote after a backslash."""
 _REST: Final = {False: rb"""(?:['"]|/\*|\$(?!\d)).*""", True: rb"""(?:['"`$]|/\*|--).*"""}
 """Patterns for everything from the start of any other quoted text or comment onward."""
+_START_OF_IGNORED_TEXT: Final = rb"""(?=['"`$\#/-])"""
+"""One test of the first character spares a search all of the alternatives at most positions."""
 _IGNORED_TEXT: Final = {
     mysql: re.compile(b"|".join((_QUOTED_NAME_OR_COMMENT[mysql], _REST[mysql])), re.DOTALL | re.VERBOSE)
     for mysql in (False, True)
 }
 _IGNORED_TEXT_IN_WITH: Final = {
     mysql: re.compile(
-        b"|".join((_QUOTED_NAME_OR_COMMENT[mysql], _LITERAL[mysql], _REST[mysql])), re.DOTALL | re.VERBOSE
+        _START_OF_IGNORED_TEXT + b"(?:%s)" % b"|".join((_QUOTED_NAME_OR_COMMENT[mysql], _LITERAL[mysql], _REST[mysql])),
+        re.DOTALL | re.VERBOSE,
     )
     for mysql in (False, True)
 }
@@ -78,8 +81,14 @@ def statement_name(statement: bytes, *, mysql: bool = False) -> str:
     if has_table:
         return name
     if _WITH_STATEMENT.match(statement):
-        statement = _IGNORED_TEXT_IN_WITH[mysql].sub(_keep_quoted_name, statement)
+        remove_ignored_text = _remove_from_short_with if len(statement) <= _MAX_SHORT_BYTES else _remove_from_with
+        statement = remove_ignored_text(statement, mysql)
     return parse(statement, mysql)
+
+
+def _remove_from_with(statement: bytes, mysql: bool) -> bytes:
+    """Return a WITH statement without its comments and literals."""
+    return _IGNORED_TEXT_IN_WITH[mysql].sub(_keep_quoted_name, statement)
 
 
 def _keep_quoted_name(match: re.Match[bytes]) -> bytes:
@@ -118,3 +127,4 @@ def _parse_name(statement: bytes, mysql: bool) -> str:
 
 _parse_short_name: Final = lru_cache(maxsize=512)(_parse_name)
 _parse_long_name: Final = lru_cache(maxsize=64)(_parse_name)
+_remove_from_short_with: Final = lru_cache(maxsize=256)(_remove_from_with)

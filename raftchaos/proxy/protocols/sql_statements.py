@@ -12,6 +12,9 @@ from typing import Final, NamedTuple
 from raftchaos.proxy.protocols.sql_names import statement_name
 from raftchaos.proxy.results.calls import CallKind
 
+MAX_CACHED_SQL_BYTES: Final = 8 * 1024
+"""The results for a longer text are not cached, which bounds the memory of the caches."""
+
 _TOKENS: Final = {
     False: re.compile(
         rb"""

@@ -275,7 +275,9 @@ class PostgresFilter(RequestResponseFilter):
                 del self._prepared_statements[next(iter(self._prepared_statements))]
         elif kind in b"QF":  # Query or FunctionCall
             # An empty name keeps a FunctionCall out of the statistics.
-            self.command_timer.on_request(statement_name(body) if kind == FrontendType.QUERY else "")
+            self.command_timer.on_request(
+                statement_name(body.removesuffix(b"\0")) if kind == FrontendType.QUERY else ""
+            )
             self._bound_name = ""
         elif kind in b"cf":  # CopyDone or CopyFail
             self._bound_name = None
@@ -341,6 +343,8 @@ class PostgresFilter(RequestResponseFilter):
             self._unasked_toxics = []  # The session is newer than these toxics.
             if self.toxics and self._backend_reader is None:
                 self._backend_reader = BackendReader()  # The server has not sent any message yet.
+            return None
+        if not self.toxics:
             return None
         if (replacement := self._rewrite_state_query(request)) is not None:
             self._track_message(request.kind, request.body)

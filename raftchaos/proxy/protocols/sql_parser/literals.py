@@ -20,20 +20,29 @@ _MAX_SLOTS: Final = 20_000
 
 # No group has a possessive quantifier, since Python before 3.11.5 matches those wrongly if they contain a lookahead.
 _WORD: Final = rb"[a-z_\x80-\xff][\w$\x80-\xff]*+"
+_PLAIN_PUNCTUATION: Final = rb"[\s,()=]++"
+"""Characters that can begin no other token. Taking them, and qualified names, at once speeds up lists of columns."""
 _COMMON_TOKENS: Final = rb"""
     | (?P<binary>0x[\da-f]++|[xb]'[\da-f]*+') | (?P<number>(?:\d++\.?\d*+|\.\d++)(?:e[-+]?\d++)?)"""
 _POSTGRESQL_TOKENS: Final = rb"""
     (?P<comment>--[^\r\n]*+|/\*(?:(?!/\*).)*?\*/) | \$(?P<parameter>\d{1,5})
     | e'(?P<escaped>(?:[^'\\]++|\\.|'')*)' | n?'(?P<string>(?:[^']++|'')*)'
     | (?P<tag>\$\w{0,63}+\$)(?P<verbatim>.*?)(?P=tag) %(common)s
-    | (?P<code>(?:(?![ebnx]')%(word)s | "[^"]*+" | (?!--|/\*|\.\d)[^\w'"$\x80-\xff])+)"""
+    | (?P<code>(?:"[^"]*+"(?:\."[^"]*+")? | %(plain)s | (?![ebnx]')%(word)s
+        | (?!--|/\*|\.\d)[^\w'"$\x80-\xff])+)"""
 _MYSQL_TOKENS: Final = rb"""
     (?P<comment>(?:--(?=\s)|\#)[^\n]*+|/\*M?!\d*+|/\*.*?\*/|\*/(?!\*)|%(charset)s) | (?P<placeholder>\?)
     | (?P<name>(?!0[xb]|\d++e[-+]?\d)\d++%(word)s)
     | n?(?P<quote>['"])(?P<escaped>(?:[^'"\\]++|\\.|(?P=quote){2}|(?!(?P=quote))['"])*)(?P=quote) %(common)s
-    | (?P<code>(?:(?![bnx]'|%(charset)s)%(word)s | `[^`]*+` | (?!--\s|/\*|\*/(?!\*)|\.\d)[^\w'"`?\#\x80-\xff])+)"""
+    | (?P<code>(?:`[^`]*+`(?:\.`[^`]*+`)? | %(plain)s | (?![bnx]'|%(charset)s)%(word)s
+        | (?!--\s|/\*|\*/(?!\*)|\.\d)[^\w'"`?\#\x80-\xff])+)"""
 """MySQL executes the content of a comment that begins with `/*!`, so only its delimiters count as a comment."""
-_PARTS: Final = {b"word": _WORD, b"common": _COMMON_TOKENS, b"charset": rb"_(?:binary|utf8\w*+)(?=\s?x?')"}
+_PARTS: Final = {
+    b"word": _WORD,
+    b"plain": _PLAIN_PUNCTUATION,
+    b"common": _COMMON_TOKENS,
+    b"charset": rb"_(?:binary|utf8\w*+)(?=\s?x?')",
+}
 _TOKEN: Final = {
     mysql: re.compile(tokens % _PARTS, re.DOTALL | re.IGNORECASE | re.VERBOSE)
     for mysql, tokens in ((False, _POSTGRESQL_TOKENS), (True, _MYSQL_TOKENS))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from functools import partial
+from functools import lru_cache, partial
 from typing import Final, NamedTuple
 
 from raftchaos.proxy.calls.call import RowCount
@@ -13,13 +13,20 @@ from raftchaos.proxy.protocols.sql_parser.idempotence import verdict
 from raftchaos.proxy.protocols.sql_parser.literals import separate_values
 from raftchaos.proxy.protocols.sql_parser.syntax import MAX_SHAPE_LENGTH
 from raftchaos.proxy.protocols.sql_parser.templates import TableWrite, Template, template_of
-from raftchaos.proxy.protocols.sql_statements import OutlinedStatement, split_statements, write_command
+from raftchaos.proxy.protocols.sql_statements import (
+    MAX_CACHED_SQL_BYTES,
+    OutlinedStatement,
+    split_statements,
+    write_command,
+)
 from raftchaos.proxy.results.calls import CallKind
 
 _PARSED_VERBS: Final = frozenset(
     {"select", "table", "values", "insert", "replace", "update", "delete", "merge", "copy", "truncate", "other"}
 )
 """The first keyword says all that is needed of other statements. "other" includes a query in parentheses."""
+_CACHED_PREPARED_STATEMENTS: Final = 256
+_separate_with_cache: Final = lru_cache(_CACHED_PREPARED_STATEMENTS)(separate_values)
 
 
 class StatementFacts(NamedTuple):
@@ -61,7 +68,10 @@ def read_query(
         has_data = statement.verb in _PARSED_VERBS and statement.kind is not CallKind.CONTROL
         may_call_function = mysql and statement.verb == "set" and b"(" in statement.sql
         is_parsed = statement.is_complete and (has_data or may_call_function)
-        separated = separate_values(statement.sql, mysql=mysql) if is_parsed and remaining_length >= 0 else None
+        # The text of a prepared statement recurs with other parameters, so no cache of whole queries has it.
+        is_cached = read_parameters is not None and len(statement.sql) <= MAX_CACHED_SQL_BYTES
+        separate = _separate_with_cache if is_cached else separate_values
+        separated = separate(statement.sql, mysql=mysql) if is_parsed and remaining_length >= 0 else None
         remaining_length -= len(separated.shape) if separated else 0
         template = template_of(separated.shape, mysql=mysql) if separated and remaining_length >= 0 else None
         if separated is None or template is None:
