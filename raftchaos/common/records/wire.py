@@ -69,7 +69,11 @@ class FrameDecoder:
 
 def encode(message: Mapping[str, Any]) -> bytes:
     """Encode a message as a frame. Raises FrameError if it is too large."""
-    body: bytes = msgpack.packb(message)
+    return checked_frame(msgpack.packb(message))
+
+
+def checked_frame(body: bytes) -> bytes:
+    """Return the frame of an encoded message. Raises FrameError if it is too large."""
     if len(body) > limits.MAX_CONTROL_FRAME_BYTES:
         raise FrameError(f"the message is too large ({len(body)} bytes); the limit is {limits.MAX_CONTROL_FRAME_BYTES}")
     return frame(body)

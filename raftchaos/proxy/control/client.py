@@ -20,15 +20,21 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Self, TypeVar
 
-from msgspec import ValidationError, convert, to_builtins
+from msgspec import msgpack
 
 from raftchaos.common import limits
 from raftchaos.common.errors import FaultRefused, ProxyUnavailable, Refused
-from raftchaos.common.records.record import from_plain
-from raftchaos.common.records.wire import FrameDecoder, FrameError, decode, encode
+from raftchaos.common.records.record import unpack
+from raftchaos.common.records.wire import FrameDecoder, FrameError, checked_frame
 from raftchaos.common.system.portability import receive_with_fds, short_socket_path
 from raftchaos.proxy.control.interface import HasFileno
-from raftchaos.proxy.control.messages import ControlRequest, ControlResponse, LeaseExtension, ProcessInfo, Telemetry
+from raftchaos.proxy.control.messages import (
+    ControlRequest,
+    EncodedControlResponse,
+    LeaseExtension,
+    ProcessInfo,
+    Telemetry,
+)
 from raftchaos.proxy.control.protocol import ANCILLARY_BUFFER_BYTES
 from raftchaos.proxy.control.scan_messages import ScanCommand, ScanReply
 from raftchaos.proxy.measurement.effects import Effects
@@ -57,17 +63,18 @@ class ControlChannel:
 
         Raises OSError or TimeoutError, or FrameError if the message is too large.
         """
-        data = memoryview(encode(to_builtins(message, builtin_types=(bytes,))))
+        data = memoryview(checked_frame(msgpack.encode(message)))
         ancillary = [(socket.SOL_SOCKET, socket.SCM_RIGHTS, array.array("i", fds))] if fds else []
-        async with asyncio.timeout(timeout):
-            while data:
-                try:
-                    bytes_sent = self._sock.sendmsg([data], ancillary)
-                except BlockingIOError:
+        deadline = self._loop.time() + timeout
+        while data:
+            try:
+                bytes_sent = self._sock.sendmsg([data], ancillary)
+            except BlockingIOError:
+                async with asyncio.timeout_at(deadline):
                     await self._wait_until_ready(self._loop.add_writer, self._loop.remove_writer)
-                    continue
-                data = data[bytes_sent:]
-                ancillary = []
+                continue
+            data = data[bytes_sent:]
+            ancillary = []
 
     async def receive(self, message_type: type[T], *, timeout: float | None = None) -> tuple[T, list[int]] | None:
         """Return the next message and its file descriptors, or None if the other end has closed the connection.
@@ -80,13 +87,12 @@ class ControlChannel:
             async with asyncio.timeout(timeout):
                 if not await self._read_more():
                     return None
-        async with asyncio.timeout(limits.CONTROL_CALL_TIMEOUT):
-            while (body := self._frames.next_frame()) is None:
-                if not await self._read_more():
-                    raise FrameError("the connection was closed in the middle of a frame")
+        body = self._frames.next_frame()
+        if body is None:
+            body = await self._read_rest_of_frame()
         try:
-            message = convert(decode(body), message_type)
-        except ValidationError as error:
+            message = unpack(body, message_type)
+        except ValueError as error:
             raise FrameError(f"invalid message: {error}") from None
         fds = self._fds
         self._fds = []
@@ -105,6 +111,13 @@ class ControlChannel:
         close_all(self._fds)
         self._fds = []
         self._sock.close()
+
+    async def _read_rest_of_frame(self) -> bytes:
+        async with asyncio.timeout(limits.CONTROL_CALL_TIMEOUT):
+            while (body := self._frames.next_frame()) is None:
+                if not await self._read_more():
+                    raise FrameError("the connection was closed in the middle of a frame")
+        return body
 
     async def _read_more(self) -> bool:
         """Read more data into the frame buffer. Return False at the end of the stream."""
@@ -214,7 +227,7 @@ class ProxyClient:
             async with self._lock, asyncio.timeout(timeout):
                 response, response_fds = await self._reconnect_and_send(operation, argument, fds, timeout)
             if response.error is None:
-                return from_plain(response.result, result_type), response_fds
+                return unpack(response.result, result_type), response_fds
         except (OSError, TimeoutError, ValueError) as error:  # A ValueError means a malformed response.
             self.close()
             raise ProxyUnavailable(
@@ -226,7 +239,7 @@ class ProxyClient:
 
     async def _reconnect_and_send(
         self, operation: str, argument: Any, fds: Sequence[int], timeout: float
-    ) -> tuple[ControlResponse, list[int]]:
+    ) -> tuple[EncodedControlResponse, list[int]]:
         if self._needs_reconnect:
             self._channel = await self._open_channel(self._path, timeout)
             self._needs_reconnect = False
@@ -236,13 +249,13 @@ class ProxyClient:
 
     async def _round_trip(
         self, operation: str, argument: Any, fds: Sequence[int], timeout: float
-    ) -> tuple[ControlResponse, list[int]]:
+    ) -> tuple[EncodedControlResponse, list[int]]:
         if self._channel.is_closed:
             raise ConnectionError("the connection is closed")
         self._last_request_id += 1
         try:
             await self._channel.send(ControlRequest(self._last_request_id, operation, argument), fds, timeout=timeout)
-            message_and_fds = await self._channel.receive(ControlResponse, timeout=timeout)
+            message_and_fds = await self._channel.receive(EncodedControlResponse)
         except asyncio.CancelledError:
             self._needs_reconnect = not self._channel.is_closed
             self._channel.close()  # A late response would be mistaken for that of the next request.

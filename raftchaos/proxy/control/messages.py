@@ -9,10 +9,14 @@ Field names are part of the wire format, and must stay the same across releases.
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Final
 
-from raftchaos.common.records.record import Record
+from msgspec import Raw
+
+from raftchaos.common.records.record import Record, pack
 from raftchaos.proxy.spec.proxy_spec import NODE_LEASE, BootTime, LeaseName, ProxySpec
+
+_ENCODED_NONE: Final = Raw(pack(None))
 
 
 class ControlMessage(Record, frozen=True, forbid_unknown_fields=False):
@@ -41,6 +45,14 @@ class ControlResponse(ControlMessage, frozen=True):
     """The reason why the request was rejected, or None if it succeeded."""
     result: Any = None
     """The result of the operation."""
+
+
+class EncodedControlResponse(ControlMessage, frozen=True):
+    """A `ControlResponse` as a client receives it. Only the caller knows the type into which to decode the result."""
+
+    id: int
+    error: str | None = None
+    result: Raw = _ENCODED_NONE
 
 
 class LeaseExtension(ControlMessage, frozen=True):

@@ -93,7 +93,7 @@ class ProxySupervisor:
         self._draining = DrainingProcesses()
         self._redirect_watchdog = RedirectWatchdog(self._redirect_queries)
         self._bucket_merger = BucketMerger()
-        self._own_traffic = TrafficTotals()
+        self._own_traffic = TrafficTotals().to_builtins()  # They change every second, but are rarely read.
         self._lease_ends = dict.fromkeys(LEASES, 0.0)
         self._lease_changed = asyncio.Event()
         self._draining_lease_changed = asyncio.Event()
@@ -183,7 +183,7 @@ class ProxySupervisor:
         When a process is lost, its totals are kept until the next process reports its own. If a counter were reset to 0
         and then returned to its old value, the increase would look like new traffic.
         """
-        return self._draining.add_traffic(self._own_traffic)
+        return self._draining.add_traffic(TrafficTotals.from_builtins(self._own_traffic))
 
     @property
     def dropped_buckets(self) -> int:
@@ -613,7 +613,7 @@ class ProxySupervisor:
             self._dropped_buckets += telemetry.dropped_buckets
             for level, text in telemetry.log_lines:
                 log.log(level, "%s", text, extra={"component": "proxy"})
-        self._own_traffic = TrafficTotals.from_builtins(own.traffic)
+        self._own_traffic = own.traffic
         for telemetry in draining:
             try:
                 self._bucket_merger.add_others(telemetry.buckets)
