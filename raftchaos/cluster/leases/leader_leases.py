@@ -234,7 +234,7 @@ class LeaderLeases:
             times_out = until - self._last_answerable_at(monitor) > limits.NODE_FAILURE_TIMEOUT
             if status is NodeStatus.DEGRADED or monitor.health_problems or monitor.is_fenced or times_out:
                 return False
-        return not self._live_runs
+        return not any(_is_overdue(run, until - since, MAX_RUN_OVERRUN) for run, since in self._live_runs.values())
 
     def silence_seconds(self, now: float) -> dict[str, float]:
         """Return the seconds since each node's last answerable ping, for status output and metrics."""
@@ -282,8 +282,7 @@ class LeaderLeases:
             grace_seconds = MAX_RUN_OVERRUN
             if str(run.id) in monitor.reverting_runs:
                 grace_seconds += limits.REVERT_FAILURE_TIMEOUT
-            expected_seconds = 0.0 if run.status is RunStatus.REVERTING else run.duration_seconds
-            if now - since > expected_seconds + grace_seconds:
+            if _is_overdue(run, now - since, grace_seconds):
                 monitor.is_stalled = True
 
     def _may_answer(self, ping: WaitingPing, node: Node | None) -> bool:
@@ -316,3 +315,9 @@ class LeaderLeases:
 def _normalize_reasons(problems: Sequence[str]) -> tuple[str, ...]:
     """Return health problems in the form that the replicated state stores, so that the two can be compared."""
     return fit_degraded_reasons(sorted(set(problems)))
+
+
+def _is_overdue(run: Run, elapsed_seconds: float, grace_seconds: float) -> bool:
+    """Return whether a run should have ended, given the time since it became live or began reverting."""
+    expected_seconds = 0.0 if run.status is RunStatus.REVERTING else run.duration_seconds
+    return elapsed_seconds > expected_seconds + grace_seconds

@@ -27,6 +27,7 @@ from raftchaos.common.text import join_names
 from raftchaos.experiments import validator_pool
 from raftchaos.faults.plugins import packages
 from raftchaos.peer.agent.data_directory import DataDirectory
+from raftchaos.peer.agent.wakeups import wait_for_event
 from raftchaos.peer.config import PeerSettings
 from raftchaos.peer.lifecycle.handover import Handover
 from raftchaos.peer.lifecycle.membership import open_replica
@@ -46,6 +47,7 @@ _MIN_FILE_DESCRIPTORS: Final = 4_096
 _GC_THRESHOLD: Final = 10_000
 
 _USAGE_POLL_SECONDS: Final = 0.1  # The command that started a temporary peer waits for it to stop.
+_SLOW_USAGE_POLL_SECONDS: Final = 1.0  # This suffices while no command can be waiting.
 
 LOGGER = logging.getLogger(__name__)
 
@@ -165,6 +167,7 @@ async def _run(
     if eager:
         validator_pool.prepare()
     clock = SystemClock()
+    usage_watch: asyncio.Task[None] | None = None
     try:
         # Record this start of the peer in the data directory.
         stored_identity = directory.begin_incarnation(settings.name, clock)
@@ -177,7 +180,7 @@ async def _run(
             if owners.is_enabled:
                 _stop_without_owners(usage_lock, owners.open_lock(), stop_requested)
             else:
-                _stop_when_unused(usage_lock, state_machine, stop_requested)
+                usage_watch = asyncio.create_task(_stop_when_unused(usage_lock, state_machine, stop_requested))
         log_clock = LogClock(clock, state_machine)
         replica = await _run_unless_stopped(
             stop_requested, open_replica(settings, directory, state_machine, tls_identity, log_clock, handover=handover)
@@ -193,6 +196,9 @@ async def _run(
         await _serve(settings, peer, requests, handover, is_temporary=usage_lock is not None)
     except _StopRequestedError:
         LOGGER.info("%s was stopped during startup", settings.name)
+    finally:
+        if usage_watch is not None:
+            usage_watch.cancel()
 
 
 def _serves_only_scans(lock: UsageLock, machine: ReplicatedState) -> bool:
@@ -205,19 +211,24 @@ def _when_permanent(lock: UsageLock, action: Callable[[], None]) -> None:
     if lock.is_permanent:
         action()
     else:
-        asyncio.get_running_loop().call_later(_USAGE_POLL_SECONDS, _when_permanent, lock, action)
+        asyncio.get_running_loop().call_later(_SLOW_USAGE_POLL_SECONDS, _when_permanent, lock, action)
 
 
-def _stop_when_unused(lock: UsageLock, machine: ReplicatedState, stop_requested: asyncio.Event) -> None:
+async def _stop_when_unused(lock: UsageLock, machine: ReplicatedState, stop_requested: asyncio.Event) -> None:
     """Request a shutdown as soon as a temporary peer has no user and no task to wait for."""
-    is_unused = not machine.state.tasks and lock.try_exclude()
-    if lock.is_permanent:  # This is checked second, because the last user may have set it just before leaving.
-        lock.try_share()
-    elif is_unused:
-        LOGGER.info("no command uses this temporary peer any more: shutting down")
-        stop_requested.set()
-    else:
-        asyncio.get_running_loop().call_later(_USAGE_POLL_SECONDS, _stop_when_unused, lock, machine, stop_requested)
+    state_changed = asyncio.Event()
+    machine.events.subscribe(lambda _: state_changed.set())
+    while True:
+        state_changed.clear()
+        is_unused = not machine.state.tasks and lock.try_exclude()
+        if lock.is_permanent:  # This is checked second, because the last user may have set it just before leaving.
+            lock.try_share()
+            return
+        if is_unused:
+            LOGGER.info("no command uses this temporary peer any more: shutting down")
+            stop_requested.set()
+            return
+        await wait_for_event(state_changed, _SLOW_USAGE_POLL_SECONDS if machine.state.tasks else _USAGE_POLL_SECONDS)
 
 
 def _stop_without_owners(usage_lock: UsageLock, owners_lock: UsageLock, stop_requested: asyncio.Event) -> None:
