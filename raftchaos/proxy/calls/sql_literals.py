@@ -22,14 +22,25 @@ _TOKEN: Final = {
     for mysql, quoted_name in _QUOTED_NAME.items()
 }
 _REPLACEMENTS: Final = {"literal": b"?", "comment": b" ", "doubtful": b"..."}
-_LONG_COLUMN_LIST: Final = re.compile(r"^(select) (?:(?! from ).){60,}", re.IGNORECASE)
+_SELECT: Final = "select "
+_FROM: Final = re.compile(" from ", re.IGNORECASE)
+_LONG_COLUMN_LIST_LENGTH: Final = 60
 
 
 @functools.lru_cache(_CACHED_STATEMENTS)
 def without_literals(sql: bytes, *, mysql: bool) -> str:
     """Return a statement on one line, with `?` for each literal and without comments. A long one is shortened."""
     text = " ".join(_TOKEN[mysql].sub(_replace_token, sql).decode(errors="replace").split())
-    return _LONG_COLUMN_LIST.sub(r"\1 ...", text)[:_MAX_LENGTH]
+    return _without_long_column_list(text)[:_MAX_LENGTH]
+
+
+def _without_long_column_list(text: str) -> str:
+    start = len(_SELECT)
+    if text[:start].lower() != _SELECT:
+        return text
+    from_keyword = _FROM.search(text, start)
+    end = len(text) if from_keyword is None else from_keyword.start()
+    return text if end - start < _LONG_COLUMN_LIST_LENGTH else f"{text[:start]}...{text[end:]}"
 
 
 def _replace_token(token: re.Match[bytes]) -> bytes:

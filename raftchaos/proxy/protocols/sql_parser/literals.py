@@ -60,6 +60,7 @@ _FURTHER_VALUES: Final = re.compile(
     r"(\bin\s*+\((?:\s*+'?\d++'?[\w: ]*+,){15}\s*+'?\d++'?[\w: ]*+)(?:,\s*+'?\d++'?[\w: ]*+)+(?=\))", re.IGNORECASE
 )
 """A list of values after IN. Those after the 16th, which follow the group, change no fact of a SELECT."""
+_KEPT_LIST_VALUES: Final = 16
 _ESCAPE: Final = re.compile(rb"\\(.)|'(')", re.DOTALL)
 _ESCAPED_BYTES: Final = {b"0": b"\0", b"b": b"\b", b"n": b"\n", b"r": b"\r", b"t": b"\t", b"Z": b"\x1a"}
 
@@ -120,7 +121,8 @@ def separate_values(sql: bytes, *, mysql: bool) -> SeparatedStatement | None:
             slots.append(next(placeholders) if kind == "placeholder" else token)
     shape = b"".join(pieces).decode(errors="replace").strip("; \t\r\n")
     if shape[: len("select")].lower() == "select":
-        return SeparatedStatement(_FURTHER_VALUES.sub(r"\1", shape), slots)
+        may_have_long_list = len(slots) > _KEPT_LIST_VALUES
+        return SeparatedStatement(_FURTHER_VALUES.sub(r"\1", shape) if may_have_long_list else shape, slots)
     if (rows := _FURTHER_ROWS.match(shape)) is None:
         return SeparatedStatement(shape, slots)
     short_shape = shape[: rows.start("rest")] + shape[rows.end("rest") :]
