@@ -294,7 +294,6 @@ def manual_start_reason(settings: PeerSettings, config_values: Mapping[str, Any]
         config_values: The contents of its configuration file.
     """
     from raftchaos.common.system.files import is_locked
-    from raftchaos.peer.lifecycle.recovery import inspect_directory
 
     unsafe_setting = next((key for key in config_values if key not in _SAFE_PEER_SETTINGS), None)
     if unsafe_setting is not None:
@@ -314,6 +313,9 @@ def manual_start_reason(settings: PeerSettings, config_values: Mapping[str, Any]
         return f"listens at {exposed_address}, which other machines may reach"
     # A locked data directory belongs to a running peer, and is not inspected.
     if (settings.data_dir / "raft").exists() and not is_locked(settings.data_dir / "lock"):
+        # This loads the whole state machine, which a peer with a new directory can do without.
+        from raftchaos.peer.lifecycle.recovery import inspect_directory
+
         other_members = inspect_directory(settings.data_dir).log_summary.members.keys() - {settings.name}
         return f"belongs to a cluster with {', '.join(sorted(other_members))}" if other_members else None
     return None
