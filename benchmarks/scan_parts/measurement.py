@@ -11,6 +11,7 @@ import time
 from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 import psutil
@@ -28,8 +29,25 @@ _SAMPLE_SECONDS = 0.2
 _MAX_SCAN_SECONDS = 3600
 _STOP_TIMEOUT_SECONDS = 120.0
 """Enough for an interrupted scan to finish its trial and to stop its service."""
-_OWN_COMMAND = re.compile(r" -m raftchaos\.")
+_OWN_COMMAND = re.compile(r" -m raftchaos\.(.*)")
+_ROLE_BY_COMMAND = {
+    "cli.main scan": "scan",
+    "scan.capture.supervisor": "supervisors",
+    "cli.main peer": "peer",
+    "proxy": "proxy",
+}
+_OTHER_ROLE = "other"
+ROLES = (*_ROLE_BY_COMMAND.values(), _OTHER_ROLE)
 _HOME_VARIABLES = ("HOME", "XDG_CONFIG_HOME", "XDG_STATE_HOME", "XDG_RUNTIME_DIR", "TMPDIR")
+
+
+class ScanRun(NamedTuple):
+    """The output and the cost of a scan that has ended."""
+
+    report_file: Path
+    cpu_seconds: dict[str, float]
+    """The CPU time of the processes of raftchaos, for each of `ROLES`."""
+    wall_seconds: float
 
 
 def measure_scan(prepare: Callable[[ProcessGroup], Invocation], output_folder: Path) -> tuple[Figures, float]:
@@ -42,18 +60,37 @@ def measure_scan(prepare: Callable[[ProcessGroup], Invocation], output_folder: P
     Raises:
         SuiteError: The service could not be prepared, or the scan is incomplete.
     """
+    with scratch_processes("benchmark") as processes:
+        run = run_scan(processes, prepare(processes), output_folder)
+        result = _complete_result(run.report_file)
+        events = Counter((processes.folder / "events.log").read_text().split())
+    conditions = machine()
+    figures = Figures(
+        trials=result.trials,
+        requests=events["http"],
+        restarts=events["lifespan"] - 1,
+        findings=tuple(sorted(finding.fingerprint for finding in result.findings)),
+        cpu_seconds=round(sum(run.cpu_seconds.values()), 1),
+        load_per_core=round(conditions["load"] / conditions["cores"], 1),
+    )
+    return figures, run.wall_seconds
+
+
+def run_scan(
+    processes: ProcessGroup, invocation: Invocation, output_folder: Path, python: str | Path = sys.executable
+) -> ScanRun:
+    """Scan a prepared service with the raftchaos of an interpreter, and write the report and the log to a folder."""
     output_folder.mkdir(parents=True, exist_ok=True)
     report_file = output_folder / "report.json"
     report_file.unlink(missing_ok=True)
-    command = [sys.executable, "-m", "raftchaos.cli.main", "scan", f"--report={report_file}"]
+    command = [python, "-m", "raftchaos.cli.main", "scan", f"--report={report_file}"]
     command += [f"--start-timeout={START_TIMEOUT_SECONDS:g}s", f"--max-duration={_MAX_SCAN_SECONDS}s"]
-    with scratch_processes("benchmark") as processes, (output_folder / "scan.log").open("w") as log:
-        invocation = prepare(processes)
-        # Without the user's settings and home folder, a scan finds no peer, and starts a temporary one.
-        environment = {name: value for name, value in os.environ.items() if not name.startswith("RAFTCHAOS_")}
-        environment |= dict.fromkeys(_HOME_VARIABLES, str(processes.folder))
-        environment |= {**invocation.environment, **CACHE_BYTECODE}
-        started_at = time.monotonic()
+    # Without the user's settings and home folder, a scan finds no peer, and starts a temporary one.
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("RAFTCHAOS_")}
+    environment |= dict.fromkeys(_HOME_VARIABLES, str(processes.folder))
+    environment |= {**invocation.environment, **CACHE_BYTECODE}
+    started_at = time.monotonic()
+    with (output_folder / "scan.log").open("w") as log:
         process = subprocess.Popen(
             [*command, *invocation.arguments],
             cwd=processes.folder,
@@ -63,25 +100,13 @@ def measure_scan(prepare: Callable[[ProcessGroup], Invocation], output_folder: P
             stderr=log,
             start_new_session=True,
         )
-        processes.callback(process.kill)
-        try:
-            cpu_seconds = _wait_and_sample_cpu(process)
-        finally:
-            process.terminate()
-            process.wait(_STOP_TIMEOUT_SECONDS)
-        wall_seconds = time.monotonic() - started_at
-        result = _complete_result(report_file)
-        events = Counter((processes.folder / "events.log").read_text().split())
-    conditions = machine()
-    figures = Figures(
-        trials=result.trials,
-        requests=events["http"],
-        restarts=events["lifespan"] - 1,
-        findings=tuple(sorted(finding.fingerprint for finding in result.findings)),
-        cpu_seconds=round(cpu_seconds, 1),
-        load_per_core=round(conditions["load"] / conditions["cores"], 1),
-    )
-    return figures, wall_seconds
+    processes.callback(process.kill)
+    try:
+        cpu_seconds = _wait_and_sample_cpu(process)
+    finally:
+        process.terminate()
+        process.wait(_STOP_TIMEOUT_SECONDS)
+    return ScanRun(report_file, cpu_seconds, time.monotonic() - started_at)
 
 
 def _complete_result(report_file: Path) -> ScanResult:
@@ -94,26 +119,36 @@ def _complete_result(report_file: Path) -> ScanResult:
     return report.result
 
 
-def _wait_and_sample_cpu(process: subprocess.Popen[bytes]) -> float:
-    """Wait until the scan ends, and return the CPU seconds of all processes of raftchaos below it."""
+def _wait_and_sample_cpu(process: subprocess.Popen[bytes]) -> dict[str, float]:
+    """Wait until the scan ends, and return the CPU seconds of the processes of raftchaos below it, by their role."""
     deadline = time.monotonic() + _MAX_SCAN_SECONDS + _STOP_TIMEOUT_SECONDS
     root = psutil.Process(process.pid)
-    cpu_seconds: dict[psutil.Process, float] = {}
+    samples: dict[psutil.Process, tuple[str, float]] = {}
     while process.returncode is None:
         if time.monotonic() > deadline:
             raise SuiteError(f"The scan has outlasted its limit of {_MAX_SCAN_SECONDS} s. See its log.")
-        cpu_seconds |= _own_cpu_seconds(root)
+        samples |= _sample_own_processes(root)
         with contextlib.suppress(subprocess.TimeoutExpired):
             process.wait(_SAMPLE_SECONDS)
-    return sum(cpu_seconds.values())
+    cpu_seconds = dict.fromkeys(ROLES, 0.0)
+    for role, seconds in samples.values():
+        cpu_seconds[role] += seconds
+    return cpu_seconds
 
 
-def _own_cpu_seconds(root: psutil.Process) -> dict[psutil.Process, float]:
-    """Return the CPU time of each running process of raftchaos. Their children's times would include the service."""
-    seconds = {}
+def _sample_own_processes(root: psutil.Process) -> dict[psutil.Process, tuple[str, float]]:
+    """Return the role and the CPU time of each process of raftchaos. Its children's times would include the service."""
+    samples = {}
     for process in (root, *root.children(recursive=True)):
         with contextlib.suppress(psutil.NoSuchProcess):
-            if _OWN_COMMAND.search(" ".join(process.cmdline())):
+            if own_command := _OWN_COMMAND.search(" ".join(process.cmdline())):
                 times = process.cpu_times()
-                seconds[process] = times.user + times.system
-    return seconds
+                samples[process] = (_role_of(own_command[1]), times.user + times.system)
+    return samples
+
+
+def _role_of(command: str) -> str:
+    for beginning, role in _ROLE_BY_COMMAND.items():
+        if command.startswith(beginning):
+            return role
+    return _OTHER_ROLE

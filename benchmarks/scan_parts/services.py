@@ -1,4 +1,4 @@
-"""The scanned API and its workloads. Each public function starts new servers with new data."""
+"""The scanned services and their workloads. Each public function starts new servers with new data."""
 
 from __future__ import annotations
 
@@ -10,9 +10,11 @@ from pathlib import Path
 from typing import NamedTuple
 
 from raftchaos.common.subprocesses.ports import free_port
+from tests.applications.application import Deployment, FlowApplication
 from tests.applications.dependencies import POSTGRESQL, REDIS, STARTERS, database_url
 from tests.applications.installation import install_from_pypi
 from tests.applications.processes import ProcessGroup, SuiteError, is_listening
+from tests.applications.scan import prepare_flows
 from tests.support.requirements import require_programs
 
 _PROVIDER_PORT = 9731
@@ -49,6 +51,15 @@ def flow_through_api(processes: ProcessGroup) -> Invocation:
     steps = [[url], ["--json", '{"title": "tea"}', url], [f"{url}/1"], ["--json", "{}", f"{url}/1/charge"]]
     flow = " && ".join(shlex.join(["curl", "--fail", "--silent", *step]) for step in steps)
     return Invocation([f"--flow={flow}", "--", *api.command], api.environment)
+
+
+def flows_through_application(processes: ProcessGroup, application: FlowApplication) -> Invocation:
+    """Prepare a scan of the flows of a real application."""
+    server_ports = {name: STARTERS[name](processes) for name in application.dependencies}
+    server, options = prepare_flows(
+        application, Deployment(processes, application.install(), free_port(), server_ports)
+    )
+    return Invocation([*options, "--", *server.command], server.environment)
 
 
 def _prepare_api(processes: ProcessGroup, resources: int) -> _Api:

@@ -90,7 +90,7 @@ def check_findings(application: FlowApplication, findings: Sequence[Finding]) ->
         raise SuiteError("The scan has missed these weaknesses:\n" + "\n".join(missed))
 
 
-def _prepare_flows(application: FlowApplication, deployment: Deployment) -> tuple[ServerCommand, list[str]]:
+def prepare_flows(application: FlowApplication, deployment: Deployment) -> tuple[ServerCommand, list[str]]:
     """Prepare an application's data, and return its command and the options that name its flows."""
     python = ["env", f"PYTHONPATH={REPOSITORY_ROOT}", sys.executable]
     flows = [shlex.join([*python, f"{_FLOWS / name}.py", str(deployment.port)]) for name in application.flows]
@@ -124,7 +124,7 @@ class PreparedApplication:
         deployment = Deployment(processes, application.install(), free_port(), server_ports)
         (processes.folder / SECRETS_FOLDER).mkdir()
         if isinstance(application, FlowApplication):
-            self._server, request_options = _prepare_flows(application, deployment)
+            self._server, request_options = prepare_flows(application, deployment)
         else:
             self._server, request_options = _prepare_pages(application, deployment)
         # The home folder is private, so that the user's own logins and settings have no effect.
