@@ -204,6 +204,14 @@ async def test_the_client_learns_of_a_cancellation(client: Client, web: str) -> 
         assert await end_cause(session) is ScanEndCause.CANCELLED
 
 
+async def test_a_scan_ends_at_its_deadline(client: Client, web: str) -> None:
+    async with await client.start_scan(["web"], deadline_seconds=3.0) as session:
+        await session.exchange([UNAVAILABLE])
+        await client.wait(session.task_id, timeout=30)
+        assert await end_cause(session) is ScanEndCause.DEADLINE
+    assert await get_status(web) == 200
+
+
 async def test_a_scan_without_a_client_ends_while_an_idle_session_renews_its_own(client: Client, web: str) -> None:
     async with await client.start_scan(owner="idle") as idle_session:
         abandoned = await client.start_scan(["web"])  # It is never entered, so nothing renews it.

@@ -402,6 +402,22 @@ def test_a_select_is_read_by_the_start_of_a_long_list() -> None:
     assert (call.kind, conditions(call)) == (CallKind.READ, [*["t.id:equal"] * 8, "t.b:equal"])
 
 
+def test_each_call_of_a_recurring_query_has_its_own_transaction_and_counts() -> None:
+    recorder = CallRecorder("p", b"key")
+    driver = POSTGRESQL.connect(recorder)
+    updates = query("update a set n = 1; update b set n = 2")
+    driver.client(updates)
+    driver.service(completed("UPDATE 1", "UPDATE 2") + READY_FOR_QUERY)
+    driver.client(query("begin"))
+    driver.service(completed("BEGIN") + postgresql_message(b"Z", b"T"))
+    driver.client(updates)
+    driver.service(completed("UPDATE 0", "UPDATE 5") + postgresql_message(b"Z", b"T"))
+    driver.client(updates)
+    writes = [call for call in recorder.take().calls if call.kind is CallKind.WRITE]
+    assert [call.in_transaction for call in writes] == [False, True, True]
+    assert [[change.rows_changed for change in call.changes] for call in writes] == [[1, 2], [0, 5], [None, None]]
+
+
 def test_statements_that_differ_only_in_values_are_parsed_once() -> None:
     template_of.cache_clear()
     for number in range(3):

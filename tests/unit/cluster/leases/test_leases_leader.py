@@ -208,6 +208,18 @@ def test_a_run_that_overruns_its_duration_stalls_its_node(status: RunStatus) -> 
     assert leader.due(155.2) == [NodeFailed(TERM, "n1", 3)]
 
 
+@pytest.mark.parametrize(("status", "expected_seconds"), [(RunStatus.ACTIVE, 30), (RunStatus.REVERTING, 0)])
+def test_a_live_run_is_quiet_only_until_it_is_overdue(status: RunStatus, expected_seconds: float) -> None:
+    leader = Leader()
+    leader.state = cluster(node(), runs=(Run(RUN_ID, status, "n1", incarnation=3, duration_seconds=30),))
+    leader.leases.observe(100.0, leader.state)
+    overdue_at = 100.0 + expected_seconds + MAX_RUN_OVERRUN
+    leader.ping(overdue_at - 1)
+    assert leader.due(overdue_at - 1) == []
+    assert leader.leases.is_quiet_until(overdue_at - 0.1, leader.state)
+    assert not leader.leases.is_quiet_until(overdue_at + 0.1, leader.state)
+
+
 def test_a_node_that_does_not_end_a_cancelled_run_is_left_to_fail_long_before_the_run_would_have_ended() -> None:
     leader = Leader()
     run = Run(RUN_ID, RunStatus.ACTIVE, "n1", incarnation=3, duration_seconds=24 * 3600)
