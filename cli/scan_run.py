@@ -211,7 +211,8 @@ def _describe_operations(notice: OperationsTried) -> str:
     flows = f", in {count_of(notice.flow_count, 'flow')}" if notice.flow_count else ""
     lines = [f"The scan can send {notice.scanned_count} of {total}{flows}."]
     if notice.skipped:
-        lines += ["Left out:", *(f"  {one_line(line)}" for line in describe_skipped(notice.skipped, notice.failing))]
+        causes = describe_skipped(notice.skipped, notice.failing, is_brief=True)
+        lines += ["Left out:", *(f"  {one_line(line)}" for line in causes)]
         lines.append("To scan one of these, send it with --url or in a --flow. To do without it, --exclude it.")
     if notice.login_advice is not None:
         lines.append(f"To log in, {notice.login_advice}.")

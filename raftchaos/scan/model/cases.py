@@ -112,7 +112,7 @@ class Gap(StrEnum):
     NEEDS_LOGIN = "needs_login"
     """An operation was refused, and the scan has no credentials."""
     FORBIDDEN = "forbidden"
-    """An operation was refused in spite of a login."""
+    """An operation got 401 or 403, and a login is not what it lacks."""
     NO_RECORD = "no_record"
     """No other operation has given a value for a variable in its path."""
     NOT_OWN_RECORD = "not_own_record"

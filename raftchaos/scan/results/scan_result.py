@@ -260,6 +260,8 @@ class SkippedRequest(Record, frozen=True):
 
     reason: Gap
     request: Text
+    cause: Text | None = None
+    """The operation that it needs, if it is left out only because that one fails."""
 
 
 class DocumentedOperation(Record, frozen=True):
@@ -269,6 +271,8 @@ class DocumentedOperation(Record, frozen=True):
     writes: bool
     gap: Gap | None = None
     """The reason why no request of the scan stands for it, or None if one does."""
+    cause: Text | None = None
+    """The operation that it needs, if it is left out only because that one fails."""
 
 
 class LeftOutService(Record, frozen=True):

@@ -33,6 +33,7 @@ from raftchaos.scan.results.scan_result import (
     SkippedRequest,
 )
 from raftchaos.scan.results.sites import CountedSite, SiteCount, SiteGap, SiteKind, count_sites
+from raftchaos.scan.wording.left_out import describe_left_out
 from raftchaos.scan.wording.sentences import (
     describe_failure_without_faults,
     describe_outcome,
@@ -49,6 +50,10 @@ _NOTABLE_CALL_COUNT: Final = 10
 _LEGEND: Final = (
     "A request fails without a required dependency, and works without an optional one. "
     "Degraded: it succeeds, but loses content or a write. Fallback: it is called if another one is down or misses."
+)
+_SHARED_ACCOUNT: Final = (
+    "two runs of a flow disturb each other. The flows from the OpenAPI document all use one account, so these races "
+    "need a `--flow` in which each run has its own"
 )
 _LIMITS: Final[dict[str, str]] = {
     Gap.COLD_CALL: "calls that only some sends make",
@@ -81,7 +86,8 @@ _GAPS: Final = {
     Gap.NOT_CONCURRENT: "this needs a request that can be sent many times at once. If there is one, name it with "
     "`--url`",
     Gap.TOO_MANY_CALLS: "there are more calls than a scan tries",
-    Gap.CALLS_DROPPED: "there were more calls than a scan records. Use less data, and stop other clients",
+    Gap.CALLS_DROPPED: "more calls arrived at once than a scan can record, so some are missing. Scan fewer requests, "
+    "use less data, or stop other clients",
     Gap.FAULT_REFUSED: "the fault could not be injected into this proxy",
     Gap.SIMILAR_FINDING: "it was skipped to save time, because a similar trial has a finding",
     Gap.ENOUGH_LOAD: "other calls have used up the time for repeated failures. If you scan many requests, try fewer",
@@ -114,14 +120,14 @@ _GAPS: Final = {
     Gap.CANNOT_BUILD: "the scan cannot build its body from the OpenAPI document. Name it with `--url`",
     Gap.NOT_REPEATABLE: "it appears to change or destroy data. To send it anyway, name it with `--url`",
     Gap.OPERATION_FAILS: "no request that the scan has built works",
-    Gap.FAILS_WHEN_REPEATED: "it works only once",
+    Gap.FAILS_WHEN_REPEATED: "it worked at first, but was refused later",
     Gap.NEEDS_LOGIN: "it gets 401 or 403 without a login",
-    Gap.FORBIDDEN: "it gets 401 or 403 in spite of the login, which lacks a role, a scope or access to the record",
+    Gap.FORBIDDEN: "it gets 401 or 403. The scan may lack a role or a scope, or the feature may be turned off",
     Gap.NO_RECORD: "the scan can neither create nor find a record for its path",
-    Gap.NOT_OWN_RECORD: "it might change data that the scan has not created",
+    Gap.NOT_OWN_RECORD: "the scan has no record of its own to send it for, so it might change existing data",
     Gap.NO_UNIQUE_VALUE: "one of its fields may identify an existing record, and the scan has no new value for it",
     Gap.MAY_CASCADE: "the record was given an existing one, which its deletion might remove too",
-    Gap.CHANGED_EXISTING_RECORD: "a request that should create a record wrote to an existing one",
+    Gap.CHANGED_EXISTING_RECORD: "it wrote to a record that the scan has not created",
     Gap.OWN_ACCOUNT: "it might change the account or the login that the scan uses",
     Gap.NO_LATER_WRITE: "the scan saw no work after the response that a restart could interrupt. If a worker does "
     "it, scan that with `--enqueue`",
@@ -204,14 +210,18 @@ def explain_gap(gap: Gap, request: str = "", requests: Iterable[ScannedRequest] 
         return without_backticks(describe_failure_without_faults(outcome))
     if outcome is not None and gap in (Gap.OPERATION_FAILS, Gap.FAILS_WHEN_REPEATED):
         detail = f" ({outcome.detail.rstrip('.')})" if outcome.detail and outcome.status else ""
-        prefix = "it worked once, and then" if gap is Gap.FAILS_WHEN_REPEATED else "it"
+        prefix = "it worked at first, and then" if gap is Gap.FAILS_WHEN_REPEATED else "it"
         return without_backticks(f"{prefix} {describe_outcome(outcome)}{detail}")
     return _GAPS[gap]
 
 
-def describe_skipped(skipped: Iterable[SkippedRequest], failing: Sequence[ScannedRequest]) -> list[str]:
-    """Return a sentence for each request that was left out before the first trial."""
-    return [f"{entry.request}: {explain_gap(entry.reason, entry.request, failing)}." for entry in skipped]
+def describe_skipped(
+    skipped: Iterable[SkippedRequest], failing: Sequence[ScannedRequest], *, is_brief: bool = False
+) -> list[str]:
+    """Return a line for each cause for which requests were left out. A brief one shortens long lists."""
+    return describe_left_out(
+        skipped, lambda entry: explain_gap(entry.reason, entry.request, failing), is_brief=is_brief
+    )
 
 
 def explain(code: str, explanation: str, request: str, result: ScanResult) -> str:
@@ -308,13 +318,16 @@ def describe_gaps(result: ScanResult, *, is_brief: bool = False) -> tuple[str, .
         distinct_sites = list(dict.fromkeys(sites))
         names = _describe_sites(distinct_sites, is_brief)
         sentences.append(f"{_count_by_kind(distinct_sites)}, namely {names}: {explanation}.")
-    operations = [each for each in result.operations if each.gap not in (None, Gap.EXCLUDED)]
+    operations = [
+        SkippedRequest(operation.gap, operation.name, operation.cause)
+        for operation in result.operations
+        if operation.gap is not None and operation.gap is not Gap.EXCLUDED
+    ]
     if is_brief and operations:
         sentences.append(f"{count_of(len(operations), 'operation')} of the OpenAPI document, as listed at the start.")
     sentences += _describe_notes(result, untested.keys(), is_brief)
-    for operation in operations if not is_brief else ():
-        explanation = explain(operation.gap or "", "", operation.name, result)
-        sentences.append(f"{without_backticks(operation.name)}: {explanation}.")
+    if not is_brief:
+        sentences += describe_skipped(operations, result.requests)
     return tuple(sentences)
 
 
@@ -343,7 +356,8 @@ def describe_limits(result: ScanResult) -> Iterator[str]:
     if limits := [_LIMITS.get(case.reason) or f"some trials of {check_label(case.check)}" for case in cases]:
         yield f"Limits with this workload, which do not count: {'; '.join(dict.fromkeys(limits))}."
     if any(case.reason == Gap.ONE_RUN_AT_A_TIME for case in result.not_tested):
-        yield f"Some races of two users, which do not count: {_GAPS[Gap.ONE_RUN_AT_A_TIME]}."
+        explanation = _SHARED_ACCOUNT if result.operations else _GAPS[Gap.ONE_RUN_AT_A_TIME]
+        yield f"Some races of two users, which do not count: {explanation}."
 
 
 def _label_of(gap: Case | CountedSite) -> str:

@@ -751,7 +751,7 @@ class Scan:
         self.skipped_requests += maker.skipped_requests
         self.failing_requests += maker.failing_requests
         if not self._plan.is_dry_run and self._replay is None:
-            scanned_count = sum(len(request.declared.scanned_names) for request in requests)
+            scanned_count = len(maker.operations) - len(maker.skipped_requests)
             self._on_notice(
                 OperationsTried(
                     len(self.generated_flows),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import itertools
 from collections.abc import Iterable, Sequence
@@ -15,9 +16,9 @@ from raftchaos.scan.inputs.openapi.document import (
     PathVariable,
     UnusableDefinitionError,
 )
-from raftchaos.scan.inputs.openapi.drafts import stated_values
+from raftchaos.scan.inputs.openapi.drafts import body_description, stated_values
 from raftchaos.scan.inputs.openapi.nouns import Words, is_plural, is_same_word, shared_ending, words_of
-from raftchaos.scan.inputs.openapi.values import described_values
+from raftchaos.scan.inputs.openapi.values import described_values, type_of
 
 _MAX_MATCHES: Final = 4
 """The number of collections that are tried for one noun."""
@@ -158,6 +159,17 @@ class Catalog:
             return {**parameter, **self._document.flatten(parameter.get("schema", parameter))}
         except UnusableDefinitionError:
             return {}
+
+    def scalar_fields_of(self, operation: Operation) -> list[str]:
+        """Return the names of the texts and numbers that the body of an operation may have."""
+        names = []
+        with contextlib.suppress(UnusableDefinitionError):
+            description = body_description(self._document, operation)[1]
+            for name, node in self._document.flatten(description.get("schema"))["properties"].items():
+                schema = self._document.flatten(node)
+                if type_of(schema) in ("string", "integer", "number") and not schema.get("readOnly"):
+                    names.append(name)
+        return names
 
     def namesakes_of(self, variable: PathVariable) -> list[PathVariable]:
         """Return some other variables with the same name, which may stand for the same records."""

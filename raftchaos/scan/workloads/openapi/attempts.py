@@ -62,6 +62,8 @@ class Failure(NamedTuple):
 
     gap: Gap
     reply: Reply | None = None
+    cause: Operation | None = None
+    """The operation that it needs, if it has failed only because that one has."""
 
     @property
     def status(self) -> int | None:
@@ -272,7 +274,9 @@ def _without(draft: Draft, unsafe: list[Pointer], refusal: Refusal | None) -> Ch
 
 
 def _failure_of(goal: Goal, refusal: Refusal) -> Failure:
-    if refusal.reply is None or refusal.step.operation is not goal.operation:
+    if refusal.step.operation is not goal.operation:
+        return Failure(Gap.NO_RECORD, cause=refusal.step.operation)
+    if refusal.reply is None:
         return Failure(Gap.NO_RECORD)
     if refusal.reply.outcome.kind is OutcomeKind.NOT_REACHED:
         return Failure(Gap.NOT_OWN_RECORD)

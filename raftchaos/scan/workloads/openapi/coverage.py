@@ -20,13 +20,16 @@ def scanned_operations(
     """
     sent = {_operation_of(name, document.operations) for name in request_names}
     selected = set(document.select(options))
-    gaps = {entry.request: entry.reason for entry in skipped}
+    reasons = {entry.request: entry for entry in skipped}
     operations = []
     for operation in document.operations:
-        gap = None
-        if operation not in sent:
-            gap = gaps.get(operation.name, Gap.REQUEST_FAILS) if operation in selected else Gap.EXCLUDED
-        operations.append(DocumentedOperation(operation.name, operation.writes, gap))
+        if operation in sent:
+            operations.append(DocumentedOperation(operation.name, operation.writes))
+        elif operation in selected:
+            entry = reasons.get(operation.name, SkippedRequest(Gap.REQUEST_FAILS, operation.name))
+            operations.append(DocumentedOperation(operation.name, operation.writes, entry.reason, entry.cause))
+        else:
+            operations.append(DocumentedOperation(operation.name, operation.writes, Gap.EXCLUDED))
     return tuple(operations)
 
 

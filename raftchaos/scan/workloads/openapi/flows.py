@@ -22,7 +22,7 @@ from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.workloads.openapi.attempts import Failure, Goal
 from raftchaos.scan.workloads.openapi.grouping import child_creators, group_by_record
 from raftchaos.scan.workloads.openapi.resources import Resources
-from raftchaos.scan.workloads.openapi.steps import RunPair, Sender, Step, declare
+from raftchaos.scan.workloads.openapi.steps import Reply, RunPair, Sender, Step, declare
 
 MAX_CONTENTS: Final = 2
 """The number of children that a record gets before it is deleted."""
@@ -109,13 +109,49 @@ class FlowGenerator:
                 self._failures.pop(step.operation, None)
         return kept_flows
 
+    def without_refused_step(self, flow: Flow, refused: Step, reply: Reply) -> Flow | None:
+        """Return a flow without a step that has stopped working, and without those that need it.
+
+        Return None if none of the remaining steps gets faults.
+        """
+        steps = []
+        for step in flow.steps:
+            is_other_edit = step.is_second_edit and step.operation is refused.operation
+            if refused not in step.with_needs() and not is_other_edit:
+                steps.append(step)
+            elif step in flow.scanned and not step.is_second_edit:
+                self._unscanned.add(step.operation)
+                if step is refused:
+                    self._failures[step.operation] = Failure(Gap.FAILS_WHEN_REPEATED, reply)
+                else:
+                    self._failures[step.operation] = Failure(Gap.NO_RECORD, cause=refused.operation)
+        scanned = [step for step in flow.scanned if step in steps]
+        return Flow(declare(self._origin, steps, scanned), steps, scanned) if scanned else None
+
     def left_out(self) -> dict[Operation, Failure]:
         """Return the reason for each operation that is in no flow, and will not be tried again."""
         failures = {}
         for operation in self._operations:
             if operation in self._unscanned and operation not in self._unfinished:
-                failures[operation] = self._failures.get(operation, Failure(Gap.NO_RECORD))
+                failure = self._failures.get(operation, Failure(Gap.NO_RECORD))
+                failures[operation] = failure._replace(cause=self._first_cause_of(operation))
         return failures
+
+    def _first_cause_of(self, operation: Operation) -> Operation | None:
+        """Return the failed operation at the start of the chain on which one depends, or None if it failed itself."""
+        chain = [operation]
+        while (cause := self._direct_cause_of(chain[-1])) is not None:
+            if cause in chain:  # They need each other, so none is the first.
+                return None
+            chain.append(cause)
+        return chain[-1] if len(chain) > 1 else None
+
+    def _direct_cause_of(self, operation: Operation) -> Operation | None:
+        failure = self._failures.get(operation) or self._resources.results.get(operation)
+        if not isinstance(failure, Failure) or failure.gap not in (Gap.NO_RECORD, Gap.NOT_OWN_RECORD):
+            return None
+        # A read that gets 401 or 403 would not work with a record either.
+        return None if failure.is_forbidden else failure.cause or self._resources.failed_creator_of(operation)
 
     async def _try_group(self, group: Sequence[Operation]) -> None:
         """Find the records that some operations need, and add the first flow of each record."""

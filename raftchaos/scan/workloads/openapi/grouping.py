@@ -6,11 +6,14 @@ rest on names alone. An operation in the wrong group still gets the right record
 
 from __future__ import annotations
 
+import functools
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
-from raftchaos.scan.inputs.openapi.catalog import Catalog, noun_of
+from raftchaos.scan.inputs.openapi.catalog import Catalog, is_same_noun, noun_of, record_noun
 from raftchaos.scan.inputs.openapi.document import Operation, PathVariable
+from raftchaos.scan.inputs.openapi.nouns import Words
+from raftchaos.scan.inputs.openapi.records import split_attribute
 
 
 def likely_creator(catalog: Catalog, variable: PathVariable) -> Operation | None:
@@ -30,7 +33,10 @@ def likely_creator(catalog: Catalog, variable: PathVariable) -> Operation | None
 def group_by_record(catalog: Catalog, operations: Sequence[Operation]) -> list[list[Operation]]:
     """Return the operations in groups, each of which creates or uses one kind of record.
 
-    Records with a short path precede those that are nested in others. An operation without any record is alone.
+    The groups that are likely to do the most work on data come first, since the time may end before the last. Those are
+    the records on the longest chain of parents and children, such as a shop, its orders and their payments: a write
+    there keeps totals and states of other records up to date. Settings and integrations are on short chains. Within a
+    chain, parents precede their children. An operation without any record is alone, and comes last.
     """
     groups: defaultdict[Operation | str, list[Operation]] = defaultdict(list)
     for operation in operations:
@@ -40,11 +46,58 @@ def group_by_record(catalog: Catalog, operations: Sequence[Operation]) -> list[l
             variable = operation.variables[-1]
             groups[likely_creator(catalog, variable) or variable.route].append(operation)
 
-    def position(group: Sequence[Operation]) -> tuple[bool, int]:
-        has_record = any(operation in catalog.creators or operation.variables for operation in group)
-        return not has_record, max(len(operation.variables) for operation in group)
+    parents = _parents_by_creator(catalog)
+    children: defaultdict[Operation, list[Operation]] = defaultdict(list)
+    for child, its_parents in parents.items():
+        for parent in its_parents:
+            children[parent].append(child)
+    levels_above = _longest_paths(parents)
+    levels_below = _longest_paths(children)
 
-    return sorted(groups.values(), key=position)
+    def position(source: Operation | str) -> tuple[bool, int, int, int]:
+        group = groups[source]
+        has_record = any(operation in catalog.creators or operation.variables for operation in group)
+        depth = max(len(operation.variables) for operation in group)
+        chain_length = 0
+        if isinstance(source, Operation) and source in parents:
+            depth = levels_above[source]
+            chain_length = depth + 1 + levels_below.get(source, 0)
+        return not has_record, -chain_length, depth, -sum(operation.writes for operation in group)
+
+    return [groups[source] for source in sorted(groups, key=position)]
+
+
+def _parents_by_creator(catalog: Catalog) -> dict[Operation, list[Operation]]:
+    """Return for each creation those of the records that it names, in its path or in a field such as `order_id`."""
+    nouns = {creator: record_noun(creator) for creator in catalog.creators}
+
+    @functools.cache
+    def creator_named(noun: Words) -> Operation | None:
+        return next((creator for creator in nouns if is_same_noun(noun, nouns[creator])), None)
+
+    parents = {}
+    for creator in catalog.creators:
+        candidates = [likely_creator(catalog, variable) for variable in creator.variables[-1:]]
+        candidates += [creator_named(split_attribute(name)[0]) for name in catalog.scalar_fields_of(creator)]
+        parents[creator] = [parent for parent in candidates if parent is not None]
+    return parents
+
+
+def _longest_paths(edges: Mapping[Operation, Sequence[Operation]]) -> dict[Operation, int]:
+    """Return the number of edges on the longest path from each node. An edge that closes a cycle does not count."""
+    lengths: dict[Operation, int] = {}
+    visiting: set[Operation] = set()
+
+    def visit(node: Operation) -> int:
+        if node not in lengths:
+            visiting.add(node)
+            lengths[node] = max((visit(other) + 1 for other in edges.get(node, ()) if other not in visiting), default=0)
+            visiting.remove(node)
+        return lengths[node]
+
+    for node in edges:
+        visit(node)
+    return lengths
 
 
 def child_creators(catalog: Catalog, group: Sequence[Operation], operations: Sequence[Operation]) -> list[Operation]:

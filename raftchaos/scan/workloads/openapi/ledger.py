@@ -13,6 +13,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
+from msgspec.structs import replace
+
 from raftchaos.probes.http.captures import CapturedValue
 from raftchaos.probes.http.session import Iteration
 from raftchaos.probes.spec.http_requests import UNIQUE_NAME
@@ -31,7 +33,7 @@ from raftchaos.scan.workloads.openapi.overwrites import OverwriteDetector
 from raftchaos.scan.workloads.openapi.ownership import Exchange, Run
 from raftchaos.scan.workloads.openapi.row_changes import RowChanges
 from raftchaos.scan.workloads.openapi.shared_trace import SharedTrace
-from raftchaos.scan.workloads.openapi.steps import Claim, Step
+from raftchaos.scan.workloads.openapi.steps import Claim, Reply, Step
 
 WITHHELD: Final = Outcome(OutcomeKind.NOT_REACHED, detail="it might change a record that this run has not created")
 _MAX_RUNS: Final = 2_000
@@ -183,6 +185,27 @@ class GeneratedRequest(HttpScanRequest):
         super().__init__(declared, session)
         self._steps = steps
         self._ledger = ledger
+        self.refusal: tuple[Step, Reply] | None = None
+        """The step at which the latest warm-up has failed, if it has."""
+
+    async def warm_up(self, timeout: float) -> Outcome:
+        """Send the steps once. After a refusal, only delete the records that the steps before it have created."""
+        self.refusal = None
+        iteration = self.begin()
+        good_steps: set[Step] = set()
+        for position, step in enumerate(self._steps):
+            may_clean_up = intents.deletes_record(step.operation) and good_steps.issuperset(step.needs)
+            if self.refusal is not None and not may_clean_up:
+                continue
+            outcome = await self.exchange(iteration, position, timeout)
+            if outcome.is_good:
+                good_steps.add(step)
+            elif self.refusal is None:
+                self.refusal = (step, Reply(outcome, iteration.sequence.response))
+        if self.refusal is None:
+            return outcome
+        step, reply = self.refusal
+        return replace(reply.outcome, detail=f"{step.name}: {reply.outcome.detail}")
 
     async def next_position(self, iteration: Iteration, position: int) -> int:
         """Skip a step that is withheld. The run is then unlike a normal one, so it only deletes its own records."""

@@ -27,7 +27,6 @@ from raftchaos.scan.workloads.openapi.flows import Flow, FlowGenerator
 from raftchaos.scan.workloads.openapi.ledger import GeneratedRequest, Ledger
 from raftchaos.scan.workloads.openapi.resources import Resources
 from raftchaos.scan.workloads.openapi.senders import DryRunSender, LiveSender
-from raftchaos.scan.workloads.openapi.steps import Reply
 
 log = logging.getLogger(__name__)
 
@@ -57,6 +56,7 @@ class FlowMaker:
         self._document = document
         self._session = session
         self._ledger = ledger
+        self._live_sender = live_sender
         self._rate_limit = rate_limit
         taken_names = {request.name for request in given}
         self.operations = [entry for entry in document.select(plan.operations) if entry.name not in taken_names]
@@ -73,8 +73,6 @@ class FlowMaker:
         self.on_clean_up: Callable[[], None] = lambda: None
         """Is called when a cancellation has to wait for the deletion of records."""
         self._left_out: dict[Operation, Failure] = {}
-        self._failed_flows: dict[Operation, Failure] = {}
-        """The operations whose flow has failed when it was first sent as a whole."""
         self._is_ending = False
 
         sender = DryRunSender(document, live_sender) if plan.is_dry_run else live_sender
@@ -105,7 +103,7 @@ class FlowMaker:
             self.is_exhausted = True
             await self._end_making(making)
             raise
-        self._left_out = self._generator.left_out() | self._failed_flows
+        self._left_out = self._generator.left_out()
         self.requests += requests
         self.is_exhausted = not requests
         return requests or None
@@ -131,8 +129,8 @@ class FlowMaker:
                 break
             requests = []
             for flow in self._generator.without_flows_with(flows, self._ledger.changed_records):
-                request = GeneratedRequest(flow.declared, self._session, flow.steps, self._ledger)
-                if await self._warm_up(request, flow):
+                request = await self._working_part_of(flow)
+                if request is not None:
                     requests.append(request)
             if requests:
                 return requests
@@ -162,37 +160,42 @@ class FlowMaker:
             possessions = await account.create_possessions(self._resources) if is_deleted else []
             await self._generator.add_flows(account.login, goals, possessions)
 
-    async def _warm_up(self, request: HttpScanRequest, flow: Flow) -> bool:
-        """Send a flow once as a whole, as trials will, and return whether it works."""
-        if self._is_ending:
-            return False
-        if self._plan.is_dry_run and request.writes:
-            return True
-        timeout = self._plan.settings.timeout_seconds
-        outcomes = await readiness.warm_up([request], timeout, time.monotonic(), rate_limit=self._rate_limit)
-        outcome = outcomes[request.name]
-        await self._ledger.catch_up()
-        if not self._generator.without_flows_with([flow], self._ledger.changed_records):
-            return False
-        if not outcome.is_good:
-            for step in flow.scanned:
-                self._failed_flows[step.operation] = Failure(Gap.REQUEST_FAILS, Reply(outcome, None))
-        return outcome.is_good
+    async def _working_part_of(self, whole_flow: Flow) -> HttpScanRequest | None:
+        """Send a flow as trials will, and drop the steps that are refused until it works. Return what remains."""
+        flow: Flow | None = whole_flow
+        while flow is not None and not self._is_ending:
+            request = GeneratedRequest(flow.declared, self._session, flow.steps, self._ledger)
+            if self._plan.is_dry_run and request.writes:
+                return request
+            timeout = self._plan.settings.timeout_seconds
+            await readiness.warm_up([request], timeout, time.monotonic(), rate_limit=self._rate_limit)
+            await self._ledger.catch_up()
+            if not self._generator.without_flows_with([flow], self._ledger.changed_records):
+                return None
+            if request.refusal is None:
+                return request
+            step, reply = request.refusal
+            flow = self._generator.without_refused_step(flow, step, self._live_sender.with_message(reply))
+        return None
 
     # ---- What is left out
 
     @property
     def skipped_requests(self) -> list[SkippedRequest]:
         """The operations that are in no request, and will not be tried again."""
-        gaps = {operation.name: self._gap_of(operation) for operation in self.operations}
-        return [SkippedRequest(gap, name) for name, gap in gaps.items() if gap is not None]
+        skipped = []
+        for operation in self.operations:
+            if (gap := self._gap_of(operation)) is not None:
+                cause = self._left_out[operation].cause if gap in (Gap.NO_RECORD, Gap.NOT_OWN_RECORD) else None
+                skipped.append(SkippedRequest(gap, operation.name, None if cause is None else cause.name))
+        return skipped
 
     @property
     def failing_requests(self) -> list[ScannedRequest]:
         """Those of them that the service has refused."""
         failing = []
         for operation, failure in self._left_out.items():
-            is_refused = self._gap_of(operation) in (Gap.OPERATION_FAILS, Gap.FAILS_WHEN_REPEATED, Gap.REQUEST_FAILS)
+            is_refused = self._gap_of(operation) in (Gap.OPERATION_FAILS, Gap.FAILS_WHEN_REPEATED)
             if is_refused and failure.reply is not None:
                 failing.append(ScannedRequest(operation.name, operation.writes, failure.reply.outcome, 0.0))
         return failing
@@ -205,7 +208,7 @@ class FlowMaker:
             return None
         if operation.name in self._ledger.changed_records:
             return Gap.CHANGED_EXISTING_RECORD
-        if not failure.is_forbidden or failure.gap is Gap.REQUEST_FAILS:
+        if not failure.is_forbidden or failure.gap is Gap.FAILS_WHEN_REPEATED:
             return failure.gap
         has_login = self._session.token_login is not None or bool(self._session.http.plan.login)
         has_header = bool(self._plan.openapi_headers or self._session.http.plan.headers)

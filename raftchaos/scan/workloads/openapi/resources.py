@@ -100,6 +100,16 @@ class Resources:
             return Goal(operation, purpose, values)
         return Goal(operation, purpose, values, values[last.name])
 
+    def failed_creator_of(self, operation: Operation) -> Operation | None:
+        """Return the operation that should have created the outermost record that a path lacks, if one has failed."""
+        for variable in operation.variables:
+            creator = likely_creator(self.catalog, variable)
+            key = self._keys.get(variable.route)
+            has_record = (key is not None and key.is_own) or self._options.value_of(variable) is not None
+            if creator is not None and not has_record and isinstance(self.results.get(creator), Failure):
+                return creator
+        return None
+
     def _purpose_of(self, operation: Operation) -> Purpose:
         if not operation.writes:
             return Purpose.READ
@@ -211,7 +221,7 @@ class Resources:
         for creator in creators or dict.fromkeys(others):
             if (step := await self._working(creator)) is not None:
                 yield await self._created_key(step, variable)
-        if not creators:
+        if not any(isinstance(self.results.get(creator), Step) for creator in creators):
             yield await self._chosen_key(variable)
         for parent in await self._parent_steps(variable):
             yield next(values_in(parent, variable.name, noun, catalog.schema_of(variable), must_be_named=True), None)

@@ -76,6 +76,10 @@ class LiveSender:
         while reply.outcome.status in GATEWAY_STATUSES and time.monotonic() < self._start_deadline:
             await asyncio.sleep(_START_POLL_SECONDS)
             reply = await self._send_once(step, values)
+        return self.with_message(reply)
+
+    def with_message(self, reply: Reply) -> Reply:
+        """Return a reply whose outcome has the service's own message for a refusal, without secrets."""
         if reply.response is None or reply.outcome.kind is not OutcomeKind.BAD_STATUS:
             return reply
         # The body of a server error may be a traceback with settings.

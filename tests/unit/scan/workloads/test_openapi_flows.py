@@ -231,7 +231,10 @@ async def test_a_record_that_cannot_be_created_is_only_read(api: DocumentedApi) 
     api.add("POST /orders/{order_id}/payments")
     generation = await api.generate()
     assert generation.scanned == {"GET /orders", "GET /orders/{order_id}"}
-    assert generation.sentences[0] == "POST /orders: it got 422 (The shop is closed)."
+    assert generation.sentences == [
+        "POST /orders: it got 422 (The shop is closed). Without it, the scan cannot send "
+        "PATCH /orders/{order_id}, DELETE /orders/{order_id}, POST /orders/{order_id}/payments."
+    ]
     assert list(generation.left_out.values())[1:] == [Gap.NOT_OWN_RECORD] * 3
 
 
