@@ -153,7 +153,7 @@ class DocumentedApi:
         return [body for method, path, body in self.received if f"{method} {path}" == name]
 
     async def respond(self, request: web.BaseRequest) -> web.Response:
-        text = await request.text()
+        text = "" if request.content_type == "multipart/form-data" else await request.text()
         body = json.loads(text) if "json" in request.content_type and text else dict(await request.post())
         self.received.append((request.method, request.raw_path, body))
         for (method, path), handler in sorted(self._handlers.items(), key=lambda entry: entry[0][1].count("{")):

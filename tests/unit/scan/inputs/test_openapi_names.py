@@ -1,0 +1,145 @@
+"""What the scan concludes from the words in an OpenAPI document, and from those in a refusal."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+
+from raftchaos.scan.inputs.openapi import intents, records, refusals, safeguards, security, values
+from raftchaos.scan.inputs.openapi.catalog import Catalog
+from raftchaos.scan.inputs.openapi.document import Document, Operation
+
+TEXT = {"type": "string"}
+
+
+def document_of(name: str, **definition: Any) -> Document:
+    method, path = name.split()
+    return Document({"openapi": "3.1.0", "paths": {path: {method.lower(): definition}}})
+
+
+def operation_of(name: str, **definition: Any) -> Operation:
+    return document_of(name, **definition).operations[0]
+
+
+@pytest.mark.parametrize(
+    ("name", "summary", "creates"),
+    [
+        ("POST /orders", "", True),
+        ("POST /users/sign-up", "", True),
+        ("POST /table", "Reserve a table", True),
+        ("POST /table", "Add a table", True),
+        ("POST /table", "", False),
+        ("POST /prices", "Update the prices", False),
+        ("POST /settings", "Create the settings", False),
+        ("POST /sync-orders", "Create a job", False),
+        ("POST /profile", "Create a profile", False),
+    ],
+)
+def test_a_creation_is_told_by_its_path_and_its_summary(name: str, summary: str, creates: bool) -> None:
+    document = document_of(name, summary=summary)
+    assert bool(Catalog(document, document.operations).creators) is creates
+
+
+@pytest.mark.parametrize(("path", "concerns"), [("/auth/refresh", True), ("/me/api-keys", True), ("/authors", False)])
+def test_credentials_are_told_by_their_path(path: str, concerns: bool) -> None:
+    assert intents.concerns_credentials(operation_of(f"POST {path}")) is concerns
+
+
+@pytest.mark.parametrize(
+    ("name", "schema", "stated", "expected"),
+    [
+        ("title", TEXT, ["Dune"], "${unique}"),
+        ("description", TEXT, ["A novel."], "${unique}"),
+        ("genre", TEXT, ["fiction"], "fiction"),
+        ("contact", {**TEXT, "description": "The email address of the owner"}, [], "${unique}@example.com"),
+        ("homepage", {**TEXT, "format": "iri"}, [], "https://example.com/${unique}"),
+        ("timezone", TEXT, [], "UTC"),
+        ("ip", TEXT, ["8.8.8.8"], "192.0.2.1"),
+    ],
+)
+def test_the_name_of_a_text_decides_its_first_value(
+    name: str, schema: dict[str, Any], stated: list[str], expected: str
+) -> None:
+    assert values.scalar_values(name, schema, stated, "", is_change=False)[0] == expected
+
+
+def test_the_words_that_a_description_quotes_are_tried() -> None:
+    schema = {**TEXT, "description": "Either `cash` or `card`."}
+    assert values.scalar_values("payment", schema, [], "", is_change=False)[1:] == ["cash", "card"]
+
+
+def test_a_version_is_new_in_each_run() -> None:
+    version = values.scalar_values("version", TEXT, [], "", is_change=False)[0]
+    assert version.generate().startswith("1.0.")
+
+
+@pytest.mark.parametrize(
+    ("name", "schema", "is_measure"),
+    [
+        ("unit_price", {"type": "integer"}, True),
+        ("floor", {"type": "integer", "maximum": 40}, True),
+        ("due", {**TEXT, "format": "date"}, True),
+        ("floor", {"type": "integer"}, False),
+    ],
+)
+def test_an_amount_or_a_time_identifies_no_record(name: str, schema: dict[str, Any], is_measure: bool) -> None:
+    assert values.is_measure(name, schema) is is_measure
+
+
+@pytest.mark.parametrize(("name", "is_true"), [("accept_terms", True), ("starred", False)])
+def test_some_flags_are_usually_true(name: str, is_true: bool) -> None:
+    assert values.is_usually_true(name) is is_true
+
+
+@pytest.mark.parametrize(("complaint", "expected"), [("must be a number", 1), ("expected an array", [])])
+def test_a_refusal_may_name_another_type(complaint: str, expected: object) -> None:
+    assert values.suggested_values("size", complaint, "") == [expected]
+
+
+@pytest.mark.parametrize(
+    ("body", "expected"),
+    [
+        (json.dumps({"detail": [{"type": "missing", "msg": "Required", "input": {"title": "x"}}]}), "Required"),
+        ("The title is missing.", "The title is missing."),
+        ("<html>Bad request</html>", ""),
+    ],
+)
+def test_a_refusal_is_read_without_its_codes_and_the_echo_of_the_request(body: str, expected: str) -> None:
+    assert refusals.refusal_text(body) == expected
+
+
+def test_a_word_such_as_body_is_not_the_name_of_a_missing_field() -> None:
+    assert refusals.missing_fields("Request body is required. title is required.") == ["title"]
+
+
+@pytest.mark.parametrize(
+    ("body", "json_path"), [("7", "$"), ('{"total": 1, "page": 1, "results": [{"id": 7}]}', '$["results"][0]["id"]')]
+)
+def test_an_identifier_may_be_the_whole_body_or_in_an_envelope(body: str, json_path: str) -> None:
+    assert records.RecordField(json_path, ("id",), 7) in records.fields_of(body, ("cats",))
+
+
+@pytest.mark.parametrize(("value", "fits"), [("6f1c0b52-3c1e-4f0a-9d55-0c8f4b7e2a11", True), (7, False)])
+def test_an_identifier_must_have_the_format_of_its_variable(value: object, fits: bool) -> None:
+    assert records.fits_schema(value, {"format": "uuid"}) is fits
+
+
+def test_a_link_may_name_its_operation_by_a_reference() -> None:
+    link = {"operationRef": "#/paths/~1coats~1{ticket}/get", "parameters": {"ticket": "$response.body#/stub"}}
+    paths = {"/desk": {"post": {"responses": {"200": {"links": {"coat": link}}}}}, "/coats/{ticket}": {"get": {"x": 1}}}
+    (found,) = records.links_of(Document({"openapi": "3.1.0", "paths": paths}))
+    assert (found.variable.name, found.keys) == ("ticket", ["stub"])
+
+
+@pytest.mark.parametrize(("body", "json_path"), [('"abc"', "$"), ('{"data": {"token": "abc"}}', '$["data"]["token"]')])
+def test_a_token_may_be_the_whole_body_or_in_an_envelope(body: str, json_path: str) -> None:
+    assert security.find_token(body) == security.IssuedToken("abc", json_path, None)
+
+
+@pytest.mark.parametrize(
+    ("value", "is_forbidden"), [("SuperAdmin", True), ("repo:*", True), ("Ask the admin", False), ("viewer", False)]
+)
+def test_a_keyword_may_grant_a_role_but_prose_does_not(value: str, is_forbidden: bool) -> None:
+    assert safeguards.is_forbidden(value) is is_forbidden
