@@ -207,9 +207,11 @@ def _describe_operations(notice: OperationsTried) -> str:
     from raftchaos.experiments.report.text import count_of
     from raftchaos.scan.wording.coverage import describe_skipped
 
-    total = count_of(notice.scanned_count + len(notice.skipped), "operation")
+    total = count_of(notice.total_count, "operation")
     flows = f", in {count_of(notice.flow_count, 'flow')}" if notice.flow_count else ""
     lines = [f"The scan can send {notice.scanned_count} of {total}{flows}."]
+    if untried_count := notice.total_count - notice.scanned_count - len(notice.skipped):
+        lines.append(f"It did not get to {count_of(untried_count, 'operation')}.")
     if notice.skipped:
         causes = describe_skipped(notice.skipped, notice.failing, is_brief=True)
         lines += ["Left out:", *(f"  {one_line(line)}" for line in causes)]

@@ -759,8 +759,9 @@ def _show_dry_run(scan: Scan, output: str) -> None:
     from raftchaos.scan.wording.coverage import describe_destinations, describe_skipped
     from raftchaos.scan.wording.traffic import traffic_lines
 
-    skipped = scan.skipped_requests
-    flows = scan.generated_flows
+    source = scan.source
+    skipped = [] if source is None else source.skipped_requests
+    flows = [] if source is None else source.generated_flows
     step_names = {name for flow in flows for name in flow.scanned_names}
     sections = {
         "Requests": [name for name in scan.request_names if name not in step_names],
@@ -772,7 +773,7 @@ def _show_dry_run(scan: Scan, output: str) -> None:
         or ["None yet. The requests that were not sent may connect to some."],
         "Called without faults": list(describe_destinations(scan.untouched_destinations())),
         "Needs --allow-traffic": traffic_lines(scan.unallowed_traffic),
-        "Left out": describe_skipped(skipped, scan.failing_requests),
+        "Left out": [] if source is None else describe_skipped(skipped, source.failing_requests),
     }
     lines = []
     for title, entries in sections.items():
@@ -782,8 +783,8 @@ def _show_dry_run(scan: Scan, output: str) -> None:
         lines.append(
             "A dry run assumes that each write works. A scan leaves out or moves those that the service refuses."
         )
-    if scan.login_advice is not None:
-        lines.append(escape(f"To log in, {scan.login_advice}."))
+    if source is not None and source.login_advice is not None:
+        lines.append(escape(f"To log in, {source.login_advice}."))
     data = {
         "requests": scan.request_names,
         "flows": [[role.name for role in flow.roles] for flow in flows],

@@ -149,8 +149,9 @@ class ScanDisplay:
 
     def _show(self, event: progress.ScanEvent) -> None:
         match event:
-            case progress.LearningStarted(request):
-                self._set_status("Learning the calls without faults", f"Sending {request}")
+            case progress.OperationStarted() | progress.FlowStarted() | progress.LearningStarted():
+                self._trial = None
+                self._set_status(*_describe_preparation(event))
             case progress.LearningFinished(dependencies, requests):
                 is_batch_job = any(request.normal_outcome.exit_code is not None for request in requests)
                 subject = "the command as a batch job" if is_batch_job else count_of(len(requests), "request")
@@ -276,6 +277,20 @@ class ScanDisplay:
 
 def _describe_phase(phase: Phase | None) -> str:
     return "Starts and stops" if phase is None else f"Phase {phase.value} of {len(Phase)} ({_PHASE_NAMES[phase]})"
+
+
+def _describe_preparation(
+    event: progress.OperationStarted | progress.FlowStarted | progress.LearningStarted,
+) -> tuple[str, str]:
+    """Return the heading and the activity for work that has no faults."""
+    match event:
+        case progress.OperationStarted(operation, finished, total):
+            activity = f"{finished} of {count_of(total, 'operation')} done. Sending {operation}"
+            return "Making flows from the OpenAPI document", activity
+        case progress.FlowStarted(flow):
+            return "Finding the steps of the flows", f"Running `{flow}` twice without faults"
+        case progress.LearningStarted(request):
+            return "Learning the calls without faults", f"Sending {request}"
 
 
 def _describe_estimate(needed_seconds: float, available_seconds: float) -> str:

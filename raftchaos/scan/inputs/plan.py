@@ -197,10 +197,12 @@ class SlowStepLeftOut:
 
 @dataclass(frozen=True)
 class OperationsTried:
-    """The operations of an OpenAPI document have been tried without faults."""
+    """The operations of an OpenAPI document have been tried without faults, as far as the scan has got."""
 
     flow_count: int
     scanned_count: int
+    total_count: int
+    """It includes the operations that were not tried."""
     skipped: Sequence[SkippedRequest]
     failing: Sequence[ScannedRequest]
     """Those of the skipped operations that the service has refused."""

@@ -10,6 +10,22 @@ from raftchaos.scan.results.scan_result import Dependency, Finding, NeededRestar
 
 
 @dataclass(frozen=True)
+class OperationStarted:
+    """The scan is making flows from an OpenAPI document, and is about to send a request for an operation."""
+
+    operation: str
+    finished_operations: int
+    total_operations: int
+
+
+@dataclass(frozen=True)
+class FlowStarted:
+    """The scan is about to run a program twice without faults, to find its steps."""
+
+    flow: str
+
+
+@dataclass(frozen=True)
 class LearningStarted:
     """The scan is about to send a request without faults, to learn its calls."""
 
@@ -91,7 +107,9 @@ class WorkerMeasured:
 
 
 ScanEvent = (
-    LearningStarted
+    OperationStarted
+    | FlowStarted
+    | LearningStarted
     | LearningFinished
     | TableNotFound
     | TrialStarted

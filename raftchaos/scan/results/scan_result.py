@@ -346,6 +346,8 @@ class ScanResult(Record, frozen=True):
     sites: tuple[CountedSite, ...] = ()
     operations: tuple[DocumentedOperation, ...] = ()
     """All operations of the OpenAPI document, if the scan has one."""
+    unreached_requests: tuple[SkippedRequest, ...] = ()
+    """The user's requests and steps whose calls are unknown, because the scan has ended before it got to them."""
     decided_trials: Texts = ()
     """The `Replay.trial_id` of the trials that have taken effect, and have been judged."""
     skipped_checks: Texts = ()

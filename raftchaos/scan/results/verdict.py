@@ -265,6 +265,9 @@ def _untested_parts(result: ScanResult) -> Iterator[Reason]:
         if operation.gap is not None and kind_of_gap(operation.gap) is not GapKind.OUT_OF_SCOPE:
             reason = _untested(operation.gap, operation.name, _requirement_of_operation(operation, result))
             yield replace(reason, site=Site(operation.name))
+    for unreached in result.unreached_requests:
+        reason = _untested(unreached.reason, unreached.request, Requirement.EVERY_REQUEST)
+        yield replace(reason, site=Site(unreached.request))
     for file in result.sqlite_files:
         yield _untested(Gap.SQLITE_FILE, file, Requirement.EVERY_DEPENDENCY)
     if result.may_lack_sqlite_files:

@@ -15,7 +15,7 @@ import os
 import re
 import tempfile
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from pathlib import PurePosixPath
 from subprocess import PIPE, STDOUT
 from typing import Final, NamedTuple
@@ -93,7 +93,7 @@ class _WatcherClient:
         self.facts: defaultdict[str, set[Fact]] = defaultdict(set)
         self.has_failed = False
         self._process = process
-        self._is_ended = False
+        self.is_ended = False
         self._last_message = ""
         self._is_counting = asyncio.Event()
         self._reading = asyncio.create_task(self._read_facts())
@@ -122,7 +122,7 @@ class _WatcherClient:
     def end(self) -> None:
         """Ignore all further reports, and make the watcher exit."""
         assert self._process.stdin is not None
-        self._is_ended = True
+        self.is_ended = True
         self._process.stdin.close()
 
     async def close(self) -> None:
@@ -147,7 +147,7 @@ class _WatcherClient:
                 continue
             if name == Fact.COUNTING:
                 self._is_counting.set()
-            elif not self._is_ended:
+            elif not self.is_ended:
                 self.facts[path].add(Fact(name))
         # A container's watcher is killed when the service exits, which is no failure.
         if await self._process.wait() == _EXCEPTION_EXIT_CODE and self._is_counting.is_set():
@@ -161,6 +161,8 @@ class SqliteWatch:
 
     def __init__(self) -> None:
         self._watchers: list[_WatcherClient] = []
+        self._start_watchers: Callable[[], Awaitable[None]] | None = None
+        """Starts the watchers of the program's current instance."""
         self._ends_with_instance = False
         self._has_unwatched_container = False
         self._cleanup = contextlib.AsyncExitStack()
@@ -190,17 +192,28 @@ class SqliteWatch:
     async def count_writes(self, *, spans_restarts: bool = False) -> None:
         """Count the writes from now on, until the program is next stopped unless `spans_restarts` is set."""
         self._ends_with_instance = not spans_restarts
-        await asyncio.gather(*(watcher.count_writes() for watcher in self._watchers))
+        await asyncio.gather(*(watcher.count_writes() for watcher in self._watchers if not watcher.is_ended))
+
+    async def resume(self) -> None:
+        """Count the writes again if a restart has ended that. Call this before requests are first learned."""
+        if self._start_watchers is not None and self._watchers and self._watchers[-1].is_ended:
+            await self._start_watchers()
+            await self.count_writes()
 
     async def watch_command(self, command: LoggedCommand) -> None:
         """Watch a command that has not been started yet."""
         if not portability.IS_LINUX:
             return
-        watcher = await self._start_local_watcher(os.getcwd(), [*command.arguments, *os.environ.values()])
 
         async def follow_command() -> None:
-            watcher.follow([] if command.supervisor_pid is None else [command.supervisor_pid])
+            self._watchers[-1].follow([] if command.supervisor_pid is None else [command.supervisor_pid])
 
+        async def start_watcher() -> None:
+            await self._start_local_watcher(os.getcwd(), [*command.arguments, *os.environ.values()])
+            await follow_command()
+
+        await start_watcher()
+        self._start_watchers = start_watcher
         command.on_started = follow_command
         command.on_stopping = self._end_with_instance
 
@@ -208,11 +221,15 @@ class SqliteWatch:
         """Watch the first instance of a Compose service and of its workers, which have not been started yet."""
 
         async def start_watchers() -> None:
-            if not self._watchers:
-                for name in service.capture.copies:
-                    await self._start_container_watcher(service, name)
+            for name in service.capture.copies:
+                await self._start_container_watcher(service, name)
 
-        service.on_started = start_watchers
+        async def start_first_watchers() -> None:
+            if not self._watchers:
+                await start_watchers()
+
+        self._start_watchers = start_watchers
+        service.on_started = start_first_watchers
         service.on_stopping = self._end_with_instance
 
     async def watch_listeners(self, origins: Sequence[str]) -> None:

@@ -4,13 +4,16 @@ The guard has two phases. During the first runs, which have no faults, all traff
 all of its destinations. `check` asks that question before anything is repeated. After `enforce`, traffic without
 permission no longer passes, and ends the scan. A question would then distort the trial in progress, and to go on
 without that host would cause findings of the scan's own making.
+
+A flow that is made between trials has its first runs only then. `first_runs` returns to the first phase for them.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from typing import Final
 
 from msgspec.structs import replace
@@ -61,6 +64,8 @@ class TrafficGuard:
         """The destinations by which the user knows those that the traffic has not named."""
         self._sees_later_work = plan.starts_program
         self._is_dry_run = plan.is_dry_run
+        self.has_begun_trials = False
+        """Whether `enforce` has been called."""
         self._is_enforcing = False
         self._answer_seconds = 0.0
 
@@ -72,6 +77,10 @@ class TrafficGuard:
     def clock(self) -> float:
         """Return the time on a monotonic clock that leaves out `waited_seconds`."""
         return time.monotonic() - self.waited_seconds
+
+    def scan_clock(self) -> float:
+        """Return the time on a monotonic clock that leaves out only the waits for the user's answers."""
+        return time.monotonic() - self._answer_seconds
 
     def _admit(self, traffic: Traffic) -> bool:
         if not self._is_allowed(traffic):
@@ -123,7 +132,17 @@ class TrafficGuard:
 
     def enforce(self) -> None:
         """Let only reads and allowed traffic pass from now on."""
+        self.has_begun_trials = True
         self._is_enforcing = not self._is_dry_run
+
+    @contextlib.contextmanager
+    def first_runs(self) -> Iterator[None]:
+        """Let all traffic pass during the block. It must inject no fault, and call `check` before it repeats any."""
+        self._is_enforcing = False
+        try:
+            yield
+        finally:
+            self.enforce()
 
     async def named_unallowed(self) -> list[Traffic]:
         """Return the traffic that lacks permission, with names in place of IP addresses where there are any."""

@@ -312,6 +312,10 @@ def describe_gaps(result: ScanResult, *, is_brief: bool = False) -> tuple[str, .
     sentences += [f"{without_backticks(file)}: {_GAPS[Gap.SQLITE_FILE]}." for file in result.sqlite_files]
     if result.may_lack_sqlite_files:
         sentences.append(as_sentence(_GAPS[Gap.SQLITE_UNKNOWN]))
+    if unreached := result.unreached_requests:
+        names = format_names([without_backticks(entry.request) for entry in unreached])
+        explanation = explain(unreached[0].reason, "", unreached[0].request, result)
+        sentences.append(f"The scan did not get to {names}: {explanation}.")
     reasons = sorted(untested.items(), key=lambda item: (list(SiteKind).index(item[1][0].kind), -len(item[1])))
     main_reason = max(untested, key=lambda explanation: len(untested[explanation]), default=None)
     for explanation, sites in (*reasons[:1], *sorted(reasons[1:], key=lambda item: item[0] != main_reason)):
@@ -324,7 +328,7 @@ def describe_gaps(result: ScanResult, *, is_brief: bool = False) -> tuple[str, .
         if operation.gap is not None and operation.gap is not Gap.EXCLUDED
     ]
     if is_brief and operations:
-        sentences.append(f"{count_of(len(operations), 'operation')} of the OpenAPI document, as listed at the start.")
+        sentences.append(f"{count_of(len(operations), 'operation')} of the OpenAPI document, as listed above.")
     sentences += _describe_notes(result, untested.keys(), is_brief)
     if not is_brief:
         sentences += describe_skipped(operations, result.requests)

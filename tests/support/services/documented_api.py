@@ -6,8 +6,8 @@ request with the ID of another kind of record reaches a foreign one, which the t
 
 from __future__ import annotations
 
+import asyncio
 import copy
-import functools
 import itertools
 import json
 import re
@@ -23,7 +23,6 @@ from raftchaos.scan.inputs.declared_requests import parse_url_options, with_uniq
 from raftchaos.scan.inputs.plan import ScanPlan
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.proxies.rate_limit import RateLimit
-from raftchaos.scan.targets.traffic_guard import TrafficGuard
 from raftchaos.scan.wording.coverage import describe_skipped
 from raftchaos.scan.workloads.http.requests import HttpScanRequest, create_http_requests, session_for
 from raftchaos.scan.workloads.openapi.maker import FlowMaker
@@ -186,8 +185,7 @@ class DocumentedApi:
             service = DocumentedService(scan_plan)
             await service.load_document(origin, time.monotonic() + 30)
             await service.log_in(session_for(origin, create_http_requests(given, None, None)), None)
-            check_traffic = functools.partial(TrafficGuard(scan_plan).check, awaits_later_work=False)
-            maker = service.flow_maker(given, RateLimit(30), check_traffic, lambda: service.secrets)
+            maker = service.flow_maker(given, RateLimit(30), lambda _: asyncio.sleep(0), lambda: service.secrets)
             if before_flows is not None:
                 await before_flows(maker)
             while await maker.next_requests() is not None:

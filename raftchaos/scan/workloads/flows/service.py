@@ -16,7 +16,7 @@ from raftchaos.scan.model.cases import Gap, ScanStopped
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.proxies.rate_limit import RateLimit
-from raftchaos.scan.results.progress import FlowFinishing, ScanEvent
+from raftchaos.scan.results.progress import FlowFinishing, FlowStarted, ScanEvent
 from raftchaos.scan.results.scan_result import SkippedRequest
 from raftchaos.scan.targets.base import ServiceTarget, Target
 from raftchaos.scan.targets.compose_service import ScannedProgram
@@ -144,13 +144,21 @@ class ServiceFlows:
             flows.append(SequenceFlow(sequence, names))
             names.update(step.name for step in flows[-1].steps)
         for program in self._programs:
+            self._on_event(FlowStarted(program.name))
             requests = await discover_steps(program, self._runner, names, self._settings.timeout_seconds, self._guard)
             flows.append(program)
             names.update(step.name for step in program.steps)
             self.secrets += {secret for request in requests for secret in request.secrets()}
             self.origins = list(dict.fromkeys([*self.origins, *(f"http://{request.address}" for request in requests)]))
-        positions = ((flow, position) for flow in flows for position, step in enumerate(flow.steps) if step.is_scanned)
-        return [StepRequest(self._runner, flow, position) for flow, position in positions]
+        return [step for flow in flows for step in self._scanned_steps(flow)]
+
+    def steps_of(self, sequence: HttpScanRequest) -> list[StepRequest]:
+        """Return the steps of a sequence from an OpenAPI document, which have the names of their operations."""
+        return self._scanned_steps(SequenceFlow(sequence, ()))
+
+    def _scanned_steps(self, flow: Flow) -> list[StepRequest]:
+        positions = [position for position, step in enumerate(flow.steps) if step.is_scanned]
+        return [StepRequest(self._runner, flow, position) for position in positions]
 
     async def finish(self, target: Target | None, *, is_interrupted: bool) -> None:
         """Give a run in progress some time to clean up, so that the next scan can run it. No fault may be active."""

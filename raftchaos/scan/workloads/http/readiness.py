@@ -95,6 +95,8 @@ async def warm_up(
     on_lasting_error: Callable[[str, Outcome], None] = lambda name, outcome: None,
     rate_limit: RateLimit | None = None,
     before_repeat: Callable[[], Awaitable[None]] | None = None,
+    *,
+    precedes_login: bool = False,
 ) -> dict[str, Outcome]:
     """Send the requests one at a time, repeat those that fail as during a start, and return the outcomes by name.
 
@@ -105,7 +107,12 @@ async def warm_up(
         on_lasting_error: Called once, with a request's name and its outcome, if such errors last for a few seconds.
         rate_limit: Waits after status 429, unless a login has got it. More attempts could lock the account.
         before_repeat: Is awaited before the failed requests are sent again. Its time does not count.
+        precedes_login: Whether the requests may still lack a token, so that its refusal shows a service that is up.
     """
+
+    def may_be_starting(request: HttpScanRequest, outcome: Outcome) -> bool:
+        return _may_be_starting(request, outcome) and not (precedes_login and outcome.status in REFUSALS)
+
     outcomes: dict[str, Outcome] = {}
     pending = list(requests)
     first_error_at = math.inf
@@ -122,7 +129,7 @@ async def warm_up(
             outcomes[request.name] = outcome
             if is_unanswered(outcome):
                 continue
-            if not _may_be_starting(request, outcome):
+            if not may_be_starting(request, outcome):
                 deadline = min(deadline, time.monotonic() + _LATE_ROUTE_SECONDS)
                 continue
             first_error_at = min(first_error_at, time.monotonic())
@@ -130,7 +137,7 @@ async def warm_up(
             if not (has_notified or is_up) and time.monotonic() >= first_error_at + _ERROR_NOTICE_SECONDS:
                 has_notified = True
                 on_lasting_error(request.name, outcome)
-        pending = [request for request in pending if _may_be_starting(request, outcomes[request.name])]
+        pending = [request for request in pending if may_be_starting(request, outcomes[request.name])]
         is_silent = any(is_unanswered(outcomes[request.name]) for request in pending)
         give_up_at = deadline if is_silent else min(deadline, first_error_at + error_seconds)
         if not pending or time.monotonic() >= give_up_at:

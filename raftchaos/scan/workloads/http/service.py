@@ -15,20 +15,20 @@ from raftchaos.scan.targets.development_servers import find_development_server
 from raftchaos.scan.targets.process import LoggedCommand, LoggedProgram
 from raftchaos.scan.wording.sentences import describe_exit
 from raftchaos.scan.workloads.http import readiness
-from raftchaos.scan.workloads.http.requests import HttpScanRequest
+from raftchaos.scan.workloads.http.requests import OriginSession
 
 
 class RestartableService:
     """The `ServiceTarget` for a command that starts an HTTP service."""
 
     def __init__(
-        self, command: ScannedProgram, requests: Sequence[HttpScanRequest], origins: Sequence[str], start_timeout: float
+        self, command: ScannedProgram, sessions: Sequence[OriginSession], origins: Sequence[str], start_timeout: float
     ) -> None:
-        """Wrap a command. `origins` are those of its flows, at which it listens besides those of the requests."""
+        """Wrap a command. `origins` are those of its flows, at which it listens besides those of the sessions."""
         self._command = command
-        self._requests = requests
+        self._sessions = sessions
         self._start_timeout = start_timeout
-        self._origins = list(dict.fromkeys([*(request.declared.origin for request in requests), *origins]))
+        self._origins = list(dict.fromkeys([*(session.http.plan.origin for session in sessions), *origins]))
 
     def exit_code(self) -> int | None:
         return self._command.exit_code()
@@ -69,8 +69,8 @@ class RestartableService:
         return len(set(map(tuple, await self._command.command_lines())) - {()})
 
     def expire_sessions(self) -> None:
-        for request in self._requests:
-            request.session.expire()
+        for session in self._sessions:
+            session.expire()
 
 
 @contextlib.asynccontextmanager

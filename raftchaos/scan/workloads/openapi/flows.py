@@ -67,7 +67,7 @@ class FlowGenerator:
 
     async def writing_flows(self) -> AsyncIterator[list[Flow]]:
         """Yield the flows of each kind of record that the scan may write, and then those of the second attempts."""
-        writing_groups = []
+        writing_groups: list[list[Operation]] = []
         for group in group_by_record(self._resources.catalog, self._operations):
             is_writing = any(operation.writes for operation in group)
             (writing_groups if is_writing else self._reading_groups).append(group)
@@ -90,6 +90,11 @@ class FlowGenerator:
             yield self.take_new_flows()
         async for flows in self._retried_flows():
             yield flows
+
+    @property
+    def unfinished_count(self) -> int:
+        """The number of operations that have not been tried yet, or will be tried again."""
+        return len(self._unfinished)
 
     def take_new_flows(self) -> list[Flow]:
         """Return the flows and the single requests that were made since the previous call."""

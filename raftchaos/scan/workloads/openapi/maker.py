@@ -72,8 +72,10 @@ class FlowMaker:
         self.on_late_change: Callable[[], None] = lambda: None
         self.on_clean_up: Callable[[], None] = lambda: None
         """Is called when a cancellation has to wait for the deletion of records."""
+        self.is_out_of_time: Callable[[], bool] = lambda: False
+        """Returns whether the making must end as after a cancellation."""
         self._left_out: dict[Operation, Failure] = {}
-        self._is_ending = False
+        self._is_cancelled = False
 
         sender = DryRunSender(document, live_sender) if plan.is_dry_run else live_sender
         attempts = Attempts(
@@ -103,16 +105,21 @@ class FlowMaker:
             self.is_exhausted = True
             await self._end_making(making)
             raise
-        self._left_out = self._generator.left_out()
+        if requests or not self._is_ending:  # An operation may otherwise have failed only for lack of time.
+            self._left_out = self._generator.left_out()
         self.requests += requests
         self.is_exhausted = not requests
         return requests or None
+
+    @property
+    def _is_ending(self) -> bool:
+        return self._is_cancelled or self.is_out_of_time()
 
     async def _end_making(self, making: asyncio.Task[list[HttpScanRequest]]) -> None:
         """Let the flow in progress try no further operation, and give it some time to delete its records."""
         if making.done():
             return
-        self._is_ending = True
+        self._is_cancelled = True
         self.on_clean_up()
         try:
             await asyncio.wait([making], timeout=CLEAN_UP_SECONDS)
@@ -127,7 +134,7 @@ class FlowMaker:
         async for flows in self._flow_sets:
             if self._is_ending:
                 break
-            requests = []
+            requests: list[HttpScanRequest] = []
             for flow in self._generator.without_flows_with(flows, self._ledger.changed_records):
                 request = await self._working_part_of(flow)
                 if request is not None:
@@ -179,6 +186,11 @@ class FlowMaker:
         return None
 
     # ---- What is left out
+
+    @property
+    def finished_count(self) -> int:
+        """The number of operations that are in a flow, or will not be tried again."""
+        return len(self.operations) - self._generator.unfinished_count
 
     @property
     def skipped_requests(self) -> list[SkippedRequest]:

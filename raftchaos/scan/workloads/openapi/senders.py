@@ -41,7 +41,7 @@ class LiveSender:
     Args:
         timeout: The seconds for which each request may wait.
         start_seconds: How long the service may still answer that it is unavailable.
-        before_send: Is awaited before each request, and may end the scan by raising an error.
+        before_send: Is awaited with the operation of each request, and may end the scan by raising an error.
     """
 
     def __init__(
@@ -51,7 +51,7 @@ class LiveSender:
         start_seconds: float,
         rate_limit: RateLimit,
         secrets: Callable[[], Sequence[str]],
-        before_send: Callable[[], Awaitable[None]],
+        before_send: Callable[[str], Awaitable[None]],
         ledger: Ledger,
     ) -> None:
         self._ledger = ledger
@@ -65,7 +65,7 @@ class LiveSender:
         """The time of each operation's first good request, when the caches of the service were still cold."""
 
     async def send(self, step: Step, values: Mapping[str, CapturedValue]) -> Reply:
-        await self._before_send()
+        await self._before_send(step.operation.name)
         self._ledger.keep_run(values)
         await self._session.renew_token()
         reply = await self._send_once(step, values)

@@ -47,6 +47,16 @@ class DocumentedService:
         assert self._document is not None, "the document has been loaded"
         return self._document
 
+    @property
+    def session(self) -> OriginSession:
+        """The session of the requests, once `log_in` has been called."""
+        assert self._session is not None, "the scan has logged in"
+        return self._session
+
+    def is_served_by(self, origin: str) -> bool:
+        """Return whether the document comes from the service at an origin, so that it shows when that is ready."""
+        return isinstance(self._plan.openapi, str) and split_origin(self._plan.openapi)[0] == origin
+
     def watch(self, session: ScanSession) -> ScanSession:
         """Return the session that the scan must use from now on, so that its trace shows what each request inserts."""
         self._trace = SharedTrace(session)
@@ -89,7 +99,7 @@ class DocumentedService:
             await readiness.wait_until_running(origin, deadline)
             return
         url = str(plan.openapi)
-        is_from_service = split_origin(url)[0] == origin
+        is_from_service = self.is_served_by(origin)
         content = await readiness.fetch_document(
             url,
             plan.openapi_headers if is_from_service else {},
@@ -129,23 +139,22 @@ class DocumentedService:
         self,
         given: Sequence[DeclaredRequest],
         rate_limit: RateLimit,
-        before_send: Callable[[], Awaitable[None]],
+        before_send: Callable[[str], Awaitable[None]],
         secrets: Callable[[], Sequence[str]],
     ) -> FlowMaker:
         """Return the maker of the flows, which has sent nothing yet. Call `log_in` first.
 
         Args:
             given: The user's own requests, which take the place of the operations with their names.
-            before_send: Is awaited before each request, and may end the scan by raising an error.
+            before_send: Is awaited with the operation of each request, and may end the scan by raising an error.
             secrets: Returns the values that no message may show, including the latest token.
         """
         plan = self._plan
-        assert self._session is not None, "the scan has logged in"
         catalog = Catalog(self.document, self._permitted_operations())
         ledger = Ledger(OverwriteDetector(catalog, plan.settings.tables), self._trace)
         timeout = plan.settings.timeout_seconds
-        sender = LiveSender(self._session, timeout, plan.start_error_seconds, rate_limit, secrets, before_send, ledger)
-        self._maker = FlowMaker(plan, self.document, catalog, self._session, given, ledger, sender, rate_limit)
+        sender = LiveSender(self.session, timeout, plan.start_error_seconds, rate_limit, secrets, before_send, ledger)
+        self._maker = FlowMaker(plan, self.document, catalog, self.session, given, ledger, sender, rate_limit)
         return self._maker
 
 

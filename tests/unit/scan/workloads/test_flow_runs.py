@@ -8,6 +8,7 @@ import shlex
 import sys
 from collections.abc import AsyncIterator
 from email.utils import formatdate
+from pathlib import Path
 
 import psutil
 import pytest
@@ -17,7 +18,7 @@ from multidict import CIMultiDict
 from raftchaos.probes.http.response import HttpResponse
 from raftchaos.scan.inputs.plan import ScanNotStarted, ScanPlan
 from raftchaos.scan.model.settings import ScanSettings
-from raftchaos.scan.results.progress import RateLimitReached, ScanEvent
+from raftchaos.scan.results.progress import FlowStarted, RateLimitReached, ScanEvent
 from raftchaos.scan.targets.traffic_guard import TrafficGuard
 from raftchaos.scan.workloads.flows import service as service_module
 from raftchaos.scan.workloads.flows.runner import StepRequest, ignore_response
@@ -26,6 +27,7 @@ from raftchaos.scan.workloads.http.requests import retry_after_seconds
 from tests.support.simulated_shop.service import http_server
 from tests.support.waiting import until
 
+FLOW_STARTED = FlowStarted(Path(sys.executable).name)
 CLIENT = """
 import socket, sys
 service, other, *statuses = map(int, sys.argv[1:])
@@ -143,7 +145,8 @@ async def test_a_program_does_not_see_a_rate_limit(notes: Notes, posts: list[int
         notes.failures["DELETE"] = [429]
         await send(create)
         assert await create.tear_down(ignore_response) is None
-    assert notes.events == [RateLimitReached("POST /note", 0.01), RateLimitReached("DELETE /note", 0.01)]
+    waits = [RateLimitReached("POST /note", 0.01), RateLimitReached("DELETE /note", 0.01)]
+    assert notes.events == [FLOW_STARTED, *waits]
     assert not notes.has_note
 
 
@@ -169,7 +172,7 @@ async def test_a_program_gets_the_refusal_that_it_expects(notes: Notes) -> None:
         step, _ = await flows.discover([], [])
         await step.set_up(ignore_response)
         assert await step.tear_down(ignore_response) is None
-    assert (notes.events, notes.failures["POST"]) == ([], [])
+    assert (notes.events, notes.failures["POST"]) == ([FLOW_STARTED], [])
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,148 @@
+"""The program of a scan, together with its proxies, its secrets, and what watches its other traffic and its files."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+from collections.abc import Callable, Sequence
+
+from raftchaos.cluster.client import Client
+from raftchaos.cluster.messages.faults import ProxyView
+from raftchaos.scan.compose.project import Project
+from raftchaos.scan.inputs.declared_requests import application_requests, without_duplicates
+from raftchaos.scan.inputs.plan import ScanNotice, ScanPlan
+from raftchaos.scan.model.untouched import UntouchedDestination
+from raftchaos.scan.proxies.tracer import now
+from raftchaos.scan.results.progress import ScanEvent
+from raftchaos.scan.results.scan_result import LeftOutService
+from raftchaos.scan.secrets.known_secrets import known_secrets
+from raftchaos.scan.secrets.redaction import Redactor
+from raftchaos.scan.source_lines.container_inspector import ContainerInspector
+from raftchaos.scan.source_lines.inspector import Inspector
+from raftchaos.scan.source_lines.process_inspector import ProcessInspector
+from raftchaos.scan.targets.compose_service import ComposeService, ScannedProgram
+from raftchaos.scan.targets.other_clients import find_other_clients
+from raftchaos.scan.targets.process import ScannedCommand
+from raftchaos.scan.targets.sqlite_files import SqliteWatch
+from raftchaos.scan.targets.traffic_guard import TrafficGuard
+from raftchaos.scan.workflow.dependencies import DependencyProxies
+
+
+class ScanEnvironment:
+    """What all parts of one scan share. Raises `UsageError` if a destination in the plan is invalid."""
+
+    def __init__(self, plan: ScanPlan) -> None:
+        self.plan = plan
+        """The plan. `open` adds the stop settings of a Compose service to it."""
+        application_own = [] if plan.application is None else application_requests(plan.application.spec)
+        self.declared_requests = without_duplicates([*application_own, *plan.requests])
+        """The requests of the plan's application, and those that the user has named."""
+        self.on_event: Callable[[ScanEvent], None] = lambda _: None
+        self.on_notice: Callable[[ScanNotice], None] = lambda _: None
+        self.program: ScannedProgram | None = None
+        """The command or the Compose service, or None if the scan starts neither."""
+        self.inspector: Inspector | None = None
+        self.proxies = DependencyProxies((), (), None)
+        self.guard = TrafficGuard(plan)
+        self.sqlite = SqliteWatch()
+        self.created_at = now()
+        """The time, on the clock of the calls, from which the start of the program counts."""
+        self._secret_sources: list[Callable[[], Sequence[str]]] = []
+
+    @property
+    def compose(self) -> ComposeService | None:
+        """The program, if it is a Compose service."""
+        return self.program if isinstance(self.program, ComposeService) else None
+
+    async def open(
+        self,
+        client: Client,
+        proxies: Sequence[ProxyView],
+        selected: Sequence[ProxyView],
+        cleanup: contextlib.AsyncExitStack,
+    ) -> None:
+        """Make the program ready to be started. `cleanup` stops it, and all that watches it.
+
+        Args:
+            proxies: All proxies of the peer.
+            selected: Those of them that may get faults.
+        """
+        cleanup.push_async_callback(self.guard.close)
+        cleanup.push_async_callback(self.sqlite.close)
+        if self.plan.compose is not None:
+            await self._open_compose_service(client, await Project.load(self.plan.compose), cleanup)
+        elif self.plan.command:
+            await self._open_command(client, cleanup)
+        self.renew_redactor()
+        configured = [proxy for proxy in proxies if not proxy.temporary or proxy in selected]
+        self.proxies = DependencyProxies(configured, selected, self.program)
+
+    @property
+    def _uses_hooks(self) -> bool:
+        return self.plan.finds_source_lines and self.plan.worker is None
+
+    async def _open_compose_service(self, client: Client, project: Project, cleanup: contextlib.AsyncExitStack) -> None:
+        service = ComposeService(client, project, self.plan, self.on_notice, self.guard.service)
+        inspector = ContainerInspector(service)
+        self.program = service
+        self.inspector = inspector
+        if self._uses_hooks:
+            service.capture.customize = inspector.install_hooks
+        await cleanup.enter_async_context(service)
+        self.sqlite.watch_containers(service)
+        self.add_secrets(service.secrets)
+        self.plan = dataclasses.replace(self.plan, settings=service.with_stop_settings(self.plan))
+        self.created_at = now()  # The time to build and start the project is not that of the service's start.
+
+    async def _open_command(self, client: Client, cleanup: contextlib.AsyncExitStack) -> None:
+        command = ScannedCommand(client, self.plan, self.on_notice, self.guard.service)
+        inspector = ProcessInspector(command)
+        self.program = command
+        self.inspector = inspector
+        if self._uses_hooks:
+            cleanup.enter_context(inspector.hooks_installed())
+        await cleanup.enter_async_context(command)
+        await self.sqlite.watch_command(command)
+
+    # ---- Secrets
+
+    def add_secrets(self, source: Callable[[], Sequence[str]]) -> None:
+        """Add a function that returns further secrets, such as the token of a login."""
+        self._secret_sources.append(source)
+
+    def secrets(self) -> list[str]:
+        """Return the values that no output may show. The logins and the user's flows precede the first trial."""
+        secrets = known_secrets(self.plan, self.declared_requests)
+        for source in self._secret_sources:
+            secrets += source()
+        return secrets
+
+    def renew_redactor(self) -> None:
+        """Keep the secrets that are known by now out of the output that errors quote."""
+        if self.program is not None:
+            self.program.redactor = Redactor(self.secrets())
+
+    def public_names(self, files: Sequence[str]) -> tuple[str, ...]:
+        """Return the names of some files without the secrets in them."""
+        redactor = Redactor(self.secrets())
+        return tuple(dict.fromkeys(map(redactor.name, files)))
+
+    # ---- Connections
+
+    def addresses(self) -> dict[str, str]:
+        """Return the address of each dependency that may get faults, by its name."""
+        return {proxy.name: proxy.address for proxy in self.proxies.current()}
+
+    def untouched_destinations(self) -> tuple[UntouchedDestination, ...]:
+        """Return the destinations whose connections have passed without a proxy so far."""
+        return self.guard.with_traffic(self.proxies.untouched_destinations())
+
+    async def find_left_out_services(self) -> tuple[LeftOutService, ...]:
+        """Return the other programs that use the same dependencies."""
+        if self.compose is not None:
+            return await self.compose.left_out_services()
+        # A worker's producer is a client of its queue, and without a command, the service itself is another program.
+        if self.plan.worker is not None or not self.plan.command:
+            return ()
+        return await asyncio.to_thread(find_other_clients, self.addresses())
