@@ -26,6 +26,7 @@ from raftchaos.probes.spec.http_requests import PLACEHOLDER, UNIQUE_NAME, UUID_N
 from raftchaos.scan.inputs.openapi.document import Json, as_list
 from raftchaos.scan.inputs.openapi.nouns import words_of
 from raftchaos.scan.inputs.openapi.refusals import demanded_pattern, suggested_texts
+from raftchaos.scan.inputs.openapi.safeguards import with_reserved_addresses
 
 MAX_GENERATED_LENGTH: Final = 100
 """The largest `minItems` or `minLength` that is satisfied."""
@@ -272,7 +273,7 @@ def scalar_values(name: str, schema: Json, stated: list[Any], suffix: str, *, is
 
 def suggested_values(name: str, complaint: str, suffix: str) -> list[Any]:
     """Return the values that the service's complaint about a field suggests, such as a URL for "must be a URL"."""
-    suggested: list[Any] = [*suggested_texts(complaint, UNIQUE + suffix)]
+    suggested: list[Any] = list(map(with_reserved_addresses, suggested_texts(complaint, UNIQUE + suffix)))
     for word in _EXPECTED_KIND.findall(complaint.lower()):
         if word in _VALUES_BY_KIND:
             suggested.append(_VALUES_BY_KIND[word])
@@ -383,7 +384,7 @@ def _matching_text(pattern: str, min_length: int, max_length: int) -> str:
     generator = Xeger(star_plus_limit=max(min_length, _PATTERN_REPETITIONS))
     with contextlib.suppress(re.error, ValueError, LookupError, OverflowError):  # Python cannot read every dialect.
         for _ in range(_MAX_PATTERN_ATTEMPTS):
-            text = generator.xeger(pattern)
+            text = with_reserved_addresses(generator.xeger(pattern))
             if text.isprintable() and _fits(text, pattern, min_length, max_length):
                 return text
     return ""

@@ -10,7 +10,7 @@ The flows are made on demand, so that the trials of one need not wait for the ot
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import AsyncIterator, Collection, Sequence
+from collections.abc import AsyncIterator, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple
 
@@ -102,20 +102,8 @@ class FlowGenerator:
         self._new_flows = []
         return flows
 
-    def without_flows_with(self, flows: Sequence[Flow], operation_names: Collection[str]) -> list[Flow]:
-        """Return the flows that send none of some operations, and leave out what the others would have scanned."""
-        kept_flows = []
-        for flow in flows:
-            if not any(step.operation.name in operation_names for step in flow.steps):
-                kept_flows.append(flow)
-                continue
-            for step in flow.scanned:
-                self._unscanned.add(step.operation)
-                self._failures.pop(step.operation, None)
-        return kept_flows
-
     def without_refused_step(self, flow: Flow, refused: Step, reply: Reply) -> Flow | None:
-        """Return a flow without a step that has stopped working, and without those that need it.
+        """Return a flow without a step that has stopped working or must not be sent, and without those that need it.
 
         Return None if none of the remaining steps gets faults.
         """

@@ -24,9 +24,10 @@ from raftchaos.scan.workloads.http.requests import HttpScanRequest, OriginSessio
 from raftchaos.scan.workloads.openapi.accounts import create_account
 from raftchaos.scan.workloads.openapi.attempts import Attempts, Failure
 from raftchaos.scan.workloads.openapi.flows import Flow, FlowGenerator
-from raftchaos.scan.workloads.openapi.ledger import GeneratedRequest, Ledger
+from raftchaos.scan.workloads.openapi.ledger import WITHHELD, GeneratedRequest, Ledger
 from raftchaos.scan.workloads.openapi.resources import Resources
 from raftchaos.scan.workloads.openapi.senders import DryRunSender, LiveSender
+from raftchaos.scan.workloads.openapi.steps import Reply, Step
 
 log = logging.getLogger(__name__)
 
@@ -135,7 +136,7 @@ class FlowMaker:
             if self._is_ending:
                 break
             requests: list[HttpScanRequest] = []
-            for flow in self._generator.without_flows_with(flows, self._ledger.changed_records):
+            for flow in flows:
                 request = await self._working_part_of(flow)
                 if request is not None:
                     requests.append(request)
@@ -174,16 +175,22 @@ class FlowMaker:
             request = GeneratedRequest(flow.declared, self._session, flow.steps, self._ledger)
             if self._plan.is_dry_run and request.writes:
                 return request
-            timeout = self._plan.settings.timeout_seconds
-            await readiness.warm_up([request], timeout, time.monotonic(), rate_limit=self._rate_limit)
-            await self._ledger.catch_up()
-            if not self._generator.without_flows_with([flow], self._ledger.changed_records):
-                return None
-            if request.refusal is None:
+            if self._withheld_step_of(flow) is None:
+                timeout = self._plan.settings.timeout_seconds
+                await readiness.warm_up([request], timeout, time.monotonic(), rate_limit=self._rate_limit)
+                await self._ledger.catch_up()
+            if (step := self._withheld_step_of(flow)) is not None:
+                reply = Reply(WITHHELD, None)
+            elif request.refusal is not None:
+                step, reply = request.refusal
+            else:
                 return request
-            step, reply = request.refusal
             flow = self._generator.without_refused_step(flow, step, self._live_sender.with_message(reply))
         return None
+
+    def _withheld_step_of(self, flow: Flow) -> Step | None:
+        """Return the first step whose operation has changed an existing record, if any."""
+        return next((step for step in flow.steps if step.operation.name in self._ledger.changed_records), None)
 
     # ---- What is left out
 

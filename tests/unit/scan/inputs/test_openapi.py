@@ -162,3 +162,13 @@ def test_nouns_that_only_begin_alike_do_not_match(first: str, second: str) -> No
 
 def test_the_words_of_a_noun_may_be_run_together() -> None:
     assert shared_ending(("order", "items"), ("shop", "orderitem")) > shared_ending(("order", "items"), ("item",))
+
+
+def test_a_header_parameter_does_not_replace_the_login() -> None:
+    parameters = [{"name": "Authorization", "in": "header", "required": True, "schema": {"type": "string"}}]
+    assert not first_request(document_with({"/orders": {"get": {"parameters": parameters}}})).headers
+
+
+def test_the_fields_of_a_record_may_be_in_an_envelope_beside_other_members() -> None:
+    record = {"type": "object", "properties": {"title": {"type": "string"}}}
+    assert body_for({"properties": {"data": record, "meta": {"type": "object"}}}) == {"data": {"title": "${unique}"}}

@@ -143,3 +143,48 @@ def test_a_token_may_be_the_whole_body_or_in_an_envelope(body: str, json_path: s
 )
 def test_a_keyword_may_grant_a_role_but_prose_does_not(value: str, is_forbidden: bool) -> None:
     assert safeguards.is_forbidden(value) is is_forbidden
+
+
+@pytest.mark.parametrize("text", ["https://example.org/a", "ann@mail.example.com", "@ann", "1:2"])
+def test_a_text_without_a_real_address_stays_as_it_is(text: str) -> None:
+    assert safeguards.with_reserved_addresses(text) == text
+
+
+def test_neither_a_pattern_nor_a_refusal_leads_to_a_real_address() -> None:
+    schema = {**TEXT, "pattern": r"^[a-z]{12}@[a-z]+\.com$"}
+    assert values.scalar_values("contact", schema, [], "", is_change=False)[0].generate().endswith("@example.com")
+    suggested = values.suggested_values("hook", "must start with 'https://acme.io/'", "")
+    assert suggested == ["https://example.com/${unique}"]
+
+
+def test_a_refusal_may_quote_the_one_value_that_it_expects() -> None:
+    assert refusals.suggested_texts("type must be 'card'", "") == ["card"]
+
+
+@pytest.mark.parametrize(("complaint", "is_limit"), [("must be at most 9", True), ("out of range: no such id", False)])
+def test_a_complaint_about_a_missing_record_states_no_limit(complaint: str, is_limit: bool) -> None:
+    assert refusals.states_limit(complaint) is is_limit
+
+
+@pytest.mark.parametrize(("value", "is_unguessable"), [("ck2x9f0a7b3m1", True), ("staging", False), (4711, False)])
+def test_only_a_long_random_identifier_is_unguessable(value: object, is_unguessable: bool) -> None:
+    assert records.is_unguessable(value) is is_unguessable
+
+
+@pytest.mark.parametrize(("value", "is_segment"), [("a.b", True), ("..", False), ("a/b", False)])
+def test_a_value_for_a_variable_cannot_lead_to_another_path(value: str, is_segment: bool) -> None:
+    assert records.is_path_segment(value) is is_segment
+
+
+@pytest.mark.parametrize(("path", "is_login"), [("/auth/login", True), ("/auth/register", False)])
+def test_the_password_is_not_sent_to_a_sign_up(path: str, is_login: bool) -> None:
+    content = {"application/json": {"schema": {"properties": {"email": TEXT, "password": TEXT}}}}
+    document = document_of(f"POST {path}", requestBody={"content": content})
+    methods = security.login_methods(document, "http://localhost", security.Credentials("ann", "secret"))
+    assert any(isinstance(method.source, security.TokenRequest) for method in methods) is is_login
+
+
+def test_the_description_of_a_key_may_name_its_prefix() -> None:
+    scheme = {"type": "apiKey", "in": "header", "name": "Authorization", "description": 'Send "Key <token>".'}
+    document = Document({"openapi": "3.1.0", "paths": {}, "components": {"securitySchemes": {"key": scheme}}})
+    assert security.schemes_of(document)[0].placements[0].prefix == "Key "
