@@ -22,8 +22,8 @@ _TITLES: Final = {Check: "Requests", DeploymentCheck: "Deployments", JobCheck: "
 _FORMER_NAMES: Final = """
 ## Former names
 
-These checks of 0.1.0 have been merged into others. Their names still work in `--check`, `--skip-check`, `--replay`
-and files of accepted findings, and stand for the same weaknesses as before.
+These checks of 0.1.0 have been merged into others. Their names are errors in `--check`, `--skip-check`, `--replay`
+and files of accepted findings. The error gives the new name or fingerprint.
 
 | former name | now in | its fingerprints end with |
 |---|---|---|"""

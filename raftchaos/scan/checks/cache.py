@@ -19,7 +19,6 @@ a counter, and a value that changes with each refill.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection
 from dataclasses import replace
 from http import HTTPStatus
 from typing import Final
@@ -72,18 +71,14 @@ class CacheRequired(Evidence, frozen=True, tag="cache_required"):
     outcome: Outcome
 
 
-def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge, left_out: Collection[str] = ()) -> Plan:
-    """Return the trials for each role that a call may have. Only a call that is not regular can have two.
-
-    Args:
-        left_out: The kinds of weakness that the user does not look for, by the last word of their causes.
-    """
+def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
+    """Return the trials for each role that a call may have. Only a call that is not regular can have two."""
     items: list[Trial | Exemption] = []
-    if "poisoned" not in left_out and not call.is_regular and (call.kind is CallKind.READ or may_write(call.example)):
+    if not call.is_regular and (call.kind is CallKind.READ or may_write(call.example)):
         items += _plan_source(profile, call)
     if _is_lookup(call):
-        items += _plan_lookup(profile, call, knowledge, left_out)
-    if "stale" not in left_out and profile.writes and may_write(call.example):
+        items += _plan_lookup(profile, call, knowledge)
+    if profile.writes and may_write(call.example):
         items += _plan_invalidation(profile, call, knowledge)
     return items or [_NO_CALL_OF_CACHE]
 
@@ -92,12 +87,11 @@ def _is_lookup(call: DistinctCall) -> bool:
     return call.protocol is CallProtocol.REDIS and call.kind is CallKind.READ
 
 
-def _plan_lookup(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge, left_out: Collection[str]) -> Plan:
+def _plan_lookup(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
     """Yield an outage of Redis, and then the forced miss, which also reveals the calls to the source."""
-    if "no_fallback" not in left_out:
-        yield faults.outage(profile, [call.dependency]) if call.is_regular else Gap.COLD_CALL
+    yield faults.outage(profile, [call.dependency]) if call.is_regular else Gap.COLD_CALL
     miss = faults.forced_miss(profile, call.dependency)
-    if call.is_regular and not {"no_fallback", "poisoned"}.issubset(left_out):
+    if call.is_regular:
         yield miss if miss in forced_misses(profile, has_invariant=knowledge.has_invariant) else MAY_NEED_WRITES
 
 

@@ -1,10 +1,12 @@
-"""The checks of 0.1.0 that have been merged into others. Options, accepted findings and replay IDs may still name them.
+"""The names that checks, findings and requests had in earlier releases.
 
-A merged check ends the cause of each weakness with a word that tells which former check has reported it. So each former
-fingerprint stands for exactly one current fingerprint, and accepts no other weakness than it used to.
+The checks of 0.1.0 that have been merged are refused, with an error that gives their new name. A merged check ends
+the cause of each weakness with a word that tells which former check has reported it, so each former fingerprint has
+exactly one successor.
 
-In 0.1.0, all races of a request were one finding. Its fingerprint still stands for all of them. Likewise, the
-name of a request had no method of JSON-RPC, and an operation of GraphQL only if it needed one to be unique.
+Two older spellings still count, because 0.2.0 has kept them in files of accepted findings. In 0.1.0, all races of a
+request were one finding, whose fingerprint stands for all of them. And the name of a request had no method of JSON-RPC,
+and an operation of GraphQL only if it needed one to be unique.
 """
 
 from __future__ import annotations
@@ -14,8 +16,7 @@ from collections.abc import Iterable
 from fnmatch import fnmatchcase
 from typing import Final, NamedTuple
 
-from msgspec.structs import replace
-
+from raftchaos.common.errors import UsageError
 from raftchaos.experiments.results.scan_report import AcceptedFinding
 
 _REMOTE_CALL: Final = re.compile(r" \(([A-Za-z_$][^ ()]*)\)")
@@ -32,12 +33,6 @@ class FormerCheck(NamedTuple):
     """The name of the check, or of its part, that reports the same weaknesses."""
     cause_suffix: str
     """The word that the successor appends to their causes."""
-    is_of_workers: bool = False
-
-    def former_cause(self, cause: str) -> str | None:
-        """Return the cause that a weakness of the successor used to have, or None if another check has reported it."""
-        former_cause, _, suffix = cause.rpartition(":")
-        return former_cause if suffix == self.cause_suffix else None
 
 
 FORMER_CHECKS: Final = {
@@ -47,25 +42,34 @@ FORMER_CHECKS: Final = {
     "leaked_transaction": FormerCheck("leak.transaction", "transaction"),
     "poisoned_cache": FormerCheck("cache", "poisoned"),
     "stale_cache": FormerCheck("cache", "stale"),
-    "worker_exit": FormerCheck("recovery", "worker_exited", is_of_workers=True),
-    "worker_stall": FormerCheck("recovery", "worker_stalled", is_of_workers=True),
-    "worker_subscription": FormerCheck("background", "worker_subscription", is_of_workers=True),
+    "worker_exit": FormerCheck("recovery", "worker_exited"),
+    "worker_stall": FormerCheck("recovery", "worker_stalled"),
+    "worker_subscription": FormerCheck("background", "worker_subscription"),
 }
 
 
-def current_fingerprint(fingerprint: str) -> str:
-    """Return the fingerprint that a weakness has today. One that names no former check stays as it is."""
-    name, *details = fingerprint.split(":")
-    former = FORMER_CHECKS.get(name)
-    if former is None:
-        return fingerprint
-    check, _, _ = former.successor.partition(".")
-    return ":".join((check, *details, former.cause_suffix))
+def refuse_former_check(name: str) -> None:
+    """Raise `UsageError` if a name is that of a former check."""
+    if (former := FORMER_CHECKS.get(name)) is not None:
+        raise UsageError(f"the check {name} is now part of {former.successor}", hint=f"name {former.successor} instead")
 
 
-def with_current_fingerprints(accepted: Iterable[AcceptedFinding]) -> tuple[AcceptedFinding, ...]:
-    """Return accepted findings under the fingerprints that they have today."""
-    return tuple(replace(entry, fingerprint=current_fingerprint(entry.fingerprint)) for entry in accepted)
+def refuse_former_fingerprints(accepted: Iterable[AcceptedFinding], source: str) -> None:
+    """Raise `UsageError` if any entries name a former check. They would accept nothing.
+
+    Args:
+        source: The name of the entries in the message, such as that of their file.
+    """
+    replacements = []
+    for entry in accepted:
+        name, *details = entry.fingerprint.split(":")
+        if (former := FORMER_CHECKS.get(name)) is not None:
+            check, _, _ = former.successor.partition(".")
+            fingerprint = ":".join((check, *details, former.cause_suffix))
+            replacements.append(f"\n  `{entry.fingerprint}` with `{fingerprint}`")
+    if replacements:
+        message = f"found fingerprints of 0.1.0 in {source}, whose checks are now part of others"
+        raise UsageError(message, hint=f"replace{''.join(replacements)}")
 
 
 def without_damage(check: str, name: str) -> str:

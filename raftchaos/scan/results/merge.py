@@ -100,7 +100,7 @@ def _options_of(result: ScanResult) -> dict[str, object]:
     shard = _shard_of(result)
     return {
         "the number of shards": shard.total,
-        "their checks": (shard.checks, result.skipped_checks),  # A former name leaves out only a part of a check.
+        "their checks": (shard.checks, result.skipped_checks),
         "--accepted": {entry.fingerprint for entry in shard.accepted},
         "--fail-on": shard.fail_on,
         "--min-coverage": shard.min_coverage,

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from raftchaos.common.errors import UsageError
 from raftchaos.common.records.record import pack, unpack
 from raftchaos.scan.model.cases import AnyTrial, Site
-from raftchaos.scan.model.former_names import FORMER_CHECKS, FormerCheck, with_former_step_names, without_damage
+from raftchaos.scan.model.former_names import FORMER_CHECKS, with_former_step_names, without_damage
 from raftchaos.scan.results.scan_result import Finding
 
 _DIGEST_LENGTH: Final = 4
@@ -57,8 +57,6 @@ class Replay:
     site_digest: str
     trial_digest: str
     cause_digest: str
-    former_check: FormerCheck | None = None
-    """The check that the ID names, if that has since been merged into `check`."""
 
     @classmethod
     def of(cls, check: str, trial: AnyTrial, cause: str = "") -> Replay:
@@ -75,9 +73,12 @@ class Replay:
                 hint="copy it from the last line of a finding",
             )
         name, request_digest, site_digest, trial_digest, cause_digest = match.groups()
-        former_check = FORMER_CHECKS.get(name)
-        check = name if former_check is None else former_check.successor
-        return cls(check, request_digest, site_digest, trial_digest, cause_digest, former_check)
+        if (former := FORMER_CHECKS.get(name)) is not None:  # The digest of its cause has changed too.
+            raise UsageError(
+                f"{text} is a replay ID of 0.1.0, whose check {name} is now part of {former.successor}",
+                hint=f"scan with --check {former.successor} to get the finding's new ID",
+            )
+        return cls(name, request_digest, site_digest, trial_digest, cause_digest)
 
     def __str__(self) -> str:
         return f"{self.check}-{self.trial_id}{self.cause_digest}"
@@ -107,8 +108,7 @@ class Replay:
 
     def selects_cause(self, cause: str) -> bool:
         """Return whether a weakness with this cause is the replayed one."""
-        named_cause = cause if self.former_check is None else self.former_check.former_cause(cause)
-        causes = () if named_cause is None else (named_cause, without_damage(self.check, named_cause))
+        causes = (cause, without_damage(self.check, cause))
         return any(_has_digest(spelling, self.cause_digest) for spelling in causes)
 
     def selects_finding(self, finding: Finding) -> bool:

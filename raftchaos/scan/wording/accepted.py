@@ -17,10 +17,7 @@ from raftchaos.common.errors import UsageError
 from raftchaos.common.schema.errors import Problems
 from raftchaos.common.schema.yaml_loader import read_yaml
 from raftchaos.experiments.results.scan_report import AcceptedFinding, CaseStatus
-from raftchaos.scan.model.former_names import (
-    accepting_fingerprints,
-    with_current_fingerprints,
-)
+from raftchaos.scan.model.former_names import accepting_fingerprints, refuse_former_fingerprints
 from raftchaos.scan.results.replay_id import Replay
 from raftchaos.scan.results.scan_result import Finding, ScanResult
 from raftchaos.scan.results.verdict import REASON_PREFIXES, Policy, decide
@@ -35,11 +32,11 @@ class _AcceptedFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def parse_accepted(text: str, file: str) -> tuple[AcceptedFinding, ...]:
-    """Return the entries of an accepted-findings file, with their current fingerprints. An empty file has none.
+    """Return the entries of an accepted-findings file. An empty file has none.
 
     Raises:
         InvalidDocument: The text is not valid YAML.
-        UsageError: The text does not have the expected structure.
+        UsageError: The text does not have the expected structure, or has a fingerprint of a former check.
     """
     problems = Problems()
     documents = read_yaml(text, file, problems, known_fields=["accepted"])
@@ -51,7 +48,9 @@ def parse_accepted(text: str, file: str) -> tuple[AcceptedFinding, ...]:
         contents = [msgspec.convert(document.data, _AcceptedFile) for document in documents]
     except msgspec.ValidationError as error:
         raise UsageError(f"{file} is not a valid list of accepted findings: {error}", hint=_REPAIR_HINT) from None
-    return with_current_fingerprints(entry for content in contents for entry in content.accepted or ())
+    entries = tuple(entry for content in contents for entry in content.accepted or ())
+    refuse_former_fingerprints(entries, file)
+    return entries
 
 
 def with_findings(accepted: Sequence[AcceptedFinding], findings: Sequence[Finding]) -> list[AcceptedFinding]:

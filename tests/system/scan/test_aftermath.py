@@ -21,9 +21,8 @@ BACKGROUND_WORK = {"POST /reindex": ["clear_flag"], "POST /receipt": ["send_rece
 @pytest.mark.parametrize(
     ("check", "work", "evidence"),
     [
-        # This former name selects only the lookups. The scan cannot reach the source while the cache is warm.
-        ("cache_fallback", "GET /cached", "cache_required"),
-        ("poisoned_cache", "GET /currency", "lasting_change"),
+        ("cache", "GET /cached", "cache_required"),
+        ("cache", "GET /currency", "lasting_change"),
         ("recovery", "POST /reindex", "lasting_change"),
         # The restart that an outage makes necessary is a finding, even if another check has needed that outage.
         ("wrong_status", "POST /receipt", "lasting_change"),

@@ -15,7 +15,6 @@ from raftchaos.scan.engine.trial_log import fingerprint
 from raftchaos.scan.history.aftermath import Deviations, WrongResponse
 from raftchaos.scan.history.requests import History, Recovery
 from raftchaos.scan.model.cases import Gap, NotApplicable
-from raftchaos.scan.model.former_names import current_fingerprint
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.trials import ProcedureName, Trial
 from raftchaos.scan.planning import faults, interruptions
@@ -141,7 +140,7 @@ def test_a_forced_miss_reveals_the_call_behind_a_required_cache(name: str, calls
     request = profile(name, calls)
     knowledge = knowledge_of(request)
     miss = faults.forced_miss(request, "redis")
-    assert (miss in cache.plan(request, request.calls[0], knowledge, left_out=["no_fallback"])) is is_tried
+    assert (miss in cache.plan(request, request.calls[0], knowledge)) is is_tried
     knowledge.remember(History(faults.outage(request, ["redis"]), bad(), 0.1, took_effect=True))
     knowledge.remember(History(miss, good(), 0.1, took_effect=True, calls=in_sequence([GET, SELECT, SET])))
     request = knowledge.profiles[name]
@@ -149,7 +148,7 @@ def test_a_forced_miss_reveals_the_call_behind_a_required_cache(name: str, calls
     assert (trials[0].procedure, trials[0].context) == (ProcedureName.REFILL, miss.faults)
 
 
-def test_each_kind_of_weakness_has_the_fingerprint_of_its_former_check():
+def test_each_kind_of_weakness_has_a_fingerprint_of_its_own():
     items = profile("GET /items", [GET])
     knowledge = knowledge_of(items)
     outage, miss = cache.plan(items, items.calls[0], knowledge)
@@ -157,10 +156,10 @@ def test_each_kind_of_weakness_has_the_fingerprint_of_its_former_check():
     wrong = (WrongResponse(items.name, good()),)
     refill = dataclasses.replace(miss, procedure=ProcedureName.REFILL)
     histories = {
-        "cache_fallback:redis": History(miss, good(), 0.1, took_effect=True, calls=(GET, SELECT, SET)),
-        "stale_cache:redis:PUT /name": History(READ_BACK, good(), 0.1, took_effect=True, wrong_responses=wrong),
-        "poisoned_cache:redis:GET /items": History(refill, good(), 0.1, took_effect=True, wrong_responses=wrong),
+        "cache:redis:no_fallback": History(miss, good(), 0.1, took_effect=True, calls=(GET, SELECT, SET)),
+        "cache:redis:PUT /name:stale": History(READ_BACK, good(), 0.1, took_effect=True, wrong_responses=wrong),
+        "cache:redis:GET /items:poisoned": History(refill, good(), 0.1, took_effect=True, wrong_responses=wrong),
     }
-    for former, history in histories.items():
+    for expected, history in histories.items():
         weakness = cache.judge(history, items, knowledge)
-        assert fingerprint(cache.CHECK, history.trial, weakness) == current_fingerprint(former)
+        assert fingerprint(cache.CHECK, history.trial, weakness) == expected

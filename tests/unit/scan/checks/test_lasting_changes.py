@@ -145,9 +145,7 @@ def test_a_check_that_was_not_selected_reports_only_what_needs_a_restart() -> No
     assert isinstance(judge(observer, after(OUTAGE, cured(JOB))), Weakness)
 
 
-@pytest.mark.parametrize(
-    ("skip", "observers"), [([], ["recovery"]), (["recovery"], []), (["worker_stall"], [])], ids=str
-)
+@pytest.mark.parametrize(("skip", "observers"), [([], ["recovery"]), (["recovery"], [])], ids=str)
 def test_a_check_that_is_skipped_by_name_reports_nothing(skip: list[str], observers: list[str]) -> None:
     assert [check.name for check in select_checks(JobCheck, only=["duplicate_jobs"], skip=skip).observers] == observers
 

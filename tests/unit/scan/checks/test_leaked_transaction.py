@@ -10,7 +10,6 @@ from raftchaos.scan.checks import leak
 from raftchaos.scan.engine.trial_log import fingerprint
 from raftchaos.scan.evidence.timeline import trial_timeline
 from raftchaos.scan.history.requests import History
-from raftchaos.scan.model.former_names import current_fingerprint
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.planning import faults, interruptions
 from tests.support.scan_traces import (
@@ -72,8 +71,7 @@ def test_the_timeline_follows_only_an_inherited_transaction(later, last_event):
     assert trial_timeline(interrupted(ORDER, ABANDONED, bad(), later=later))[-1].text == last_event
 
 
-def test_the_weakness_has_the_fingerprint_of_its_former_check():
+def test_the_weakness_has_a_fingerprint_of_its_own():
     history = interrupted(ORDER, ABANDONED, bad(), fault="blackhole", later=NORMAL)
     weakness = leak.judge_transaction(history, ORDER, knowledge_of(ORDER))
-    former = "leaked_transaction:postgresql"
-    assert fingerprint(leak.TRANSACTION_CHECK, history.trial, weakness) == current_fingerprint(former)
+    assert fingerprint(leak.TRANSACTION_CHECK, history.trial, weakness) == "leak:postgresql:transaction"

@@ -35,7 +35,7 @@ def test_checks_are_selected_by_name():
     "options",
     [
         {"only": ["timeuot"]},
-        {"skip": ["worker_exit"]},
+        {"skip": ["duplicate_jobs"]},
         {"only": ["timeout"], "skip": ["timeout"]},
         {"extra": built_in_checks()},
     ],

@@ -25,7 +25,6 @@ from raftchaos.scan.history.requests import Hold, SecondCopy
 from raftchaos.scan.history.totals import Measure, Quantity
 from raftchaos.scan.inputs.declared_requests import has_delivery_id
 from raftchaos.scan.model.cases import Gap, NotTested
-from raftchaos.scan.model.former_names import current_fingerprint
 from raftchaos.scan.planning import repetitions
 from tests.support.repeated_requests import ORDER, READ, SHIPMENT, Service, anomalies, charge, write
 from tests.support.scan_traces import RESET, call, knowledge_of, profile, sql_transaction
@@ -374,5 +373,4 @@ def test_a_weakness_after_a_crash_has_the_fingerprint_of_its_former_check() -> N
     history = service.history(trial, [structs.replace(ORDER, fault_ids=("blackhole-1",))], [], (503, 200))
     weakness = service.judge(unsafe_retry.CRASH_CHECK, history)
     assert isinstance(weakness, Weakness)
-    former = "crash_retry:POST /checkout:unfinished"
-    assert fingerprint(unsafe_retry.CRASH_CHECK, trial, weakness) == current_fingerprint(former)
+    assert fingerprint(unsafe_retry.CRASH_CHECK, trial, weakness) == "unsafe_retry:POST /checkout:unfinished:crash"

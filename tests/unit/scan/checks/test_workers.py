@@ -28,8 +28,7 @@ from raftchaos.scan.history.jobs import (
     WorkerTrialResult,
     inconclusive_reason,
 )
-from raftchaos.scan.model.cases import Gap, NotTested, Site
-from raftchaos.scan.model.former_names import current_fingerprint
+from raftchaos.scan.model.cases import Gap, Site
 from raftchaos.scan.model.settings import WorkerSettings
 from raftchaos.scan.planning import worker_trials
 from raftchaos.scan.planning.worker_trials import MAX_BACKLOG, MIN_BACKLOG, DependencyUse, WorkerSpeed, plan_trials
@@ -181,22 +180,17 @@ def test_the_findings_of_a_trial(fields: dict[str, Any], checks: list[str]) -> N
 
 
 @pytest.mark.parametrize(
-    ("fields", "former"),
+    ("fields", "fingerprint"),
     [
-        ({"worker": WorkerState.EXITED, "exit_code": 1}, "worker_exit:queue"),
-        ({"worker": WorkerState.STALLED}, "worker_stall:queue"),
-        ({"worker": WorkerState.STALLED, "fault": WorkerFault.HALF_OPEN}, "worker_stall:queue:silence"),
-        ({"lost_subscriptions": ("SUBSCRIBE",)}, "worker_subscription:queue"),
+        ({"worker": WorkerState.EXITED, "exit_code": 1}, "recovery:queue:worker_exited"),
+        ({"worker": WorkerState.STALLED}, "recovery:queue:worker_stalled"),
+        ({"worker": WorkerState.STALLED, "fault": WorkerFault.HALF_OPEN}, "recovery:queue:silence:worker_stalled"),
+        ({"lost_subscriptions": ("SUBSCRIBE",)}, "background:queue:worker_subscription"),
     ],
 )
-def test_a_finding_has_the_fingerprint_of_its_former_check(fields: dict[str, Any], former: str) -> None:
+def test_each_kind_of_finding_has_a_fingerprint_of_its_own(fields: dict[str, Any], fingerprint: str) -> None:
     (finding,) = report_of([trial_result(**fields)]).findings
-    assert finding.fingerprint == current_fingerprint(former)
-
-
-def test_a_worker_that_has_exited_is_not_tested_for_a_stall() -> None:
-    (check,) = select_checks(JobCheck, only=["worker_stall"]).checks
-    assert isinstance(check.judge(trial_result(worker=WorkerState.EXITED, exit_code=1), DEFAULTS), NotTested)
+    assert finding.fingerprint == fingerprint
 
 
 def test_duplicates_are_a_finding_only_on_request() -> None:

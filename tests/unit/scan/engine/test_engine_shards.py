@@ -151,9 +151,9 @@ def test_a_merged_scan_passes_only_if_it_is_complete(others: list[ScanResult], v
     assert verdict_of([passing(1), *others]) is verdict
 
 
-def test_shards_that_run_different_parts_of_a_merged_check_are_refused() -> None:
+def test_shards_that_skip_different_checks_are_refused() -> None:
     with pytest.raises(UsageError, match="differ in their checks"):
-        merge_results([passing(1), replace(passing(2), skipped_checks=("stale_cache",))])
+        merge_results([passing(1), replace(passing(2), skipped_checks=("cache",))])
 
 
 def test_a_fault_of_any_shard_counts_for_its_dependency() -> None:
