@@ -335,7 +335,7 @@ class _ScanCommand(CommandWithConfig):
     "--max-duration",
     type=positive_duration,
     metavar="TIME",
-    help="Stop after this time, and list the remaining trials as not tested; default 10m, or 20m with --enqueue.",
+    help="Stop this long after the service is ready, and list what is not tested; default 10m, or 20m with --enqueue.",
 )
 @report_option
 @click.option(

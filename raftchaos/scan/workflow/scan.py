@@ -228,6 +228,7 @@ class Scan:
         if self._startup.api is not None:
             trace_session = self._startup.api.watch(trace_session)
         service = await self._startup.start(flows)
+        service = await _drained(service)
         service = dataclasses.replace(service, requests=self._needed_requests(service), verifier=self._verifier)
         if self.source is not None:
             self._preparation_seconds = self.source.elapsed_seconds
@@ -446,6 +447,17 @@ class Scan:
             await self.source.announce_data_left_behind()
 
 
+async def _drained(service: Service) -> Service:
+    """Take all requests at once. Delete this as soon as the workload asks `Service.source` for them itself."""
+    requests = list(service.requests)
+    first_sends = dict(service.warm_up.first_sends)
+    while service.source is not None and (new := await service.source.next_requests()) is not None:
+        requests += new.requests
+        first_sends |= new.first_sends
+    warm_up = dataclasses.replace(service.warm_up, first_sends=first_sends)
+    return dataclasses.replace(service, requests=requests, warm_up=warm_up, source=None)
+
+
 def _select_checks(plan: ScanPlan) -> CheckSelection:
     request_kinds = (Check, DeploymentCheck) if plan.has_requests else Check
     check_kind = request_kinds if plan.worker is None else JobCheck
@@ -474,9 +486,20 @@ def _with_untested_requests(result: ScanResult, source: ServiceRequests) -> Scan
     # A request that is built from OpenAPI is only a guess, and is counted as an operation.
     failing_names = {request.name for request in completed.requests if not request.normal_outcome.is_good}
     own_failure = Gap.REQUEST_FAILS if failing_names & source.own_names else None
-    return replace(
+    completed = replace(
         completed,
         operations=source.operations(result),
         unreached_requests=source.unreached_requests(result),
         stopped_by=main_ending(result.stopped_by, own_failure),
     )
+    return replace(completed, missing_seconds=result.missing_seconds + _seconds_for_unreached(completed))
+
+
+def _seconds_for_unreached(result: ScanResult) -> float:
+    """Estimate the time for the requests that a scan has not got to, as if each needed as much as the others."""
+    learned_count = sum(request.normal_outcome.is_good for request in result.requests)
+    if not learned_count:
+        return 0.0
+    unreached_count = sum(operation.gap is Gap.OUT_OF_TIME for operation in result.operations)
+    unreached_count += len(result.unreached_requests)
+    return (result.duration_seconds + result.missing_seconds) * unreached_count / learned_count

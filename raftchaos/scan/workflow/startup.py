@@ -165,7 +165,6 @@ class Startup:
 
         plan = environment.plan
         takes_all = plan.is_dry_run or bool(plan.replay) or plan.shard is not None
-        takes_all = True  # The workload does not ask for further requests yet.
         requests: list[ScanRequest] = []
         first_sends: dict[str, Period] = {}
         while takes_all or not (requests and environment.proxies.current()):

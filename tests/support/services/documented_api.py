@@ -163,6 +163,11 @@ class DocumentedApi:
                 return web.json_response(content, status=status, headers=call.response_headers)
         return web.json_response({}, status=404)
 
+    def write_document(self) -> Path:
+        """Write the document as it is now, and return its file."""
+        self._file.write_text(json.dumps(self.document))
+        return self._file
+
     async def generate(
         self,
         *urls: str,
@@ -177,8 +182,7 @@ class DocumentedApi:
             before_flows: Is awaited before any flow is made, and may ask for the first ones itself.
             plan: Fields of the `ScanPlan`. Writes are allowed by default.
         """
-        self._file.write_text(json.dumps(self.document))
-        scan_plan = ScanPlan(**{"openapi": self._file, "allow_writes": True, **plan})
+        scan_plan = ScanPlan(**{"openapi": self.write_document(), "allow_writes": True, **plan})
         async with http_server(self.respond) as address:
             origin = f"http://{address}"
             given = with_unique_names(parse_url_options([url.replace(" /", f" {origin}/", 1) for url in urls], {}))

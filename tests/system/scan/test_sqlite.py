@@ -129,6 +129,20 @@ async def test_the_writes_of_another_program_do_not_count(journal: str, service_
         assert await service.written_files() == (["notes.db"] if service_writes else [])
 
 
+@pytest.mark.parametrize(("options", "written"), [((), ["notes.db"]), (("--reads",), [])])
+async def test_the_requests_that_are_learned_after_a_restart_are_watched_too(
+    options: tuple[str, ...], written: list[str]
+) -> None:
+    async with watched_service("notes.db", *options) as service:
+        await service.command.start()
+        assert await ports.wait_until_listening([service.origin], time.monotonic() + WAIT_SECONDS) is None
+        await service.watch.resume()
+        for _ in range(20):
+            await service.request()
+        assert await service.written_files() == written
+    assert not service.watch.has_failed
+
+
 async def test_the_data_file_of_coverage_is_left_out() -> None:
     program = """
 import coverage, sqlite3
