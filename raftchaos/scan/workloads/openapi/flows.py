@@ -79,7 +79,8 @@ class FlowGenerator:
 
     async def reading_flows(self) -> AsyncIterator[list[Flow]]:
         """Yield the single reads in sets, and the flows that create a record only in order to read it."""
-        for group in self._reading_groups:
+        # The lists precede the reads that take a record from them.
+        for group in sorted(self._reading_groups, key=lambda group: bool(group[0].variables)):
             await self._try_group(group)
             if len(self._new_flows) >= _MAX_SINGLE_READS or any(len(flow.steps) > 1 for flow in self._new_flows):
                 yield self.take_new_flows()
