@@ -69,23 +69,25 @@ class Catalog:
         self._document = document
         self.operations = operations
         self.links = [link for link in records.links_of(document) if link.producer in operations]
-        self.readers = {each.route: each for each in operations if each.method == "GET"}
+        self.readers = {operation.route: operation for operation in operations if operation.method == "GET"}
         """The GET operations by their routes."""
-        self._variables = {each.route: (each, owner) for owner in document.operations for each in owner.variables}
+        self._variables = {
+            variable.route: (variable, owner) for owner in document.operations for variable in owner.variables
+        }
         """For each route that ends with a variable, that variable and one of the operations that have it."""
-        self.creators = [each for each in operations if self._is_creator(each)]
+        self.creators = [operation for operation in operations if self._is_creator(operation)]
 
     def _is_creator(self, operation: Operation) -> bool:
         is_linked = operation.method == "POST" and any(link.producer is operation for link in self.links)
         if is_linked and not operation.variables and not intents.is_destructive(operation):
             return True
-        has_list = any(each.method == "GET" and each.route == operation.route for each in self._document.operations)
+        has_list = any(other.method == "GET" and other.route == operation.route for other in self._document.operations)
         return intents.appears_to_create(operation, has_item_path=self.has_item_path(operation), has_list=has_list)
 
     def has_item_path(self, creator: Operation) -> bool:
         """Return whether any path names a single record of the collection to which an operation would add."""
         collection = intents.collection_of(creator)
-        return any(is_same_collection(collection, each.collection) for each, _ in self._variables.values())
+        return any(is_same_collection(collection, variable.collection) for variable, _ in self._variables.values())
 
     def has_collection(self, noun: Words) -> bool:
         """Return whether a name ends with a kind of record that the document has, even in an excluded operation."""
@@ -112,7 +114,7 @@ class Catalog:
 
     def creators_of(self, collection: str) -> list[Operation]:
         """Return the operations that add to the collection with some route."""
-        return [each for each in self.creators if is_same_collection(intents.collection_of(each), collection)]
+        return [creator for creator in self.creators if is_same_collection(intents.collection_of(creator), collection)]
 
     def creators_named(self, noun: Words, near: str) -> list[Operation]:
         """Return the operations that create some kind of record. The best match, nearest to a route, is first."""
@@ -120,7 +122,7 @@ class Catalog:
 
     def lists_named(self, noun: Words, near: str) -> list[Operation]:
         """Return the operations without variables that list some kind of record, in the same order."""
-        return _with_noun((each for each in self.readers.values() if not each.variables), noun, near)
+        return _with_noun((reader for reader in self.readers.values() if not reader.variables), noun, near)
 
     def is_only_source(self, creator: Operation, variable: PathVariable) -> bool:
         """Return whether an operation is the only one that could create the records of a variable."""
@@ -128,7 +130,7 @@ class Catalog:
             return True
         noun = noun_of(variable.collection)
         collections = {
-            each.collection for each, _ in self._variables.values() if shared_ending(noun, noun_of(each.collection))
+            other.collection for other, _ in self._variables.values() if shared_ending(noun, noun_of(other.collection))
         }
         is_same_kind = is_same_noun(noun, noun_of(intents.collection_of(creator)))
         has_own_list = variable.collection in self.readers
@@ -145,11 +147,12 @@ class Catalog:
         """Return the nearest variable that means the same as a field, as `/orders/{id}` does for `order_id`."""
         noun = records.split_attribute(field_name)[0]
         matching = (
-            each
-            for each, _ in self._variables.values()
-            if is_same_noun(noun, noun_of(each.collection)) or is_same_noun(noun, records.split_attribute(each.name)[0])
+            variable
+            for variable, _ in self._variables.values()
+            if is_same_noun(noun, noun_of(variable.collection))
+            or is_same_noun(noun, records.split_attribute(variable.name)[0])
         )
-        return min(matching, key=lambda each: _distance(each.route, near), default=None)
+        return min(matching, key=lambda variable: _distance(variable.route, near), default=None)
 
     def schema_of(self, variable: PathVariable, operation: Operation | None = None) -> Json:
         """Return the flattened schema of a variable in an operation, by default in any. It is empty if unusable."""
@@ -174,10 +177,12 @@ class Catalog:
     def namesakes_of(self, variable: PathVariable) -> list[PathVariable]:
         """Return some other variables with the same name, which may stand for the same records."""
         others = (
-            each for each, _ in self._variables.values() if each.name == variable.name and each.route != variable.route
+            other
+            for other, _ in self._variables.values()
+            if other.name == variable.name and other.route != variable.route
         )
-        with_creator = (each for each in others if self.creators_of(each.collection))
-        return sorted(with_creator, key=lambda each: _distance(each.route, variable.route))[:_MAX_MATCHES]
+        with_creator = (other for other in others if self.creators_of(other.collection))
+        return sorted(with_creator, key=lambda other: _distance(other.route, variable.route))[:_MAX_MATCHES]
 
     def examples_of(self, variable: PathVariable) -> list[str]:
         """Return the values that the document shows for a variable."""
@@ -193,5 +198,5 @@ def _with_noun(operations: Iterable[Operation], noun: Words, near: str) -> list[
         route = intents.collection_of(operation)
         return -shared_ending(noun, words_of(route)), *_distance(route, near)
 
-    matching = (each for each in operations if shared_ending(noun, noun_of(intents.collection_of(each))))
+    matching = (operation for operation in operations if shared_ending(noun, noun_of(intents.collection_of(operation))))
     return sorted(matching, key=rank)[:_MAX_MATCHES]

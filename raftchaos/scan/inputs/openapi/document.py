@@ -233,7 +233,7 @@ class Document:
                     f"no operation of the OpenAPI document matches {pattern!r}",
                     hint=f"write '[METHOD ]PATH' with the whole path, such as 'GET {self.base_path}/orders/*'",
                 )
-        known_keys = {key for operation in self.operations for each in operation.variables for key in each[:2]}
+        known_keys = {key for operation in self.operations for variable in operation.variables for key in variable[:2]}
         known_keys.update(*(operation.constants for operation in self.operations))
         if unknown_keys := options.path_values.keys() - known_keys:
             raise UsageError(
@@ -241,9 +241,10 @@ class Document:
                 hint="give its name, as in id=7, or the path up to it, as in '/orders/{id}=7'",
             )
         selected = [
-            each
-            for each in self.operations
-            if any(map(each.matches, options.included or ["*"])) and not any(map(each.matches, options.excluded))
+            operation
+            for operation in self.operations
+            if any(map(operation.matches, options.included or ["*"]))
+            and not any(map(operation.matches, options.excluded))
         ]
         if len(selected) > _MAX_OPERATIONS:
             raise UsageError(
@@ -298,7 +299,7 @@ class Document:
         return {
             **{key: value for schema in schemas for key, value in schema.items()},
             "properties": {
-                str(key): each for part in schemas for key, each in as_mapping(part.get("properties")).items()
+                str(key): member for part in schemas for key, member in as_mapping(part.get("properties")).items()
             },
             "required": [name for schema in schemas for name in as_list(schema.get("required"))],
         }
@@ -306,7 +307,11 @@ class Document:
     def success_responses(self, operation: Operation) -> dict[str, Json]:
         """Return the definitions of an operation's responses with a 2xx status, by that status."""
         responses = as_mapping(operation.definition.get("responses"))
-        return {str(key): self.resolve_or_ignore(each) for key, each in responses.items() if str(key).startswith("2")}
+        return {
+            str(key): self.resolve_or_ignore(response)
+            for key, response in responses.items()
+            if str(key).startswith("2")
+        }
 
 
 def branches_of(schema: Json) -> list[Any]:

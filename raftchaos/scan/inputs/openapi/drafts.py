@@ -181,7 +181,7 @@ class Draft(NamedTuple):
         complaints = refusals.complaints_by_field(text, known_names)
         named = [pointer for pointer in self.alternative_counts if pointer[-1] in complaints]
         innermost = [
-            outer for outer in named if not any(each != outer and each[: len(outer)] == outer for each in named)
+            outer for outer in named if not any(inner != outer and inner[: len(outer)] == outer for inner in named)
         ]
         known_words = set(map(words_of, known_names))
         if missing := [name for name in refusals.missing_fields(text) if words_of(name) not in known_words]:
@@ -195,10 +195,10 @@ class Draft(NamedTuple):
                 choices = replace(choices, complaints={**choices.complaints, pointer: complaint})
                 choices = replace(choices, indexes={**choices.indexes, pointer: 0})
         is_revised = choices != self.choices
-        lookups = {each for each in innermost if refusals.reports_missing_record(complaints[each[-1]])}
+        lookups = {pointer for pointer in innermost if refusals.reports_missing_record(complaints[pointer[-1]])}
         if is_not_found or (not lookups and refusals.reports_missing_record(text)):
             lookups = set(innermost or self.alternative_counts).difference(self.fixed_fields)
-        limited = {each for each in innermost if refusals.states_limit(complaints[each[-1]])}
+        limited = {pointer for pointer in innermost if refusals.states_limit(complaints[pointer[-1]])}
         choices = replace(choices, lookups=choices.lookups | lookups, limited=choices.limited | limited)
         if is_revised:
             return choices
@@ -257,11 +257,14 @@ def body_description(document: Document, operation: Operation) -> tuple[str | No
     """
     parameters = operation.parameters
     request_body = document.resolve(operation.definition.get("requestBody"))
-    content = {str(key): as_mapping(each) for key, each in as_mapping(request_body.get("content")).items()}
-    if form := {name: each for (location, name), each in parameters.items() if location == "formData"}:
-        schema = {"properties": form, "required": [name for name, each in form.items() if each.get("required")]}
+    content = {str(key): as_mapping(media) for key, media in as_mapping(request_body.get("content")).items()}
+    if form := {name: parameter for (location, name), parameter in parameters.items() if location == "formData"}:
+        schema = {
+            "properties": form,
+            "required": [name for name, parameter in form.items() if parameter.get("required")],
+        }
         content[FORM_MEDIA_TYPE] = {"schema": schema}
-    if body := next((each for (location, _), each in parameters.items() if location == "body"), None):
+    if body := next((parameter for (location, _), parameter in parameters.items() if location == "body"), None):
         content["application/json"] = body
     for media_type, description in content.items():
         if media_type.partition(";")[0].endswith("json") or media_type == "*/*":

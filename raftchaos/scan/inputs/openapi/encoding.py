@@ -58,7 +58,9 @@ def _pairs(fields: Json) -> list[tuple[str, str]]:
     """Return the fields of a form or a query, with one for each element of an array and each member of an object."""
     pairs = []
     for name, value in fields.items():
-        members = value.items() if isinstance(value, dict) else [(name, each) for each in as_list(value) or [value]]
+        members = (
+            value.items() if isinstance(value, dict) else [(name, element) for element in as_list(value) or [value]]
+        )
         pairs += [(key, _as_text(member)) for key, member in members]
     return pairs
 

@@ -105,7 +105,7 @@ def parse_json(body: str) -> Any:
 
 def record_in(body: str, noun: Words) -> Json:
     """Return the members of the record in a JSON body: the first object of `fields_of` with an ID, or else all."""
-    candidates = sorted(_records(parse_json(body), "$", noun, depth=0, is_named=False), key=lambda each: not each[0])
+    candidates = sorted(_records(parse_json(body), "$", noun, depth=0, is_named=False), key=lambda entry: not entry[0])
     members: dict[str, Any] = {}
     for _, _, candidate in candidates:
         if identifier_of(candidate, noun) is not None:
@@ -166,16 +166,16 @@ def paths_of_identifiers(body: str) -> list[str]:
     paths = []
     for _ in range(_MAX_ENVELOPE_DEPTH):
         members = [
-            (f"{path}[{json.dumps(key)}]", key, each)
+            (f"{path}[{json.dumps(key)}]", key, member)
             for path, content in level
-            for key, each in as_mapping(content).items()
+            for key, member in as_mapping(content).items()
         ]
         paths += [
             path
-            for path, key, each in members
-            if type(each) in (str, int) and (names_identifier(key) or key in _ENVELOPES)
+            for path, key, member in members
+            if type(member) in (str, int) and (names_identifier(key) or key in _ENVELOPES)
         ]
-        level = [(path, each) for path, _, each in members]
+        level = [(path, member) for path, _, member in members]
     return paths
 
 
@@ -191,19 +191,21 @@ def identifying_fields(fields: list[RecordField], name: str, noun: Words) -> lis
     words = words_of(name)
     attribute = split_attribute(name)[1]
 
-    def rank(each: RecordField) -> int | None:
+    def rank(field: RecordField) -> int | None:
         # Within an order, `order_id` is the same as `id`, but `customer_id` is not.
-        own_attribute = each.name[-1] if len(each.name) == 1 or shared_ending(each.name[:-1], noun) else None
-        if each.name == words and (own_attribute or not names_identifier(name)):
+        own_attribute = field.name[-1] if len(field.name) == 1 or shared_ending(field.name[:-1], noun) else None
+        if field.name == words and (own_attribute or not names_identifier(name)):
             return 0
         if own_attribute is not None and own_attribute == attribute:
             return 1
-        if each.name == words:
+        if field.name == words:
             return 2
         return 3 + ATTRIBUTE_WORDS.index(own_attribute) if own_attribute in ATTRIBUTE_WORDS else None
 
-    ranks = {each: rank(each) for each in fields if each.name and type(each.value) in (str, int) and each.value != ""}
-    return sorted((each for each in ranks if ranks[each] is not None), key=lambda each: ranks[each] or 0)
+    ranks = {
+        field: rank(field) for field in fields if field.name and type(field.value) in (str, int) and field.value != ""
+    }
+    return sorted((field for field in ranks if ranks[field] is not None), key=lambda field: ranks[field] or 0)
 
 
 def fits_schema(value: object, schema: Json) -> bool:
@@ -234,17 +236,23 @@ def links_of(document: Document) -> Iterator[Link]:
                 target = _target_of(document, link)
                 for name, expression in as_mapping(link.get("parameters")).items():
                     variables = [] if target is None else target.variables
-                    variable = next((each for each in variables if each.name == str(name).removeprefix("path.")), None)
+                    variable = next(
+                        (known for known in variables if known.name == str(name).removeprefix("path.")), None
+                    )
                     if variable is not None and str(expression).startswith("$response.body#"):
                         yield Link(producer, variable, pointer_tokens(expression))
 
 
 def _target_of(document: Document, link: Json) -> Operation | None:
     if "operationId" in link:
-        with_id = (each for each in document.operations if each.definition.get("operationId") == link["operationId"])
+        with_id = (
+            operation
+            for operation in document.operations
+            if operation.definition.get("operationId") == link["operationId"]
+        )
         return next(with_id, None)
     try:
         definition = document.node_at(str(link.get("operationRef")))
     except UnusableDefinitionError:
         return None
-    return next((each for each in document.operations if each.definition is definition), None)
+    return next((operation for operation in document.operations if operation.definition is definition), None)

@@ -83,7 +83,7 @@ def complaints_by_field(text: str, names: Collection[str]) -> dict[str, str]:
     patterns = {name: r"(?<![a-z0-9])" + r"[ _-]?".join(words_of(name)) + r"(?![a-z0-9])" for name in names}
     starts: dict[str, int] = {}
     for ending in (":", ""):  # If some are keys, the others are just words in their messages.
-        matches = {name: re.search(each + ending, text, re.IGNORECASE) for name, each in patterns.items()}
+        matches = {name: re.search(pattern + ending, text, re.IGNORECASE) for name, pattern in patterns.items()}
         starts = starts or {name: match.start() for name, match in matches.items() if match and words_of(name)}
     if len(starts) == 1:
         return dict.fromkeys(starts, text)

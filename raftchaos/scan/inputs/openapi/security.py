@@ -135,10 +135,12 @@ def schemes_of(document: Document) -> list[Scheme]:
     declared = as_mapping(
         as_mapping(content.get("components")).get("securitySchemes") or content.get("securityDefinitions")
     )
-    requirements = [each for operation in document.operations for each in _requirements(document, operation)]
+    requirements = [
+        requirement for operation in document.operations for requirement in _requirements(document, operation)
+    ]
     schemes = []
     for name in sorted(declared, key=lambda name: -sum(name in requirement for requirement in requirements)):
-        scopes = dict.fromkeys(str(scope) for each in requirements for scope in as_list(each.get(name)))
+        scopes = dict.fromkeys(str(scope) for requirement in requirements for scope in as_list(requirement.get(name)))
         schemes += _read_scheme(document.resolve_or_ignore(declared[name]), tuple(scopes))
     return schemes
 
@@ -178,8 +180,10 @@ def login_methods(document: Document, origin: str, credentials: Credentials) -> 
     """Yield the ways in which the credentials may work. Basic, which checks a password each time, comes last."""
     declared = schemes_of(document)
     schemes = declared or [Scheme(SchemeKind.TOKEN, (_BEARER,)), *_read_scheme({"type": "basic"}, ())]
-    placements = (each for scheme in schemes if scheme.kind is not SchemeKind.BASIC for each in scheme.placements)
-    token_placements = tuple(sorted(dict.fromkeys(placements), key=lambda each: each.location == "cookie"))
+    placements = (
+        placement for scheme in schemes if scheme.kind is not SchemeKind.BASIC for placement in scheme.placements
+    )
+    token_placements = tuple(sorted(dict.fromkeys(placements), key=lambda placement: placement.location == "cookie"))
     if credentials.token:
         yield LoginMethod(credentials.token, token_placements or (_BEARER,))
     kinds = {scheme.kind for scheme in schemes}
@@ -191,7 +195,7 @@ def login_methods(document: Document, origin: str, credentials: Credentials) -> 
         if token_placements:
             for request in _login_operations(document, origin, credentials.user, credentials.password):
                 yield LoginMethod(request, token_placements)
-        for scheme in (each for each in schemes if each.kind is SchemeKind.BASIC):
+        for scheme in (declared_scheme for declared_scheme in schemes if declared_scheme.kind is SchemeKind.BASIC):
             yield LoginMethod(_base64(credentials.user, credentials.password), scheme.placements)
 
 
@@ -199,7 +203,7 @@ def accepts_password(document: Document) -> bool:
     """Return whether a document has any login for a user's name and password."""
     methods = login_methods(document, "http://localhost", Credentials("name", "password"))
     return bool(schemes_of(document)) and any(
-        isinstance(each.source, str) or each.source.user_fields for each in methods
+        isinstance(method.source, str) or method.source.user_fields for method in methods
     )
 
 
@@ -222,7 +226,7 @@ def _token_urls(document: Document, origin: str, url: str) -> list[str]:
         return [origin + path if is_service else url]
     # It is relative to the server's URL, but many documents mean the root.
     bases = (f"{origin}{document.base_path}/", f"{origin}/")
-    return list(dict.fromkeys(urljoin(base, each) for each in (url, url.lstrip("/")) for base in bases)) if url else []
+    return list(dict.fromkeys(urljoin(base, path) for path in (url, url.lstrip("/")) for base in bases)) if url else []
 
 
 def _grants(url: str, scheme: Scheme, credentials: Credentials, *, has_password_grant: bool) -> Iterator[TokenRequest]:
@@ -308,7 +312,9 @@ def find_token(body: str) -> IssuedToken | None:
                     lifetime = float(stated) if re.fullmatch(r"[1-9][0-9]*(\.[0-9]+)?", stated) else lifetime_of(token)
                     return IssuedToken(token, f"{path}[{json.dumps(key)}]", lifetime)
         level = [
-            (f"{path}[{json.dumps(key)}]", each) for path, content in level for key, each in as_mapping(content).items()
+            (f"{path}[{json.dumps(key)}]", member)
+            for path, content in level
+            for key, member in as_mapping(content).items()
         ]
     return None
 

@@ -340,7 +340,7 @@ def _texts(name: str, schema: Json, unique: str) -> Iterator[str | Generated]:
     if max_length < len(_sample_of(unique)):
         candidates.append(_random_text(partial(_random_letters, max_length)))
     pattern = schema.get("pattern")
-    fitting = [each for each in candidates if _fits(_sample_of(each), pattern, min_length, max_length)]
+    fitting = [candidate for candidate in candidates if _fits(_sample_of(candidate), pattern, min_length, max_length)]
     yield from fitting
     if fitting:
         return

@@ -37,14 +37,16 @@ class NewAccount(NamedTuple):
         for operation in operations:
             # One that needs no login cannot be about its caller.
             is_doubtful = intents.is_destructive(operation) and not security.is_protected(document, operation)
-            path_values = {each.name: value for each in operation.variables if (value := self._own_value(each.name))}
+            path_values = {
+                variable.name: value for variable in operation.variables if (value := self._own_value(variable.name))
+            }
             if (
                 operation is not self.login.operation
                 and len(path_values) == len(operation.variables)
                 and not is_doubtful
             ):
                 purpose = Purpose.CHANGE if operation.method in ("PUT", "PATCH") else Purpose.ACT
-                path_values |= {name: Value(each, each) for name, each in operation.constants.items()}
+                path_values |= {name: Value(constant, constant) for name, constant in operation.constants.items()}
                 goals.append(Goal(operation, purpose, path_values, self.name, self.headers))
         return goals
 
@@ -70,14 +72,21 @@ async def create_account(
 ) -> NewAccount | None:
     """Return an account that can sign up and log in as the user's does, or None if there is no such way."""
     source = login.source
-    results = [await resources.result_of(each) for each in resources.catalog.creators if intents.signs_up(each)]
+    results = [
+        await resources.result_of(creator) for creator in resources.catalog.creators if intents.signs_up(creator)
+    ]
     sign_up = next((step for step in results if isinstance(step, Step)), None)
     reader = await resources.account()
     if sign_up is None or reader is None or not isinstance(source, TokenRequest) or not source.user_fields:
         return None
     route = route_of(split_origin(source.url)[1])
     operation = next(
-        (each for each in resources.catalog.operations if each.method == "POST" and each.route == route), None
+        (
+            candidate
+            for candidate in resources.catalog.operations
+            if candidate.method == "POST" and candidate.route == route
+        ),
+        None,
     )
     inputs = {"".join(words_of(name)): sign_up.sent(name) for name in sign_up.inputs}
     is_email = "@" in source.fields[source.user_fields[0]]

@@ -306,7 +306,7 @@ def _reason_to_withhold(goal: Goal, step: Step, values: Mapping[Reference, Value
     is_destructive = intents.is_destructive(operation, step.request)
     if not operation.writes:
         return Gap.NOT_REPEATABLE if is_destructive else None
-    if is_destructive and any(each.has_existing_record for each in step.with_needs()):
+    if is_destructive and any(need.has_existing_record for need in step.with_needs()):
         return Gap.MAY_CASCADE
     if goal.has_own_subject:
         return None

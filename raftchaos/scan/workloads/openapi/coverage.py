@@ -40,8 +40,14 @@ def _operation_of(request_name: str, operations: Sequence[Operation]) -> Operati
     """
     method, _, rest = request_name.partition(" ")
     path = rest.partition(" ")[0].partition("?")[0]
-    matches = [each for each in operations if each.method == method and _fits_template(path, each.path)]
-    return min(matches, key=lambda each: (each.path != path, len(PATH_VARIABLE.findall(each.path))), default=None)
+    matches = [
+        operation for operation in operations if operation.method == method and _fits_template(path, operation.path)
+    ]
+    return min(
+        matches,
+        key=lambda operation: (operation.path != path, len(PATH_VARIABLE.findall(operation.path))),
+        default=None,
+    )
 
 
 def _fits_template(path: str, template: str) -> bool:

@@ -250,11 +250,13 @@ class FlowGenerator:
         set_up = [step for step in set_up if step in runs.steps]
         steps = await self._pursue(goals, runs)
         await self._resources.clean_up()  # A field of a goal may have called for a further kind of record.
-        needed = {each for step in (*set_up, *steps) for each in step.with_needs()}
+        needed = {need for step in (*set_up, *steps) for need in step.with_needs()}
         deleters = {step: self._resources.deleters.get(step) for step in reversed(runs.steps)}
         if len(set_up) > 1 and (deleter := deleters[set_up[0]]) is not None and await runs.send(deleter) is None:
             # Its children are gone with it. A service that refuses this gets their deletions first.
-            deleters = {step: each for step, each in deleters.items() if set_up[0] not in step.with_needs()[:-1]}
+            deleters = {
+                step: deletion for step, deletion in deleters.items() if set_up[0] not in step.with_needs()[:-1]
+            }
         for step, deleter in deleters.items():
             if deleter is not None and await runs.send(deleter) is None and step in needed:
                 needed.update(deleter.with_needs())

@@ -31,8 +31,8 @@ def _fields_of(step: Step) -> list[records.RecordField]:
 def values_in(step: Step, name: str, noun: Words, schema: Json, *, must_be_named: bool = False) -> Iterator[Value]:
     """Yield the values in a response that a variable or a field may mean, the most likely first."""
     fields = records.fields_of(step.samples[0].response.text, noun, must_be_named=must_be_named)
-    for each in records.identifying_fields(fields, name, noun):
-        if records.fits_schema(each.value, schema) and (value := step.captured(Capture(json_path=each.json_path))):
+    for field in records.identifying_fields(fields, name, noun):
+        if records.fits_schema(field.value, schema) and (value := step.captured(Capture(json_path=field.json_path))):
             yield value
 
 
@@ -44,7 +44,7 @@ def identifiers_of(steps: Sequence[Step], name: str, schema: Json) -> list[Value
     if source.operation.writes:
         sent_fields = [records.RecordField(key, words_of(key), "sent") for key in source.inputs]
         others = [source.captured(records.LOCATION)]
-        others += [source.sent(each.json_path) for each in records.identifying_fields(sent_fields, name, noun)]
+        others += [source.sent(field.json_path) for field in records.identifying_fields(sent_fields, name, noun)]
         values += [value for value in others if value is not None and records.fits_schema(value.example, schema)]
     return distinct(values)
 
@@ -57,7 +57,7 @@ def unlikely_identifiers(step: Step) -> list[Value]:
 
 def same_field(step: Step, name: str) -> Value | None:
     """Return the field with some name of the record in a response."""
-    match = next((each for each in _fields_of(step) if each.name == words_of(name)), None)
+    match = next((field for field in _fields_of(step) if field.name == words_of(name)), None)
     return None if match is None else step.captured(Capture(json_path=match.json_path))
 
 
@@ -97,7 +97,7 @@ def unique_texts(step: Step) -> list[str]:
 def has_unique_field(creation: Step, read: Step) -> bool:
     """Return whether the record in a response has a text that only its creation has sent, in a field of its own."""
     texts = [str(read.samples[0].render(template)) for template in unique_texts(creation)]
-    return any(text in str(each.value).lower() for each in _fields_of(read) for text in texts)
+    return any(text in str(field.value).lower() for field in _fields_of(read) for text in texts)
 
 
 def agrees_with(creation: Step, read: Step) -> bool:
@@ -105,10 +105,12 @@ def agrees_with(creation: Step, read: Step) -> bool:
     sample = read.samples[0]
     response = sample.run_responses.get(creation, creation.samples[0].response)
     created = {
-        words_of(name): sample.render(each) for name, each in creation.inputs.items() if isinstance(each, str | int)
+        words_of(name): sample.render(template)
+        for name, template in creation.inputs.items()
+        if isinstance(template, str | int)
     }
-    created |= {each.name: each.value for each in records.fields_of(response.text, record_noun(creation.operation))}
-    shared = {each.name: each.value for each in _fields_of(read) if each.name in created}
+    created |= {field.name: field.value for field in records.fields_of(response.text, record_noun(creation.operation))}
+    shared = {field.name: field.value for field in _fields_of(read) if field.name in created}
     has_content = any(len(name) > 1 or not names_identifier("".join(name)) for name in shared)
     return has_content and all(str(value) == str(created[name]) for name, value in shared.items())
 

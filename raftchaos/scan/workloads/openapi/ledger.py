@@ -99,9 +99,9 @@ class Ledger:
         if any(exchange.step in earlier_writes and exchange.ended_at is not None for exchange in self._unjudged):
             await self.catch_up()
         # The deletion of a new record might cascade to the one that its creation has changed.
-        if any(each.operation.name in self.changed_records for each in step.with_needs()):
+        if any(need.operation.name in self.changed_records for need in step.with_needs()):
             return False
-        if any(each.has_existing_record for each in earlier_writes) and intents.is_destructive(step.operation):
+        if any(write.has_existing_record for write in earlier_writes) and intents.is_destructive(step.operation):
             return False
         return all(self.has_created(claim, values.get(claim.name), values) for claim in step.claims)
 
@@ -146,7 +146,7 @@ class Ledger:
             if exchange.step.purpose is Purpose.CREATE or exchange.step.has_extras:
                 self._inspect(exchange)
         horizon = min((exchange.sent_at for exchange in self._unjudged), default=time)
-        self._recent_writes = [each for each in self._recent_writes if (each.ended_at or horizon) >= horizon]
+        self._recent_writes = [write for write in self._recent_writes if (write.ended_at or horizon) >= horizon]
         self._calls = {call.id: call for call in self._calls.values() if call.started_at >= horizon}
 
     def _row_changes(self, exchange: Exchange) -> RowChanges:

@@ -66,14 +66,16 @@ class LoginSearch:
     async def is_needed(self) -> bool:
         """Send some reads without a login, and return whether any of them is refused."""
         reads = [
-            each for each in self._operations if not (each.writes or "{" in each.path or intents.is_destructive(each))
+            operation
+            for operation in self._operations
+            if not (operation.writes or "{" in operation.path or intents.is_destructive(operation))
         ]
         reads.sort(
-            key=lambda each: (
-                not security.is_protected(self._document, each),
-                _needs_parameter(each),
-                intents.account_rank(each) is None,
-                len(each.path),
+            key=lambda operation: (
+                not security.is_protected(self._document, operation),
+                _needs_parameter(operation),
+                intents.account_rank(operation) is None,
+                len(operation.path),
             )
         )
         for operation in reads[:_MAX_TRIED_READS]:
@@ -112,7 +114,9 @@ class LoginSearch:
             if await self._find_placement(login, method) or is_settled:
                 return login
             request, status = self._protected_reads[0]
-            places = " or ".join(dict.fromkeys(f"the {each.location} {each.name}" for each in method.placements))
+            places = " or ".join(
+                dict.fromkeys(f"the {placement.location} {placement.name}" for placement in method.placements)
+            )
             problems.append(f"GET {split_origin(request.url)[1]} got {status} even with the credentials in {places}")
         reasons = "".join(f"\n  {problem}" for problem in dict.fromkeys(problems))
         raise ScanNotStarted.because(

@@ -148,7 +148,7 @@ def _same_writes(change: Change, earlier: Exchange | None) -> list[Change]:
     """Return the changes of an earlier request that set the same columns of the same row."""
     changes = [] if earlier is None else [overwrite.change for overwrite in earlier.rows.overwrites]
     target = (change.row_digest, change.updated_columns)
-    return [each for each in changes if (each.row_digest, each.updated_columns) == target]
+    return [other for other in changes if (other.row_digest, other.updated_columns) == target]
 
 
 def _may_only_touch_user(change: Change, earlier: Exchange | None) -> bool:

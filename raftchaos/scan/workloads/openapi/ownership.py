@@ -122,12 +122,15 @@ class Run:
     def has_created(self, claim: Claim, value: CapturedValue | None) -> bool:
         """Return whether the value that this run has captured for a claim names a record that it has created."""
         sends = self.exchanges_of(claim.step)
-        source = next((each for each in sends if value is not None and each.captured(claim.name) == value), None)
+        source = next((send for send in sends if value is not None and send.captured(claim.name) == value), None)
         if source is None:
             return False
         if source.is_unique_to_run(value):
             return True
-        if not all(self.has_created(each, source.values.get(each.name)) for each in claim.step.claims):
+        if not all(
+            self.has_created(earlier_claim, source.values.get(earlier_claim.name))
+            for earlier_claim in claim.step.claims
+        ):
             return False
         if claim.step.operation.writes:
             if source.returns_existing_record:
@@ -140,7 +143,7 @@ class Run:
             if all(send.has_inserted is False for send in sends):
                 return False
         shown_records = [_record_around(source, claim), *self._records_read_back(claim, value)]
-        return any(source.holds_unique_value(each) or source.refers_to_own_record(each) for each in shown_records)
+        return any(source.holds_unique_value(record) or source.refers_to_own_record(record) for record in shown_records)
 
     def _records_read_back(self, claim: Claim, value: CapturedValue | None) -> list[Json]:
         reader = claim.step.readers.get(claim.name)

@@ -1,9 +1,17 @@
 """Knows how a run gets a record for each variable in a path, and for each field that refers to one.
 
-The sources are, in this order: a link in the document, an operation that creates such a record, and its parent.
-Only a read may also get an existing record: from a list, the account, or an example.
+The search is recursive, and remembers its results. For `POST /orders/{id}/items` with a field `product_id`:
 
-Each operation is tried when it is first needed, so parents precede their children.
+1. `goal_for` asks `_key` for the *key* of `{id}`, which is the value that names an order.
+2. `_key` asks `result_of` for a working `POST /orders`, which starts again at 1. So parents precede their children.
+3. `_created_key` picks the identifier from that response, and `_confirm` reads the order back to make sure of it.
+4. `find_step` sends the request, and lets `_resolve` fill in `product_id`, with a product that is found as in 2.
+
+A key comes from a link in the document, an operation that creates such a record, a name that the client chooses, or
+the parent record. Only a read may also get an existing record: from a list, the account, or an example.
+
+Records may refer to each other in a cycle. Whatever is being worked out therefore counts as unavailable to the search
+below it, and a failure that may be due to this is not remembered.
 """
 
 from __future__ import annotations
@@ -40,6 +48,11 @@ _Roles = dict[Step, Words]
 
 def _may_mean_user(noun: Words) -> bool:
     return bool(noun) and has_word(noun[-1], _USER_NOUNS)
+
+
+def _noun_of_variable(variable: PathVariable) -> Words:
+    """Return the kind of record that a variable names, judging by its collection or else by its own name."""
+    return noun_of(variable.collection) or records.split_attribute(variable.name)[0]
 
 
 def _is_numbered_within_parent(key: Value) -> bool:
@@ -83,7 +96,8 @@ class Resources:
         changed = last if purpose in (Purpose.CHANGE, Purpose.ACT) else None
         chosen = {} if operation.writes else self._options.path_values
         values = {
-            name: Value(chosen.get(name, each), chosen.get(name, each)) for name, each in operation.constants.items()
+            name: Value(chosen.get(name, constant), chosen.get(name, constant))
+            for name, constant in operation.constants.items()
         }
         for variable in operation.variables:
             given = None if variable == changed else self._options.value_of(variable)
@@ -165,13 +179,14 @@ class Resources:
         return await self._attempts.find_step(goal, runs or self.runs, self._resolve)
 
     async def _working(self, operation: Operation | None) -> Step | None:
+        """Return the step of an operation, or None if it has none."""
         result = None if operation is None else await self.result_of(operation)
         return result if isinstance(result, Step) else None
 
     async def account(self) -> Step | None:
         """Return the step that reads the account with which the scan has logged in, if there is one."""
-        readers = [each for each in self.catalog.readers.values() if intents.account_rank(each) is not None]
-        for reader in sorted(readers, key=lambda each: intents.account_rank(each) or 0):
+        readers = [reader for reader in self.catalog.readers.values() if intents.account_rank(reader) is not None]
+        for reader in sorted(readers, key=lambda reader: intents.account_rank(reader) or 0):
             if (step := await self._working(reader)) is not None:
                 return step
         return None
@@ -184,6 +199,7 @@ class Resources:
     # ---- Variables
 
     async def _key(self, variable: PathVariable) -> Value | None:
+        """Return the value for a variable: that of an own record if possible, and otherwise of an existing one."""
         if variable.route in self._keys:
             return self._keys[variable.route]
         if variable.route in self._in_progress:
@@ -197,34 +213,44 @@ class Resources:
 
     async def _own_keys(self, variable: PathVariable) -> AsyncGenerator[Value | None]:
         """Yield the values for a variable that name a new record, or something that its new parent lists."""
-        catalog = self.catalog
-        creators = catalog.creators_of(variable.collection)
-        for link in catalog.links:
-            is_source = link.variable.route == variable.route and link.producer in catalog.creators
-            if is_source and (step := await self._working(link.producer)) is not None:
-                key = step.captured(Capture(json_path=link.json_path))
-                # A field such as `courier` refers to a record, which the response need not have created.
-                is_reference = is_same_noun(words_of("".join(link.keys[-1:])), noun_of(variable.collection))
-                is_likely = link.producer in creators or not (creators or is_reference)
-                yield None if key is None else await self._confirm(step, variable, key, is_likely=is_likely)
-        own_noun = records.split_attribute(variable.name)[0]
-        noun = noun_of(variable.collection) or own_noun
-        others = catalog.creators_named(own_noun, variable.route)
-        others += [] if self._means_user(own_noun) else catalog.creators_named(noun, variable.route)
-        if variable.route in catalog.readers:
-            # It may look up a record of another collection, as `/users/by-name/{name}` and `/objects/{hash}` do.
-            others += catalog.creators_of(variable.collection.rpartition("/")[0])
-            if not names_identifier(variable.name):
-                others += (
-                    each for other in catalog.namesakes_of(variable) for each in catalog.creators_of(other.collection)
-                )
-        for creator in creators or dict.fromkeys(others):
+        creators = self.catalog.creators_of(variable.collection)
+        for link in self.catalog.links:
+            if link.variable.route == variable.route and link.producer in self.catalog.creators:
+                yield await self._linked_key(link, variable, creators)
+        for creator in creators or self._creators_elsewhere(variable):
             if (step := await self._working(creator)) is not None:
                 yield await self._created_key(step, variable)
         if not any(isinstance(self.results.get(creator), Step) for creator in creators):
             yield await self._chosen_key(variable)
+        schema = self.catalog.schema_of(variable)
         for parent in await self._parent_steps(variable):
-            yield next(values_in(parent, variable.name, noun, catalog.schema_of(variable), must_be_named=True), None)
+            yield next(values_in(parent, variable.name, _noun_of_variable(variable), schema, must_be_named=True), None)
+
+    async def _linked_key(self, link: records.Link, variable: PathVariable, creators: list[Operation]) -> Value | None:
+        """Return the key to which a link points. `creators` are those of the variable's collection."""
+        step = await self._working(link.producer)
+        key = None if step is None else step.captured(Capture(json_path=link.json_path))
+        if step is None or key is None:
+            return None
+        # A field such as `courier` refers to a record, which the response need not have created.
+        is_reference = is_same_noun(words_of("".join(link.keys[-1:])), noun_of(variable.collection))
+        is_likely = link.producer in creators or not (creators or is_reference)
+        return await self._confirm(step, variable, key, is_likely=is_likely)
+
+    def _creators_elsewhere(self, variable: PathVariable) -> list[Operation]:
+        """Return the operations at other paths that may create the records of a variable, the most likely first."""
+        catalog = self.catalog
+        own_noun = records.split_attribute(variable.name)[0]
+        creators = catalog.creators_named(own_noun, variable.route)
+        if not self._means_user(own_noun):
+            creators += catalog.creators_named(_noun_of_variable(variable), variable.route)
+        if variable.route in catalog.readers:
+            # It may look up a record of another collection, as `/users/by-name/{name}` and `/objects/{hash}` do.
+            creators += catalog.creators_of(variable.collection.rpartition("/")[0])
+            if not names_identifier(variable.name):
+                for namesake in catalog.namesakes_of(variable):
+                    creators += catalog.creators_of(namesake.collection)
+        return list(dict.fromkeys(creators))
 
     async def _existing_keys(self, variable: PathVariable) -> AsyncGenerator[Value | None]:
         """Yield the values for a variable that come from a read or from the document."""
@@ -234,7 +260,7 @@ class Resources:
                 yield step.captured(Capture(json_path=link.json_path))
         schema = self.catalog.schema_of(variable)
         own_noun = records.split_attribute(variable.name)[0]
-        noun = noun_of(variable.collection) or own_noun
+        noun = _noun_of_variable(variable)
         account = await self.account()
         if account is not None and (self._means_user(own_noun) or self._means_user(noun)):
             yield next(values_in(account, variable.name, ("user",), schema), None)
@@ -268,10 +294,10 @@ class Resources:
         # before and was only attached, but a request with a new text cannot mean that.
         is_in_collection = is_same_collection(intents.collection_of(step.operation), variable.collection)
         if is_in_collection and identifiers.unique_texts(step) and await self._parent_key(variable):
-            values = [each._replace(is_own=True) if _is_numbered_within_parent(each) else each for each in values]
+            values = [value._replace(is_own=True) if _is_numbered_within_parent(value) else value for value in values]
         candidates = identifiers.distinct([*values, *identifiers.unlikely_identifiers(step)])
-        candidates = [each for each in candidates if each.is_own or identifiers.varies(each)]
-        likely = next((each for each in values if each in candidates), None)
+        candidates = [value for value in candidates if value.is_own or identifiers.varies(value)]
+        likely = next((value for value in values if value in candidates), None)
         is_only_source = self.catalog.is_only_source(step.operation, variable)
         for candidate in candidates[:_MAX_CANDIDATES]:
             is_likely = candidate == likely and (is_only_source or records.is_unguessable(candidate.example))
@@ -303,7 +329,7 @@ class Resources:
 
     async def _with_key(self, operation: Operation, variable: PathVariable, key: Value) -> Goal | Failure:
         """Return the goal of an operation if a variable had a certain value."""
-        earlier = {route: each for route, each in self._keys.items() if route == variable.route}
+        earlier = {route: known_key for route, known_key in self._keys.items() if route == variable.route}
         self._keys[variable.route] = key
         try:
             return await self.goal_for(operation)
@@ -312,6 +338,7 @@ class Resources:
             self._keys |= earlier
 
     async def _read_record(self, variable: PathVariable, key: Value) -> Step | Failure | None:
+        """Read the record with a key. Return None if the document has no such operation, or it lacks a parent."""
         reader = self.catalog.readers.get(variable.route)
         if reader is None or isinstance(goal := await self._with_key(reader, variable, key), Failure):
             return None
@@ -337,7 +364,7 @@ class Resources:
 
     def _has_usable_parent(self, goal: Goal) -> bool:
         parents = goal.operation.variables[-2:-1]
-        return all(goal.path_values[each.name].is_own or self._options.value_of(each) for each in parents)
+        return all(goal.path_values[parent.name].is_own or self._options.value_of(parent) for parent in parents)
 
     # ---- References
 
@@ -354,6 +381,7 @@ class Resources:
         return values
 
     async def _candidates(self, goal: Goal, reference: Reference, roles: _Roles) -> list[Value]:
+        """Return the values that a field may get, the most likely first."""
         name = reference.name
         operation = goal.operation
         noun = records.split_attribute(name)[0]
@@ -410,14 +438,16 @@ class Resources:
         source = None if goal.subject is None else goal.subject.step
         if goal.purpose is Purpose.CREATE:
             creators = self.catalog.creators_named(noun_of(operation.route), operation.route)
-            creator = next((each for each in creators if not each.variables and goal.has_own_subject), None)
+            creator = next(
+                (candidate for candidate in creators if not candidate.variables and goal.has_own_subject), None
+            )
             step = await self._working(creator)
             source = await self._second_creation(creator) if creator and step is source else step
         elif source is None:
             source = await self._creator_before(operation)
         values = [] if source is None else identifiers_of(self._steps_of_record(source), "id", reference.schema)
         is_doubtful = source is not None and any(
-            identifiers.may_name_something_else(source, each, None) for each in values[:1]
+            identifiers.may_name_something_else(source, value, None) for value in values[:1]
         )
         return [value for value in values if value.is_own and not is_doubtful]
 
@@ -426,7 +456,7 @@ class Resources:
         subject = None if goal.subject is None else goal.subject.step
         if subject is None:
             return []
-        values = [*(same_field(each, name) for each in self._steps_of_record(subject)), subject.sent(name)]
+        values = [*(same_field(step, name) for step in self._steps_of_record(subject)), subject.sent(name)]
         return [value for value in values if value is not None]
 
     async def _creator_before(self, operation: Operation) -> Step | None:
@@ -438,6 +468,7 @@ class Resources:
         return None
 
     async def _second_creation(self, creator: Operation) -> Step | None:
+        """Return another step of a creation, for a request that names two records of one kind."""
         if creator not in self._second_creations:
             self._second_creations[creator] = Failure(Gap.NO_RECORD)
             self._second_creations[creator] = await self.find_step(await self.goal_for(creator))
@@ -448,7 +479,7 @@ class Resources:
 
     async def clean_up(self) -> None:
         """Delete the records of this object's runs, the newest first, and so learn the step that deletes each."""
-        for step in reversed([each for each in self.runs.steps if each.operation.writes]):
+        for step in reversed([sent for sent in self.runs.steps if sent.operation.writes]):
             if step not in self.deleters:
                 self.deleters[step] = await self._find_deleter(step)
             elif (deleter := self.deleters[step]) is not None:
@@ -456,6 +487,7 @@ class Resources:
         self.runs = RunPair(self._sender)
 
     async def _find_deleter(self, step: Step) -> Step | None:
+        """Delete the record that a step has created, and return the step that has done so, if any works."""
         for operation in self.catalog.operations:
             variable = next(reversed(operation.variables), None)
             if variable is None or not intents.deletes_record(operation):
@@ -477,4 +509,4 @@ class Resources:
 
 async def _first_usable(keys: AsyncGenerator[Value | None]) -> Value | None:
     async with contextlib.aclosing(keys):
-        return await anext((each async for each in keys if each and records.is_path_segment(each.example)), None)
+        return await anext((key async for key in keys if key and records.is_path_segment(key.example)), None)

@@ -122,7 +122,7 @@ class DryRunSender:
         if operation.writes:
             identifier = str(next(self._identifiers))
             body = {"id": identifier, "url": f"http://localhost/{identifier}", "token": identifier}
-            for link in (each for each in self._links if each.producer is operation and each.keys):
+            for link in (candidate for candidate in self._links if candidate.producer is operation and candidate.keys):
                 value: Any = identifier
                 for key in reversed(link.keys[1:]):
                     value = [value] if key.isdecimal() else {key: value}

@@ -120,7 +120,9 @@ class DocumentedService:
         self._session = session
         operations = self._permitted_operations()
         has_other_login = bool(self._plan.openapi_headers) or has_own_login(session)
-        has_token_scheme = any(each.kind is security.SchemeKind.TOKEN for each in security.schemes_of(self.document))
+        has_token_scheme = any(
+            scheme.kind is security.SchemeKind.TOKEN for scheme in security.schemes_of(self.document)
+        )
         may_ask = has_token_scheme and not has_other_login and not security.accepts_password(self.document)
         if not (self._credentials or (ask_token and may_ask)):
             return
@@ -133,7 +135,11 @@ class DocumentedService:
     def _permitted_operations(self) -> list[Operation]:
         """Return the operations that may be sent. One that is not included may still provide a record."""
         self.document.select(self._plan.operations)
-        return [each for each in self.document.operations if not any(map(each.matches, self._plan.operations.excluded))]
+        return [
+            operation
+            for operation in self.document.operations
+            if not any(map(operation.matches, self._plan.operations.excluded))
+        ]
 
     def flow_maker(
         self,

@@ -140,7 +140,7 @@ class Step:
         first, second = (capture_value(capture, sample.response, CookieStore()) for sample in self.samples)
         if first is None or second is None:
             return None
-        name = next((name for name, each in self.captures.items() if each == capture), None) or new_placeholder_name()
+        name = next((name for name, known in self.captures.items() if known == capture), None) or new_placeholder_name()
         self.captures[name] = capture
         claim = Claim(self, name)
         is_created = not self.is_static and all(
@@ -163,7 +163,7 @@ class Step:
         for _, value in self.own_records:
             if value.template == template:
                 return value._replace(example=self.samples[0].render(template), step=self)
-        generators = [self.generators.get(each) for each in PLACEHOLDER.findall(str(template))]
+        generators = [self.generators.get(placeholder) for placeholder in PLACEHOLDER.findall(str(template))]
         is_own = any(map(is_unique, [template, *generators]))
         return Value(template, self.samples[0].render(template), self, is_own=is_own)
 
@@ -217,11 +217,11 @@ class _Run:
 
     def values_for(self, step: Step) -> dict[str, CapturedValue]:
         values = dict(self._values)
-        for each in step.with_needs():
-            for name, generated in each.generators.items():
+        for need in step.with_needs():
+            for name, generated in need.generators.items():
                 values[name] = self._generated.setdefault(generated, generated.generate())
-            for name, capture in each.captures.items() if each is not step else ():
-                if (value := capture_value(capture, self.responses[each], CookieStore())) is not None:
+            for name, capture in need.captures.items() if need is not step else ():
+                if (value := capture_value(capture, self.responses[need], CookieStore())) is not None:
                     values[name] = value
         return values
 
@@ -237,12 +237,12 @@ class RunPair:
 
     async def send(self, step: Step) -> Refusal | None:
         """Send a step in both runs, after those of its needs that they lack. Return the first refusal, if any."""
-        for each in step.with_needs():
-            refusal = None if each in self.steps else await self._send_in_both(each)
-            if refusal is not None and not refusal.is_repetition and not set(each.possible_needs) <= set(self.steps):
-                each.needs += each.possible_needs
-                each.possible_needs = ()
-                refusal = await self.send(each)
+        for need in step.with_needs():
+            refusal = None if need in self.steps else await self._send_in_both(need)
+            if refusal is not None and not refusal.is_repetition and not set(need.possible_needs) <= set(self.steps):
+                need.needs += need.possible_needs
+                need.possible_needs = ()
+                refusal = await self.send(need)
             if refusal is not None:
                 return refusal
         return None
@@ -271,16 +271,16 @@ class RunPair:
     def _additions_before(self, step: Step) -> tuple[Step, ...]:
         """Return the POST requests so far that concern the innermost records of a step, and that it does not need."""
         needs = step.with_needs()
-        innermost = set(step.needs).difference(*(each.with_needs()[:-1] for each in step.needs))
-        others = (each for each in self.steps if each.operation.method == "POST" and each not in needs)
-        return tuple(each for each in others if not innermost.isdisjoint(each.needs))
+        innermost = set(step.needs).difference(*(need.with_needs()[:-1] for need in step.needs))
+        others = (other for other in self.steps if other.operation.method == "POST" and other not in needs)
+        return tuple(other for other in others if not innermost.isdisjoint(other.needs))
 
 
 def declare(origin: str, steps: Sequence[Step], scanned: Collection[Step]) -> DeclaredRequest:
     """Return a flow as a sequence. Each step captures what later ones use, and only `scanned` ones get faults."""
     requests = []
     for position, step in enumerate(steps):
-        used_names = _placeholders_in(each.request for each in steps[position + 1 :])
+        used_names = _placeholders_in(later.request for later in steps[position + 1 :])
         captures = {name: capture for name, capture in step.captures.items() if name in used_names}
         only_cleans_up = step not in scanned and intents.deletes_record(step.operation)
         requests.append(replace(step.request, capture=captures or None, expect=_ANY_ANSWER if only_cleans_up else None))
@@ -296,7 +296,7 @@ def declare(origin: str, steps: Sequence[Step], scanned: Collection[Step]) -> De
         StepRole(
             step.name,
             step in scanned,
-            frozenset(each for each in range(position) if steps[each] in step.needs),
+            frozenset(earlier for earlier in range(position) if steps[earlier] in step.needs),
         )
         for position, step in enumerate(steps)
     )
