@@ -69,7 +69,10 @@ def _shown_calls(
 ) -> list[Call]:
     """Return the calls that change data, and each copy's first read of a written table, or a race's stale one."""
     written = {
-        resource_of(write.example) for each in profiles for write in each.effect if not returns_data(write.example)
+        resource_of(write.example)
+        for profile in profiles
+        for write in profile.effect
+        if not returns_data(write.example)
     }
     shown_calls = {call for call in history.trace if call.fault_ids or call.takes_lock}
     for transaction in split_transactions(history.trace):

@@ -113,7 +113,9 @@ def waiting_stacks(snapshots: Snapshots) -> list[Stack]:
     # A timer always has a pending promise, but each time another one.
     periodic = {stack.frames for stack in (*snapshots.before, *snapshots.after)}
     return [
-        each for each in stacks if not each.is_background or (snapshots.has_responded and each.frames not in periodic)
+        stack
+        for stack in stacks
+        if not stack.is_background or (snapshots.has_responded and stack.frames not in periodic)
     ]
 
 
@@ -180,7 +182,7 @@ def _handling_packages(stack: Stack) -> set[str]:
         return set()
     known_modules = _DISPATCHERS + _RUNTIME_CLIENTS
     frames = [
-        each for each in reversed(stack.frames) if each.origin is not Origin.RUNTIME or _is_in(each, known_modules)
+        frame for frame in reversed(stack.frames) if frame.origin is not Origin.RUNTIME or _is_in(frame, known_modules)
     ]
     runs = [list(run) for _, run in itertools.groupby(frames, _package_of)]
     dispatching = [index for index, run in enumerate(runs) if any(_is_in(frame, _DISPATCHERS) for frame in run)]

@@ -21,6 +21,10 @@ def new_variants(finding: Finding, accepted: Sequence[AcceptedFinding]) -> list[
     """
     if accepting_entry(finding.fingerprint, accepted) is None:
         return []
-    known = [each for each in (finding.as_variant(), *finding.variants) if accepting_entry(each.fingerprint, accepted)]
-    known_races = {without_damage(finding.check, each.fingerprint) for each in known}
-    return [each for each in finding.variants if without_damage(finding.check, each.fingerprint) not in known_races]
+    known_races = set()
+    for variant in (finding.as_variant(), *finding.variants):
+        if accepting_entry(variant.fingerprint, accepted) is not None:
+            known_races.add(without_damage(finding.check, variant.fingerprint))
+    return [
+        variant for variant in finding.variants if without_damage(finding.check, variant.fingerprint) not in known_races
+    ]

@@ -18,9 +18,7 @@ from raftchaos.scan.results.scan_result import Finding, harm_rank
 def join_same_cause(findings: Sequence[Finding]) -> list[Finding]:
     """Return the findings that no other one includes, in their order. Of two equal ones, the first stays."""
     joined: dict[str, Finding] = {}
-    for finding in sorted(
-        findings, key=lambda each: (harm_rank(each.severity, each.damage), -len(_involved_tables(each)))
-    ):
+    for finding in sorted(findings, key=_worst_first):
         worse = next((other for other in joined.values() if _includes(other, finding)), None)
         if worse is None:
             joined[finding.fingerprint] = finding
@@ -36,6 +34,10 @@ def with_joined_fingerprints(cases: Sequence[Case], findings: Sequence[Finding])
         replace(case, fingerprints=tuple(dict.fromkeys(joined.get(name, name) for name in case.fingerprints)))
         for case in cases
     )
+
+
+def _worst_first(finding: Finding) -> tuple[tuple[int, int], int]:
+    return harm_rank(finding.severity, finding.damage), -len(_involved_tables(finding))
 
 
 def _includes(worse: Finding, other: Finding) -> bool:

@@ -61,9 +61,9 @@ def with_findings(accepted: Sequence[AcceptedFinding], findings: Sequence[Findin
     entries = {entry.fingerprint: entry for entry in accepted}
     for finding in findings:
         texts = {finding.fingerprint: " ".join(finding.description.text.split())}
-        for each in (finding.as_variant(), *finding.joined):
-            new_entry = AcceptedFinding(each.fingerprint, texts.get(each.fingerprint, each.title))
-            entries[each.fingerprint] = replace(entries.get(each.fingerprint, new_entry), replay=each.replay)
+        for variant in (finding.as_variant(), *finding.joined):
+            new_entry = AcceptedFinding(variant.fingerprint, texts.get(variant.fingerprint, variant.title))
+            entries[variant.fingerprint] = replace(entries.get(variant.fingerprint, new_entry), replay=variant.replay)
     return list(entries.values())
 
 
@@ -82,7 +82,9 @@ def updated_entries(result: ScanResult, policy: Policy) -> list[AcceptedFinding]
 
 def unseen_entries(result: ScanResult, accepted: Sequence[AcceptedFinding]) -> list[AcceptedFinding]:
     """Return the entries of findings whose weakness no trial has shown."""
-    seen = [each.fingerprint for finding in result.findings for each in (finding.as_variant(), *finding.joined)]
+    seen = [finding.fingerprint for finding in result.findings]
+    for finding in result.findings:
+        seen += [variant.fingerprint for variant in finding.joined]
     seen += [suspicion.subject for suspicion in result.suspicions if suspicion.severity is not None]
     names = {name for fingerprint in seen for name in accepting_fingerprints(fingerprint)}
     of_findings = (entry for entry in accepted if not entry.fingerprint.startswith(REASON_PREFIXES))

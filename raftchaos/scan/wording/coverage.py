@@ -32,7 +32,7 @@ from raftchaos.scan.results.scan_result import (
     ScanResult,
     SkippedRequest,
 )
-from raftchaos.scan.results.sites import CountedSite, SiteCount, SiteGap, SiteKind, count_sites
+from raftchaos.scan.results.sites import CountedSite, SiteCount, SiteKind, count_sites
 from raftchaos.scan.wording.left_out import describe_left_out
 from raftchaos.scan.wording.sentences import (
     describe_failure_without_faults,
@@ -283,8 +283,12 @@ def coverage_facts(counts: Iterable[SiteCount]) -> list[tuple[str, str]]:
 
 
 def _count_by_kind(sites: Iterable[CountedSite]) -> str:
-    """Return a phrase such as "2 commit points and 1 call"."""
-    return join_with_and([_count_of_sites(count.total, count.kind) for count in count_sites(sites).values()])
+    """Return a phrase for sites with gaps, such as "5 commit points (2 tested in part) and 1 call"."""
+    phrases = []
+    for count in count_sites(sites).values():
+        remark = f" ({format_count(count.tested)} tested in part)" if count.tested else ""
+        phrases.append(_count_of_sites(count.total, count.kind) + remark)
+    return join_with_and(phrases)
 
 
 def _count_of_sites(number: int, kind: SiteKind) -> str:
@@ -303,11 +307,7 @@ def describe_gaps(result: ScanResult, *, is_brief: bool = False) -> tuple[str, .
     most frequent one is never later than second among those, because a terminal shows only a few. A brief sentence
     names only one site.
     """
-    untested: defaultdict[str, list[CountedSite]] = defaultdict(list)
-    for counted in sorted(result.sites, key=lambda counted: list(SiteKind).index(counted.kind)):
-        for gap in counted.gaps if not counted.stands_for_unknown_calls else ():
-            if not (result.has_replayed_finding and gap.code == Gap.CANCELLED):  # A replay ends at its finding.
-                untested[_explain_site_gap(gap, counted, result)].append(counted)
+    untested = _sites_by_explanation(result)
     sentences = _describe_left_out_services(result)
     sentences += [f"{without_backticks(file)}: {_GAPS[Gap.SQLITE_FILE]}." for file in result.sqlite_files]
     if result.may_lack_sqlite_files:
@@ -316,9 +316,7 @@ def describe_gaps(result: ScanResult, *, is_brief: bool = False) -> tuple[str, .
         names = format_names([without_backticks(entry.request) for entry in unreached])
         explanation = explain(unreached[0].reason, "", unreached[0].request, result)
         sentences.append(f"The scan did not get to {names}: {explanation}.")
-    reasons = sorted(untested.items(), key=lambda item: (list(SiteKind).index(item[1][0].kind), -len(item[1])))
-    main_reason = max(untested, key=lambda explanation: len(untested[explanation]), default=None)
-    for explanation, sites in (*reasons[:1], *sorted(reasons[1:], key=lambda item: item[0] != main_reason)):
+    for explanation, sites in _in_order_of_importance(untested):
         distinct_sites = list(dict.fromkeys(sites))
         names = _describe_sites(distinct_sites, is_brief)
         sentences.append(f"{_count_by_kind(distinct_sites)}, namely {names}: {explanation}.")
@@ -335,8 +333,31 @@ def describe_gaps(result: ScanResult, *, is_brief: bool = False) -> tuple[str, .
     return tuple(sentences)
 
 
-def _explain_site_gap(gap: SiteGap, counted: CountedSite, result: ScanResult) -> str:
-    return explain(gap.code, gap.explanation, counted.site.request, result)
+def _sites_by_explanation(result: ScanResult) -> dict[str, list[CountedSite]]:
+    """Return the sites that each explanation of a gap applies to, in the order of their kinds."""
+    untested: defaultdict[str, list[CountedSite]] = defaultdict(list)
+    for counted in sorted(result.sites, key=_rank_of_kind):
+        if counted.stands_for_unknown_calls:
+            continue
+        for gap in counted.gaps:
+            if result.has_replayed_finding and gap.code == Gap.CANCELLED:  # A replay ends at its finding.
+                continue
+            untested[explain(gap.code, gap.explanation, counted.site.request, result)].append(counted)
+    return untested
+
+
+def _in_order_of_importance(untested: dict[str, list[CountedSite]]) -> list[tuple[str, list[CountedSite]]]:
+    """Sort explanations by the kind and the number of their sites, but put the most frequent first or second."""
+    explanations = sorted(untested, key=lambda text: (_rank_of_kind(untested[text][0]), -len(untested[text])))
+    most_frequent = max(untested, key=lambda text: len(untested[text]), default=None)
+    if most_frequent is not None and most_frequent != explanations[0]:
+        explanations.remove(most_frequent)
+        explanations.insert(1, most_frequent)
+    return [(explanation, untested[explanation]) for explanation in explanations]
+
+
+def _rank_of_kind(counted: CountedSite) -> int:
+    return list(SiteKind).index(counted.kind)
 
 
 def _describe_notes(result: ScanResult, listed: Collection[str], is_brief: bool) -> list[str]:
@@ -353,9 +374,9 @@ def _describe_notes(result: ScanResult, listed: Collection[str], is_brief: bool)
 def describe_limits(result: ScanResult) -> Iterator[str]:
     """Yield a sentence about what a scan never tries with this workload, and one about the limits of its flow."""
     cases = (
-        each
-        for each in result.not_tested
-        if each.gap_kind is GapKind.OUT_OF_SCOPE and each.reason != Gap.ONE_RUN_AT_A_TIME
+        case
+        for case in result.not_tested
+        if case.gap_kind is GapKind.OUT_OF_SCOPE and case.reason != Gap.ONE_RUN_AT_A_TIME
     )
     if limits := [_LIMITS.get(case.reason) or f"some trials of {check_label(case.check)}" for case in cases]:
         yield f"Limits with this workload, which do not count: {'; '.join(dict.fromkeys(limits))}."

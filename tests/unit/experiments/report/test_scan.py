@@ -324,6 +324,7 @@ def test_sites_that_lack_some_trials_count_as_tested_but_not_toward_a_pass() -> 
     report = with_result(build_scan_report(result), result)
     assert report.verdict is Verdict.INCONCLUSIVE
     assert "Tested 27 of 28 pairs in 90 trials. Of these, 25 pairs were tested only in part, which" in report.summary
+    assert report.not_tested[0].startswith("26 pairs (25 tested in part), namely")
     assert "27 of 28, 2 completely" in render_reports(report, form="html")
     (count,) = json.loads(render_reports(report, form="json"))["coverage"]
     assert count == {"kind": "pair", "tested": 27, "complete": 2, "total": 28}
