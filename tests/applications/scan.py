@@ -13,6 +13,7 @@ import msgspec
 import yaml
 
 from raftchaos.common.subprocesses.ports import free_port
+from raftchaos.scan.model.former_names import matches_request
 from raftchaos.scan.results.scan_result import Finding, ReportWithResult, ScanResult
 from tests.applications import dependencies
 from tests.applications.application import (
@@ -65,7 +66,7 @@ def is_reported(weakness: KnownWeakness, finding: Finding) -> bool:
     )
     return (
         finding.check in weakness.checks
-        and (weakness.step is None or any(fnmatchcase(step, weakness.step) for step in finding.requests))
+        and (weakness.step is None or any(matches_request(weakness.step, step) for step in finding.requests))
         and weakness.dependency in (None, finding.dependency)
         and weakness.call in (None, *finding.calls)
         and _has_fingerprint(finding, weakness.fingerprint)

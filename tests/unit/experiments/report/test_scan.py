@@ -62,11 +62,12 @@ def test_a_request_that_is_not_a_method_and_a_path_is_quoted() -> None:
     assert reported.text.startswith('"notes" was')
 
 
-def test_each_operation_that_is_left_out_has_a_line_unless_the_user_has_excluded_it() -> None:
+def test_each_operation_that_is_left_out_is_listed_unless_the_user_has_excluded_it() -> None:
     gaps = {"GET /a": Gap.NO_RECORD, "GET /b": Gap.NO_RECORD, "GET /c": Gap.EXCLUDED, "GET /d": None}
     operations = tuple(DocumentedOperation(name, writes=False, gap=gap) for name, gap in gaps.items())
     report = build_scan_report(replace(RESULT, cases=(), operations=operations))
-    assert [line.partition(": ")[0] for line in report.not_tested] == ["GET /a", "GET /b"]
+    (line,) = report.not_tested
+    assert line.startswith("GET /a, GET /b, each because")
     assert "Scanned 1 of 3 operations; your options leave out 1 more." in report.summary
 
 
