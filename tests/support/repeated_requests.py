@@ -10,11 +10,13 @@ from msgspec import structs
 from raftchaos.proxy.results.calls import Assignment, Call, Change, ValueKind, WriteOperation
 from raftchaos.scan.checks import race_condition, transaction_conflict, unsafe_retry
 from raftchaos.scan.checks.framework.check import Check, Judgment, Weakness
-from raftchaos.scan.history.anomalies import AnomalyKind
-from raftchaos.scan.history.baseline import Baseline, SerialRun
+from raftchaos.scan.history.classifier import Classifier
 from raftchaos.scan.history.requests import History, Hold, Response, SecondCopy
+from raftchaos.scan.history.serializability.anomalies import AnomalyKind
+from raftchaos.scan.history.serializability.baselines import CopyBaseline
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import Background
+from raftchaos.scan.model.roles import NO_OVERRIDES
 from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.planning import repetitions
 from tests.support.scan_traces import RESET, bad, call, good, in_sequence, knowledge_of, profile
@@ -48,11 +50,16 @@ class Service:
         self, first: Sequence[Call], second: Sequence[Call] = (), second_status: int = 200, later: Sequence[Call] = ()
     ) -> None:
         self.profile = replace(profile("POST /checkout", first, later=later), has_delivery_id=True)
-        self.baseline = Baseline.of(self.profile, [self.profile], Background())
+        self.baseline = CopyBaseline(
+            profile=self.profile,
+            profiles={self.profile.name: self.profile},
+            background=Background(),
+            classifier=Classifier.of([self.profile], Background(), NO_OVERRIDES),
+        )
         self.serial = self.history(
             next(repetitions.redeliveries(self.profile)), [*first, *later], second, (200, second_status)
         )
-        self.baseline.runs = [SerialRun.of(self.serial)] * 2
+        self.baseline.runs = [self.baseline.result_of(self.serial)] * 2
         self.is_replay = False
 
     def history(self, trial: Trial, first: Sequence[Call], second: Sequence[Call], statuses: Sequence[int]) -> History:

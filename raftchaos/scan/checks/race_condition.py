@@ -24,220 +24,218 @@ The last writer may win, unless other data must fit the column.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import replace
 from http import HTTPStatus
 from typing import Final
 
-from msgspec import structs
-
 from raftchaos.proxy.results.calls import Call, WriteOperation
-from raftchaos.scan.checks.framework import pair_check, pair_wording, races
-from raftchaos.scan.checks.framework.check import Check, Judgment, Weakness
-from raftchaos.scan.checks.framework.repetition_check import RepetitionAnomalies, note_on, repetition_check, weakness_of
-from raftchaos.scan.checks.framework.repetition_wording import (
-    IDEMPOTENCY_KEY_FIX,
-    describe_anomalies,
-    repeated_action,
-    subject_of,
-)
-from raftchaos.scan.history.anomalies import Anomaly, AnomalyKind, Comparison, certain, doubted
-from raftchaos.scan.history.baseline import route_of
-from raftchaos.scan.history.classifier import words_of
+from raftchaos.scan.checks.framework import race_wording, races
+from raftchaos.scan.checks.framework.check import Check, Judgment
+from raftchaos.scan.checks.framework.race_weaknesses import weakness_of_copies, weakness_of_pair
+from raftchaos.scan.checks.framework.repetition_check import UNKNOWN_RESULT, note_on, repetition_check
+from raftchaos.scan.history.claims import Claim, claim_of
 from raftchaos.scan.history.effects import count_calls
 from raftchaos.scan.history.essential_writes import essential_writes
-from raftchaos.scan.history.requests import is_server_error
-from raftchaos.scan.history.stale_reads import StaleRead, find_stale_reads
-from raftchaos.scan.history.totals import Measure
-from raftchaos.scan.history.writes import resource_of
-from raftchaos.scan.model import harms
-from raftchaos.scan.model.profiles import RequestProfile, call_key
-from raftchaos.scan.model.protocols import traits_of
-from raftchaos.scan.model.settings import ScanSettings
+from raftchaos.scan.history.requests import History, Recovery, is_refusal, is_server_error
+from raftchaos.scan.history.serializability.anomalies import AnomalyKind, certain
+from raftchaos.scan.history.serializability.baselines import Baseline, PairBaseline
+from raftchaos.scan.history.serializability.comparison import Comparison, CopyComparison, PairComparison
+from raftchaos.scan.history.serializability.runs import Run
+from raftchaos.scan.history.writes import is_lasting_write, resource_of
+from raftchaos.scan.model.cases import Exemption, Gap, GapKind, NotApplicable, NotTested
+from raftchaos.scan.model.profiles import RequestProfile
 from raftchaos.scan.planning import pairs, repetitions
-from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem, severity_rank
-from raftchaos.scan.wording.sentences import describe_outcome, paragraph, request_label
+from raftchaos.scan.planning.knowledge import Knowledge
 
-_FIXES: Final = {
-    Problem.ROW_LOCK: "Lock the row that you check, as with `SELECT ... FOR UPDATE`, and keep the lock until the "
-    "writes are committed. Or claim it with one conditional write, and go on only if that has changed it.",
-    Problem.UNIQUE_CONSTRAINT: "Let a unique constraint decide which copy inserts the row, and answer its violation "
-    "as you answer a duplicate.",
-    Problem.ATOMIC_UPDATE: races.ATOMIC_UPDATE_FIX,
-    Problem.IDEMPOTENCY_KEY: f"{IDEMPOTENCY_KEY_FIX} Or hold a lock in the database from the check to the write.",
-}
+BOTH_SUCCEEDED: Final = NotTested(
+    "both_succeeded",
+    "two requests at once both made a change, although the second is refused in sequence. That is harmless for a "
+    "mere change of state, but not for a voucher or a seat. Lock the row if it matters",
+    GapKind.SUSPICIOUS,
+)
+CONNECTION_CLOSED: Final = NotTested(
+    "connection_closed",
+    "in a race, the service closed a connection without a response. Look for a crash in its log",
+    GapKind.SUSPICIOUS,
+)
+STORED_NOTHING: Final = NotTested(
+    "stored_nothing",
+    "beside another request, this one got its usual status but stored nothing. Check that its response says so",
+    GapKind.SUSPICIOUS,
+)
+ERROR_DID_NOT_RECUR: Final = NotTested(
+    "error_did_not_recur",
+    "one of the two requests got a server error without any fault, but not when they were sent again. Look at the "
+    "service's log",
+    GapKind.SUSPICIOUS,
+)
+_ONLY_CONTROL: Final = NotApplicable("only_control", "the requests were sent in sequence")
+_FIXED_ORDER: Final = NotApplicable("fixed_order", "the later step is refused or stores nothing if it comes first")
+_OTHER_ROWS: Final = NotApplicable("other_rows", "neither request writes after reading a row that the other changes")
 
 
-def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
-    history = comparison.history
-    profile = comparison.baseline.profile
-    assert history.hold is not None, "the trial has taken effect"
-    if gap := races.why_no_overlap(history):
+# ---- All races
+
+
+def _rejected_call(comparison: Comparison[Baseline]) -> Call | None:
+    usual_calls = [call for profile in comparison.baseline.own_profiles for call in profile.last_calls]
+    return races.rejected_call(comparison.history, usual_calls)
+
+
+def _shows_weakness(comparison: Comparison[Baseline]) -> bool:
+    """Return whether a race has an effect or a server error that no serial run has."""
+    serial_outcomes = [outcome for run in comparison.baseline.serial_runs for outcome in run.outcomes]
+    has_error = races.has_unhandled_error(comparison.history, serial_outcomes, _rejected_call(comparison))
+    return has_error or bool(certain(comparison.anomalies))
+
+
+def _reason_not_to_pass(comparison: Comparison[Baseline]) -> Exemption | None:
+    """Return why a race without a weakness still proves nothing, or None."""
+    second_profile = comparison.run.profiles[1]
+    gap = races.reason_for_wait(comparison.history, second_profile, comparison.baseline.background)
+    return gap or note_on(comparison, comparison.anomalies)
+
+
+# ---- Two copies
+
+
+def judge_copies(comparison: CopyComparison, knowledge: Knowledge) -> Judgment:
+    """Judge a race of two copies."""
+    if gap := races.why_no_overlap(comparison.history):
         return gap
-    held = history.affected_calls[0]
-    outcomes = [copy.outcome for copy in history.copies]
-    anomalies = [*comparison.conflicting_values(held, history.hold.released_at), *comparison.duplicates(len(outcomes))]
-    if not all(outcome.is_good for outcome in outcomes):  # The loser may keep a record of its attempt.
-        anomalies = doubted(anomalies, comparison.is_pending_record)
-    missing = comparison.missing() if any(outcome.is_good for outcome in outcomes) else []
-    lesser_anomalies = [*comparison.unbalanced(), *missing]
-    second_status = comparison.baseline.second_status
-    is_refused_in_sequence = (second_status or 0) >= HTTPStatus.BAD_REQUEST
-    shared_write = _write_of_both_winners(comparison) if is_refused_in_sequence else None
-    stale_reads = find_stale_reads(comparison, held, history.hold.released_at)
-    # The check on which a request relies is among the reads that a second copy in sequence makes too.
-    checks = [each for each in stale_reads if call_key(each.read) in comparison.baseline.runs[-1].second_reads]
-    anomalies.sort(key=lambda anomaly: _rank(anomaly, comparison, checks))
-    rejected = races.rejected_call(history, profile.last_calls)
-    is_overwrite = shared_write is not None and not (_is_insert(shared_write) and certain(anomalies))
-    is_lost_edit = is_overwrite and second_status == HTTPStatus.PRECONDITION_FAILED
-    weaknesses = [weakness_of(comparison, anomalies)] if certain(anomalies) else []
-    if certain(lesser_anomalies):
-        weaknesses.append(weakness_of(comparison, lesser_anomalies, harms.WORK_UNEVEN))
-    if is_lost_edit:
-        weakness = replace(weakness_of(comparison, anomalies), severity=harms.DATA_LOST, call=shared_write)
-    elif weaknesses:
-        weakness = min(weaknesses, key=lambda each: severity_rank(each.severity))
-    elif races.has_unhandled_error(history, [run.second_outcome for run in comparison.baseline.runs], rejected):
-        usual_calls = (call for call in profile.last_calls if rejected and call_key(call) == call_key(rejected))
-        weakness = replace(weakness_of(comparison, (), harms.PASSING_ERROR), call=next(usual_calls, None))
-    elif shared_write is not None:
-        return races.BOTH_SUCCEEDED
-    elif gap := races.reason_for_wait(history, profile, comparison.baseline.background):
-        return gap
-    else:
-        return note_on(comparison, [*anomalies, *lesser_anomalies])
-    rejected_name = None if rejected is None else rejected.name
-    evidence = structs.replace(weakness.evidence, rejected_call=rejected_name, is_lost_edit=is_lost_edit)
-    suspects = checks if certain(anomalies) else stale_reads
-    return _with_cause(replace(weakness, evidence=evidence), suspects, profile)
+    shared_write = _write_of_both_winners(comparison)
+    if shared_write is not None and _is_lost_edit(shared_write, comparison):
+        return weakness_of_copies(comparison, _rejected_call(comparison), lost_edit=shared_write)
+    if _shows_weakness(comparison):
+        return weakness_of_copies(comparison, _rejected_call(comparison))
+    return _reason_not_to_pass(comparison) if shared_write is None else BOTH_SUCCEEDED
 
 
-def _write_of_both_winners(comparison: Comparison) -> Call | None:
-    """Return a write that both successful copies have made, but in sequence only the first. Inserts come last."""
-    if not all(copy.outcome.is_good for copy in comparison.history.copies):
+def _write_of_both_winners(comparison: CopyComparison) -> Call | None:
+    """Return a write that both successful copies have made, although the second is refused in sequence."""
+    baseline = comparison.baseline
+    is_refused_in_sequence = (baseline.second_status or 0) >= HTTPStatus.BAD_REQUEST
+    if not is_refused_in_sequence or not all(outcome.is_good for outcome in comparison.run.outcomes):
         return None
-    stored = count_calls(comparison.total.all_writes)
-    serial = count_calls(comparison.baseline.runs[-1].twice.all_writes)
-    essential = essential_writes(comparison.baseline.profile, comparison.baseline.classifier)
-    writes = (write for write in essential if not write.example.is_message)
-    shared = (each.example for each in writes if serial[each.key] < 2 * each.count <= stored[each.key])
-    return min(shared, key=_is_insert, default=None)
+    race_counts = count_calls(comparison.run.effect.all_writes)
+    serial_counts = count_calls(baseline.twice.all_writes)
+    essential = essential_writes(baseline.profile, baseline.classifier)
+    essential = [write for write in essential if not write.example.is_message]
+    shared_writes = [
+        write.example for write in essential if serial_counts[write.key] < 2 * write.count <= race_counts[write.key]
+    ]
+    return min(shared_writes, key=_is_insert, default=None)  # An update is more likely to be the edit.
+
+
+def _is_lost_edit(shared_write: Call, comparison: CopyComparison) -> bool:
+    """Return whether both copies have met a precondition, and one has overwritten the other rather than added to it."""
+    lesser_kinds = (AnomalyKind.MISSING, AnomalyKind.UNBALANCED)
+    has_other_damage = any(anomaly.kind not in lesser_kinds for anomaly in certain(comparison.anomalies))
+    is_overwrite = not (_is_insert(shared_write) and has_other_damage)
+    return is_overwrite and comparison.baseline.second_status == HTTPStatus.PRECONDITION_FAILED
 
 
 def _is_insert(write: Call) -> bool:
     return write.change is not None and write.change.operation is WriteOperation.INSERT
 
 
-def _rank(anomaly: Anomaly, comparison: Comparison, checks: Sequence[StaleRead]) -> tuple[int, bool, int]:
-    """Return a key that puts the most telling anomaly first."""
-    quantity = anomaly.quantity
-    if anomaly.kind is not AnomalyKind.DUPLICATE:
-        # Documents and totals are usually derived from a plain number, as `total_qty` is from `qty`.
-        return (0, anomaly.is_document, len(words_of(quantity.column or "")))
-    # What precedes the last check only prepares the work, as an address does. An order is single, unlike its lines.
-    write = comparison.baseline.usual_write(quantity)
-    return (1, write is None or any(check.read.id > write.id for check in checks), abs(anomaly.expected_count or 1))
+# ---- Pairs
 
 
-def _with_cause(weakness: Weakness, stale_reads: Sequence[StaleRead], profile: RequestProfile) -> Weakness:
-    """Add the stale read, preferably of the table with the damage, and name that damage in the cause."""
-    evidence = weakness.evidence
-    assert isinstance(evidence, RepetitionAnomalies)
-    own_table = None if weakness.call is None else resource_of(weakness.call)
-    candidates = [each for each in stale_reads if resource_of(each.write) == own_table] or stale_reads
-    stale = max(reversed(candidates), key=lambda each: each.certainty, default=None)
-    change = None if stale is None else stale.write.change
-    changes = (change, None if weakness.call is None else weakness.call.change)
-    lost_updates = (each.quantity for each in evidence.anomalies if each.kind is AnomalyKind.LOST_UPDATE)
-    # Requests with one route may take different branches, as when one creates what the other changes.
-    write = weakness.call or (None if stale is None else stale.write)
-    branch = route_of(profile) if write is None else f"{route_of(profile)}: {write.name}"
-    damage = structs.replace(
-        weakness.damage,
-        related_tables=tuple(each.table for each in changes if each is not None),
-        origins=(profile.name, branch, *(f"{each.name}.{each.column}" for each in lost_updates if each.name != "*")),
-    )
-    name = next((f"{each.kind} {each.quantity.name}" for each in evidence.anomalies), "server_error")
-    return replace(
-        weakness,
-        cause=f"{weakness.cause}:{'lost_edit' if evidence.is_lost_edit else name.replace(':', ' ')}",
-        evidence=structs.replace(evidence, stale_operation=None if change is None else change.operation),
-        # Of several joins, most probably concern other rows.
-        read=stale.read if stale is not None and (stale.certainty or len(candidates) == 1) else None,
-        damage=damage,
-    )
+def judge_pair(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
+    """Judge the race of a pair, or say what follows from its first serial run."""
+    if history.trial.pair is None:
+        return None
+    baseline = knowledge.serial_orders(history.trial.pair)
+    if not history.trial.faults:
+        return _result_of_first_run(history, baseline, knowledge)
+    if history.recovery.exit_code is not None:
+        return Gap.SERVICE_EXITED
+    if gap := history.gap or baseline.obstacle or races.why_no_overlap(history):
+        return gap
+    comparison = Comparison(history, baseline)
+    if comparison.is_uncertain:
+        return UNKNOWN_RESULT
+    if _shows_weakness(comparison):
+        excuse = _excuse_for_storing_nothing(comparison, knowledge)
+        return excuse or weakness_of_pair(comparison, _rejected_call(comparison), knowledge)
+    race = comparison.run
+    if new_statuses := baseline.new_statuses(race):
+        if None in new_statuses:
+            return CONNECTION_CLOSED
+        # A rate limit turns a request away before it can meet the other one.
+        return Gap.RACE_RATE_LIMITED if HTTPStatus.TOO_MANY_REQUESTS in new_statuses else None
+    if not baseline.orders_with_same_statuses(race) and not any(map(is_refusal, race.outcomes)):
+        return BOTH_SUCCEEDED
+    return _reason_not_to_pass(comparison)
 
 
-def describe(finding: Finding, dependency: Dependency) -> Description:
-    evidence: RepetitionAnomalies = finding.evidence
-    first, second = map(describe_outcome, evidence.outcomes)
-    fix = _fix(evidence, dependency)
-    return Description(
-        title=f"Two requests at once {_harm(evidence)}: {request_label(finding.site.request)}",
-        text=paragraph(
-            f"While one copy of the request was about to send {finding.site.call}, a second one ran, as after a double "
-            "click.",
-            f"Both {first}." if first == second else f"The first {first}, and the second {second}.",
-            "So an edit is lost: one overwrote the other, despite its precondition." if evidence.is_lost_edit else "",
-            f"The database rejected {evidence.rejected_call}." if evidence.rejected_call else "",
-            describe_anomalies(evidence.anomalies),
-            f"One after the other, that did not happen, and the second {describe_outcome(evidence.serial_outcome)}.",
-        ),
-        fix=_FIXES[fix] if isinstance(fix, Problem) else fix,
-        problem=fix if isinstance(fix, Problem) else None,
-        advised_dependency=next((anomaly.quantity.dependency for anomaly in evidence.anomalies), None),
-    )
+def _result_of_first_run(history: History, baseline: PairBaseline, knowledge: Knowledge) -> Exemption:
+    """Return whether the first serial run of a pair leads to races, or why not. It tests nothing by itself."""
+    if _has_passing_error(history, baseline):
+        return ERROR_DID_NOT_RECUR
+    if not history.copies or baseline.pair.is_of_two_users:
+        if baseline.obstacle is not None:
+            return baseline.obstacle
+    elif not baseline.runs[baseline.pair.later]:
+        return _FIXED_ORDER
+    return _ONLY_CONTROL if any(trial.faults for trial in pairs.trials_of(baseline.pair, knowledge)) else _OTHER_ROWS
 
 
-def _harm(evidence: RepetitionAnomalies) -> str:
-    if evidence.is_lost_edit:
-        return "lose an edit"
-    if not evidence.anomalies:
-        return f"cause status {next(filter(is_server_error, evidence.outcomes)).status}"
-    anomaly = evidence.anomalies[0]
-    subject = subject_of(anomaly.quantity)
-    return {
-        AnomalyKind.DUPLICATE: f"duplicate {repeated_action(anomaly.quantity)}",
-        AnomalyKind.LOST_UPDATE: f"lose an update of {subject}",
-        AnomalyKind.REPEATED_NUMBER: f"get the same {subject}",
-        AnomalyKind.OVERWRITTEN: f"leave a wrong {subject}",
-    }.get(anomaly.kind, "leave incomplete data")
+def _has_passing_error(history: History, baseline: PairBaseline) -> bool:
+    """Return whether a serial run has got a server error, although another run of the same order has worked."""
+    has_error = any(is_server_error(copy.outcome) for copy in history.copies)
+    same_order = baseline.runs[history.trial.request]
+    return has_error and any(not any(map(is_server_error, run.outcomes)) for run in same_order)
 
 
-def _fix(evidence: RepetitionAnomalies, dependency: Dependency) -> Problem | str:
-    """Return the problem for which the catalog may have code, or else the words of a fix."""
-    first = next(iter(evidence.anomalies), None)
-    if first is not None and first.kind is AnomalyKind.LOST_UPDATE and not (first.is_document or evidence.is_lost_edit):
-        return Problem.ATOMIC_UPDATE
-    if first is not None and first.quantity.measure is Measure.CALLS and first.kind is AnomalyKind.DUPLICATE:
-        return Problem.IDEMPOTENCY_KEY
-    if evidence.rejected_call is not None and any(map(is_server_error, evidence.outcomes)):
-        return races.RETRY_FIX
-    traits = traits_of(dependency.protocol)
-    # Only a row that the request goes on to update or delete is known to exist, and can be locked.
-    if evidence.stale_operation in (WriteOperation.UPDATE, WriteOperation.DELETE):
-        return Problem.ROW_LOCK if traits.is_sql else races.CONDITIONAL_WRITE_FIX
-    if first is not None and first.kind is AnomalyKind.REPEATED_NUMBER:
-        return races.SEQUENCE_FIX
-    if evidence.stale_operation is WriteOperation.INSERT and traits.is_database:
-        return Problem.UNIQUE_CONSTRAINT if evidence.rejected_call is None else races.RETRY_FIX
-    return races.CONDITIONAL_WRITE_FIX
+def _excuse_for_storing_nothing(comparison: PairComparison, knowledge: Knowledge) -> NotTested | None:
+    """Return what takes the place of a weakness if one request has stored nothing, and may have told its user so."""
+    baseline = comparison.baseline
+    idle_sender = _sender_without_data(comparison.run, baseline)
+    if idle_sender is None or _hides_lost_write(comparison.run, idle_sender, knowledge):
+        return None
+    is_usual = any(_sender_without_data(run, baseline) is not None for run in baseline.serial_runs)
+    return note_on(comparison, certain(comparison.anomalies)) if is_usual else STORED_NOTHING
+
+
+def _sender_without_data(run: Run, baseline: PairBaseline) -> int | None:
+    """Return the position of the one request that has stored no data, although both were accepted, or None."""
+    if any(map(is_refusal, run.outcomes)):
+        return None
+    profile = baseline.own_profiles[0]
+    writers = set()
+    for write in filter(is_lasting_write, run.effect.all_writes):
+        if not baseline.classifier.classify(write, profile).role.is_incidental:
+            writers.add(run.sender_of(write))
+    return next((sender for sender in (0, 1) if writers == {1 - sender}), None)
+
+
+def _hides_lost_write(race: Run, sender: int, knowledge: Knowledge) -> bool:
+    """Return whether a request answers as on success, although neither request has written to its main tables."""
+    profile = race.profiles[sender]
+    main_tables = {resource_of(write.example) for write in essential_writes(profile, knowledge.classifier)}
+    is_lost = bool(main_tables) and main_tables.isdisjoint(map(resource_of, race.effect.all_writes))
+    outcome = race.outcomes[sender]
+    # A redirect may leave an error message for the next page, which a race does not read.
+    is_final = outcome.status == profile.outcome.status and (outcome.status or 0) < HTTPStatus.MULTIPLE_CHOICES
+    response = replace(race.history, outcome=outcome, recovery=Recovery(content=profile.outcome.content))
+    return is_lost and is_final and claim_of(response, profile, knowledge.settings) is Claim.SUCCESS
 
 
 CHECK = repetition_check(
     name="race_condition",
     summary="Two copies of a request at once, as after a double click, have the effect of one, or of two in sequence.",
     planner=repetitions.races,
-    judge=judge,
-    describe=describe,
+    judge=judge_copies,
+    describe=race_wording.describe,
 )
 PAIR_CHECK = Check(
     name=pairs.CHECK_NAME,
     summary="Two different requests of a flow at once, of one user or of two, have the effect of one serial order.",
     plan=pairs.plan,
-    judge=pair_check.judge,
-    describe=pair_wording.describe,
+    judge=judge_pair,
+    describe=race_wording.describe,
     needs_exploration=False,
     compares_requests=True,
     has_unrelated_trials=True,

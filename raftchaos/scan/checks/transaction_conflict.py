@@ -17,20 +17,21 @@ from raftchaos.common.text import format_names
 from raftchaos.scan.checks.framework.check import Evidence, Judgment, Weakness
 from raftchaos.scan.checks.framework.repetition_check import (
     NOTHING_STORED,
-    RepetitionAnomalies,
+    Anomalies,
     lacks_all_data,
     note_on,
     repetition_check,
     weakness_of,
 )
 from raftchaos.scan.checks.framework.repetition_wording import describe_anomalies, repeated_action
-from raftchaos.scan.history.anomalies import AnomalyKind, Comparison, certain, doubted
 from raftchaos.scan.history.effects import Effects, names_of
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.serializability.anomalies import AnomalyKind, certain, doubted
+from raftchaos.scan.history.serializability.comparison import CopyComparison
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.profiles import call_key
-from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning import repetitions
+from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
 from raftchaos.scan.wording.sentences import request_label
 
@@ -41,12 +42,12 @@ class RetriedWithoutTransaction(Evidence, frozen=True, tag="retried_without_tran
     writes: Texts
 
 
-def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
+def judge(comparison: CopyComparison, knowledge: Knowledge) -> Judgment:
     history = comparison.history
     if not history.outcome.is_good:
         return None
     missing = doubted(comparison.missing(), lambda _: _returns_to_savepoint(history))
-    anomalies = [*comparison.duplicates(1), *missing]
+    anomalies = [*comparison.duplicates(), *missing]
     if certain(anomalies):
         weakness = weakness_of(comparison, anomalies)
         return replace(weakness, symptom_of=("swallowed_error", "partial_write") if certain(missing) else ())
@@ -69,7 +70,7 @@ def _returns_to_savepoint(history: History) -> bool:
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
-    evidence: RepetitionAnomalies | RetriedWithoutTransaction = finding.evidence
+    evidence: Anomalies | RetriedWithoutTransaction = finding.evidence
     fix = "Begin each attempt with a new transaction, and load the objects that it changes within the attempt."
     problem: Problem | None = Problem.TRANSACTION_RETRY
     if isinstance(evidence, RetriedWithoutTransaction):
@@ -99,4 +100,5 @@ CHECK = repetition_check(
     planner=repetitions.conflicts,
     judge=judge,
     describe=describe,
+    takes_effect_once=True,
 )

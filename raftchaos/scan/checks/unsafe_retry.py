@@ -26,7 +26,8 @@ from raftchaos.proxy.results.calls import Call, CallOutcome, ConditionKind
 from raftchaos.scan.checks.framework.check import Judgment, Weakness
 from raftchaos.scan.checks.framework.repetition_check import (
     NOTHING_STORED,
-    RepetitionAnomalies,
+    Anomalies,
+    is_expected_again,
     lacks_all_data,
     note_on,
     repetition_check,
@@ -38,17 +39,18 @@ from raftchaos.scan.checks.framework.repetition_wording import (
     describe_anomalies,
     repeated_action,
 )
-from raftchaos.scan.history.anomalies import AnomalyKind, Comparison, certain, doubted
-from raftchaos.scan.history.baseline import MAX_LEASE_SECONDS
 from raftchaos.scan.history.classifier import sets_deadline
 from raftchaos.scan.history.effects import Effects
 from raftchaos.scan.history.requests import is_accepted, is_temporary_failure
+from raftchaos.scan.history.serializability.anomalies import AnomalyKind, certain, doubted
+from raftchaos.scan.history.serializability.baselines import MAX_LEASE_SECONDS
+from raftchaos.scan.history.serializability.comparison import CopyComparison
 from raftchaos.scan.history.totals import Measure, TotalEffect
 from raftchaos.scan.history.writes import resource_of
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import GapKind, NotApplicable, NotTested
-from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning import repetitions
+from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
 from raftchaos.scan.wording.sentences import describe_outcome, paragraph, request_label
 
@@ -78,12 +80,14 @@ RESETS_DATA: Final = NotTested(
 )
 
 
-def judge_retry(comparison: Comparison, settings: ScanSettings) -> Judgment:
+def judge_retry(comparison: CopyComparison, knowledge: Knowledge) -> Judgment:
     """Judge a request that has failed and was sent again. A failure that it hides is a matter for other checks."""
     copies = comparison.history.copies
     if len(copies) == 1:
         # Any other write may hand the work on, as to a queue.
-        is_lost = comparison.history.outcome.is_good and not comparison.total.all_writes and lacks_all_data(comparison)
+        is_lost = (
+            comparison.history.outcome.is_good and not comparison.run.effect.all_writes and lacks_all_data(comparison)
+        )
         return NOTHING_STORED if is_lost else NOT_RETRIED
     last = copies[-1].outcome
     missing = comparison.missing()
@@ -93,14 +97,14 @@ def judge_retry(comparison: Comparison, settings: ScanSettings) -> Judgment:
             return STILL_PENDING
         if not is_accepted(last) and (excuse := _excuse_for_refusal(comparison)) is not None:
             return excuse
-        grace_seconds = settings.recovery_seconds if is_temporary_failure(last) else 0.0
+        grace_seconds = knowledge.settings.recovery_seconds if is_temporary_failure(last) else 0.0
         # What blocks the retries may still expire after the scan has stopped waiting.
         weakness = weakness_of(comparison, missing, harms.WORK_UNEVEN if is_blocked else harms.DATA_LOST, grace_seconds)
         if comparison.history.affected_calls[0].is_message:  # Its error is what the service has to handle.
             weakness = replace(weakness, call=None)
         return replace(weakness, cause=f"{weakness.cause}:unfinished", symptom_of=("partial_write",))
 
-    duplicates = doubted(comparison.duplicates(len(copies)), comparison.is_expected_again)
+    duplicates = doubted(comparison.duplicates(), lambda quantity: is_expected_again(quantity, comparison))
     unbalanced = comparison.unbalanced()
     if certain(duplicates):
         weakness = weakness_of(comparison, duplicates)
@@ -115,7 +119,7 @@ def judge_retry(comparison: Comparison, settings: ScanSettings) -> Judgment:
     return replace(weakness, cause=f"{weakness.cause}:repeated", symptom_of=("partial_write",))
 
 
-def _excuse_for_refusal(comparison: Comparison) -> NotTested | None:
+def _excuse_for_refusal(comparison: CopyComparison) -> NotTested | None:
     """Return why a sound service may have refused the last retry, or None."""
     history = comparison.history
     last = history.copies[-1]
@@ -131,7 +135,9 @@ def _excuse_for_refusal(comparison: Comparison) -> NotTested | None:
         return None
     if is_temporary_failure(last.outcome):
         baseline = comparison.baseline
-        claims = [each for each in claims if not baseline.classifier.classify(each, baseline.profile).role.may_be_lost]
+        claims = [
+            write for write in claims if not baseline.classifier.classify(write, baseline.profile).role.may_be_lost
+        ]
         may_end = last.outcome.is_rate_limited or any(_may_expire(claim, last_calls) for claim in claims)
         return MAY_BE_LEASE if may_end else None
     is_unauthorized = last.outcome.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
@@ -146,24 +152,24 @@ def _may_expire(claim: Call, retry_calls: Sequence[Call]) -> bool:
     return sets_deadline(claim) or any(test.kind is ConditionKind.ORDER for test in tests)
 
 
-def judge_crash(comparison: Comparison, settings: ScanSettings) -> Judgment:
+def judge_crash(comparison: CopyComparison, knowledge: Knowledge) -> Judgment:
     """Judge the retry that has followed a crash, unless the start in between has changed the data."""
     history = comparison.history
     if any(call.name.upper().startswith(_ERASING_COMMANDS) for call in history.trace):
         return RESETS_DATA
-    judgment = judge_retry(comparison, settings)
+    judgment = judge_retry(comparison, knowledge)
     if not isinstance(judgment, Weakness):
         return judgment
     if judgment.call is not None and judgment.call.change is not None:
-        writes = comparison.total.all_writes
-        startup_writes = (each for each in writes if history.responded_at < each.started_at < history.copies[1].sent_at)
-        if resource_of(judgment.call) in map(resource_of, startup_writes):
-            return RESETS_DATA
+        for write in comparison.run.effect.all_writes:
+            is_at_start = history.responded_at < write.started_at < history.copies[1].sent_at
+            if is_at_start and resource_of(write) == resource_of(judgment.call):
+                return RESETS_DATA
     return replace(judgment, cause=f"{judgment.cause}:crash")
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
-    evidence: RepetitionAnomalies = finding.evidence
+    evidence: Anomalies = finding.evidence
     call = finding.site.call
     failure = "got no reply from" if evidence.fault_type == "lose_reply" else "failed at"
     interruption = f"When {call} {failure} {dependency.name}, the request {describe_outcome(evidence.outcomes[0])}."
@@ -181,7 +187,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
         harm = "does not finish the work"
         if is_temporary_failure(last):
             reaction = f"Its retries still {describe_outcome(last)} after {format_duration(evidence.watched_seconds)}."
-        if first is None or (is_temporary_failure(last) and last.status != evidence.serial_outcome.status):
+        if first is None or (is_temporary_failure(last) and last.status != evidence.serial_outcomes[0][-1].status):
             harm = "stays blocked"
             fix += " If the request first takes a lock, or claims its idempotency key, let that expire soon."
             problem = None

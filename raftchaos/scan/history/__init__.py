@@ -6,7 +6,6 @@
 - `classifier` tells the writes of data from those of logs and the like, and `sequences` finds counters with gaps.
 - `effects` compares them with those of a normal run, and `later_work` counts those that follow a response.
 - `effect_comparison` finds the writes that one send under faults has lost or repeated.
-- `anomalies` compares the `totals` of a repeated request with those of serial runs, its `baseline`.
-- `serial_orders` compares a race of two different requests with their serial runs. Each has a result in `pairs`.
+- `serializability` compares the `totals` of a race, a retry or a redelivery with those of serial runs.
 - `stale_reads` finds the reads on which a race has relied.
 """

@@ -1,7 +1,7 @@
 """The comparison that follows every trial with a single send: which usual writes are missing, and which are repeated.
 
 It reads the trace, and not the kind of fault. So a reset, an error reply, an outage, the first send after a start and a
-forced cache miss are judged alike. For the trials that send a request twice, see `anomalies`.
+forced cache miss are judged alike. For the trials that send a request twice, see `serializability`.
 
 After a reconnect or a failover, it covers a request without later work, which could belong to another send. A failover
 also needs a first send that succeeds. Calls cannot be attributed while requests overlap, as in a saturation and with

@@ -50,6 +50,11 @@ def is_accepted(outcome: Outcome) -> bool:
     return outcome.is_good or outcome.status == HTTPStatus.ACCEPTED
 
 
+def is_refusal(outcome: Outcome) -> bool:
+    """Return whether a request got an error status, or none."""
+    return outcome.status is None or outcome.status >= HTTPStatus.BAD_REQUEST
+
+
 def is_server_error(outcome: Outcome) -> bool:
     """Return whether a request got a status of the class 5xx, or none at all."""
     return outcome.status is None or outcome.status >= HTTPStatus.INTERNAL_SERVER_ERROR

@@ -9,9 +9,9 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from raftchaos.proxy.results.calls import Call, WriteOperation
-from raftchaos.scan.history.anomalies import Comparison
 from raftchaos.scan.history.effects import count_calls
 from raftchaos.scan.history.essential_writes import essential_writes
+from raftchaos.scan.history.serializability.comparison import CopyComparison
 from raftchaos.scan.history.writes import resource_of, stored_writes
 from raftchaos.scan.model.profiles import call_key
 from raftchaos.scan.model.transactions import returns_data
@@ -29,21 +29,27 @@ class StaleRead(NamedTuple):
         return 2 if _selects_row(self.read, self.write) else int(resource_of(self.read) == resource_of(self.write))
 
 
-def find_stale_reads(comparison: Comparison, held: Call, released_at: float) -> list[StaleRead]:
-    """Return the stale reads of a race in which the first copy was held at a call, in order."""
+def find_stale_reads(comparison: CopyComparison) -> list[StaleRead]:
+    """Return the stale reads of a race of two copies, in order."""
+    history = comparison.history
+    assert history.hold is not None, "the trial has taken effect"
     profile = comparison.baseline.profile
-    first_calls = [call for call in comparison.history.trace if call.id < held.id]
-    second_calls = [call for call in comparison.history.trace if call.id > held.id and call.started_at < released_at]
+    held = history.affected_calls[0]
+    first_calls = [call for call in history.trace if call.id < held.id]
+    second_calls = [call for call in history.trace if call.id > held.id and call.started_at < history.hold.released_at]
+    calls_of_both = _usual_calls(_usual_calls(profile.last_calls, first_calls), second_calls)
+
     essential = {write.key for write in essential_writes(profile, comparison.baseline.classifier)}
     # A plain SET is never essential, but may be all that a request stores.
     writes = [write for write in stored_writes(profile.last_calls) if call_key(write) in essential or not essential]
     committed = _usual_calls(writes, stored_writes(first_calls))
     stale_reads = []
-    for read in filter(returns_data, _usual_calls(_usual_calls(profile.last_calls, first_calls), second_calls)):
+    for read in filter(returns_data, calls_of_both):
+        if read.takes_lock and read.in_transaction:
+            continue
         later_writes = (write for write in reversed(writes) if write.id > read.id and may_select_row(read, write))
-        next_writes = {resource_of(write): write for write in later_writes}.values()
-        if not (read.takes_lock and read.in_transaction):
-            stale_reads += [StaleRead(read, write) for write in next_writes if write not in committed]
+        next_write_by_table = {resource_of(write): write for write in later_writes}
+        stale_reads += [StaleRead(read, write) for write in next_write_by_table.values() if write not in committed]
     return stale_reads
 
 
@@ -71,9 +77,9 @@ def may_select_row(read: Call, write: Call) -> bool:
 
 def _selects_row(read: Call, write: Call) -> bool | None:
     """Return whether a read asks for the values that identify the row of a write, or None if it tests other columns."""
-    row = {(each.table, each.column): each.digest for each in write.conditions}
+    row = {(test.table, test.column): test.digest for test in write.conditions}
     if write.change is not None and write.change.operation is WriteOperation.INSERT:
-        row = {(write.change.table, each.column): each.digest for each in write.change.assignments}
-    read_values = {((each.table, each.column), each.digest) for each in read.conditions if each.digest}
+        row = {(write.change.table, value.column): value.digest for value in write.change.assignments}
+    read_values = {((test.table, test.column), test.digest) for test in read.conditions if test.digest}
     columns = {column for column, _ in read_values if row.get(column)}
     return all((column, row[column]) in read_values for column in columns) if columns else None

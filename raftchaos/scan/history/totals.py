@@ -1,7 +1,7 @@
-"""The *total effect* of one or more copies of a request: what their permanent writes add up to.
+"""The *total effect* of one or more requests: what their permanent writes add up to.
 
-Only the sum is ever compared, so no write has to be attributed to a copy. The trace has digests in place of values,
-which is enough to tell whether two writes store the same.
+This is what `serializability` compares. The trace has digests in place of values, which is enough to tell whether two
+writes store the same.
 """
 
 from __future__ import annotations
@@ -104,6 +104,13 @@ class TotalEffect:
     def updates(self, column: Quantity) -> list[WrittenValue]:
         """Return those of its values that may have replaced another."""
         return [value for value in self.values(column) if not value.is_new_row]
+
+    def last_write(self, rows: Quantity, operation: WriteOperation) -> Call | None:
+        """Return the last write that has inserted, or has deleted, some rows of a table."""
+        for write in reversed(self.writes.get(rows, ())):
+            if any(change.operation is operation for change in write.changes):
+                return write
+        return None
 
     def _add_outside_write(self, write: Call, measure: Measure) -> None:
         # A client sends a script by its hash, but on a new connection as a whole.

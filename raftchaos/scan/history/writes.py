@@ -32,6 +32,11 @@ def is_outside_write(call: Call) -> bool:
     return call.is_message or (traits_of(call.protocol).is_http and may_write(call) and not call.is_idempotent)
 
 
+def is_lasting_write(write: Call) -> bool:
+    """Return whether a write goes to a database or leaves the service, unlike that of a cache."""
+    return traits_of(write.protocol).is_database or is_outside_write(write)
+
+
 def may_manage_queue(call: Call) -> bool:
     """Return whether a call is a script that adds no job. Workers run those on timers, under the same name as all."""
     return is_script(call) and not call.is_message

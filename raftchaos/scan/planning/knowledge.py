@@ -9,13 +9,12 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 
 from raftchaos.proxy.results.calls import Call
-from raftchaos.scan.history.anomalies import Comparison
-from raftchaos.scan.history.baseline import Baseline, SerialRun
 from raftchaos.scan.history.classifier import Classifier
 from raftchaos.scan.history.effects import left_behind, with_effect, with_known_writes
 from raftchaos.scan.history.later_work import queue_bookkeeping
 from raftchaos.scan.history.requests import History, is_accepted
-from raftchaos.scan.history.serial_orders import SerialOrders
+from raftchaos.scan.history.serializability.baselines import CopyBaseline, PairBaseline
+from raftchaos.scan.history.serializability.comparison import Comparison
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import (
     SETUP_KINDS,
@@ -79,14 +78,13 @@ class Knowledge:
     """The trials that have taken effect, by their keys."""
     background_calls: dict[CallKey, BackgroundCall] = field(default_factory=dict)
     """The subscriptions and the periodic calls of the idle service."""
-    baselines: dict[str, Baseline] = field(default_factory=dict)
-    """The serial runs of each request that has been repeated, by its name."""
     pair_runs: dict[Pair, list[History]] = field(default_factory=dict)
     """The attempts at a serial run of each pair."""
     held_call_trials: list[PastTrial] = field(default_factory=list)
     """The past trials in which a single call got no reply."""
     on_observation: Callable[[Observation], None] | None = None
     """Receives each observation, in order to record it."""
+    _baselines: dict[str, CopyBaseline] = field(default_factory=dict)
     _destinations: Destinations = field(default_factory=Destinations)
     _handshakes: tuple[Call, ...] = ()
     # These indexes keep the time for planning in proportion to the number of requests.
@@ -104,12 +102,19 @@ class Knowledge:
         """Tells the writes of data from those of logs and the like."""
         return Classifier.of(self.working_profiles, self.background, self.settings.tables)
 
-    def with_overrides(self, overrides: TableOverrides, request: str) -> Knowledge:
-        """Return a view for judging a trial of one request as if the user had named other tables. Do not change it."""
-        view = replace(self, settings=replace(self.settings, tables=overrides), baselines=dict(self.baselines))
-        if request in self.baselines:
-            view.baselines[request] = replace(self.baselines[request], classifier=view.classifier)
-        return view
+    @cached_property
+    def baselines(self) -> dict[str, CopyBaseline]:
+        """The serial runs of each request that has been repeated, by its name.
+
+        A request that is learned later may show what a table is for, so they always have the latest classifier.
+        """
+        for name, baseline in self._baselines.items():
+            self._baselines[name] = replace(baseline, classifier=self.classifier)
+        return self._baselines
+
+    def with_overrides(self, overrides: TableOverrides) -> Knowledge:
+        """Return a view for judging a trial as if the user had named other tables. Do not change it."""
+        return replace(self, settings=replace(self.settings, tables=overrides), _baselines=dict(self._baselines))
 
     def observe(self, observation: Observation) -> None:
         """Derive what follows from an observation, and add it."""
@@ -145,9 +150,15 @@ class Knowledge:
             return history
         return self._destinations.attribute(history, self.profiles[history.trial.request])
 
-    def serial_orders(self, pair: Pair) -> SerialOrders:
+    def serial_orders(self, pair: Pair) -> PairBaseline:
         """Return the serial runs of a pair so far."""
-        return SerialOrders(pair, tuple(self.pair_runs.get(pair, ())), self.profiles, self.background, self.classifier)
+        return PairBaseline(
+            pair=pair,
+            histories=tuple(self.pair_runs.get(pair, ())),
+            profiles=self.profiles,
+            background=self.background,
+            classifier=self.classifier,
+        )
 
     def goes_elsewhere(self, call: Call, request: str) -> bool:
         """Return whether a call is an outside write that a request does not cause without faults, such as an alert."""
@@ -163,13 +174,18 @@ class Knowledge:
     def _add_serial_run(self, history: History) -> None:
         request = history.trial.request
         if request not in self.baselines:
-            profile = self.profiles[request]
-            self.baselines[request] = Baseline.of(profile, self.working_profiles, self.background, self.settings.tables)
+            self.baselines[request] = CopyBaseline(
+                profile=self.profiles[request],
+                profiles=self.profiles,
+                background=self.background,
+                classifier=self.classifier,
+            )
         if history.took_effect:
             # A service may answer the second copy with an error, and send an alert.
             first_calls = (call for call in history.trace if call.started_at < history.copies[1].sent_at)
             self._destinations.note_control(request, self.profiles[request].own_calls(first_calls, self.background))
-            self.baselines[request].runs.append(SerialRun.of(self.attributed(history)))
+            baseline = self.baselines[request]
+            baseline.runs.append(baseline.result_of(self.attributed(history)))
 
     def _note_optional_writes(self, history: History) -> None:
         """Add the writes without which a request has succeeded to its baseline."""
@@ -182,6 +198,7 @@ class Knowledge:
         self.profiles[profile.name] = profile
         vars(self).pop("working_profiles", None)
         vars(self).pop("classifier", None)
+        vars(self).pop("baselines", None)
         self._independent_profiles.clear()
 
     def independent_of(self, dependency: str) -> list[RequestProfile]:

@@ -15,13 +15,11 @@ from dataclasses import replace
 from typing import Final
 
 from raftchaos.proxy.results.calls import Call, CallKind, ValueKind, WriteOperation
-from raftchaos.scan.history.baseline import MIN_SERIAL_RUNS, route_of
 from raftchaos.scan.history.classifier import tables_written_by
 from raftchaos.scan.history.later_work import LaterWork
-from raftchaos.scan.history.pairs import is_lasting_write
-from raftchaos.scan.history.serial_orders import SerialOrders
+from raftchaos.scan.history.serializability.baselines import MIN_SERIAL_RUNS, PairBaseline, route_of
 from raftchaos.scan.history.stale_reads import may_select_row, statement_of
-from raftchaos.scan.history.writes import stored_writes
+from raftchaos.scan.history.writes import is_lasting_write, stored_writes
 from raftchaos.scan.model.cases import Exemption, NotApplicable
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.transactions import returns_data, split_transactions
@@ -142,7 +140,7 @@ def _reads_of(calls: Iterable[Call], writes: Collection[Call]) -> list[Call]:
 # ---- The races
 
 
-def calls_when_first(name: str, orders: SerialOrders) -> Sequence[Call]:
+def calls_when_first(name: str, orders: PairBaseline) -> Sequence[Call]:
     """Return the calls that a request of a pair makes before the other has run."""
     if name == orders.pair.earlier:
         return orders.profiles[name].calls_until_response
@@ -150,7 +148,7 @@ def calls_when_first(name: str, orders: SerialOrders) -> Sequence[Call]:
     return min(orders.runs[name][:MIN_SERIAL_RUNS], key=lambda run: len(run.writes_of(0))).calls_of(0)
 
 
-def relevant_reads(name: str, orders: SerialOrders, knowledge: Knowledge) -> list[Call]:
+def relevant_reads(name: str, orders: PairBaseline, knowledge: Knowledge) -> list[Call]:
     """Return the reads among `calls_when_first` of rows which the other request of the pair may change."""
     pair = orders.pair
     run = orders.runs[pair.later][0]
@@ -177,7 +175,7 @@ def _races_by_order(pair: Pair, knowledge: Knowledge) -> list[list[Trial]]:
     return [_races_holding(name, orders, knowledge) for name in pair.steps]
 
 
-def _races_holding(name: str, orders: SerialOrders, knowledge: Knowledge) -> list[Trial]:
+def _races_holding(name: str, orders: PairBaseline, knowledge: Knowledge) -> list[Trial]:
     """Return the races in which one request of a pair is held, the most promising first."""
     profile = orders.profiles[name]
     calls = calls_when_first(name, orders)

@@ -9,11 +9,10 @@ from dataclasses import replace
 from typing import Final
 
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome
-from raftchaos.scan.history.anomalies import Comparison
 from raftchaos.scan.history.effects import count_calls
 from raftchaos.scan.history.later_work import LaterWork
-from raftchaos.scan.history.pairs import is_refusal
-from raftchaos.scan.history.requests import History, Hold, SecondCopy, is_accepted, is_temporary_failure
+from raftchaos.scan.history.requests import History, Hold, SecondCopy, is_accepted, is_refusal, is_temporary_failure
+from raftchaos.scan.history.serializability.comparison import Comparison
 from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, is_job, stored_writes
 from raftchaos.scan.model.outcomes import OutcomeKind
 from raftchaos.scan.model.profiles import CallKey

@@ -82,7 +82,7 @@ def _judge_request(check: Check, history: History, knowledge: Knowledge) -> Judg
         judgment,
         tables,
         knowledge.settings.tables,
-        lambda overrides: check.judge(history, profile, knowledge.with_overrides(overrides, profile.name)),
+        lambda overrides: check.judge(history, profile, knowledge.with_overrides(overrides)),
     )
 
 

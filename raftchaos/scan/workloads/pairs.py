@@ -9,8 +9,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.scan.history.baseline import MIN_SERIAL_RUNS
 from raftchaos.scan.history.requests import History, is_server_error
+from raftchaos.scan.history.serializability.anomalies import certain
+from raftchaos.scan.history.serializability.baselines import MIN_SERIAL_RUNS
+from raftchaos.scan.history.serializability.comparison import Comparison
 from raftchaos.scan.model.cases import Exemption, Gap, NotApplicable
 from raftchaos.scan.model.trials import Pair, Trial
 from raftchaos.scan.planning.observations import SerialPair
@@ -125,6 +127,4 @@ class PairTrials:
     def _shows_difference(self, history: History, pair: Pair) -> bool:
         if history.hold is None:
             return False
-        orders = self._knowledge.serial_orders(pair)
-        race = orders.result_of(history)
-        return not orders.new_statuses(race) and not all(each.is_doubtful for each in orders.differences(race))
+        return bool(certain(Comparison(history, self._knowledge.serial_orders(pair)).anomalies))

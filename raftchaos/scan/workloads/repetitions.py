@@ -12,9 +12,9 @@ from dataclasses import replace
 from typing import Final
 
 from raftchaos.common.records.record import pack
-from raftchaos.scan.history.baseline import MIN_SERIAL_RUNS
 from raftchaos.scan.history.effects import normal_transactions
 from raftchaos.scan.history.requests import History, SecondCopy, is_accepted
+from raftchaos.scan.history.serializability.baselines import MIN_SERIAL_RUNS
 from raftchaos.scan.history.writes import stored_writes
 from raftchaos.scan.model.cases import Exemption, Gap
 from raftchaos.scan.model.profiles import call_key

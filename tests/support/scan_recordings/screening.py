@@ -127,6 +127,6 @@ def _has_passed_limit(history: History, knowledge: Knowledge) -> bool:
         return any(outcome.status is not None and outcome.status < HTTPStatus.BAD_REQUEST for outcome in outcomes)
     baseline = knowledge.baselines.get(history.trial.request)
     is_limited = baseline is not None and any(
-        not run.second_outcome.is_good and run.second_outcome.status not in _NO_LIMIT_STATUSES for run in baseline.runs
+        not run.outcomes[1].is_good and run.outcomes[1].status not in _NO_LIMIT_STATUSES for run in baseline.runs
     )
     return is_limited and sum(outcome.is_good for outcome in outcomes) > 1

@@ -10,7 +10,7 @@ import psycopg
 import pytest
 
 from raftchaos.common.subprocesses.ports import free_port
-from raftchaos.scan.history.anomalies import AnomalyKind
+from raftchaos.scan.history.serializability.anomalies import AnomalyKind
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.results.scan_result import ScanResult
 from tests.support.processes.cluster_driver import PeerProcess

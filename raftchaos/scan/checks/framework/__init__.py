@@ -2,6 +2,6 @@
 
 - `check` is the interface of a check, and `registry` finds the checks.
 - `lasting_change` judges and words the deviations from a normal run that outlast a fault.
-- `repetition_check` is the common part of those that send the same request twice, and `repetition_wording` their text.
-- `pair_check` and `pair_wording` do the same for two different requests, and `races` has what all races share.
+- `repetition_check` is the common part of those that send more than one request, and `repetition_wording` their text.
+- `races` decides whether two requests have met. `race_weaknesses` names their damage, and `race_wording` describes it.
 """

@@ -1,8 +1,8 @@
-"""The rules and the fixes that the races of two copies share with those of pairs, such as whether they have met."""
+"""What the trace of a race shows besides its effect: whether the requests have met, and why one has failed."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from http import HTTPStatus
 from typing import Final
 
@@ -32,24 +32,6 @@ SHARED_CONNECTION: Final = NotTested(
     "the second copy waited behind the first on one connection, so no scan of one process can make them race",
     GapKind.NOTE,
 )
-BOTH_SUCCEEDED: Final = NotTested(
-    "both_succeeded",
-    "two requests at once both made a change, although the second is refused in sequence. That is harmless for a "
-    "mere change of state, but not for a voucher or a seat. Lock the row if it matters",
-    GapKind.SUSPICIOUS,
-)
-RETRY_FIX: Final = (
-    "The database already keeps the two requests apart, so handle its error. Make the writes in one transaction, and "
-    "run that again from its first read, which then sees what the other one has stored."
-)
-SEQUENCE_FIX: Final = "Let the database hand out the number, as a sequence does, instead of computing it from a read."
-ATOMIC_UPDATE_FIX: Final = (
-    "Let the database compute the new value, as in `SET n = n + 1`, or lock the row when you read it."
-)
-CONDITIONAL_WRITE_FIX: Final = (
-    "Make the check a condition of the first write, so that the server does both in one step. Go on only if that "
-    "write has changed something."
-)
 
 
 def why_no_overlap(history: History) -> Exemption | None:
@@ -75,21 +57,28 @@ def reason_for_wait(history: History, profile: RequestProfile, background: Backg
     own_calls = profile.own_calls(history.trace, background)
     first_calls = [call for call in history.trace if call.id < held.id]
     second_calls = [call for call in own_calls if call.id > held.id and call.started_at < hold.released_at]
-    usual_counts = count_calls(call for call in profile.last_calls if call.kind in DATA_KINDS)
-    usual_calls = [call for call in second_calls if call_key(call) in usual_counts]
-    is_refused = any(call.kind is CallKind.WRITE and call.rows_changed == 0 for call in usual_calls[-1:])
-    # A worker may repeat any of the request's queries. Only what the first copy has written or locked can be a lock.
-    claimed = {_lock_key(call) for call in first_calls if may_write(call) or call.takes_lock}
-    polls = count_calls(call for call in usual_calls if _lock_key(call) in claimed and not _is_accepted_write(call))
-    locking = {each.calls[0].proxy for each in split_transactions(first_calls) if each.is_open}
+    if _polls_for_lock(first_calls, second_calls, profile):
+        return None
+    locking = {transaction.calls[0].proxy for transaction in split_transactions(first_calls) if transaction.is_open}
     locking.update(call.proxy for call in first_calls if call.takes_lock)
     waiting = [call for call in second_calls if call.ended_at is None or call.ended_at >= hold.released_at]
-    is_blocked = any(call.proxy in locking and call.connection != held.connection for call in waiting)
-    if is_refused or is_blocked or not polls <= usual_counts:
+    if any(call.proxy in locking and call.connection != held.connection for call in waiting):
         return None
     if any(call.connection == held.connection for call in waiting):
         return SHARED_CONNECTION
     return WAITED_IN_SERVICE if waiting else Gap.ONE_AT_A_TIME
+
+
+def _polls_for_lock(first_calls: Sequence[Call], second_calls: Sequence[Call], profile: RequestProfile) -> bool:
+    """Return whether the last write of the second request was refused, or it keeps asking for what the first holds."""
+    usual_counts = count_calls(call for call in profile.last_calls if call.kind in DATA_KINDS)
+    usual_calls = [call for call in second_calls if call_key(call) in usual_counts]
+    if usual_calls and usual_calls[-1].kind is CallKind.WRITE and usual_calls[-1].rows_changed == 0:
+        return True
+    # A worker may repeat any of the request's queries. Only what the first copy has written or locked can be a lock.
+    claimed = {_lock_key(call) for call in first_calls if may_write(call) or call.takes_lock}
+    polls = count_calls(call for call in usual_calls if _lock_key(call) in claimed and not _is_accepted_write(call))
+    return not polls <= usual_counts
 
 
 def _is_accepted_write(call: Call) -> bool:

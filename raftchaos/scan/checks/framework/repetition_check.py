@@ -1,4 +1,4 @@
-"""The parts that all checks of repeated requests share: their evidence, their weaknesses and their notes."""
+"""The parts that all checks of several requests share: their evidence, their weaknesses and their notes."""
 
 from __future__ import annotations
 
@@ -8,26 +8,27 @@ from typing import Final
 
 from raftchaos.common.records.record import Finite, Text
 from raftchaos.experiments.results.scan_report import Severity
-from raftchaos.proxy.results.calls import WriteOperation
+from raftchaos.proxy.results.calls import CallProtocol, WriteOperation
 from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Weakness
-from raftchaos.scan.history.anomalies import Anomaly, AnomalyKind, Comparison, certain
+from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.requests import History
-from raftchaos.scan.history.totals import Measure
-from raftchaos.scan.history.writes import is_job
+from raftchaos.scan.history.serializability.anomalies import Anomaly, AnomalyKind, certain
+from raftchaos.scan.history.serializability.baselines import Baseline, CopyBaseline
+from raftchaos.scan.history.serializability.comparison import UNFINISHED_KINDS, Comparison, CopyComparison
+from raftchaos.scan.history.serializability.runs import Run
+from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect
+from raftchaos.scan.history.writes import is_job, stored_writes
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, GapKind, NotTested
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
-from raftchaos.scan.model.profiles import RequestProfile
-from raftchaos.scan.model.roles import Role
-from raftchaos.scan.model.settings import ScanSettings
-from raftchaos.scan.model.trials import ProcedureName
+from raftchaos.scan.model.profiles import RequestProfile, call_key
+from raftchaos.scan.model.roles import Basis, Role
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Damage, Dependency, Description, Finding, severity_rank
 
 _CATCH_UP_SECONDS: Final = 3.0
 """How long a reproduction waits for background work to complete what a request has left unfinished."""
-_UNFINISHED_KINDS: Final = (AnomalyKind.MISSING, AnomalyKind.UNBALANCED, AnomalyKind.OVERWRITTEN)
 _DOUBTFUL_DIFFERENCE: Final = "may_be_harmless_difference"
 _TOLERATED_DIFFERENCE: Final = "tolerated_difference"
 
@@ -48,14 +49,14 @@ NOTHING_STORED: Final = NotTested(
 )
 
 
-class RepetitionAnomalies(Evidence, frozen=True, kw_only=True, tag="repetition_anomalies"):
-    """The differences between a trial and the serial runs of its request. With none, only the responses differ."""
+class Anomalies(Evidence, frozen=True, kw_only=True, tag="anomalies"):
+    """The differences between a trial and its serial runs. With none, only the responses differ."""
 
     anomalies: tuple[Anomaly, ...]
     outcomes: tuple[Outcome, ...]
-    """The outcome of each copy."""
-    serial_outcome: Outcome
-    """The outcome of the second of two copies in sequence."""
+    """The outcome of each request, in the order in which they were sent."""
+    serial_outcomes: tuple[tuple[Outcome, ...], ...]
+    """Those of each order of two requests, beginning with that in which the trial has begun."""
     fault_type: Text | None
     watched_seconds: Finite
     """How long the scan has waited for missing work."""
@@ -65,6 +66,11 @@ class RepetitionAnomalies(Evidence, frozen=True, kw_only=True, tag="repetition_a
     """The write or the commit that a database has rejected in a race."""
     is_lost_edit: bool = False
     """Whether both copies of a race have met a precondition that only one may meet."""
+    pair: tuple[Text, Text] | None = None
+    """The request of a pair that was held, and the other one. It is None for copies."""
+    database: Text | None = None
+    protocol: CallProtocol | None = None
+    """Those of the read on which the held request of a pair has relied. The call that was held may go elsewhere."""
 
 
 def repetition_check(
@@ -72,10 +78,15 @@ def repetition_check(
     name: str,
     summary: str,
     planner: repetitions.Planner,
-    judge: Callable[[Comparison, ScanSettings], Judgment],
+    judge: Callable[[CopyComparison, Knowledge], Judgment],
     describe: Callable[[Finding, Dependency], Description],
+    takes_effect_once: bool = False,
 ) -> Check:
-    """Return a check that judges only its own trials, and only those whose total effect is known."""
+    """Return a check of copies that judges only its own trials, and only those whose total effect is known.
+
+    Args:
+        takes_effect_once: Whether all copies together may do only as much as one.
+    """
 
     def judge_history(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
         if history.trial.only_for != name:
@@ -86,14 +97,14 @@ def repetition_check(
             return Gap.SERVICE_EXITED
         if history.outcome.kind is OutcomeKind.NO_RESPONSE:
             return Gap.NO_OUTCOME
-        comparison = Comparison(history, knowledge.baselines[profile.name])
+        comparison = Comparison(history, knowledge.baselines[profile.name], takes_effect_once=takes_effect_once)
         if comparison.is_uncertain:
             return UNKNOWN_RESULT
-        judgment = judge(comparison, knowledge.settings)
+        judgment = judge(comparison, knowledge)
         # A difference that is never a finding cannot be the replayed one, and a log of attempts outlasts any fix.
         if knowledge.is_replay and isinstance(judgment, NotTested) and judgment.code == _TOLERATED_DIFFERENCE:
             judgment = None
-        return judgment or (None if comparison.is_complete else repetitions.UNREADABLE_WRITE)
+        return judgment or (None if _is_complete(comparison) else repetitions.UNREADABLE_WRITE)
 
     return Check(
         name=name,
@@ -107,13 +118,33 @@ def repetition_check(
     )
 
 
-def lacks_all_data(comparison: Comparison) -> bool:
+def _is_complete(comparison: CopyComparison) -> bool:
+    """Return whether the request has writes that can be compared, and none that cannot."""
+    baseline = comparison.baseline
+    profile = baseline.profile
+    if not comparison.tables or baseline.once.has_unreadable_write:
+        return False
+    for usual in profile.effect:
+        namesakes = [call for call in profile.last_calls if call_key(call) == usual.key]
+        if usual.has_request_data and all(map(baseline.is_foreign, namesakes)):
+            return False
+    later_writes = LaterWork.with_quick_jobs(profile).writes
+    for quantity, write in baseline.own_writes().items():
+        if baseline.varies(quantity) and call_key(write) not in later_writes and not baseline.may_grow(quantity, write):
+            return False
+    return True
+
+
+def lacks_all_data(comparison: CopyComparison) -> bool:
     """Return whether a trial has stored none of the request's own data, although every serial run does."""
-    is_usually_stored = all(comparison.has_stored_data(run.once) for run in comparison.baseline.runs)
-    return is_usually_stored and not comparison.has_stored_data(comparison.total)
+    is_usually_stored = all(comparison.has_stored_data(run.effect) for run in comparison.baseline.single_runs)
+    return is_usually_stored and not comparison.has_stored_data(comparison.run.effect)
 
 
-def note_on(comparison: Comparison, anomalies: Sequence[Anomaly]) -> NotTested | None:
+# ---- Notes
+
+
+def note_on(comparison: Comparison[Baseline], anomalies: Sequence[Anomaly]) -> NotTested | None:
     """Return the note that doubtful anomalies get in place of a finding, or None if there are none."""
     if not anomalies:
         return None
@@ -127,50 +158,102 @@ def note_on(comparison: Comparison, anomalies: Sequence[Anomaly]) -> NotTested |
     )
 
 
-def _is_tolerated(anomaly: Anomaly, comparison: Comparison) -> bool:
-    """Return whether an anomaly is a finding in no run: as in a log, a sequence, or what any retry repeats."""
+def _is_tolerated(anomaly: Anomaly, comparison: Comparison[Baseline]) -> bool:
+    """Return whether an anomaly of copies is never a finding: as in a log, a sequence, or what any retry repeats."""
     quantity = anomaly.quantity
+    if not comparison.run.is_of_copies:
+        return False
     if anomaly.kind is AnomalyKind.UNBALANCED:  # An outside write may lag behind, but a charge must not be doubled.
-        doubled, single = (each.quantity for each in comparison.unbalanced())
+        unbalanced = comparison.unbalanced()
+        doubled = unbalanced[0].quantity
+        single = next(other.quantity for other in unbalanced if other.matched_order == 0)
         return (doubled.is_outside or single.is_outside) and doubled.measure is not Measure.CALLS
     if anomaly.kind is AnomalyKind.DUPLICATE:
-        is_resent = comparison.history.trial.procedure in (
-            ProcedureName.RETRY,
-            ProcedureName.CRASH,
-            ProcedureName.REDELIVER,
-        )
-        is_expected = is_job(comparison.baseline.first_write(quantity)) or comparison.baseline.may_grow(quantity)
-        return is_expected or (is_resent and comparison.is_expected_again(quantity))
-    return comparison.baseline.is_incidental(quantity)
+        if is_job(comparison.writes[quantity]) or comparison.may_grow(quantity):
+            return True
+        is_resent = len(comparison.history.copies) > 1 and comparison.history.hold is None
+        return is_resent and is_expected_again(quantity, comparison)
+    return comparison.role_of(quantity).is_incidental
+
+
+def is_expected_again(quantity: Quantity, comparison: Comparison[Baseline]) -> bool:
+    """Return whether even a careful service repeats a write when its request is retried."""
+    if quantity.measure is not Measure.MESSAGES:
+        is_best_effort = quantity in comparison.baseline.optional and quantity.measure is Measure.COUNTER
+        return is_best_effort or comparison.baseline.is_pending_record(quantity)
+    # A message about committed data is delivered at least once: sending it and recording that are two steps.
+    message = comparison.run.effect.writes[quantity][0]
+    earlier_calls = (call for call in comparison.history.trace if call.id < message.id)
+    is_unconfirmed = message.proxy == comparison.history.trial.dependency
+    return is_unconfirmed or comparison.has_stored_data(TotalEffect(stored_writes(earlier_calls)))
+
+
+# ---- Weaknesses
+
+
+def evidence_of(
+    comparison: Comparison[Baseline], anomalies: Sequence[Anomaly], watched_seconds: float = 0.0
+) -> Anomalies:
+    """Return the evidence of some anomalies of a trial."""
+    orders = comparison.baseline.all_orders(comparison.run)
+    return Anomalies(
+        anomalies=tuple(anomalies),
+        outcomes=tuple(comparison.run.outcomes),
+        serial_outcomes=tuple(tuple(order[-1].outcomes) for order in orders),
+        fault_type=next((fault.type for fault in comparison.history.trial.faults), None),
+        watched_seconds=watched_seconds,
+    )
 
 
 def weakness_of(
-    comparison: Comparison,
+    comparison: CopyComparison,
     anomalies: Sequence[Anomaly],
     max_severity: Severity = harms.DATA_LOST,
     grace_seconds: float = 0.0,
 ) -> Weakness:
     """Return a weakness at the write of the most severe certain anomaly. Without any, it has `max_severity`."""
-    history = comparison.history
-    anomalies = sorted(certain(anomalies), key=lambda anomaly: severity_rank(_severity_of(anomaly, comparison)))
-    if any(anomaly.kind in _UNFINISHED_KINDS for anomaly in anomalies):
+    anomalies = sorted(certain(anomalies), key=lambda anomaly: severity_rank(severity_of(anomaly, comparison)))
+    if any(anomaly.kind in UNFINISHED_KINDS for anomaly in anomalies):
         grace_seconds = grace_seconds or _CATCH_UP_SECONDS
-    severity = max([max_severity, *(_severity_of(anomaly, comparison) for anomaly in anomalies[:1])], key=severity_rank)
-    evidence = RepetitionAnomalies(
-        anomalies=tuple(anomalies),
-        outcomes=tuple(copy.outcome for copy in history.copies),
-        serial_outcome=comparison.baseline.runs[-1].second_outcome,
-        fault_type=next((fault.type for fault in history.trial.faults), None),
-        watched_seconds=grace_seconds,
-    )
-    call = comparison.baseline.usual_write(anomalies[0].quantity) if anomalies else None
+    severity = max_severity
+    call = None
+    if anomalies:
+        severity = max(max_severity, severity_of(anomalies[0], comparison), key=severity_rank)
+        call = comparison.baseline.usual_write(anomalies[0].quantity)
+    evidence = evidence_of(comparison, anomalies, grace_seconds)
     damage = Damage(tuple(dict.fromkeys(anomaly.quantity.name for anomaly in anomalies)))
     return Weakness(severity, evidence, comparison.baseline.action, grace_seconds, call=call, damage=damage)
 
 
-def _severity_of(anomaly: Anomaly, comparison: Comparison) -> Severity:
-    if comparison.baseline.role_of(anomaly.quantity) is Role.HISTORY:
+def severity_of(anomaly: Anomaly, comparison: Comparison[Baseline]) -> Severity:
+    """Return the severity of a certain anomaly, which follows from what its quantity is for."""
+    if comparison.role_of(anomaly.quantity) is Role.HISTORY:
         return harms.RECORD_WRONG
-    if comparison.is_unused_row(anomaly):
+    if isinstance(comparison.baseline, CopyBaseline) and _is_unused_row(anomaly, comparison.run, comparison.baseline):
         return harms.UNUSED_ROW
     return harms.SIDE_EFFECT_WRONG if anomaly.quantity.measure is Measure.MESSAGES else harms.DATA_CONTRADICTORY
+
+
+def _is_unused_row(anomaly: Anomaly, run: Run, baseline: CopyBaseline) -> bool:
+    """Return whether a failed copy has left only a row that prepares the work, as an address prepares an order.
+
+    No request uses its table, and a later row is not duplicated. That one is the result of the request if reading
+    requests show it, or if the check that refuses a second copy lies between the two.
+    """
+    rows = anomaly.quantity
+    failed_statuses = [outcome.status for outcome in run.outcomes if not outcome.is_good]
+    is_surplus = anomaly.kind is AnomalyKind.DUPLICATE and rows.measure is Measure.ROWS and bool(failed_statuses)
+    write = baseline.usual_write(rows)
+    if not is_surplus or write is None or baseline.classifier.classify_table(rows.name).basis is not Basis.GUESS:
+        return False
+    later_calls = [call for call in baseline.profile.last_calls if call.id > write.id]
+    check_keys = baseline.second_reads if baseline.second_status in failed_statuses else set()
+    checks = [call for call in later_calls if call_key(call) in check_keys]
+    later_effect = TotalEffect(stored_writes(later_calls))
+    for other, count in later_effect.counts.items():
+        if other.measure is not Measure.ROWS or other == rows or count <= 0 or run.effect.counts[other] != count:
+            continue
+        follows_check = any(check.id < later_effect.writes[other][0].id for check in checks)
+        if follows_check or other.name in baseline.classifier.shown_tables:
+            return True
+    return False

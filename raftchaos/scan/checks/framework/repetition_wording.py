@@ -1,15 +1,16 @@
-"""The wording of the anomalies of repeated requests."""
+"""The wording of the anomalies of a race, a retry or a redelivery."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final, assert_never
+from typing import Final
 
 from raftchaos.common.text import format_names
 from raftchaos.experiments.report.text import count_of
 from raftchaos.proxy.results.calls import SMTP_MESSAGE_CALL
-from raftchaos.scan.history.anomalies import Anomaly, AnomalyKind
+from raftchaos.scan.history.serializability.anomalies import Anomaly, AnomalyKind, Aspect
 from raftchaos.scan.history.totals import Measure, Quantity
+from raftchaos.scan.wording.sentences import request_label
 
 IDEMPOTENCY_KEY_FIX: Final = (
     "Give the call an idempotency key that is the same in every attempt, such as the ID of the order."
@@ -36,52 +37,77 @@ def repeated_action(quantity: Quantity) -> str:
     return prefixes.get(quantity.measure, "a change of ") + subject_of(quantity)
 
 
-def describe_anomalies(anomalies: Sequence[Anomaly]) -> str:
-    """Return a sentence such as "Result: 2 new rows in orders instead of 1.", with one clause for each table."""
-    by_table: dict[tuple[str, str], Anomaly] = {}
+def describe_anomalies(anomalies: Sequence[Anomaly], pair: tuple[str, str] | None = None) -> str:
+    """Return a sentence such as "Result: 2 new rows in orders instead of 1.", with one clause for each table.
+
+    Args:
+        pair: The request that was held and the other one, unless they are copies.
+    """
+    # Unbalanced quantities mean something only together, so one of each order comes first.
+    by_order: dict[int | None, Anomaly] = {}
     for anomaly in anomalies:
-        by_table.setdefault(anomaly.quantity.table, anomaly)
-    clauses = [_clause(anomaly, anomalies) for anomaly in by_table.values()]
-    if len(clauses) > _MAX_DESCRIBED:
-        clauses[_MAX_DESCRIBED:] = [
-            f"further differences in {format_names([name for _, name in by_table][_MAX_DESCRIBED:])}"
-        ]
+        by_order.setdefault(anomaly.matched_order, anomaly)
+    described = list(by_order.values())
+    for anomaly in anomalies:
+        if all(other.quantity.table != anomaly.quantity.table for other in described):
+            described.append(anomaly)
+    clauses = [_clause(anomaly, anomalies, pair) for anomaly in described[:_MAX_DESCRIBED]]
+    if further := [anomaly.quantity.name for anomaly in described[_MAX_DESCRIBED:]]:
+        clauses.append(f"further differences in {format_names(further)}")
     return f"Result: {'; '.join(clauses)}." if clauses else ""
 
 
-def _clause(anomaly: Anomaly, anomalies: Sequence[Anomaly]) -> str:
+def _clause(anomaly: Anomaly, anomalies: Sequence[Anomaly], pair: tuple[str, str] | None) -> str:
     quantity = anomaly.quantity
     subject = subject_of(quantity)
-    match anomaly.kind:
-        case AnomalyKind.MISSING if quantity.measure is Measure.VALUE:
-            columns = [each.quantity.column or "" for each in anomalies if each.quantity.table == quantity.table]
-            if len(columns) > _MAX_DESCRIBED:  # An ORM may write all columns, although it changes only one.
-                return f"the update of {quantity.name} is missing"
-            return f"the update of {quantity.name} ({format_names(columns)}) is missing"
-        case AnomalyKind.DUPLICATE if anomaly.count is None:
-            return f"{subject} ends with another value than after a single run"
-        case AnomalyKind.DUPLICATE | AnomalyKind.MISSING:
-            return f"{_amount(anomaly)} instead of {abs(anomaly.expected_count or 0)}"
-        case AnomalyKind.UNBALANCED:
-            return _amount(anomaly) if anomaly.count == anomaly.expected_count else f"only {_amount(anomaly)}"
-        case AnomalyKind.LOST_UPDATE:
-            return f"{subject} holds the change of only one copy"
-        case AnomalyKind.REPEATED_NUMBER:
-            return f"two new rows have the same {subject}"
-        case AnomalyKind.OVERWRITTEN:
-            return f"{subject} got its usual final value, and then another one"
-        case _:
-            assert_never(anomaly.kind)
+    if anomaly.kind is AnomalyKind.UNBALANCED:
+        return _unbalanced_clause(anomaly, pair)
+    if anomaly.aspect is Aspect.COUNT:
+        return f"{_amount(anomaly)} instead of {abs(anomaly.expected_count or 0)}"
+    if anomaly.aspect is Aspect.UPDATED_ROWS:
+        return f"{subject} was changed in {count_of(anomaly.count or 0, 'row')} instead of {anomaly.expected_count}"
+    if anomaly.aspect is Aspect.DISTINCT_NUMBERS:
+        return f"two {'new ' if anomaly.kind is AnomalyKind.REPEATED_NUMBER else ''}rows have the same {subject}"
+    if anomaly.aspect is Aspect.NEW_NUMBERS:
+        return f"the new rows have another {subject} than in sequence"
+    if anomaly.kind is AnomalyKind.MISSING and (pair is None or anomaly.value_kind is None):
+        columns = [other.quantity.column or "" for other in anomalies if other.quantity.table == quantity.table]
+        if len(columns) > _MAX_DESCRIBED:  # An ORM may write all columns, although it changes only one.
+            return f"the update of {quantity.name} is missing"
+        return f"the update of {quantity.name} ({format_names(columns)}) is missing"
+    if anomaly.kind is AnomalyKind.DUPLICATE:
+        return f"{subject} ends with another value than {'in sequence' if pair else 'after a single run'}"
+    return _final_value_clause(anomaly, pair)
+
+
+def _final_value_clause(anomaly: Anomaly, pair: tuple[str, str] | None) -> str:
+    subject = subject_of(anomaly.quantity)
+    if anomaly.count is not None and anomaly.expected_count is not None:
+        return f"{count_of(anomaly.count, 'value')} in {subject} instead of {anomaly.expected_count}"
+    if pair is not None and anomaly.last_writer is not None and not anomaly.is_repeated_value:
+        last, replaced = map(request_label, pair if anomaly.last_writer == pair[0] else reversed(pair))
+        return f"{last} overwrote the {subject} that {replaced} had just stored, so that change is lost"
+    if anomaly.kind is AnomalyKind.OVERWRITTEN:
+        return f"{subject} got its usual final value, and then another one"
+    if anomaly.kind is AnomalyKind.LOST_UPDATE:
+        return f"{subject} holds the change of only one {'request' if pair else 'copy'}"
+    if anomaly.value_kind is None:
+        return f"{subject} was not updated"
+    return f"{subject} ends with a value that it never ends with in sequence"
+
+
+def _unbalanced_clause(anomaly: Anomaly, pair: tuple[str, str] | None) -> str:
+    if pair is None:
+        return f"only {_amount(anomaly)}" if anomaly.matched_order == 0 else _amount(anomaly)
+    state = f"{_amount(anomaly)}," if anomaly.aspect is Aspect.COUNT else f"{subject_of(anomaly.quantity)} is"
+    return f"{state} as if {request_label(pair[anomaly.matched_order or 0])} had come first"
 
 
 def _amount(anomaly: Anomaly) -> str:
+    """Return a phrase such as "2 new rows in orders". For a count of 0, the expected one chooses the noun."""
+    quantity = anomaly.quantity
+    count = abs(anomaly.count or 0)
     is_negative = (anomaly.count or anomaly.expected_count or 0) < 0
-    return describe_amount(anomaly.quantity, anomaly.count or 0, is_negative=is_negative)
-
-
-def describe_amount(quantity: Quantity, count: int, *, is_negative: bool) -> str:
-    """Return a phrase such as "2 new rows in orders". `is_negative` chooses the noun, also for a count of 0."""
-    count = abs(count)
     if quantity.measure is Measure.ROWS:
         return f"{count_of(count, 'deleted row' if is_negative else 'new row')} in {subject_of(quantity)}"
     if quantity.measure is Measure.COUNTER:

@@ -9,8 +9,7 @@ from msgspec import structs
 
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import Call
-from raftchaos.scan.checks import duplicate_write
-from raftchaos.scan.checks.framework import races
+from raftchaos.scan.checks import duplicate_write, race_condition
 from raftchaos.scan.checks.framework.check import Weakness
 from raftchaos.scan.model.profiles import Background, RequestProfile
 from raftchaos.scan.workloads.judging import judge_request
@@ -72,7 +71,7 @@ def test_a_race_that_only_queues_a_second_job_is_no_finding(job: Call, later: li
     close = write("UPDATE carts", state="ordered")
     calls = [READ, close, job]
     judgment = Service(calls, [], 409, later).race(close, [*calls, *later], after_release=[job, *later])
-    assert judgment is races.BOTH_SUCCEEDED
+    assert judgment is race_condition.BOTH_SUCCEEDED
 
     later = [*later, INVOICE]
     judgment = Service(calls, [], 409, later).race(close, [*calls, *later], after_release=[job, *later])

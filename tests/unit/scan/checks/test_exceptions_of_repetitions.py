@@ -9,12 +9,11 @@ from msgspec import structs
 
 from raftchaos.proxy.results.calls import Call, CallKind, Change, WriteOperation
 from raftchaos.scan.checks import redelivery, transaction_conflict, unsafe_retry
-from raftchaos.scan.history.anomalies import AnomalyKind
-from raftchaos.scan.history.baseline import Baseline
+from raftchaos.scan.history.serializability.anomalies import AnomalyKind
 from raftchaos.scan.model.cases import GapKind, NotTested
 from tests.support.proxy.changes import record
 from tests.support.repeated_requests import ORDER, READ, SHIPMENT, Service, anomalies, charge, write
-from tests.support.scan_traces import REJECTED, call, knowledge_of, sql_transaction
+from tests.support.scan_traces import REJECTED, call, sql_transaction
 
 
 def balance(amount: int) -> Call:
@@ -74,8 +73,8 @@ def test_requests_that_differ_only_in_their_data_share_a_finding() -> None:
     service = Service([ORDER])
     first = service.profile
     service.profile = replace(first, name="POST /checkout (2)")
-    baseline = Baseline.of(service.profile, [first, service.profile], knowledge_of().background)
-    service.baseline = replace(baseline, runs=service.baseline.runs)
+    profiles = {first.name: first, service.profile.name: service.profile}
+    service.baseline = replace(service.baseline, profile=service.profile, profiles=profiles)
     assert service.race(ORDER, [ORDER]).cause == "POST /checkout:duplicate orders"
 
 

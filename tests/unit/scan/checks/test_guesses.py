@@ -29,7 +29,7 @@ def race(calls: list[Call], overrides: TableOverrides = NO_OVERRIDES) -> Judgmen
     knowledge = knowledge_of(service.profile)
     knowledge.baselines[service.profile.name] = service.baseline
     history = service.race_history(calls[-1], [*calls[:-1], *calls])
-    return judge_request(race_condition.CHECK, history, knowledge.with_overrides(overrides, service.profile.name))
+    return judge_request(race_condition.CHECK, history, knowledge.with_overrides(overrides))
 
 
 @pytest.mark.parametrize("table", ["drafts", "versions", "logs", "changes"])
@@ -77,7 +77,7 @@ def test_a_log_that_is_written_again_after_a_lost_reply_matters_little() -> None
     history = interrupted(request, [structs.replace(entry, **RESET), entry], good(), fault="lose_reply")
 
     def judge(overrides: TableOverrides) -> Judgment:
-        knowledge = knowledge_of(request).with_overrides(overrides, request.name)
+        knowledge = knowledge_of(request).with_overrides(overrides)
         return judge_request(duplicate_write.CHECK, history, knowledge)
 
     assert judge(NO_OVERRIDES).severity is Severity.LOW

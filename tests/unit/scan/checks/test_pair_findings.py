@@ -15,7 +15,7 @@ from raftchaos.experiments.report import render_reports
 from raftchaos.experiments.report.scan.details import copies_lines
 from raftchaos.experiments.results.finding_details import EventKind, FindingDetails, SourceLine, TimelineEvent
 from raftchaos.proxy.results.calls import CallProtocol
-from raftchaos.scan.checks.framework import races
+from raftchaos.scan.checks.framework import race_wording
 from raftchaos.scan.checks.race_condition import PAIR_CHECK
 from raftchaos.scan.results.same_cause import join_same_cause
 from raftchaos.scan.results.scan_result import Dependency, Finding, Problem, ScanResult
@@ -71,12 +71,19 @@ def test_a_finding_names_both_requests_and_says_what_each_order_gives() -> None:
     description = unpaid_ticket().description
     assert description.title == f"Two different requests at once leave a wrong tickets.state: {EARLIER} and {LATER}"
     assert description.text == (
-        f"While {EARLIER} was about to send UPDATE tickets, {LATER} ran. Both got 200. Result: the first leaves "
-        "another value in tickets.state than they do in sequence. One after the other, both get 200, with "
-        "tickets.state written last by the second. In the opposite order, both get 200, with tickets.state written "
-        "last by the first."
+        f"While {EARLIER} was about to send UPDATE tickets, {LATER} ran. Both got 200. Result: tickets.state ends with "
+        "a value that it never ends with in sequence. One after the other, in either order, that does not happen: both "
+        "get 200."
     )
     assert description.problem is Problem.ROW_LOCK
+
+
+def test_a_finding_says_which_request_has_overwritten_the_change_of_the_other() -> None:
+    """The edit writes the whole row back, with the state that it has read."""
+    pair = TwoRequests((f"{READ}; {OPEN}", f"{READ}; {COMPLETE}"), (f"{READ}; {COMPLETE}", f"{READ}; {COMPLETE}"))
+    description = finding_of(pair, f"{READ}; | {OPEN}", f"{READ}; {COMPLETE}").description
+    result = f"Result: {EARLIER} overwrote the tickets.state that {LATER} had just stored, so that change is lost."
+    assert result in description.text
 
 
 def test_two_users_have_one_order() -> None:
@@ -84,59 +91,60 @@ def test_two_users_have_one_order() -> None:
     description = finding_of(pair, bill("{run}", "|"), bill("{run}")).description
     assert description.title == f"Two users at once get the same bills.number: {EARLIER}"
     assert description.text.endswith(
-        "a second run of the flow sent that step too. Both got 200. Result: the same bills.number in two rows. One "
-        "after the other, both get 200, with a different bills.number in each row."
+        "a second run of the flow sent that step too. Both got 200. Result: two new rows have the same bills.number. "
+        "One after the other, that does not happen: both get 200."
     )
-    assert description.fix.startswith(races.SEQUENCE_FIX)
+    assert description.fix.startswith(race_wording.SEQUENCE_FIX)
 
 
 @pytest.mark.parametrize(
-    ("extra", "surplus", "lack", "usual"),
+    ("extra", "surplus", "lack", "things"),
     [
-        ("mail", "duplicate a mail", "leave out a mail", "1 mail"),
-        (PAY, "duplicate rows in payments", "leave out rows in payments", "1 new row in payments"),
+        ("mail", "duplicate a mail", "leave out a mail", "mails"),
+        (PAY, "duplicate rows in payments", "leave out rows in payments", "new rows in payments"),
         (
             "DELETE FROM seats",
             "delete too many rows in seats",
             "delete too few rows in seats",
-            "1 deleted row in seats",
+            "deleted rows in seats",
         ),
-        (update("n = n - 1"), "duplicate a change of", "leave out a change of", "1 decrement of tickets.n"),
+        (update("n = n - 1"), "duplicate a change of", "leave out a change of", "decrements of tickets.n"),
     ],
 )
-def test_the_title_tells_a_surplus_from_a_lack(extra: str, surplus: str, lack: str, usual: str) -> None:
+def test_the_title_tells_a_surplus_from_a_lack(extra: str, surplus: str, lack: str, things: str) -> None:
     pair = edits(extra)
-    for harm, done in ((surplus, extra), (lack, "")):
+    for harm, done, count in ((surplus, extra, 2), (lack, "", 0)):
         description = finding_of(pair, f"{READ}; | {OPEN}; {done}", f"{READ}; {TITLE}; {done}").description
         assert harm in description.title
-        assert description.text.endswith(f"One after the other, in either order, both get 200, with {usual}.")
+        assert f"Result: {count} {things} instead of 1." in description.text
 
 
-def test_the_statuses_of_each_order_are_those_of_the_held_request_and_the_other() -> None:
+def test_a_finding_gives_the_statuses_of_each_order() -> None:
     pair = TwoRequests((f"{READ}; {PAY}", f"{READ}; {COMPLETE}"), (f"{READ}; {COMPLETE}", f"{READ} -> 409"))
     description = finding_of(pair, f"{READ}; | {PAY} -> 409", f"{READ}; {COMPLETE}").description
     assert "leave payments at odds with their responses" in description.title
     assert description.text.endswith(
-        "The first got 409, and the second got 200. Result: 1 new row in payments. One after the other, both get 200, "
-        "with 1 new row in payments. In the opposite order, the first gets 409 and the second 200, with 0 new rows in "
-        "payments."
+        "The first got 409, and the second got 200. Result: 1 new row in payments instead of 0. One after the other, "
+        f"that does not happen. If {EARLIER} comes first, both get 200. If {LATER} comes first, the earlier request "
+        "gets 200, and the later 409."
     )
 
 
-def test_mixed_orders_name_the_writer_of_each_value() -> None:
+def test_mixed_orders_name_the_order_of_each_value() -> None:
     due, paid = update("status = 'due'", "bills"), update("status = 'paid'", "bills")
     later = f"{READ}; {COMPLETE}; {READ}; {paid}"
     pair = commuting(f"{READ}; {OPEN}; {READ}; {due}", later)
     description = finding_of(pair, f"{READ}; {OPEN}; {READ}; | {due}", later).description
     assert "leave tickets.state at odds with other data" in description.title
-    assert "tickets.state written last by the second; bills.status written last by the first." in description.text
+    result = f"tickets.state is as if {EARLIER} had come first; bills.status is as if {LATER} had come first."
+    assert result in description.text
 
 
 def test_a_server_error_names_the_call_that_the_database_has_rejected() -> None:
     description = finding_of(edits(), f"{READ}; | {OPEN} -- rejected -> 500", f"{READ}; {TITLE}").description
     assert "cause status 500" in description.title
     assert "The database rejected UPDATE tickets." in description.text
-    assert description.fix == races.RETRY_FIX
+    assert description.fix == race_wording.RETRY_FIX
 
 
 def test_the_fingerprint_does_not_depend_on_the_order_of_the_writes() -> None:

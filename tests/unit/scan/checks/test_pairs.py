@@ -9,11 +9,12 @@ from msgspec import structs
 
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import SMTP_MESSAGE_CALL
-from raftchaos.scan.checks.framework import pair_check, races
+from raftchaos.scan.checks import race_condition
+from raftchaos.scan.checks.framework import races
 from raftchaos.scan.checks.framework.check import Judgment, Weakness
 from raftchaos.scan.checks.framework.repetition_check import UNKNOWN_RESULT
-from raftchaos.scan.history.pairs import Aspect
 from raftchaos.scan.history.requests import Recovery, SecondCopy
+from raftchaos.scan.history.serializability.anomalies import Aspect
 from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import Background
@@ -40,7 +41,7 @@ from tests.support.request_pairs import (
 
 def differences(judgment: Judgment) -> list[tuple[str, Aspect]]:
     assert isinstance(judgment, Weakness), judgment
-    return [(each.quantity.column or each.quantity.name, each.aspect) for each in judgment.evidence.differences]
+    return [(each.quantity.column or each.quantity.name, each.aspect) for each in judgment.evidence.anomalies]
 
 
 def is_note(judgment: Judgment) -> bool:
@@ -88,7 +89,7 @@ def test_each_request_may_be_the_last_to_write_a_value_unless_both_are_states(
 
     if is_state:
         assert set(differences(judgment)) == {("state", Aspect.FINAL_VALUE), (column, Aspect.FINAL_VALUE)}
-        assert all(each.matches_one_order for each in judgment.evidence.differences)
+        assert all(each.matched_order is not None for each in judgment.evidence.anomalies)
     else:
         assert judgment is None
 
@@ -121,7 +122,9 @@ def test_two_requests_that_exclude_each_other_must_not_change_one_row_each(row: 
     pair = TwoRequests((f"{read}; {OPEN}", f"{read} -> 409"), (f"{read}; {other}", f"{read} -> 409"))
     judgment = pair.race(f"{read}; | {OPEN}", f"{read}; {other}")
     assert (
-        judgment == races.BOTH_SUCCEEDED if row == "run" else differences(judgment) == [("state", Aspect.UPDATED_ROWS)]
+        judgment == race_condition.BOTH_SUCCEEDED
+        if row == "run"
+        else differences(judgment) == [("state", Aspect.UPDATED_ROWS)]
     )
 
 
@@ -164,7 +167,7 @@ def test_an_increment_is_lost_if_the_other_request_sets_the_value_that_it_has_re
     weakness = pair.race(f"{READ}; | {one}", f"{READ}; {add}")
 
     assert differences(weakness) == [("seats", Aspect.FINAL_VALUE)]
-    assert weakness.evidence.differences[0].in_race.writers == (EARLIER,)
+    assert weakness.evidence.anomalies[0].last_writer == EARLIER
 
 
 def test_a_request_may_increment_a_number_in_a_race_that_it_sets_in_sequence() -> None:
@@ -372,7 +375,7 @@ def test_a_race_in_which_the_service_closes_a_connection_does_not_pass() -> None
     pair = edits()
     race = pair.race_history(f"{READ}; | {OPEN}", f"{READ}; {TITLE}")
     closed = replace(race.copies[1], outcome=Outcome(OutcomeKind.NO_CONNECTION))
-    assert pair.judge(race, copies=(race.copies[0], closed)) == pair_check.CONNECTION_CLOSED
+    assert pair.judge(race, copies=(race.copies[0], closed)) == race_condition.CONNECTION_CLOSED
 
 
 def test_status_500_is_a_weakness_unless_an_order_has_it_too() -> None:
@@ -410,7 +413,7 @@ def test_a_second_charge_may_be_refunded() -> None:
 
 def test_a_request_that_succeeds_and_stores_nothing_may_have_told_its_user() -> None:
     judgment = edits().race(f"{READ}; | {OPEN} -- no row", f"{READ}; {TITLE}")
-    assert judgment == pair_check.STORED_NOTHING
+    assert judgment == race_condition.STORED_NOTHING
 
 
 @pytest.mark.parametrize(("status", "is_weakness"), [(200, True), (303, False)])
@@ -420,16 +423,16 @@ def test_a_usual_response_is_a_weakness_if_neither_request_has_stored_its_main_w
     payment = f"{READ}; {PAY} -> {status}"
     pair = TwoRequests((payment, f"{READ}; {TITLE}"), (f"{READ}; {TITLE}", payment))
     judgment = pair.race(f"{READ}; | {PAY} -- rejected -> {status}", f"{READ}; {TITLE}")
-    assert isinstance(judgment, Weakness) if is_weakness else judgment == pair_check.STORED_NOTHING
+    assert isinstance(judgment, Weakness) if is_weakness else judgment == race_condition.STORED_NOTHING
 
 
 def test_a_server_error_in_a_serial_run_is_suspicious_only_if_another_run_has_none() -> None:
     pair = edits()
     failed_run = pair.run_in_sequence(LATER, f"{READ}; {TITLE}", f"{READ} -> 500")
-    assert pair.judge(failed_run) == pair_check.ERROR_DID_NOT_RECUR
+    assert pair.judge(failed_run) == race_condition.ERROR_DID_NOT_RECUR
 
     always_failing = TwoRequests((f"{READ}; {OPEN}", f"{READ}; {TITLE}"), (f"{READ}; {TITLE}", f"{READ} -> 500"))
-    assert always_failing.judge(always_failing.first_run) != pair_check.ERROR_DID_NOT_RECUR
+    assert always_failing.judge(always_failing.first_run) != race_condition.ERROR_DID_NOT_RECUR
 
 
 # ---- What is not tested

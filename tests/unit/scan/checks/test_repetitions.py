@@ -19,9 +19,9 @@ from raftchaos.scan.checks.framework import races
 from raftchaos.scan.checks.framework.check import Judgment, Weakness
 from raftchaos.scan.engine.trial_log import fingerprint
 from raftchaos.scan.evidence.copies_timeline import copies_timeline
-from raftchaos.scan.history.anomalies import AnomalyKind
-from raftchaos.scan.history.baseline import Baseline
 from raftchaos.scan.history.requests import Hold, SecondCopy
+from raftchaos.scan.history.serializability.anomalies import AnomalyKind
+from raftchaos.scan.history.serializability.baselines import CopyBaseline
 from raftchaos.scan.history.totals import Measure, Quantity
 from raftchaos.scan.inputs.declared_requests import has_delivery_id
 from raftchaos.scan.model.cases import Gap, NotTested
@@ -66,6 +66,12 @@ def test_two_copies_must_not_compute_the_same_number(name: str, kind: AnomalyKin
     service = Service([write(name, total=1)], [write(name, total=2)])
     assert anomalies(service.race(write(name, total=1), [write(name, total=1)])) == [(kind, "carts")]
     assert service.race(write(name, total=2), [write(name, total=1)]) is None
+
+
+def test_a_lost_update_shows_although_the_race_begins_with_another_total_than_the_serial_runs() -> None:
+    service = Service([write("UPDATE carts", total=1)], [write("UPDATE carts", total=2)])
+    update = write("UPDATE carts", total=7)
+    assert anomalies(service.race(update, [update])) == [(AnomalyKind.LOST_UPDATE, "carts")]
 
 
 def test_two_copies_may_both_write_the_right_total() -> None:
@@ -141,7 +147,7 @@ def test_a_claim_may_block_retries_only_for_a_short_time(ttl_seconds: float | No
 def test_only_an_expiring_lock_of_all_sends_is_a_shared_lease(
     second_key: str, ttl_seconds: float | None, expected: float
 ) -> None:
-    def baseline_with(key: str) -> Baseline:
+    def baseline_with(key: str) -> CopyBaseline:
         claim = Change(WriteOperation.INSERT, "lock", key, ttl_seconds=ttl_seconds)
         return Service([call("redis", "SET", rows_changed=1, change=claim), ORDER]).baseline
 
@@ -184,7 +190,7 @@ def test_a_lost_update_shows_although_its_second_write_changes_nothing() -> None
 
 def test_two_successes_in_place_of_a_refusal_do_not_pass() -> None:
     change = write("UPDATE carts", state="redeemed")
-    assert Service([change], second_status=400).race(change, [change]) is races.BOTH_SUCCEEDED
+    assert Service([change], second_status=400).race(change, [change]) is race_condition.BOTH_SUCCEEDED
 
 
 def test_a_replay_passes_despite_a_note_only_if_that_difference_is_never_a_finding() -> None:

@@ -9,8 +9,8 @@ import pytest
 from msgspec import structs
 
 from raftchaos.proxy.results.calls import Assignment, Call, Change, ValueKind, WriteOperation
-from raftchaos.scan.history.anomalies import AnomalyKind
 from raftchaos.scan.history.sequences import sequences_in
+from raftchaos.scan.history.serializability.anomalies import AnomalyKind
 from raftchaos.scan.model.cases import NotTested
 from tests.support.repeated_requests import Service, anomalies, write
 from tests.support.scan_traces import call, in_sequence

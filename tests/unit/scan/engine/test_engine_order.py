@@ -95,16 +95,16 @@ async def test_a_write_for_which_the_request_does_not_wait_is_held_only_once(dep
 
     def note(history: AnyHistory, occasion: Occasion) -> None:
         if occasion is not Occasion.PRELIMINARY:
-            dependencies_with_faults.append(history.trial.site.dependency)
+            faults.extend((fault.proxy, fault.type) for fault in history.trial.faults)
 
-    dependencies_with_faults: list[str] = []
+    faults: list[tuple[str, str]] = []
     checks = select_checks(Check, only=["race_condition", "unsafe_retry"]).checks
     endpoints = [Endpoint("POST /orders", order, writes=True)]
     async with asyncio.TaskGroup() as workers:
         result = await engine_for(dependencies, endpoints, checks=checks, on_history=note).run()
 
-    assert dependencies_with_faults.count("b") == 1
-    assert dependencies_with_faults.count("a") > 1
+    assert [fault_type for dependency, fault_type in faults if dependency == "b"] == ["reset_peer", "latency"]
+    assert sum(dependency == "a" for dependency, _ in faults) > 1
     assert {case.reason for case in result.not_tested if case.site.dependency == "b"} == {"later_work"}
 
 

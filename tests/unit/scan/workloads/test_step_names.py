@@ -6,7 +6,7 @@ import pytest
 
 from raftchaos.experiments.results.scan_report import AcceptedFinding
 from raftchaos.probes.spec.http_requests import SequenceRequest
-from raftchaos.scan.history.baseline import route_of
+from raftchaos.scan.history.serializability.baselines import route_of
 from raftchaos.scan.model.former_names import accepting_entry, with_former_step_names
 from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.results.replay_id import Replay

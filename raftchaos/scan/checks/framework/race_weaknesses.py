@@ -1,0 +1,249 @@
+"""Turns the anomalies of a race into a weakness: its cause, its severity, and the calls whose lines the report shows.
+
+The cause is a part of the fingerprint, which users accept in files. So no timing may decide it, and neither its form
+nor the ranking of the anomalies may change. It names the most telling anomaly:
+
+| the race of | its cause |
+|---|---|
+| two copies | `POST /orders:duplicate orders` |
+| two different requests | `POST /approve beside POST /pay:orders` |
+| two users | `two users at POST /orders:orders` |
+
+Without any anomaly, it ends with `server_error`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from msgspec import structs
+
+from raftchaos.proxy.results.calls import Call, ValueKind
+from raftchaos.scan.checks.framework.check import Partner, Weakness
+from raftchaos.scan.checks.framework.repetition_check import Anomalies, evidence_of, severity_of, weakness_of
+from raftchaos.scan.history.classifier import table_of, words_of
+from raftchaos.scan.history.serializability.anomalies import Anomaly, AnomalyKind, Aspect, certain
+from raftchaos.scan.history.serializability.baselines import route_of
+from raftchaos.scan.history.serializability.comparison import CopyComparison, PairComparison
+from raftchaos.scan.history.serializability.runs import Run
+from raftchaos.scan.history.stale_reads import StaleRead, find_stale_reads, statement_of
+from raftchaos.scan.history.writes import resource_of
+from raftchaos.scan.model import harms
+from raftchaos.scan.model.profiles import RequestProfile, call_key
+from raftchaos.scan.planning import pairs
+from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.results.scan_result import Damage, severity_rank
+
+# ---- Two copies
+
+
+def weakness_of_copies(comparison: CopyComparison, rejected: Call | None, lost_edit: Call | None = None) -> Weakness:
+    """Return the weakness of a race of two copies that has certain anomalies, a lost edit, or a server error.
+
+    Args:
+        rejected: The call that a database has rejected, if any.
+        lost_edit: The write that both copies have made despite a precondition, if any.
+    """
+    profile = comparison.baseline.profile
+    stale_reads = find_stale_reads(comparison)
+    # The check on which a request relies is among the reads that a second copy in sequence makes too.
+    checks = [stale for stale in stale_reads if call_key(stale.read) in comparison.baseline.second_reads]
+    lesser_kinds = (AnomalyKind.UNBALANCED, AnomalyKind.MISSING)
+    conflicts = [anomaly for anomaly in certain(comparison.anomalies) if anomaly.kind not in lesser_kinds]
+    conflicts.sort(key=lambda anomaly: _rank_for_copies(anomaly, comparison, checks))
+    unfinished = certain([*comparison.unbalanced(), *comparison.missing()])
+
+    candidates = []
+    if lost_edit is not None:
+        candidates.append(replace(weakness_of(comparison, conflicts), severity=harms.DATA_LOST, call=lost_edit))
+    if conflicts:
+        candidates.append(weakness_of(comparison, conflicts))
+    if unfinished:
+        candidates.append(weakness_of(comparison, unfinished, harms.WORK_UNEVEN))
+    if not candidates:
+        usual_calls = (call for call in profile.last_calls if rejected and call_key(call) == call_key(rejected))
+        candidates.append(replace(weakness_of(comparison, (), harms.PASSING_ERROR), call=next(usual_calls, None)))
+    weakness = min(candidates, key=lambda candidate: severity_rank(candidate.severity))
+
+    evidence = weakness.evidence
+    assert isinstance(evidence, Anomalies)
+    stale, is_shown = _stale_read_of(weakness, checks if conflicts else stale_reads)
+    evidence = structs.replace(
+        evidence,
+        rejected_call=None if rejected is None else rejected.name,
+        is_lost_edit=lost_edit is not None,
+        stale_operation=None if stale is None or stale.write.change is None else stale.write.change.operation,
+    )
+    return replace(
+        weakness,
+        cause=f"{weakness.cause}:{_name_of_damage(evidence)}",
+        evidence=evidence,
+        read=stale.read if stale is not None and is_shown else None,
+        damage=_damage_of_copies(weakness, evidence, stale, profile),
+    )
+
+
+def _rank_for_copies(anomaly: Anomaly, comparison: CopyComparison, checks: Sequence[StaleRead]) -> tuple[int, ...]:
+    """Return a key that puts the most telling anomaly first."""
+    quantity = anomaly.quantity
+    if anomaly.kind is not AnomalyKind.DUPLICATE:
+        # Documents and totals are usually derived from a plain number, as `total_qty` is from `qty`.
+        is_document = anomaly.value_kind is ValueKind.DOCUMENT
+        return (0, is_document, len(words_of(quantity.column or "")), anomaly.kind is not AnomalyKind.OVERWRITTEN)
+    # What precedes the last check only prepares the work, as an address does. An order is single, unlike its lines.
+    write = comparison.baseline.usual_write(quantity)
+    is_preparation = write is None or any(check.read.id > write.id for check in checks)
+    return (1, is_preparation, abs(anomaly.expected_count or 1))
+
+
+def _stale_read_of(weakness: Weakness, stale_reads: Sequence[StaleRead]) -> tuple[StaleRead | None, bool]:
+    """Return the likeliest stale read, preferably of the table with the damage, and whether it may be shown."""
+    own_table = None if weakness.call is None else resource_of(weakness.call)
+    candidates = [stale for stale in stale_reads if resource_of(stale.write) == own_table] or stale_reads
+    if not candidates:
+        return None, False
+    likeliest = max(reversed(candidates), key=lambda stale: stale.certainty)
+    # Of several joins, most probably concern other rows.
+    return likeliest, likeliest.certainty > 0 or len(candidates) == 1
+
+
+def _name_of_damage(evidence: Anomalies) -> str:
+    if evidence.is_lost_edit:
+        return "lost_edit"
+    if not evidence.anomalies:
+        return "server_error"
+    first = evidence.anomalies[0]
+    return f"{first.kind} {first.quantity.name}".replace(":", " ")
+
+
+def _damage_of_copies(
+    weakness: Weakness, evidence: Anomalies, stale: StaleRead | None, profile: RequestProfile
+) -> Damage:
+    """Return the damage, with what decides whether other findings have the same cause."""
+    stale_write = None if stale is None else stale.write
+    related_tables = [write.change.table for write in (stale_write, weakness.call) if write and write.change]
+    # Requests with one route may take different branches, as when one creates what the other changes.
+    write = weakness.call or stale_write
+    origins = [profile.name, route_of(profile) if write is None else f"{route_of(profile)}: {write.name}"]
+    lost_columns = [anomaly.quantity for anomaly in evidence.anomalies if anomaly.kind is AnomalyKind.LOST_UPDATE]
+    origins += [f"{column.name}.{column.column}" for column in lost_columns if column.name != "*"]
+    return structs.replace(weakness.damage, related_tables=tuple(related_tables), origins=tuple(origins))
+
+
+# ---- Pairs
+
+
+def weakness_of_pair(comparison: PairComparison, rejected: Call | None, knowledge: Knowledge) -> Weakness:
+    """Return the weakness of a race of a pair that has certain anomalies, or a server error.
+
+    Args:
+        rejected: The call that a database has rejected, if any.
+    """
+    race = comparison.run
+    baseline = comparison.baseline
+    held, other = race.profiles
+    held_reads = pairs.relevant_reads(held.name, baseline, knowledge)
+    other_reads = pairs.relevant_reads(other.name, baseline, knowledge)
+    read_tables = {table for read in (*held_reads, *other_reads) for table in read.tables_read}
+
+    anomalies = certain(comparison.anomalies)
+    anomalies = [anomaly for anomaly in anomalies if anomaly.kind is not AnomalyKind.UNBALANCED] or anomalies
+    anomalies.sort(key=lambda anomaly: _rank_for_pair(anomaly, comparison, read_tables, knowledge))
+    severity = severity_of(anomalies[0], comparison) if anomalies else harms.PASSING_ERROR
+    if anomalies and anomalies[0].kind is AnomalyKind.UNBALANCED:
+        severity = max(severity, harms.WORK_UNEVEN, key=severity_rank)
+    if anomalies:
+        rejected = None
+
+    first_read = next(iter(held_reads), race.history.affected_calls[0])
+    evidence = structs.replace(
+        evidence_of(comparison, anomalies),
+        pair=(held.name, other.name),
+        database=first_read.proxy,
+        protocol=first_read.protocol,
+        rejected_call=None if rejected is None else rejected.name,
+    )
+    damaging_writes = [write for anomaly in anomalies for write in race.effect.writes.get(anomaly.quantity, ())]
+    if rejected is not None:
+        damaging_writes += [call for call in race.calls if call_key(call) == call_key(rejected)]
+    call, read = _calls_to_show(race, 0, damaging_writes, held_reads)
+    damage = _damage_of_pair(comparison, anomalies, rejected)
+    return Weakness(
+        severity=severity,
+        evidence=evidence,
+        cause=f"{damage.pair}:{damage.tables[0].replace(':', ' ') if anomalies else 'server_error'}",
+        call=call,
+        read=read,
+        partner=Partner(held.name, other.name, *_calls_to_show(race, 1, damaging_writes, other_reads)),
+        damage=damage,
+    )
+
+
+def _rank_for_pair(
+    anomaly: Anomaly, comparison: PairComparison, read_tables: set[str], knowledge: Knowledge
+) -> tuple[object, ...]:
+    """Return a key that puts the most telling anomaly first.
+
+    A table that was read is near the cause. One that many steps write, as with comments, only accompanies their work.
+    """
+    quantity = anomaly.quantity
+    writer_count = 0
+    if anomaly.aspect is Aspect.COUNT:
+        for profile in knowledge.working_profiles:
+            writer_count += any(table_of(write.example) == quantity.name for write in profile.effect)
+    return (
+        severity_rank(severity_of(anomaly, comparison)),
+        quantity.is_outside,
+        quantity.name not in read_tables,
+        list(Aspect).index(anomaly.aspect),
+        writer_count,
+        quantity.name,
+    )
+
+
+def _damage_of_pair(comparison: PairComparison, anomalies: Sequence[Anomaly], rejected: Call | None) -> Damage:
+    """Return the damage, with what decides whether other findings have the same cause."""
+    routes = [route_of(profile) for profile in comparison.baseline.own_profiles]
+    action = f"two users at {routes[0]}" if comparison.baseline.pair.is_of_two_users else " beside ".join(routes)
+    quantities = [anomaly.quantity for anomaly in anomalies]
+    origins = [action]
+    if quantities:
+        origins.append(f"pairs at {quantities[0].name}")
+    # A request loses an update for the same reason beside its own copy.
+    origins += [f"{quantity.name}.{quantity.column}" for quantity in quantities if quantity.column]
+    return Damage(
+        tables=tuple(dict.fromkeys(quantity.name for quantity in quantities)),
+        related_tables=() if rejected is None else rejected.tables_written,
+        origins=tuple(origins),
+        pair=action,
+    )
+
+
+def _calls_to_show(
+    race: Run, sender: int, damaging_writes: Sequence[Call], reads: Sequence[Call]
+) -> tuple[Call | None, Call | None]:
+    """Return a request's write that does the damage, and the read on which it relies.
+
+    Both are calls of a clean run, since only those have lines. If that has no such write, the read takes its place.
+
+    Args:
+        damaging_writes: Those of both requests in the race, the most telling first.
+        reads: Those of the request that the other one may make stale.
+    """
+    calls = race.calls_of(sender)
+    write = next((write for write in damaging_writes if write in calls), None)
+    statements = set(map(statement_of, reads))
+    stale = [call for call in calls if statement_of(call) in statements and (write is None or call.id < write.id)]
+    # An update relies on the read that has loaded its row. Any other write relies on the last check.
+    read = stale[-1] if stale else None
+    change = damaging_writes[0].change if damaging_writes else None
+    if change is not None and change.updated_columns:
+        read = next((call for call in stale if table_of(call) == change.table), read)
+    if write is None and read is not None:
+        write = next((later for later in race.writes_of(sender) if later.id > read.id), None)
+
+    usual_calls = {statement_of(call): call for call in reversed(race.profiles[sender].calls_until_response)}
+    usual_write = None if write is None else usual_calls.get(statement_of(write))
+    usual_read = None if read is None else usual_calls.get(statement_of(read))
+    return (usual_read, None) if usual_write is None else (usual_write, usual_read)

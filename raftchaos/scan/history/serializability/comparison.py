@@ -1,0 +1,166 @@
+"""Compares a run with its baseline. Races of copies and of pairs, retries and redeliveries all use this algorithm:
+
+1. The baseline names the orders that the run may match, and the quantities that are compared.
+2. Each quantity is compared with all of those orders, by `counts` or by `values`. One that matches none is an anomaly.
+3. An anomaly for which `explanations` has a harmless reason becomes doubtful.
+4. A quantity that matches only one order is fine by itself. But if another one matches only the other order, no serial
+   run has both, and they are *unbalanced*.
+
+Each check then selects the kinds of anomaly that are weaknesses in its trials.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import cached_property
+from typing import Final, Generic, TypeVar
+
+from msgspec.structs import replace
+
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.serializability.anomalies import Anomaly, AnomalyKind, Aspect, certain
+from raftchaos.scan.history.serializability.baselines import Baseline, CopyBaseline, PairBaseline
+from raftchaos.scan.history.serializability.counts import compare_count
+from raftchaos.scan.history.serializability.explanations import Explanations
+from raftchaos.scan.history.serializability.runs import shortest_runs
+from raftchaos.scan.history.serializability.values import compare_values
+from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect
+from raftchaos.scan.model.roles import Role
+
+UNFINISHED_KINDS: Final = (AnomalyKind.MISSING, AnomalyKind.OVERWRITTEN, AnomalyKind.UNBALANCED)
+"""The kinds of anomaly that further work could still repair."""
+
+_Baseline_co = TypeVar("_Baseline_co", bound=Baseline, covariant=True)
+
+
+class Comparison(Generic[_Baseline_co]):
+    """The anomalies of one trial.
+
+    Args:
+        takes_effect_once: Whether all copies together may do only as much as one, as with an idempotency key.
+    """
+
+    def __init__(self, history: History, baseline: _Baseline_co, *, takes_effect_once: bool = False) -> None:
+        self.history = history
+        self.baseline = baseline
+        self.run = baseline.result_of(history)
+        orders = baseline.orders_for(self.run)
+        self.orders = orders[:1] if takes_effect_once else orders
+        self.writes = baseline.compared_writes(self.run)
+        """The compared quantities, each with its first write."""
+
+    @cached_property
+    def anomalies(self) -> list[Anomaly]:
+        """All anomalies: those of counts, then those of values, and then the unbalanced quantities."""
+        if not self.orders:
+            return []
+        explanations = Explanations(self.run, self.orders, self.baseline, self.writes)
+        anomalies = []
+        of_one_order = []
+        for quantity in sorted(self.writes, key=lambda quantity: quantity.measure is Measure.VALUE):
+            anomaly = self._compare(quantity)
+            if anomaly is None or not self._matters(anomaly):
+                continue
+            anomaly = replace(anomaly, is_doubtful=explanations.is_doubtful(anomaly))
+            if anomaly.kind is AnomalyKind.UNBALANCED:
+                of_one_order.append(anomaly)
+            else:
+                anomalies.append(anomaly)
+        return [*anomalies, *_if_unbalanced(of_one_order)]
+
+    def _compare(self, quantity: Quantity) -> Anomaly | None:
+        if quantity.measure is Measure.VALUE:
+            return compare_values(quantity, self.run, self.orders, self.baseline)
+        anomaly = compare_count(quantity, self.run, self.orders)
+        if anomaly is None or anomaly.kind is AnomalyKind.UNBALANCED or self.run.is_of_copies:
+            return anomaly
+        serial_counts = {serial.effect.counts[quantity] for serial in self.baseline.serial_runs}
+        return replace(anomaly, contradicts_statuses=anomaly.count in serial_counts)
+
+    def _matters(self, anomaly: Anomaly) -> bool:
+        """Return whether a difference is worth at least a note."""
+        quantity = anomaly.quantity
+        role = self.role_of(quantity)
+        if quantity.measure is Measure.VALUE and role.is_incidental:  # Such as `last_seen`, or the version of a row.
+            is_collision = anomaly.kind in (AnomalyKind.LOST_UPDATE, AnomalyKind.REPEATED_NUMBER)
+            return is_collision and anomaly.is_repeated_value and anomaly.aspect is not Aspect.WRITERS
+        if role is Role.ARBITRARY_NUMBER and anomaly.kind is AnomalyKind.DUPLICATE:
+            return quantity.measure is not Measure.VALUE
+        if anomaly.kind is AnomalyKind.UNBALANCED and self.may_grow(quantity):
+            return False
+        if anomaly.kind is AnomalyKind.MISSING and self.run.is_race:  # If both requests fail, neither owes any work.
+            return any(outcome.is_good for outcome in self.run.outcomes)
+        is_optional = self.history.hold is None and quantity in self.baseline.optional  # A hold makes no write fail.
+        return not (is_optional and anomaly.kind in UNFINISHED_KINDS)
+
+    # ---- Selecting anomalies
+
+    def duplicates(self) -> list[Anomaly]:
+        """Return what was done more often than in any order."""
+        return [anomaly for anomaly in self.anomalies if anomaly.kind is AnomalyKind.DUPLICATE]
+
+    def missing(self) -> list[Anomaly]:
+        """Return the usual work that is not there or was undone, in the order in which it is usually done."""
+        kinds = (AnomalyKind.MISSING, AnomalyKind.OVERWRITTEN)
+        anomalies = [anomaly for anomaly in self.anomalies if anomaly.kind in kinds]
+        return sorted(anomalies, key=self._position_of)
+
+    def _position_of(self, anomaly: Anomaly) -> int:
+        usual_writes = shortest_runs(self.orders)[-1].effect.writes.get(anomaly.quantity, ())
+        return max((write.id for write in usual_writes), default=0)
+
+    def unbalanced(self) -> list[Anomaly]:
+        """Return the quantities that match different orders. For copies, those that were doubled come first."""
+
+        def rank(anomaly: Anomaly) -> tuple[bool, bool, bool]:
+            # Stored data matters most, and a call such as a charge matters more than a message.
+            quantity = anomaly.quantity
+            return (anomaly.matched_order == 0, quantity.is_outside, quantity.measure is Measure.MESSAGES)
+
+        return sorted((anomaly for anomaly in self.anomalies if anomaly.kind is AnomalyKind.UNBALANCED), key=rank)
+
+    # ---- The quantities
+
+    def role_of(self, quantity: Quantity) -> Role:
+        """Return the role of a quantity."""
+        if quantity not in self.writes:
+            return self.baseline.classifier.classify_table(quantity.name, self.run.profiles[0]).role
+        return self.baseline.role_of(quantity, self.writes[quantity])
+
+    def may_grow(self, quantity: Quantity) -> bool:
+        """Return whether each attempt may add to a compared quantity."""
+        return self.baseline.may_grow(quantity, self.writes[quantity])
+
+    def has_stored_data(self, effect: TotalEffect) -> bool:
+        """Return whether some writes include any of the requests' own data in a database."""
+        stored = [quantity for quantity in self.writes if effect.writes.get(quantity) and not quantity.is_outside]
+        return any(not self.role_of(quantity).is_incidental for quantity in stored)
+
+    @cached_property
+    def tables(self) -> set[tuple[str, str]]:
+        """The tables and the outside calls in which a difference would show."""
+        tables = set()
+        for quantity in self.writes:
+            is_metadata = quantity.measure is Measure.VALUE and self.role_of(quantity).is_incidental
+            if not is_metadata and quantity not in self.run.effect.uncountable:
+                tables.add(quantity.table)
+        return tables
+
+    @property
+    def is_uncertain(self) -> bool:
+        """Whether the trace does not show what became of a write that counts."""
+        unknown = self.run.unknown_effect
+        return any(quantity.table in self.tables for quantity in (*unknown.writes, *unknown.uncountable))
+
+
+CopyComparison = Comparison[CopyBaseline]
+PairComparison = Comparison[PairBaseline]
+
+
+def _if_unbalanced(anomalies: Sequence[Anomaly]) -> list[Anomaly]:
+    """Return quantities that each match one order, unless that is the same. Each order needs a certain one."""
+    if len({anomaly.matched_order for anomaly in anomalies}) <= 1:
+        return []
+    if len({anomaly.matched_order for anomaly in certain(anomalies)}) <= 1:
+        return [replace(anomaly, is_doubtful=True) for anomaly in anomalies]
+    return list(anomalies)

@@ -1,0 +1,204 @@
+"""A *run* is one trial as the oracle sees it: its responses, its total effect, and the sender of each call.
+
+The *sender* of a call is the position of its request among those that the trial has sent. No call names its request, so
+the sender follows from the time: while only one request is in progress and not held, all calls are its own.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from dataclasses import replace
+from functools import cached_property
+from typing import TypeVar
+
+from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol
+from raftchaos.scan.history.effects import Effects, count_calls
+from raftchaos.scan.history.requests import History, is_refusal
+from raftchaos.scan.history.totals import TotalEffect
+from raftchaos.scan.history.writes import is_lasting_write
+from raftchaos.scan.model.outcomes import Outcome
+from raftchaos.scan.model.profiles import Background, RequestProfile
+from raftchaos.scan.model.protocols import traits_of
+from raftchaos.scan.model.transactions import Transaction, returns_data, split_transactions
+
+_Value = TypeVar("_Value", bound=Hashable)
+
+
+class Run:
+    """A history in which at least one request was sent.
+
+    Args:
+        profiles: The profiles of its requests, by their names.
+    """
+
+    def __init__(self, history: History, profiles: Mapping[str, RequestProfile], background: Background) -> None:
+        self.history = history
+        self.profiles = [profiles[copy.request] for copy in history.copies]
+        """The profile of each sender."""
+        self._profiles_by_name = {profile.name: profile for profile in self.profiles}
+        self._background = background
+
+        own_ids: set[int] = set()
+        for profile in self._profiles_by_name.values():
+            own_ids.update(call.id for call in profile.own_calls(history.trace, background))
+        self.calls = [call for call in history.calls if call.id in own_ids]
+        """The calls that background traffic does not explain."""
+
+        transactions = Effects.of(replace(history, calls=tuple(self.calls)))
+        self.effect = _effect_of(transactions.committed)
+        self.unknown_effect = _effect_of(transactions.unknown)
+        """The writes of which the trace does not show whether they were committed."""
+
+    @cached_property
+    def first_request(self) -> Run:
+        """The part of a serial run that precedes its second request."""
+        first, second = self.history.copies
+        calls = tuple(call for call in self.history.calls if call.started_at < second.sent_at)
+        return Run(replace(self.history, copies=(first,), calls=calls), self._profiles_by_name, self._background)
+
+    # ---- The responses
+
+    @property
+    def outcomes(self) -> list[Outcome]:
+        """The outcome of each sender."""
+        return [copy.outcome for copy in self.history.copies]
+
+    @property
+    def statuses(self) -> frozenset[tuple[str, int | None]]:
+        """The name of each request with its status, whatever their order."""
+        return frozenset((copy.request, copy.outcome.status) for copy in self.history.copies)
+
+    @property
+    def is_race(self) -> bool:
+        """Whether a second request has run while the first was held."""
+        return self.history.hold is not None and self.history.hold.second_copy is not None
+
+    @property
+    def is_of_copies(self) -> bool:
+        """Whether the same request was sent again, byte for byte. Two users send different values."""
+        return self.history.trial.pair is None
+
+    @property
+    def has_different_requests(self) -> bool:
+        """Whether the senders run different code, unlike two copies or two users."""
+        return len(self._profiles_by_name) > 1
+
+    @property
+    def is_as_usual(self) -> bool:
+        """Whether all requests have got their usual responses, and have made their usual writes to databases."""
+        usual_writes = []
+        for profile in self.profiles:
+            usual_writes += [write.example for write in profile.effect if traits_of(write.example.protocol).is_database]
+        has_succeeded = all(outcome.is_good for outcome in self.outcomes)
+        return has_succeeded and count_calls(usual_writes) <= count_calls(self.effect.all_writes)
+
+    # ---- The senders
+
+    def sender_of(self, call: Call) -> int | None:
+        """Return the sender of a call, or None if that is not certain or the call follows the responses."""
+        begun_at = self._calls_of_transaction(call)[0].started_at
+        senders = []
+        for sender, copy in enumerate(self.history.copies):
+            is_held = sender == 0 and self._is_first_held_at(begun_at)
+            if copy.sent_at <= begun_at <= copy.sent_at + copy.seconds and not is_held:
+                senders.append(sender)
+        return senders[0] if len(senders) == 1 else None
+
+    def calls_of(self, sender: int) -> list[Call]:
+        """Return the calls that one request has certainly made."""
+        return [call for call in self.calls if self.sender_of(call) == sender]
+
+    def writes_of(self, sender: int) -> list[Call]:
+        """Return the permanent writes of one request that have found their rows, without those to a cache."""
+        lasting_writes = filter(is_lasting_write, self.effect.all_writes)
+        return [write for write in lasting_writes if self.sender_of(write) == sender]
+
+    def _is_first_held_at(self, time: float) -> bool:
+        hold = self.history.hold
+        return hold is not None and self.is_race and self.history.copies[1].sent_at <= time < hold.released_at
+
+    @cached_property
+    def _transactions(self) -> dict[int, Transaction]:
+        """The transaction of each call that has one, by the ID of the call."""
+        return {call.id: transaction for transaction in split_transactions(self.calls) for call in transaction.calls}
+
+    def _calls_of_transaction(self, call: Call) -> Sequence[Call]:
+        transaction = self._transactions.get(call.id)
+        return [call] if transaction is None else transaction.calls
+
+    # ---- What a request of a race can have seen of the other
+
+    def committed_at(self, write: Call) -> float:
+        """Return when a permanent write became visible to other connections."""
+        return self._calls_of_transaction(write)[-1].ended_at or math.inf
+
+    def follows_fresh_read(self, write: Call) -> bool:
+        """Return whether a race has read data that it changes, between the release and a write."""
+        if self.history.hold is None:
+            return False
+        changed_tables = {table for change in self.effect.all_writes for table in change.tables_written}
+        # The reads of a request in a transaction have a certain sender, so any other is that of its partner.
+        senders = {self.sender_of(write)} if write.in_transaction else {None, self.sender_of(write)}
+        for read in filter(returns_data, self.calls):
+            if read.id >= write.id or self.sender_of(read) not in senders:
+                continue
+            if write.tables_written:
+                may_see_change = not changed_tables.isdisjoint(read.tables_read)
+            else:  # The reads of Redis do not show their keys.
+                may_see_change = read.proxy == write.proxy
+            if may_see_change and self._read_at(read) >= self.history.hold.released_at:
+                return True
+        return False
+
+    def _read_at(self, read: Call) -> float:
+        """Return the latest time whose data a read may have seen.
+
+        By default, all plain reads of a MySQL transaction see the snapshot of the first. The trace does not show the
+        isolation level, so that is assumed only of the second request. The first may rightly have seen its writes.
+        """
+        if read.protocol is CallProtocol.MYSQL and _is_plain_read(read) and self.sender_of(read) == 1:
+            read = next(filter(_is_plain_read, self._calls_of_transaction(read)))
+        return read.ended_at or math.inf
+
+    @cached_property
+    def writes_after_conflict(self) -> list[Call]:
+        """The permanent writes that a refused request may have made after a failed write or a fresh read."""
+        refused_senders = [sender for sender, outcome in enumerate(self.outcomes) if is_refusal(outcome)]
+        if not refused_senders:
+            return []
+        writes = []
+        has_failed = False
+        for call in self.calls:
+            if self.sender_of(call) not in (*refused_senders, None):
+                continue
+            is_stored = call in self.effect.all_writes and is_lasting_write(call)
+            if is_stored and (has_failed or self.follows_fresh_read(call)):
+                writes.append(call)
+            has_failed |= call.rows_changed == 0 or call.outcome is CallOutcome.ERROR
+        return writes
+
+
+Order = Sequence[Run]
+"""The serial runs in which the same requests were sent in the same order. There is at least one."""
+
+
+def agreed(runs: Iterable[Run], observe: Callable[[Run], _Value | None]) -> _Value | None:
+    """Return what is observed in all of some runs, or None if they differ or do not show it."""
+    observations = set(map(observe, runs))
+    return observations.pop() if len(observations) == 1 else None
+
+
+def shortest_runs(orders: Sequence[Order]) -> list[Run]:
+    """Return the runs with the fewest requests. What all of them have done must be done in any case."""
+    runs = [run for order in orders for run in order]
+    fewest = min(len(run.profiles) for run in runs)
+    return [run for run in runs if len(run.profiles) == fewest]
+
+
+def _effect_of(transactions: Iterable[Transaction]) -> TotalEffect:
+    return TotalEffect(write for transaction in transactions for write in transaction.writes)
+
+
+def _is_plain_read(call: Call) -> bool:
+    return call.kind is CallKind.READ and bool(call.tables_read) and not call.takes_lock
