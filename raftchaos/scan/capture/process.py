@@ -140,6 +140,7 @@ class SupervisedProcess:
             await self._supervision.wait_until_started()
         except BaseException:
             await self.stop(grace_seconds=0)
+            await self.release()
             raise
 
     def exit_code(self) -> int | None:

@@ -87,7 +87,9 @@ class Capture:
             self._cleanup.push_async_callback(self._router.close)
         options = options or ProcessOptions()
         certificates = await self._router.prepare(command, options)
-        process = SupervisedProcess(command, replace(options, certificates=certificates), self._router)
+        # A supervisor can extend the trust stores only once, because it mounts its copies over them.
+        options = replace(options, certificates=certificates, is_repeated=options.is_repeated and not certificates)
+        process = SupervisedProcess(command, options, self._router)
         self._processes.append(process)  # Its first connection can come before `start` returns.
         try:
             await process.start()

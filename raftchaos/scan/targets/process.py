@@ -197,6 +197,13 @@ class LoggedCommand(LoggedProgram):
         """Returns the variables to change in the environment of each start."""
         self._main_processes: list[psutil.Process] = []
 
+    async def _acquire_resources(self, cleanup: contextlib.AsyncExitStack) -> None:
+        cleanup.push_async_callback(self._release_supervisor)
+
+    async def _release_supervisor(self) -> None:
+        if self._process is not None:
+            await self._process.release()
+
     async def _start_first_instance(self, options: ProcessOptions) -> SupervisedProcess:
         return await start_process(self.arguments, options)
 
@@ -213,7 +220,9 @@ class LoggedCommand(LoggedProgram):
             await self.stop()
             await self._process.start()
         else:
-            options = ProcessOptions(self._environment, stdout=self._log, stderr=self._log, ca_files=self._ca_files)
+            options = ProcessOptions(
+                self._environment, stdout=self._log, stderr=self._log, ca_files=self._ca_files, is_repeated=True
+            )
             self._process = await self._start_first_instance(options)
         if self.on_started is not None:
             await self.on_started()
@@ -312,6 +321,7 @@ class ScannedCommand(LoggedCommand):
 
     async def _acquire_resources(self, cleanup: contextlib.AsyncExitStack) -> None:
         await cleanup.enter_async_context(self.capture)
+        await super()._acquire_resources(cleanup)
 
     async def _start_first_instance(self, options: ProcessOptions) -> SupervisedProcess:
         try:

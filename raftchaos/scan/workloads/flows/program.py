@@ -11,7 +11,6 @@ import asyncio
 import contextlib
 import shlex
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
-from dataclasses import replace
 from functools import cached_property, partial
 from http import HTTPStatus
 from typing import Final
@@ -267,7 +266,7 @@ class ProgramFlow(LoggedCommand):
 
     async def duplicate(self) -> ProgramFlow:
         if self._duplicate is None:
-            duplicate = await self._supervisors.enter_async_context(self._create_duplicate())
+            duplicate = await self._duplicate_cleanup.enter_async_context(self._create_duplicate())
             duplicate.steps = self.steps
             duplicate.addresses = self.addresses
             duplicate.redactor = self.redactor
@@ -280,12 +279,12 @@ class ProgramFlow(LoggedCommand):
 
     async def _acquire_resources(self, cleanup: contextlib.AsyncExitStack) -> None:
         cleanup.callback(self._listeners.close)
-        self._supervisors = await cleanup.enter_async_context(contextlib.AsyncExitStack())
+        await super()._acquire_resources(cleanup)
+        self._duplicate_cleanup = await cleanup.enter_async_context(contextlib.AsyncExitStack())
 
     async def _start_first_instance(self, options: ProcessOptions) -> SupervisedProcess:
         check_support()
-        process = SupervisedProcess(self.arguments, replace(options, is_repeated=True), routing=self)
-        self._supervisors.push_async_callback(process.release)
+        process = SupervisedProcess(self.arguments, options, routing=self)
         await process.start()
         return process
 
