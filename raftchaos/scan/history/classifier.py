@@ -237,6 +237,8 @@ class Classifier:
     def is_write_of_readers(self, write: Call, table: str | None = None) -> bool:
         """Return whether a reading request writes the same columns, of a table whose role the user has not named."""
         table = table_of(write) if table is None else table
+        if (call_key(write), table, None) not in self.writes_of_readers:
+            return False  # This spares most writes the look at their columns.
         return _targets(write, table) <= self.writes_of_readers and self.overrides.role_of(table) is None
 
     def may_be_essential(self, name: str) -> bool:

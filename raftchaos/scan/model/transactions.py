@@ -14,13 +14,12 @@ from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProto
 
 DATA_KINDS: Final = frozenset({CallKind.READ, CallKind.WRITE, CallKind.UNKNOWN})
 """The kinds of call that may read or write data, and that are not meant to wait."""
+_WRITING_KINDS: Final = frozenset({CallKind.WRITE, CallKind.UNKNOWN})
 
 
 def may_write(call: Call) -> bool:
     """Return whether a call writes, or does not show what it does, as a Redis script or SQL's CALL."""
-    return call.kind in (CallKind.WRITE, CallKind.UNKNOWN) or (
-        call.kind is CallKind.BLOCKING and not call.is_idempotent
-    )
+    return call.kind in _WRITING_KINDS or (not call.is_idempotent and call.kind is CallKind.BLOCKING)
 
 
 def returns_data(call: Call) -> bool:
