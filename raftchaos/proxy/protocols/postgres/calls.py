@@ -42,6 +42,7 @@ _READY_FOR_QUERY_PATTERN: Final = re.compile(rb"Z\0\0\0\x05[ITE]")
 _READY_FOR_QUERY_BYTES: Final = HEADER_BYTES + 1
 _KEPT_MESSAGE_BYTES: Final = 64  # This is enough for the command tag and the transaction status.
 _KEPT_ERROR_BYTES: Final = 16 * 1024  # The name of a constraint follows the details, which may quote a whole row.
+_ROW_TYPES: Final = b"TD"  # RowDescription and DataRow
 _CHANGED_ROWS: Final = re.compile(rb"(?:INSERT \d+|UPDATE|DELETE|MERGE|COPY) (\d{1,18})\0")
 _MAX_EXPECTED_REPLIES: Final = 16 * limits.MAX_OPEN_CALLS
 """Parsing stops at this number of unanswered messages. Socket buffers fill up long before that."""
@@ -94,8 +95,16 @@ class _MessageStartReader:
         self._remaining_body_bytes = 0
 
     def read(self, data: bytes, offset: int) -> tuple[int, bytes]:
-        """Consume one message. Return the new offset, and the start of the message or b"" if it is incomplete."""
-        return self._read_message(data, offset) if self._is_synchronized else self._find_ready(data, offset)
+        """Consume one message, and any rows before it.
+
+        Returns:
+            The new offset, and the start of the message or b"" if it is incomplete.
+        """
+        if not self._is_synchronized:
+            return self._find_ready(data, offset)
+        if not self._kept_bytes:
+            offset = _skip_rows(data, offset)
+        return self._read_message(data, offset)
 
     def _find_ready(self, data: bytes, offset: int) -> tuple[int, bytes]:
         searched_data = self._kept_bytes + data[offset:]
@@ -128,6 +137,16 @@ class _MessageStartReader:
         message = self._kept_bytes
         self._kept_bytes = b""
         return end, message
+
+
+def _skip_rows(data: bytes, offset: int) -> int:
+    """Return the offset after the complete rows and row descriptions at an offset. They say nothing about a call."""
+    while offset + HEADER_BYTES <= len(data) and data[offset] in _ROW_TYPES:
+        end = offset + 1 + int.from_bytes(data[offset + 1 : offset + HEADER_BYTES])
+        if not offset + HEADER_BYTES <= end <= len(data):
+            break
+        offset = end
+    return offset
 
 
 class PostgresCalls:
