@@ -369,8 +369,10 @@ class _DraftBuilder:
         schema = self._schema_of(node, examples, branch=index)
         examples = [*examples, *stated_values(self._document, schema)]
         if type_of(schema) == "array":
-            elements = self._array(pointer, name or pointer[-1], schema, examples, is_required=is_required)
-            return elements if elements or is_required else _ABSENT
+            # The minimal extent has an optional array only because the service may demand it.
+            is_needed = is_required or self._choices.extent is Extent.MINIMAL
+            elements = self._array(pointer, name or pointer[-1], schema, examples, is_required=is_needed)
+            return elements if elements or is_needed else _ABSENT
         if type_of(schema) == "object":
             return self._object(pointer, schema, next(filter(None, map(as_mapping, examples)), {}))
         alternatives = self._scalars(pointer, name or pointer[-1], schema, examples, presence)
@@ -534,7 +536,8 @@ class _DraftBuilder:
             alternatives = [*current, *references, *absence, *(stated if is_lookup else ())]
             alternatives.append(values.unused_identifier(schema))
         elif self._is_content(pointer) and stated:
-            verbatim = stated[:1] if isinstance(stated[0], str) and not values.has_format(name, schema) else []
+            # The caller rejects a value that may identify a record, but cannot tell that of an address.
+            verbatim = [] if isinstance(stated[0], str) and values.has_format(name, schema) else stated[:1]
             alternatives = [*verbatim, *own_values[:2], *references[:1], *absence]
         elif is_changed:
             is_plain = type_of(schema) == "string" or values.is_measure(name, schema)

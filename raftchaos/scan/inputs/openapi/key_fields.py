@@ -46,7 +46,8 @@ def unsafe_fields(catalog: Catalog, operation: Operation, draft: Draft, *, has_o
 
 def _is_unsafe(catalog: Catalog, draft: Draft, pointer: Pointer, *, may_be_key: bool) -> bool:
     field = draft.fixed_fields[pointer]
-    if field.value == 0:
+    is_fraction = isinstance(field.value, float) and not field.value.is_integer()
+    if field.value == 0 or is_fraction:
         return False
     if field.value in values.listed_values(field.schema):
         return pointer in draft.choices.lookups or _lists_records(catalog, field)

@@ -47,7 +47,7 @@ def edits(api: DocumentedApi) -> list[Any]:
 
 async def test_a_whole_example_is_sent_with_unique_values_in_the_place_of_possible_keys(api: DocumentedApi) -> None:
     api.add_collection("/cards")
-    shapes = [{"kind": "box", "style": {"colors": ["red", "blue"], "width": 4, "layer": 2}}, {"kind": "line"}]
+    shapes = [{"kind": "box", "style": {"colors": ["red", "blue"], "width": 4, "layer": 2}}, {"tilt": 0, "zoom": 1.5}]
     properties = {"shapes": {"type": "array", "items": {"type": "object"}}, "starred": FLAG, "sticky": FLAG}
     describe_body(api, "POST /cards", properties, {"name": "first", "shapes": shapes, "starred": True, "sticky": False})
     assert not (await api.generate()).left_out
@@ -111,6 +111,13 @@ async def test_a_refused_request_becomes_smaller(
     describe_body(api, "POST /cards", {"labels": TEXTS, "size": choice("s", "m"), "tag_id": NUMBER}, {"tag_id": 1})
     assert not (await api.generate()).left_out
     assert api.bodies_of("POST /cards")[-1].keys() == expected
+
+
+async def test_an_array_that_the_service_demands_stays_although_its_example_is_refused(api: DocumentedApi) -> None:
+    api.add_collection("/cards", check=lambda card: card.get("shapes") != [{}] and {"shapes": "is invalid"})
+    shapes = {"type": "array", "items": {"type": "object"}, "example": [{"kind": "box"}]}
+    describe_body(api, "POST /cards", {"shapes": shapes})
+    assert not (await api.generate()).left_out
 
 
 async def test_an_optional_part_in_another_file_is_done_without(api: DocumentedApi) -> None:
