@@ -74,8 +74,7 @@ class _ColumnComparison:
         if self._lacks_update():
             return Anomaly(AnomalyKind.MISSING, self._column, Aspect.FINAL_VALUE)
         if self._is_applied_again():
-            replaces_result = self._run.is_race and self._usual_final_digest() in self._digests_of_last_row()
-            kind = AnomalyKind.LOST_UPDATE if replaces_result else AnomalyKind.DUPLICATE
+            kind = AnomalyKind.LOST_UPDATE if self._replaces_usual_result() else AnomalyKind.DUPLICATE
             return Anomaly(kind, self._column, Aspect.CHANGE_COUNT)
         return None
 
@@ -117,6 +116,11 @@ class _ColumnComparison:
             if usual_digests is not None and not _digests(self._run.effect.values(self._column)) <= usual_digests:
                 return True
         return len(set(self._digests_of_last_row())) > usual_changes
+
+    def _replaces_usual_result(self) -> bool:
+        """Return whether a race has made only the usual updates, and the last has replaced the right value."""
+        has_usual_updates = len(self._updates) == len(self._orders[-1][-1].effect.updates(self._column))
+        return self._run.is_race and has_usual_updates and self._usual_final_digest() in self._digests_of_last_row()
 
     def _ends_as_usual(self) -> bool:
         """Return whether the last value is an earlier or the usual one, as after a change that was undone."""
