@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import itertools
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from typing import Any, Final
 
@@ -83,15 +83,29 @@ def plan_for(
 
 
 def first_round(profile: RequestProfile, knowledge: Knowledge) -> list[Trial]:
-    """Return the most promising race and the most promising retry of a request, as far as it has any."""
+    """Return the most promising race and the most promising retry of a request, as far as it has any.
+
+    If one transaction stores all of its data, a retry has little to repeat. The likelier weakness is then a success
+    although the database has aborted that transaction, so a conflict follows.
+    """
     if not _is_repeated(profile):
         return []
     data_writes = writes_of_data(stored_writes(profile.calls_until_response), profile, knowledge)
     trials = []
     if points := _hold_points(profile):
         trials.append(_race(profile, best_hold_point(points, profile.last_calls, data_writes)))
-    if commit := _best_commit_to_fail(profile, data_writes):
-        trials.append(_failed_commit(profile, commit))
+    commits = _commits(profile)
+    data_ids = {write.id for write in data_writes}
+    data_commits = []
+    for commit, transaction in commits:
+        if any(write.id in data_ids for write in transaction.writes):
+            data_commits.append((commit, transaction))
+    if commits:
+        # When the last commit of data fails, a retry has the most to repeat, or to mistake for the whole work.
+        last_commit, _ = (data_commits or commits)[-1]
+        trials.append(_failed_commit(profile, last_commit))
+    if len(data_commits) == 1:
+        trials += _conflicts_of(profile, *data_commits[0])[:1]
     return trials
 
 
@@ -109,25 +123,12 @@ def in_order(profile: RequestProfile, knowledge: Knowledge) -> list[Trial]:
     trials = [*first_trials, *redeliveries(profile)]
     for turn in itertools.zip_longest(reversed(other_races), other_retries):
         trials += [trial for trial in turn if trial is not None]
-    return [*trials, *late_commits(profile), *conflicts(profile), *crashes(profile)]
+    other_conflicts = [trial for trial in conflicts(profile) if trial not in first_trials]
+    return [*trials, *late_commits(profile), *other_conflicts, *crashes(profile)]
 
 
 def _is_repeated(profile: RequestProfile) -> bool:
     return profile.writes and not profile.is_batch_job and not profile.is_refused
-
-
-def _best_commit_to_fail(profile: RequestProfile, data_writes: Sequence[Call]) -> Call | None:
-    """Return the last commit of data or, without any, the last of all.
-
-    When that fails, all earlier work is stored, so a retry has the most to repeat or to mistake for the whole. It also
-    has the fewest `failed_commits` to wait for.
-    """
-    commits = _commits(profile)
-    data_ids = {write.id for write in data_writes}
-    for commit, transaction in reversed(commits):
-        if any(write.id in data_ids for write in transaction.writes):
-            return commit
-    return commits[-1][0] if commits else None
 
 
 def as_single_send(trial: Trial) -> Trial:
@@ -197,6 +198,8 @@ def failed_commits(profile: RequestProfile, before: Trial | None = None) -> Iter
             return
         if before is None or not all(map(returns_data, transaction.writes)):
             yield trial
+        if before is not None and before in _conflicts_of(profile, commit, transaction):
+            return  # The earlier commits have succeeded by the time of the conflict.
 
 
 def retries(profile: RequestProfile) -> Iterator[Trial]:
@@ -223,12 +226,15 @@ def late_commits(profile: RequestProfile) -> Iterator[Trial]:
 def conflicts(profile: RequestProfile) -> Iterator[Trial]:
     """Yield the trials in which the database aborts a transaction near its end, when a retry repeats the most."""
     for commit, transaction in _commits(profile):
-        traits = traits_of(commit.protocol)
-        if not transaction.is_explicit or (commit.protocol is CallProtocol.REDIS and not transaction.is_guarded):
-            continue
-        for call, error in ((transaction.writes[-1], traits.write_conflict), (commit, traits.commit_conflict)):
-            if error is not None:
-                yield _trial(profile, call, ProcedureName.CONFLICT, *error)
+        yield from _conflicts_of(profile, commit, transaction)
+
+
+def _conflicts_of(profile: RequestProfile, commit: Call, transaction: Transaction) -> list[Trial]:
+    if not transaction.is_explicit or (commit.protocol is CallProtocol.REDIS and not transaction.is_guarded):
+        return []
+    traits = traits_of(commit.protocol)
+    errors = ((transaction.writes[-1], traits.write_conflict), (commit, traits.commit_conflict))
+    return [_trial(profile, call, ProcedureName.CONFLICT, *error) for call, error in errors if error is not None]
 
 
 def _commits(profile: RequestProfile) -> list[tuple[Call, Transaction]]:

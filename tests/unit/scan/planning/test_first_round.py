@@ -32,7 +32,7 @@ def first_round(send: str) -> list[Trial]:
     ids=["update", "update before insert", "insert", "before all locks", "without a read", "only bookkeeping"],
 )
 def test_the_first_race_is_at_the_write_that_depends_on_a_read(send: str, held_call: str) -> None:
-    race, _ = first_round(send)
+    race = first_round(send)[0]
 
     assert (race.procedure, race.call) == (ProcedureName.RACE, held_call)
 
@@ -47,6 +47,21 @@ def test_the_first_retry_fails_the_last_commit_of_data() -> None:
     )
 
 
+def test_a_transaction_with_all_data_is_also_aborted_after_only_the_failures_of_later_commits() -> None:
+    """A service may fail when COMMIT does, and still ignore a deadlock that has rolled everything back."""
+    profile = step(EARLIER, f"{TOKEN}; BEGIN; {PAY}; {OPEN}; COMMIT; {LOG}")
+
+    _, retry, conflict = repetitions.first_round(profile, knowledge_of(profile))
+
+    assert (retry.call, conflict.procedure, conflict.call) == ("COMMIT", ProcedureName.CONFLICT, "UPDATE tickets")
+    prerequisites = repetitions.failed_commits(profile, before=conflict)
+    assert [trial.call for trial in prerequisites] == ["INSERT audit_log", "COMMIT"]
+
+
+def test_a_request_with_several_commits_of_data_begins_without_a_conflict() -> None:
+    assert len(first_round(f"{PAY}; BEGIN; {OPEN}; COMMIT")) == 2
+
+
 def test_a_request_that_stores_nothing_has_no_first_round() -> None:
     assert first_round(READ) == []
 
@@ -58,7 +73,7 @@ def test_the_order_of_all_trials_begins_with_the_first_round_and_has_each_once()
 
     trials = repetitions.in_order(profile, knowledge)
 
-    assert trials[:2] == repetitions.first_round(profile, knowledge)
+    assert trials[:3] == repetitions.first_round(profile, knowledge)
     assert sorted(trial.key for trial in trials) == sorted(trial.key for plan in planners for trial in plan(profile))
 
 

@@ -20,6 +20,8 @@ from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.roles import TableGuess
 from raftchaos.scan.model.transactions import may_write
+from raftchaos.scan.model.trials import Trial
+from raftchaos.scan.planning import pairs, repetitions
 from raftchaos.scan.recording.entries import Entry
 from tests.support.scan_recordings import corpus
 from tests.support.scan_recordings.judgments import JudgedScan, judge_recording
@@ -55,6 +57,22 @@ def test_a_recording_is_publishable_and_judged_as_expected(recording: Recording,
     lines = (corpus.expected(name).splitlines(), listing.splitlines())
     if difference := "\n".join(difflib.unified_diff(*lines, "expected", "judged now", n=0, lineterm="")):
         pytest.fail(f"{difference}\n\nIf this is intended, run the test with --accept-judgments.", pytrace=False)
+
+
+def test_the_first_round_shows_a_weakness_of_each_request_whose_races_or_retries_have_one(recording: Recording) -> None:
+    knowledge = recording.scan.knowledge
+    first_round = [
+        trial for profile in knowledge.working_profiles for trial in repetitions.first_round(profile, knowledge)
+    ]
+    first_round += [trial for pair in knowledge.pair_runs for trial in pairs.first_round(pair, knowledge)]
+    first_keys = {trial.key for trial in first_round}
+    checks = ("race_condition", "race_condition.pair", "unsafe_retry")
+    weak_trials = [weakness.trial for weakness in recording.scan.weaknesses() if weakness.check.name in checks]
+
+    def subjects(trials: list[Trial]) -> set[object]:
+        return {(trial.only_for, trial.pair or trial.request) for trial in trials}
+
+    assert subjects([trial for trial in weak_trials if trial.key in first_keys]) == subjects(weak_trials)
 
 
 def data_tables(scan: JudgedScan) -> set[str]:
