@@ -65,8 +65,10 @@ def judge(comparison: CopyComparison, knowledge: Knowledge) -> Judgment:
 
 def _returns_to_savepoint(history: History) -> bool:
     """Return whether the service has given up a part of its transaction on purpose, and has committed the rest."""
-    interrupted = (each for each in Effects.of(history).committed if history.affected_calls[0] in each.calls)
-    return any(call.name.upper() == "ROLLBACK" for transaction in interrupted for call in transaction.calls)
+    for transaction in Effects.of(history).committed:
+        if history.affected_calls[0] in transaction.calls:
+            return any(call.name.upper() == "ROLLBACK" for call in transaction.calls)
+    return False
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:

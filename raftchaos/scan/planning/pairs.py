@@ -92,8 +92,8 @@ def _pairs_from(profile: RequestProfile, knowledge: Knowledge) -> dict[Pair, Cal
 
 def _sets_shared_number(write: Call, profile: RequestProfile) -> bool:
     """Return whether a write sets a number in a row that all runs change, such as a stock that a join has read."""
-    fixed_rows = {row for each in profile.effect for row in each.fixed_rows}
-    values = (each for change in write.changes if change.row_digest in fixed_rows for each in change.assignments)
+    fixed_rows = {row for usual in profile.effect for row in usual.fixed_rows}
+    values = (value for change in write.changes if change.row_digest in fixed_rows for value in change.assignments)
     return any(value.kind is ValueKind.NUMBER for value in values)
 
 
@@ -102,9 +102,9 @@ def _neighbors_of(profile: RequestProfile, knowledge: Knowledge) -> Iterator[Req
 
     Leave out one that needs the response to this step, or follows a list from which the flow may take its new row.
     """
-    flow = [each for each in knowledge.working_profiles if each.flow == profile.flow]
+    flow = [step for step in knowledge.working_profiles if step.flow == profile.flow]
     inserts = [write for write in _data_writes(profile, knowledge) if _may_add_row(write)]
-    following = flow[[each.name for each in flow].index(profile.name) + 1 :]
+    following = flow[[step.name for step in flow].index(profile.name) + 1 :]
     next_writer = next((step for step in following if step.writes), None)
     for step in following:
         stores_data = bool(_data_writes(step, knowledge))
@@ -113,7 +113,7 @@ def _neighbors_of(profile: RequestProfile, knowledge: Knowledge) -> Iterator[Req
         if (stores_data or (step is next_writer and not is_duplicate)) and profile.name not in step.needed_steps:
             yield step
         # While the step is kept back, a list lacks its new row. The flow might then work on one that is not its own.
-        is_needed = any(step.name in each.needed_steps for each in following)
+        is_needed = any(step.name in later.needed_steps for later in following)
         if stores_data or (is_needed and _reads_of(step.last_calls, inserts)):
             return
 
@@ -132,9 +132,8 @@ def _data_writes(profile: RequestProfile, knowledge: Knowledge) -> list[Call]:
 def _reads_of(calls: Iterable[Call], writes: Collection[Call]) -> list[Call]:
     """Return the reads of the tables that some writes change."""
     tables = {(write.proxy, table) for write in writes for table in tables_written_by(write)}
-    return [
-        call for call in calls if returns_data(call) and any((call.proxy, each) in tables for each in call.tables_read)
-    ]
+    reads = filter(returns_data, calls)
+    return [read for read in reads if any((read.proxy, table) in tables for table in read.tables_read)]
 
 
 # ---- The races
@@ -208,5 +207,8 @@ def _hold_points(profile: RequestProfile, calls: Sequence[Call], reads: Collecti
             has_read = False
         has_read |= call in reads
     points[_MAX_HELD_WRITES - 1 : -1] = []
-    commits = [each.commit for each in split_transactions(calls) if each.commit and set(points) & set(each.calls)]
-    return [*points, *(commit for commit in commits[-1:] if commit.kind is CallKind.COMMIT)]
+    held = [transaction for transaction in split_transactions(calls) if set(points) & set(transaction.calls)]
+    commits = [transaction.commit for transaction in held if transaction.commit is not None]
+    if commits and commits[-1].kind is CallKind.COMMIT:
+        points.append(commits[-1])
+    return points

@@ -64,22 +64,22 @@ def plan_for(
         return [_NOT_REPEATED]
     if knowledge.is_replay:  # A fix may only have moved the weakness to another call.
         items: list[Trial | Exemption] = [*planner(profile)]
-        if items and any(_is_uncounted(profile, each) for each in profile.last_calls):
+        if items and any(_is_uncounted(profile, other) for other in profile.last_calls):
             items.append(UNREADABLE_WRITE)
         return items or [_NO_SUCH_POINT]
-    namesakes = [each for each in profile.last_calls if call_key(each) == call.key] or [call.example]
-    if not any(may_write(each) or each.takes_lock or each.kind is CallKind.COMMIT for each in namesakes):
+    namesakes = [other for other in profile.last_calls if call_key(other) == call.key] or [call.example]
+    if not any(may_write(other) or other.takes_lock or other.kind is CallKind.COMMIT for other in namesakes):
         return [NOT_A_WRITE]
     if isinstance(gap := commit_points(profile, call), Gap):
         return [gap] if planner in (races, retries) else [_NO_SUCH_POINT]
     all_trials = list(planner(profile))
     trials = [trial for trial in all_trials if (trial.dependency, trial.call) == call.key]
-    if all_trials and any(_is_uncounted(profile, each) for each in namesakes):
+    if all_trials and any(_is_uncounted(profile, other) for other in namesakes):
         return [*trials, UNREADABLE_WRITE]
     if not trials:
         is_later_work = call.key in LaterWork.of(profile).writes and traits_of(call.protocol).is_database
         return [LATER_WORK if is_later_work and planner is races else _NO_SUCH_POINT]
-    return [*trials] if _sampled_ids(profile) >= {each.id for each in namesakes} else [*trials, Gap.TOO_MANY_CALLS]
+    return [*trials] if _sampled_ids(profile) >= {other.id for other in namesakes} else [*trials, Gap.TOO_MANY_CALLS]
 
 
 def first_round(profile: RequestProfile, knowledge: Knowledge) -> list[Trial]:
@@ -285,7 +285,7 @@ def _may_fill_cache(profile: RequestProfile, write: Call) -> bool:
     """Return whether a write to Redis neither adds nor counts anything, and is too late to guard a database's data."""
     if write.protocol is not CallProtocol.REDIS or write.is_message or TotalEffect([write]).counts.total() > 0:
         return False
-    if write.change is not None and any(each.kind is ValueKind.DECREMENT for each in write.change.assignments):
+    if write.change is not None and any(value.kind is ValueKind.DECREMENT for value in write.change.assignments):
         return False
     return any(
         call.id < write.id and call.kind is CallKind.WRITE and traits_of(call.protocol).is_database

@@ -171,7 +171,7 @@ def _fix_for_copies(evidence: Anomalies, dependency: Dependency) -> _Fix:
     if evidence.rejected_call is not None and any(map(is_server_error, evidence.outcomes)):
         return RETRY_FIX, None
     traits = traits_of(dependency.protocol)
-    # Only a row that the request goes on to update or delete is known to exist, and can be locked.
+    # Only a row that the request later updates or deletes is known to exist, and can be locked.
     if evidence.stale_operation in (WriteOperation.UPDATE, WriteOperation.DELETE):
         return (_ROW_LOCK_FIX, Problem.ROW_LOCK) if traits.is_sql else (_CONDITIONAL_WRITE_FIX, None)
     if evidence.anomalies and evidence.anomalies[0].kind is AnomalyKind.REPEATED_NUMBER:

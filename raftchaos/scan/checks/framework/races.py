@@ -1,4 +1,4 @@
-"""What the trace of a race shows besides its effect: whether the requests have met, and why one has failed."""
+"""Reads from the trace of a race whether its requests have met, and why one has failed."""
 
 from __future__ import annotations
 

@@ -118,7 +118,7 @@ class Explanations:
         return any(quantity.dependency == anomaly.quantity.dependency for quantity in unusual)
 
     def _is_reversed_entry(self, anomaly: Anomaly) -> bool:
-        """A request that goes on writing after its fault may reverse an entry of a ledger, or apologize."""
+        """A request that still writes after its fault may reverse an entry of a ledger, or apologize."""
         history = self._run.history
         is_retried = history.hold is None and len(history.copies) > 1 and not history.outcome.is_good
         is_entry = anomaly.quantity.measure in (Measure.ROWS, Measure.MESSAGES)

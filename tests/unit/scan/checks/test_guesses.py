@@ -14,6 +14,7 @@ from raftchaos.scan.checks.framework.check import Judgment
 from raftchaos.scan.model.cases import NotTested
 from raftchaos.scan.model.roles import NO_OVERRIDES, TableGuess, TableOverrides
 from raftchaos.scan.planning import repetitions
+from raftchaos.scan.planning.observations import SerialCopies
 from raftchaos.scan.results.progress import TableNotFound
 from raftchaos.scan.wording.sentences import describe_guess
 from raftchaos.scan.workloads.guesses import unknown_tables
@@ -49,6 +50,19 @@ def test_a_finding_names_the_tables_that_it_takes_for_data() -> None:
     assert race([SHIPMENT, ORDER]).guess == TableGuess(("shipments", "orders"), is_data=True)
     assert race([ORDER], TableOverrides(data=("orders",))).guess is None
     assert race([SHIPMENT, ORDER], TableOverrides(data=("orders",))).guess is None
+
+
+def test_a_request_that_is_learned_later_shows_that_a_table_holds_data() -> None:
+    service = Service([write("INSERT audit_log")])
+    knowledge = knowledge_of(service.profile)
+    knowledge.observe(SerialCopies(service.serial))
+    knowledge.observe(SerialCopies(service.serial))
+    history = service.race_history(write("INSERT audit_log"), [write("INSERT audit_log")])
+    assert isinstance(judge_request(race_condition.CHECK, history, knowledge), NotTested)
+
+    knowledge.set_profile(profile("GET /audit", [call("postgresql", "SELECT audit_log")]))
+
+    assert judge_request(race_condition.CHECK, history, knowledge).severity is Severity.HIGH
 
 
 def test_the_duplicates_of_a_named_log_pass() -> None:
