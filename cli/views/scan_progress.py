@@ -27,7 +27,6 @@ from raftchaos.cli.views.scan_text import COLUMN_GAP, first_destinations, one_li
 from raftchaos.common.schema.errors import spelling_hint
 from raftchaos.experiments.report.scan.findings import check_label, status_label
 from raftchaos.experiments.report.text import count_of, format_duration
-from raftchaos.scan.model.trials import Phase
 from raftchaos.scan.results import progress
 from raftchaos.scan.wording.coverage import describe_destinations
 from raftchaos.scan.wording.sentences import describe_damage, site_label
@@ -39,16 +38,16 @@ if TYPE_CHECKING:
 
     from raftchaos.experiments.results.scan_report import AcceptedFinding, ReportedFinding
     from raftchaos.scan.model.untouched import UntouchedDestination
-    from raftchaos.scan.results.scan_result import Dependency
+    from raftchaos.scan.results.scan_result import Dependency, NeededRestart
 
 SILENCE_SECONDS: Final = 20
 """Without a terminal, the status is printed after this time without a line on stderr. It must never reach 30 s."""
 _SILENCE_CHECK_SECONDS: Final = 0.5
-_PHASE_NAMES: Final = {
-    Phase.COMMIT_POINTS: "commit points",
-    Phase.DEPENDENCIES: "dependencies",
-    Phase.PAIRS: "pairs",
-    Phase.CALLS: "calls",
+_ROUND_NAMES: Final = {
+    1: "the most promising trials",
+    2: "more races, slow dependencies",
+    3: "all commit points",
+    4: "all calls",
 }
 
 AddressSource = Callable[[], Mapping[str, str]]
@@ -85,8 +84,8 @@ class ScanDisplay:
         self._live: Live | None = None
         self._lock = threading.RLock()
         """Keeps the status from being printed within a finding."""
-        self._phase = "Starting"
-        self._announced_phases: set[str] = set()
+        self._heading = "Starting"
+        self._announced_headings: set[str] = set()
         self._trial: progress.TrialStarted | None = None
         self._started_at = clock()
         self._deadline = math.inf
@@ -152,10 +151,12 @@ class ScanDisplay:
             case progress.OperationStarted() | progress.FlowStarted() | progress.LearningStarted():
                 self._trial = None
                 self._set_status(*_describe_preparation(event))
-            case progress.LearningFinished(dependencies, requests):
+            case progress.LearningFinished(dependencies, requests, may_have_more_requests):
                 is_batch_job = any(request.normal_outcome.exit_code is not None for request in requests)
                 subject = "the command as a batch job" if is_batch_job else count_of(len(requests), "request")
-                self._print_targets(f"Scanning {subject}.", dependencies)
+                self._print_targets(f"Scanning {subject}{' first' if may_have_more_requests else ''}.", dependencies)
+            case progress.DependenciesAdded(dependencies):
+                self._print_dependencies("A further flow calls other servers.", dependencies)
             case progress.TableNotFound():
                 self.print_line(one_line(_describe_unknown_table(event)))
             case progress.WorkerMeasured(dependencies, jobs_per_second, backlog):
@@ -163,22 +164,11 @@ class ScanDisplay:
                 self.print_line(f"The worker does {jobs_per_second:.1f} jobs per second.")
                 self._print_targets(f"Scanning it with backlogs of {count_of(backlog, 'job')}.", dependencies)
             case progress.TrialStarted():
-                self._trial = event
-                self._deadline = self._clock() + event.available_seconds
-                elapsed_seconds = self._clock() - self._started_at
-                seconds = min(event.needed_seconds, event.available_seconds)
-                # Trials reveal further trials, but a progress bar should not move backward.
-                self._fraction = max(self._fraction, elapsed_seconds / max(elapsed_seconds + seconds, 1.0))
-                checks = ", ".join(map(check_label, event.checks))
-                phase = "Faults of the worker" if self._is_worker else _describe_phase(event.phase)
-                self._set_status(phase, f"Trying {site_label(event.site)}: {checks or 'outage'}")
+                self._show_trial(event)
             case progress.FindingConfirmed(finding, number):
                 self._print_finding(describe_new_finding(finding, number, self._accepted))
             case progress.ServiceRestarting(restart):
-                reason = describe_damage(restart)
-                if self._findings.verbose or reason not in self._restart_reasons:
-                    self._restart_reasons.add(reason)
-                    self.print_line(one_line(f"Restarting the service, because {reason}."))
+                self._show_restart(restart)
             case progress.RateLimitReached(request, seconds):
                 self._activity = f"Waiting {format_duration(seconds)}, because {request} got status 429"
                 if self._findings.verbose or not self._has_met_rate_limit:
@@ -189,6 +179,24 @@ class ScanDisplay:
                 self._set_status("Finishing", f"The flow gets up to {format_duration(seconds)} to clean up")
             case _:
                 assert_never(event)
+
+    def _show_trial(self, event: progress.TrialStarted) -> None:
+        self._trial = event
+        self._deadline = self._clock() + event.available_seconds
+        elapsed_seconds = self._clock() - self._started_at
+        needed_seconds = math.inf if event.needed_seconds is None else event.needed_seconds
+        seconds = min(needed_seconds, event.available_seconds)
+        # Trials reveal further trials, but a progress bar should not move backward.
+        self._fraction = max(self._fraction, elapsed_seconds / max(elapsed_seconds + seconds, 1.0))
+        checks = ", ".join(map(check_label, event.checks))
+        heading = "Faults of the worker" if self._is_worker else _describe_round(event.round_number)
+        self._set_status(heading, f"Trying {site_label(event.site)}: {checks or 'outage'}")
+
+    def _show_restart(self, restart: NeededRestart) -> None:
+        reason = describe_damage(restart)
+        if self._findings.verbose or reason not in self._restart_reasons:
+            self._restart_reasons.add(reason)
+            self.print_line(one_line(f"Restarting the service, because {reason}."))
 
     def print_line(self, line: str) -> None:
         """Print a line on stderr, above the progress bar if there is one."""
@@ -212,19 +220,22 @@ class ScanDisplay:
         return status
 
     def _status(self) -> str:
-        """Return a line such as "[1:05] Phase 4 of 4 (calls): 12 of 63 trials, about 2 min left. Trying GET /cart"."""
+        """Return a line such as "[1:05] Round 4 of 4 (all calls): 12 of 63 trials, about 2 min left. Trying GET /"."""
         minutes, seconds = divmod(int(self._clock() - self._started_at), 60)
-        text = f"[{minutes}:{seconds:02}] {self._phase}"
+        text = f"[{minutes}:{seconds:02}] {self._heading}"
         if (trial := self._trial) is not None:
             text += f": {trial.finished_trials} of {count_of(trial.planned_trials, 'trial')}"
-            text += f", {_describe_estimate(trial.needed_seconds, self._deadline - self._clock())}"
+            if trial.needed_seconds is None:
+                text += " so far"
+            else:
+                text += f", {_describe_estimate(trial.needed_seconds, self._deadline - self._clock())}"
         return one_line(f"{text}. {self._activity}")
 
-    def _set_status(self, phase: str, activity: str) -> None:
-        # Suspects and newly revealed trials return to an earlier phase, which is not worth a line each time.
-        is_wanted = phase not in self._announced_phases or (self._findings.verbose and activity != self._activity)
-        self._announced_phases.add(phase)
-        self._phase = phase
+    def _set_status(self, heading: str, activity: str) -> None:
+        # Suspects and newly revealed trials return to an earlier round, which is not worth a line each time.
+        is_wanted = heading not in self._announced_headings or (self._findings.verbose and activity != self._activity)
+        self._announced_headings.add(heading)
+        self._heading = heading
         self._activity = activity
         if self._live is None and is_wanted:
             self.print_line(self._status())
@@ -259,7 +270,7 @@ class ScanDisplay:
         if self._live is not None:
             self._live.start()
 
-    def _print_targets(self, introduction: str, dependencies: Sequence[Dependency]) -> None:
+    def _print_dependencies(self, introduction: str, dependencies: Sequence[Dependency]) -> None:
         lines = []
         if dependencies:
             lines.append(f"{introduction} Faults will be injected into:")
@@ -268,15 +279,20 @@ class ScanDisplay:
         for dependency in dependencies:
             address = one_line(addresses.get(dependency.name, ""))
             lines.append(f"  {one_line(dependency.name):{name_width}}{COLUMN_GAP}{address}".rstrip())
-        if untouched := describe_destinations(self._untouched()):
-            lines.append("Called without faults:")
-            lines += [line for text in first_destinations(untouched) for line in wrap(text, "  ", "    ")]
         for line in lines:
             self.print_line(line)
 
+    def _print_targets(self, introduction: str, dependencies: Sequence[Dependency]) -> None:
+        self._print_dependencies(introduction, dependencies)
+        if untouched := describe_destinations(self._untouched()):
+            self.print_line("Called without faults:")
+            for text in first_destinations(untouched):
+                for line in wrap(text, "  ", "    "):
+                    self.print_line(line)
 
-def _describe_phase(phase: Phase | None) -> str:
-    return "Starts and stops" if phase is None else f"Phase {phase.value} of {len(Phase)} ({_PHASE_NAMES[phase]})"
+
+def _describe_round(number: int | None) -> str:
+    return "Starts and stops" if number is None else f"Round {number} of {len(_ROUND_NAMES)} ({_ROUND_NAMES[number]})"
 
 
 def _describe_preparation(

@@ -10,7 +10,9 @@
 | target    | The program under test, which the scan starts, watches and stops.      | `targets`          |
 | workload  | Its work: HTTP requests, flows, a batch job, or queued jobs.           | `workloads`        |
 | trial     | Some of that work under chosen faults.                                 | `model.trials`     |
-| procedure | A way to carry out a trial, such as holding a call.                    | `procedures`       |
+| procedure | A way to carry out a trial, such as holding a call.                    | `procedures.kinds` |
+| batch     | Trials that share their runs, and one health check.                    | `procedures.batch` |
+| suspect   | A trial that must run again alone, to confirm or to rule out a cause.  | `engine.suspects`  |
 | history   | What happened in one trial.                                            | `history`          |
 | check     | A kind of weakness. It plans trials, judges histories, and words both. | `checks`           |
 | log       | What each check has made of each run. It only grows.                   | `engine.trial_log` |
@@ -21,7 +23,7 @@
 Each folder imports only from those further down in this list, which `setup.cfg` enforces:
 
 - `workflow` is a whole scan: it starts the target and a task on the peer, and runs the engine.
-- `engine` is the loop that learns, plans, runs, judges and confirms.
+- `engine` is the loop that screens batches of trials, and confirms their suspects.
 - `recording` stores what a scan has observed, so that the checks can judge it again.
 - `workloads` give the target its work, and `procedures` carry out the trials.
 - `source_lines` asks the target for its stacks, which show the line of code behind a finding.

@@ -25,7 +25,7 @@ from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec, encode_for_pro
 from raftchaos.proxy.spec.trials import Trace, TrialFault
 from raftchaos.scan.checks.framework.check import BaseCheck, Check
 from raftchaos.scan.checks.framework.registry import select_checks
-from raftchaos.scan.engine.loop import Engine
+from raftchaos.scan.engine.engine import Engine
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import RequestKind
 from raftchaos.scan.model.settings import ScanSettings

@@ -31,7 +31,7 @@ from raftchaos.scan.model.cases import (
 )
 from raftchaos.scan.results.replay_id import Replay
 from raftchaos.scan.results.sites import CountedSite, SiteGap, SiteKind
-from raftchaos.scan.workloads.base import Workload
+from raftchaos.scan.workloads.base import Planner
 
 
 @dataclass
@@ -173,7 +173,7 @@ class Coverage:
 
     # ---- Sites
 
-    def sites(self, workload: Workload[Any, Any, Any], *, is_verified: bool) -> tuple[CountedSite, ...]:
+    def sites(self, planner: Planner[Any, Any], *, is_verified: bool) -> tuple[CountedSite, ...]:
         """Return the sites for which a check needs a trial. One is complete if each check has decided its trials.
 
         A suspicious trial counts as decided, because its suspicion prevents a pass by itself.
@@ -188,16 +188,17 @@ class Coverage:
             exemptions = plan.exemptions if plan.exemptions or plan.trials else [Gap.NOT_PLANNED]
             for exemption in exemptions:
                 if gap := _untested(exemption, is_verified=is_verified):
-                    lacks[workload.counted_site(site, gap)].append(_Lack(self._with_ending(gap)))
+                    lacks[planner.counted_site(site, gap)].append(_Lack(self._with_ending(gap)))
             for trial in plan.trials.values():
                 result = self._result(check, trial)
-                counted = workload.counted_site(site, trial)
+                counted = planner.counted_site(site, trial)
                 is_control = isinstance(result, NotApplicable)
                 if (is_control and counted.kind is SiteKind.PAIR) or has_kind(result, GapKind.OUT_OF_SCOPE):
                     continue
-                kind = (check, trial.site.dependency, workload.kind_of(trial))
+                traits = planner.traits_of(trial)
+                kind = (check, trial.site.dependency, traits.kind)
                 if gap := _untested(result, is_verified=is_verified):
-                    lacks[counted].append(self._lack(gap, counted, kind, is_slow=workload.is_slow(trial)))
+                    lacks[counted].append(self._lack(gap, counted, kind, is_slow=traits.is_slow))
                     continue
                 lacks.setdefault(counted, [])
                 decided.update((counted, kind))

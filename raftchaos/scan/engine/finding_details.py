@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable, Sequence
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -17,37 +17,33 @@ from raftchaos.experiments.results.finding_details import FindingDetails, Source
 from raftchaos.scan.checks.framework.check import Weakness
 from raftchaos.scan.evidence.logs import TrialLogs, error_messages, has_unhandled_error_event, logged_frames
 from raftchaos.scan.evidence.stacks import Caller, Frame, Stack, find_caller, language_of, library_modules
-from raftchaos.scan.model.cases import AnyTrial
+from raftchaos.scan.model.cases import AnyHistory, AnyTrial
 from raftchaos.scan.secrets.redaction import Redactor
 from raftchaos.scan.source_lines.inspector import Inspector
-from raftchaos.scan.workloads.base import AnyHistory, Workload
+from raftchaos.scan.workloads.base import EvidenceSource
 
 _SHOWN_FRAMES: Final = 3
 """The innermost frame is often a helper that all requests share, and its callers tell them apart."""
 
 
+class _FirstSighting(NamedTuple):
+    history: AnyHistory
+    weakness: Weakness
+    evidence: EvidenceSource[Any]
+
+
 class DetailCollector:
     """Knows the first trial of each finding. Without an inspector, the details are only the timelines."""
 
-    def __init__(
-        self, workload: Workload[Any, Any, Any], inspector: Inspector | None = None, secrets: Sequence[str] = ()
-    ) -> None:
-        self._workload = workload
+    def __init__(self, inspector: Inspector | None = None, secrets: Sequence[str] = ()) -> None:
         self._inspector = inspector
         self._redactor = Redactor(secrets)
         self._logs = TrialLogs()
-        self._sightings: dict[str, tuple[AnyHistory, Weakness]] = {}
+        self._sightings: dict[str, _FirstSighting] = {}
         self._stacks: dict[str, Sequence[Sequence[Stack]]] = {}
         """For each finding, the stacks that have waited for its call, and those for its read if it has one."""
         self._partner_stacks: dict[str, Sequence[Sequence[Stack]]] = {}
         """The same for the second request of a pair."""
-
-    def continued_with(self, workload: Workload[Any, Any, Any]) -> DetailCollector:
-        """Return a collector for a later workload of the same target, which knows its normal output."""
-        collector = DetailCollector(workload, self._inspector)
-        collector._redactor = self._redactor
-        collector._logs = self._logs
-        return collector
 
     def note_normal_output(self) -> None:
         """Record that no fault has caused the target's latest output."""
@@ -62,9 +58,11 @@ class DetailCollector:
     def _take_output(self) -> str:
         return "" if self._inspector is None else self._inspector.take_output()
 
-    def note_finding(self, fingerprint: str, history: AnyHistory, weakness: Weakness) -> None:
-        """Record the trial that has revealed a new finding."""
-        self._sightings[fingerprint] = (history, weakness)
+    def note_finding(
+        self, fingerprint: str, history: AnyHistory, weakness: Weakness, evidence: EvidenceSource[Any]
+    ) -> None:
+        """Record the trial that has revealed a new finding, and the source of its details."""
+        self._sightings[fingerprint] = _FirstSighting(history, weakness, evidence)
         self._stacks.pop(fingerprint, None)  # Those of a less severe trial may be of another call.
         self._partner_stacks.pop(fingerprint, None)
 
@@ -73,20 +71,25 @@ class DetailCollector:
         """Whether findings may get source locations."""
         return self._inspector is not None and self._inspector.can_locate
 
+    def can_locate_between_trials(self, fingerprint: str) -> bool:
+        """Return whether a finding can get its source location now, without disturbing the next trials."""
+        history, _, evidence = self._sightings[fingerprint]
+        return self.can_locate and evidence.can_locate_between_trials(history)
+
     async def locate(self, fingerprints: Sequence[str]) -> None:
         """Take the snapshots for those of some findings that have none. Raises whatever a trial may raise."""
         if self._inspector is None or not self.can_locate:
             return
         try:
             for fingerprint in fingerprints:
-                history, weakness = self._sightings[fingerprint]
+                history, weakness, evidence = self._sightings[fingerprint]
                 if not any(self._stacks.get(fingerprint, ())):
                     calls = [weakness.call] if weakness.read is None else [weakness.call, weakness.read]
-                    self._stacks[fingerprint] = await self._workload.waiting_stacks(history, calls, self._inspector)
+                    self._stacks[fingerprint] = await evidence.waiting_stacks(history, calls, self._inspector)
                 partner = weakness.partner
                 if partner is not None and partner.call is not None and partner.request != partner.held_request:
                     calls = [partner.call] if partner.read is None else [partner.call, partner.read]
-                    stacks = await self._workload.waiting_stacks(history, calls, self._inspector)
+                    stacks = await evidence.waiting_stacks(history, calls, self._inspector)
                     self._partner_stacks[fingerprint] = stacks
         finally:
             await self._inspector.end_snapshots()
@@ -95,8 +98,10 @@ class DetailCollector:
         """Return the details of each finding, by its fingerprint."""
         return {key: self._details(key, *sighting) for key, sighting in self._sightings.items()}
 
-    def _details(self, fingerprint: str, history: AnyHistory, weakness: Weakness) -> FindingDetails:
-        timeline, normal_timeline = self._workload.timelines(history, weakness)
+    def _details(
+        self, fingerprint: str, history: AnyHistory, weakness: Weakness, evidence: EvidenceSource[Any]
+    ) -> FindingDetails:
+        timeline, normal_timeline = evidence.timelines(history, weakness)
         lines = self._logs.lines(history.trial.key)
         stacks = next(iter(self._stacks.get(fingerprint, ())), ())
         location, read_location = self._locations(*self._stacks.get(fingerprint, ()))

@@ -1,20 +1,25 @@
 """The log of a scan's trials, which only grows, and the conclusions that follow from it.
 
-The engine appends what each check has made of each run, and changes nothing afterward. A later run may decide a trial
-that an earlier one has left undecided, but it never takes back a weakness or a suspicion. Only a `Cleared` entry does,
-and that names its evidence. Hypothesis treats a failure that does not recur in the same way: as flaky, not as a pass.
+The engine appends what each check has made of each run, and changes nothing afterward. No judgment is withdrawn: a
+check of the aftermath passes a trial only once its request has worked again. A later run may decide a trial that an
+earlier one has left undecided, but it never takes back a weakness or a suspicion. Only a `Cleared` entry does, and that
+names its evidence. Hypothesis treats a failure that does not recur in the same way: as flaky, not as a pass.
+
+The log also has the *leads* from which `suspects` chooses what must run again.
 """
 
 from __future__ import annotations
 
+import itertools
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Hashable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import assert_never
 
 from raftchaos.scan.checks.framework.check import BaseCheck, Weakness
-from raftchaos.scan.model.cases import AnyTrial, Exemption, GapKind, NotTested
+from raftchaos.scan.model.cases import AnyHistory, AnyTrial, Exemption, GapKind, NotTested
+from raftchaos.scan.procedures.events import Disturbance
 from raftchaos.scan.results.scan_result import harm_rank
 
 
@@ -38,15 +43,12 @@ class Judged(_Entry):
 
 
 @dataclass(frozen=True)
-class Reopened(_Entry):
-    """The pass of the trial counts only after another run, because its aftermath is in doubt."""
-
-
-@dataclass(frozen=True)
 class Suspected(_Entry):
     """A run of the trial has shown something suspicious."""
 
     reason: NotTested
+    history: AnyHistory | None = field(default=None, compare=False)
+    """The run, if a control may explain it."""
 
 
 @dataclass(frozen=True)
@@ -70,6 +72,7 @@ class Sighting(_Entry):
 class Seen(Sighting):
     """A run of the trial has shown a weakness that is not confirmed yet."""
 
+    history: AnyHistory = field(compare=False)
     is_noticed_later: bool = False
     """Whether it is damage that was found after the trial, so that an earlier trial may have done it."""
 
@@ -77,6 +80,9 @@ class Seen(Sighting):
 @dataclass(frozen=True)
 class Confirmed(Sighting):
     """The trial has a finding."""
+
+    explains_damage: bool = False
+    """Whether the finding is about damage that only a restart ends."""
 
 
 class Refutation(Enum):
@@ -97,7 +103,34 @@ class Cleared(_Entry):
     refutation: Refutation
 
 
-Entry = Judged | Reopened | Suspected | Seen | Confirmed | Cleared
+Entry = Judged | Suspected | Seen | Confirmed | Cleared
+
+
+@dataclass(frozen=True)
+class NeedsOwnRun:
+    """A trial must run alone: its request was not seen to work after it, or a check has asked for it."""
+
+    trial: AnyTrial
+
+
+@dataclass(frozen=True)
+class Examined:
+    """The runs that are to confirm or to explain what a check has seen have begun."""
+
+    entry: Seen | Suspected
+
+
+@dataclass(frozen=True)
+class RanAlone:
+    """A trial has run again as a suspect."""
+
+    trial: AnyTrial
+    subject: Hashable = None
+    """The subject of the disturbance that was looked for afterward, if there was one."""
+
+
+Lead = Suspected | Seen | Confirmed | Cleared | Disturbance | NeedsOwnRun | Examined | RanAlone
+"""An entry that calls for a further run, or that makes one needless."""
 
 
 class TrialLog:
@@ -105,15 +138,22 @@ class TrialLog:
 
     def __init__(self) -> None:
         self._entries: list[Entry] = []
-        self._confirmed: list[Confirmed] = []
+        self.leads: list[Lead] = []
+        """The leads, in order. Their number grows with the problems of the target, and not with its trials."""
+        # The engine asks about weaknesses for every trial, so these three are indexes.
+        self._confirmed: defaultdict[str, list[Confirmed]] = defaultdict(list)
+        self._checks_with_findings: set[tuple[str, str]] = set()
         self._seen: set[tuple[bytes, str]] = set()
-        """Two indexes, because the engine asks about weaknesses for every trial."""
 
-    def append(self, entry: Entry) -> None:
+    def append(self, entry: Entry | Lead) -> None:
         """Add an entry. Nothing else changes the log."""
-        self._entries.append(entry)
+        if isinstance(entry, Entry):
+            self._entries.append(entry)
+        if isinstance(entry, Lead):
+            self.leads.append(entry)
         if isinstance(entry, Confirmed):
-            self._confirmed.append(entry)
+            self._confirmed[entry.fingerprint].append(entry)
+            self._checks_with_findings.add((entry.check.name, entry.trial.site.dependency))
         if isinstance(entry, Sighting):
             self._seen.add((entry.trial.key, entry.fingerprint))
 
@@ -122,7 +162,7 @@ class TrialLog:
 
     def is_known(self, sighting: Sighting) -> bool:
         """Return whether a weakness with the same fingerprint has been confirmed, and is at least as bad."""
-        return includes(self._confirmed, sighting)
+        return includes(self._confirmed.get(sighting.fingerprint, ()), sighting)
 
     def has_seen(self, sighting: Sighting) -> bool:
         """Return whether the same trial has shown a weakness with the same fingerprint before."""
@@ -130,12 +170,12 @@ class TrialLog:
 
     def confirmed_in(self, check: BaseCheck, trial: AnyTrial) -> set[str]:
         """Return the fingerprints of the weaknesses that a check has confirmed in a trial at any time."""
-        own_entries = (entry for entry in self._confirmed if entry.check is check and entry.trial.key == trial.key)
-        return {entry.fingerprint for entry in own_entries}
+        entries = itertools.chain.from_iterable(self._confirmed.values())
+        return {entry.fingerprint for entry in entries if entry.check is check and entry.trial.key == trial.key}
 
     def has_finding(self, check: str, dependency: str) -> bool:
         """Return whether a check has confirmed any weakness at a dependency."""
-        return any(entry.check.name == check and entry.trial.site.dependency == dependency for entry in self._confirmed)
+        return (check, dependency) in self._checks_with_findings
 
 
 def includes(confirmed: Iterable[Confirmed], sighting: Sighting) -> bool:
@@ -180,9 +220,6 @@ def _apply(entry: Entry, conclusion: Conclusion) -> None:
     match entry:
         case Judged():
             conclusion.latest = entry
-        case Reopened():
-            if conclusion.latest is not None and conclusion.latest.reason is None:
-                conclusion.latest = None
         case Suspected():
             conclusion.suspicions.setdefault(entry.reason.code, entry.reason)
         case Seen():

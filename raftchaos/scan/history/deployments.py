@@ -56,6 +56,11 @@ class DeploymentHistory(Record, frozen=True, kw_only=True):
     verification: Verification | None = None
 
     @property
+    def has_damage(self) -> bool:
+        """Always False, since the trials of a deployment start the service anew in any case."""
+        return False
+
+    @property
     def took_effect(self) -> bool:
         """Whether the event met what it was meant for."""
         return self.gap is None

@@ -189,6 +189,11 @@ class History:
         return None if self.has_all_calls else Gap.CALLS_DROPPED
 
     @property
+    def has_damage(self) -> bool:
+        """Whether the trial has left the service in a state that only a restart may end."""
+        return self.recovery.needs_restart
+
+    @property
     def responded_at(self) -> float:
         """When the request ended, on the clock of `calls`."""
         return self.sent_at + self.seconds

@@ -310,6 +310,26 @@ class AnyTrial(Protocol):
         """The name under which results list the trial."""
 
 
+class AnyHistory(Protocol):
+    """The history of a trial of any workload, as the engine sees it."""
+
+    @property
+    def trial(self) -> AnyTrial:
+        """The trial that was run."""
+
+    @property
+    def took_effect(self) -> bool:
+        """Whether the faults affected what they were meant for."""
+
+    @property
+    def gap(self) -> Gap | None:
+        """The reason why no check can pass this trial, or None. It is set if the faults did not take effect."""
+
+    @property
+    def has_damage(self) -> bool:
+        """Whether the trial has left the target in a state that only a restart may end."""
+
+
 class ScanStopped(Exception):
     """No further trial can run. The cases that are still open are not tested, for this reason."""
 

@@ -14,19 +14,6 @@ from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.model.cases import Site
 
 
-class Phase(IntEnum):
-    """The parts of a scan of requests, in the order in which they run."""
-
-    COMMIT_POINTS = auto()
-    """Each commit and outside write is raced, failed and retried."""
-    DEPENDENCIES = auto()
-    """Each dependency hangs, is down and fails over."""
-    PAIRS = auto()
-    """Two different requests of a flow race with each other."""
-    CALLS = auto()
-    """Each other call gets a reset and an error reply."""
-
-
 class Impact(IntEnum):
     """How much a trial disturbs the service. Among trials of equal value, those with the least impact run first."""
 
@@ -43,7 +30,7 @@ class Impact(IntEnum):
 
 
 class ProcedureName(Enum):
-    """The name of the procedure that carries out a trial."""
+    """The name of the procedure that carries out a trial; see `raftchaos.scan.procedures.kinds`."""
 
     SEND = auto()
     """Send the request once, and wait for it to end."""

@@ -6,7 +6,9 @@
 - `faults`, `interruptions`, `repetitions` and `pairs` build the trials that checks choose from.
 - `data_writes` finds the writes that do the work of a request, and the call at which its first race waits.
 - `paths` compares an attempt with a clean run, and `known_results` recognizes a trial that equals an earlier one.
-- `schedule` puts the trials in order, and `shards` divides them among several scans.
+- `repetition_results` knows which races, retries and crashes can show nothing new.
+- `first_round` chooses the most promising trials. `priorities` rates all of them, and `schedule` makes batches of them.
+- `pace` estimates their time, and `shards` divides them among several scans.
 - `matrix` determines which dependencies a request needs.
 - `worker_trials` plans the trials of a worker, and `deployments` those of starts and stops.
 """

@@ -6,18 +6,18 @@ from raftchaos.scan.history.effects import normal_transactions
 from raftchaos.scan.model.cases import Exemption, Gap, Site
 from raftchaos.scan.model.profiles import RequestProfile, call_key
 from raftchaos.scan.model.transactions import Transaction, may_write
-from raftchaos.scan.model.trials import Phase, Trial
+from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.planning.paths import faulted_call
 from raftchaos.scan.results.sites import CountedSite, SiteKind
 
 
-def counted_site_of_trial(site: Site, trial: Trial, phase: Phase, profile: RequestProfile) -> CountedSite:
+def counted_site_of_trial(site: Site, trial: Trial, kind: SiteKind, profile: RequestProfile) -> CountedSite:
     """Return the site whose coverage a trial counts for. `site` is the one for which a check has planned it."""
     if trial.pair is not None:
         return CountedSite(SiteKind.PAIR, Site(trial.pair.earlier, event=trial.pair.later))
-    if phase is Phase.DEPENDENCIES:
+    if kind is SiteKind.DEPENDENCY:
         return CountedSite(SiteKind.DEPENDENCY, Site(dependency=trial.dependency))
-    if phase is Phase.CALLS:
+    if kind is SiteKind.CALL:
         return CountedSite(SiteKind.CALL, site)
     if (call := faulted_call(trial, profile)) is not None:
         # A race may also hold a lock that precedes the transaction.

@@ -21,6 +21,7 @@ from raftchaos.scan.model.profiles import (
     WARM_SENDS,
     Background,
     CallKey,
+    RequestKind,
     RequestProfile,
     call_key,
     learn_profile,
@@ -207,6 +208,13 @@ class Knowledge:
             profiles = (each for each in self.working_profiles if each.is_concurrent and not each.may_use(dependency))
             self._independent_profiles[dependency] = sorted(profiles, key=lambda each: (bool(each.calls), each.writes))
         return self._independent_profiles[dependency]
+
+    def sent_with(self, profile: RequestProfile) -> list[RequestProfile]:
+        """Return the requests that one send of a request takes: for a step, all steps of its flow."""
+        if profile.kind is not RequestKind.STEP:
+            return [profile]
+        steps = (other for other in self.working_profiles if other.kind is RequestKind.STEP)
+        return [step for step in steps if step.flow == profile.flow]
 
     def first_user(self, dependency: str) -> RequestProfile | None:
         """Return the first request that always calls a dependency, if possible a standalone one."""

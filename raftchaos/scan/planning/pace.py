@@ -12,7 +12,7 @@ from collections.abc import Callable, Hashable, Iterable, Sequence
 from typing import Final, Generic, NamedTuple, TypeVar
 
 from raftchaos.scan.model.cases import AnyTrial
-from raftchaos.scan.model.trials import Impact, Preparation, ProcedureName, Trial
+from raftchaos.scan.model.trials import Impact, Trial
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.paths import can_share_run
 
@@ -26,10 +26,6 @@ _SLOW_SECONDS: Final = 1.0
 """Only a slower trial is worth the time to find out whether it will be skipped."""
 _OUTLIER_FACTOR: Final = 10.0
 """A trial counts with at most this multiple of its expected time. More is spent on damage that an earlier one did."""
-_HOLDS_AT_ONCE: Final = 8
-"""The typical number of held calls that share one wait."""
-_WAITING_PROCEDURES: Final = (ProcedureName.KEEP_SENDING, ProcedureName.IDLE, ProcedureName.AWAIT_RELAY)
-"""These may wait for as long as a call that hangs."""
 _LASTING_FAILURES_RUN: Final = 0.1
 """The share of lasting failures that need a run. Most have the result of a single failure."""
 
@@ -80,21 +76,15 @@ class Pace(Generic[_TrialT]):
         return self._costs[trial.key]
 
 
-def request_cost(trial: Trial, knowledge: Knowledge, start_seconds: float) -> Cost:
-    """Return the first guess for a trial of a request, given the time in which the service starts."""
+def request_cost(trial: Trial, knowledge: Knowledge, waiting_seconds: float) -> Cost:
+    """Return the first guess for a trial of a request, given the time that it spends on waits and starts."""
     profile = knowledge.profiles[trial.request]
     if can_share_run(trial, profile) and not knowledge.has_invariant:
-        seconds = (profile.seconds + _SEND_OVERHEAD_SECONDS) * (2 if trial.is_repetition else 1)
+        send_count = 2 if trial.is_repetition else 1
+        seconds = send_count * (profile.seconds + _SEND_OVERHEAD_SECONDS)
     else:
-        flow_steps = [each for each in knowledge.working_profiles if not each.is_concurrent]
-        steps = [profile] if profile.is_concurrent else flow_steps
-        seconds = _SENDS_WHEN_ALONE * sum(step.seconds + _SEND_OVERHEAD_SECONDS for step in steps)
-    if trial.preparation is Preparation.RESTART or trial.procedure is ProcedureName.CRASH:
-        seconds += start_seconds
-    elif trial.impact is Impact.HELD_CALL:
-        seconds += knowledge.settings.timeout_seconds / _HOLDS_AT_ONCE
-    elif trial.has_fault("blackhole") or trial.procedure in _WAITING_PROCEDURES:
-        seconds += knowledge.settings.timeout_seconds
-    elif trial.impact is Impact.LASTING_FAILURE and not knowledge.has_invariant:
+        run_seconds = sum(step.seconds + _SEND_OVERHEAD_SECONDS for step in knowledge.sent_with(profile))
+        seconds = _SENDS_WHEN_ALONE * run_seconds
+    if trial.impact is Impact.LASTING_FAILURE and not (waiting_seconds or knowledge.has_invariant):
         seconds *= _LASTING_FAILURES_RUN
-    return Cost((trial.procedure, trial.impact, trial.preparation, profile.kind), seconds)
+    return Cost((trial.procedure, trial.impact, trial.preparation, profile.kind), seconds + waiting_seconds)

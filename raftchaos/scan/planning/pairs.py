@@ -17,7 +17,10 @@ from typing import Final
 from raftchaos.proxy.results.calls import Call, CallKind, ValueKind, WriteOperation
 from raftchaos.scan.history.classifier import tables_written_by
 from raftchaos.scan.history.later_work import LaterWork
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.serializability.anomalies import certain
 from raftchaos.scan.history.serializability.baselines import MIN_SERIAL_RUNS, PairBaseline, route_of
+from raftchaos.scan.history.serializability.comparison import Comparison
 from raftchaos.scan.history.stale_reads import may_select_row, statement_of
 from raftchaos.scan.history.writes import is_lasting_write, stored_writes
 from raftchaos.scan.model.cases import Exemption, NotApplicable
@@ -39,11 +42,11 @@ _NO_PAIR: Final = NotApplicable("no_pair", "no other request of a flow is tried 
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> list[Trial | Exemption]:
     """Return the trials of the pairs that begin with a step. All trials of one pair belong to the same call."""
     if knowledge.is_replay:  # A fix may only have moved the weakness to another call.
-        all_pairs = (pair for each in knowledge.working_profiles for pair in _pairs_from(each, knowledge))
+        all_pairs = (pair for each in knowledge.working_profiles for pair in pairs_from(each, knowledge))
         pairs = [pair for pair in all_pairs if profile.name in pair.steps]
     else:
         pairs = [
-            pair for pair, first_call in _pairs_from(profile, knowledge).items() if call_key(first_call) == call.key
+            pair for pair, first_call in pairs_from(profile, knowledge).items() if call_key(first_call) == call.key
         ]
     return [trial for pair in pairs for trial in trials_of(pair, knowledge)] or [_NO_PAIR]
 
@@ -70,10 +73,34 @@ def serial_run(pair: Pair, first: str, knowledge: Knowledge) -> Trial:
     )
 
 
+def missing_serial_run(pair: Pair, knowledge: Knowledge) -> Trial | None:
+    """Return a serial run that the races of a pair still need, or None if each order has enough."""
+    runs = knowledge.serial_orders(pair).runs
+    for first in pair.steps:
+        if len(runs[first]) < MIN_SERIAL_RUNS:
+            return serial_run(pair, first, knowledge)
+    return None
+
+
+def has_gone_as_usual(history: History, knowledge: Knowledge) -> bool:
+    """Return whether a run of a pair has left its flow as a normal run would, so that the flow can continue."""
+    if len(history.copies) <= 1 or history.trial.pair is None:
+        return False
+    is_as_usual = knowledge.serial_orders(history.trial.pair).result_of(history).is_as_usual
+    return is_as_usual and not differs_from_serial_runs(history, knowledge)
+
+
+def differs_from_serial_runs(history: History, knowledge: Knowledge) -> bool:
+    """Return whether a race of a pair has stored what no serial run has."""
+    if history.hold is None or history.trial.pair is None:
+        return False
+    return bool(certain(Comparison(history, knowledge.serial_orders(history.trial.pair)).anomalies))
+
+
 # ---- The pairs
 
 
-def _pairs_from(profile: RequestProfile, knowledge: Knowledge) -> dict[Pair, Call]:
+def pairs_from(profile: RequestProfile, knowledge: Knowledge) -> dict[Pair, Call]:
     """Return the pairs whose earlier step this is, each with a call of that step to which it is due."""
     writes = _data_writes(profile, knowledge)
     if not writes:

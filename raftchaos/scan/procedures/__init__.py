@@ -1,10 +1,17 @@
 """The ways to carry out a trial. Each switches faults, gives the target work, and returns a history.
 
-- `service` holds what all of them need. `learn` sends each `request` without faults.
-- `send` runs one trial of a request, and `hold` several that overlap. `in_flight` keeps track of their sends.
-- `shared_runs` puts many trials into one run of a flow.
-- `aftermath` compares the service with a normal run once the faults have ended.
-- `health` waits for the service to recover between trials, and restarts it.
+For the trials of requests, from the outside in:
+
+- `batch` runs a batch, and reports `events` to the engine. `shared_run` takes a flow from trial to trial.
+- `confirmation` runs the control and the repetition of a suspect.
+- `runner` runs a single trial by its `procedure`. The procedures are in `kinds`, and `repetition` serves several.
+- `health_check` looks for damage between batches, and `background_watch` for pollers that have stopped.
+- `health` waits for the service to recover, and restarts it. `aftermath` compares it with a normal run.
+- `service` holds what all of them need, and `in_flight` keeps track of their sends.
+- `learn` sends each `request` without faults, and `background_learning` watches the idle service.
+
+For the other workloads:
+
 - `backlog` runs one trial of a `worker`, and `job_write` the one that rejects a write.
 - `deployment` starts and stops a service. `shutdown` waits for the end of a service or a worker.
 """

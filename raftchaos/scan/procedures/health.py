@@ -1,7 +1,7 @@
-"""Waiting for a service to recover, so that the damage of one trial is not blamed on the next.
+"""Waiting for a service to recover, so that the damage of one trial is not taken for that of the next.
 
 After each trial, its request is sent until it succeeds and calls the dependency again. Other requests are checked
-before their next trial and at the end. Their damage is charged to the latest trial whose faults have affected anything.
+before their next trial and at the end (`health_check`).
 A service that does not recover is restarted, and the reason is kept for the report.
 
 A success is no recovery if it has another status than usual *and* lacks usual calls. Either alone is normal, as with a
@@ -23,6 +23,7 @@ from msgspec import structs
 from raftchaos.common.system.clock import Backoff
 from raftchaos.proxy.results.calls import CONNECT_CALL, Call, CallKind, CallOutcome
 from raftchaos.scan.history.aftermath import CallOrigin, Deviations, MissingCall, WrongResponse
+from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.requests import Recovery
 from raftchaos.scan.history.writes import resource_of
 from raftchaos.scan.model.cases import Gap, ScanStopped
@@ -76,6 +77,8 @@ class Health:
         self._on_event = on_event
         self._disturbances: dict[str, set[str]] = {}
         """For each request that has not succeeded since the last fault, the dependencies that have had faults."""
+        self._latest_dependencies: set[str] = set()
+        """The dependencies that have had the latest fault."""
         self._bypassed: set[tuple[str, str]] = set()
         """The requests that have stopped calling a dependency without failing, each with that dependency."""
         self._changed_requests: set[str] = set()
@@ -93,7 +96,6 @@ class Health:
         self.is_broken = False
         """Whether the service has exited, or a request has not recovered, and no restart has followed yet."""
         self.restart_count = 0
-        self._is_batch_job = any(request.kind is RequestKind.BATCH_JOB for request in requests.values())
         self._last_request = ""
         self._last_recovery = Recovery()
         self.was_ever_down = False
@@ -103,17 +105,32 @@ class Health:
         self.fatal_dependencies: set[str] = set()
         """The dependencies from whose faults the service is known not to recover."""
 
+    @property
+    def _is_batch_job(self) -> bool:
+        first_request = next(iter(self._requests.values()), None)  # A batch job is always the only one.
+        return first_request is not None and first_request.kind is RequestKind.BATCH_JOB
+
     def note_faults(self, trial: Trial) -> None:
         """Record that the faults of a trial are about to be injected."""
         self._tracer.rate_limit.is_only_remedy = not self._may_restart
         if not self._is_batch_job:  # Each of its runs is a new process, with closed circuit breakers.
             self._may_have_opened_breaker |= trial.impact is not Impact.SINGLE_FAILURE
+        self._latest_dependencies = set(trial.dependencies)
         for profile in self._knowledge.working_profiles:
             self._disturbances.setdefault(profile.name, set()).update(trial.dependencies)
 
     def note_success(self, name: str) -> bool:
         """Record that a request needs no proof of its recovery, and return whether it has needed one until now."""
         return self._disturbances.pop(name, None) is not None
+
+    def require_proof(self, name: str, dependency: str) -> None:
+        """Record that a request must be seen to work, and to call a dependency, before its next trial."""
+        self._disturbances.setdefault(name, set()).add(dependency)
+
+    @property
+    def has_overdue_work(self) -> bool:
+        """Whether the later work of any request has not come since the last call of `note_overdue_work`."""
+        return any(map(self.has_later_work, self._tracer.expected_work.overdue))
 
     def note_overdue_work(self) -> list[str]:
         """Return the requests whose later work has not come, and have them probed as if they had met a fault."""
@@ -316,11 +333,8 @@ class Health:
     async def _send_until_recovered(self, name: str, limit: float, good_responses: int) -> Recovery:
         """Send a request until it succeeds repeatedly, does its work, and calls the disturbed dependencies again."""
         profile = self._knowledge.profiles[name]
-        disturbed = self._disturbances.get(name, set()).intersection(profile.dependencies)
         must_do_work = name not in self._changed_requests
-        unused = {dependency for dependency in disturbed if must_do_work and (name, dependency) not in self._bypassed}
-        if self.stopped_work:  # The calls of that work cannot come before the restart.
-            unused &= {call.proxy for call in profile.calls_until_response}
+        unused = self._dependencies_to_call_again(profile) if must_do_work else set()
         skipped_work = Deviations()
         pauses = Backoff(_FIRST_PAUSE_SECONDS, _MAX_PAUSE_SECONDS)
         started_at = now()
@@ -376,6 +390,17 @@ class Health:
         )
         self._bypassed.update((name, dependency) for dependency in unused)
         return recovery
+
+    def _dependencies_to_call_again(self, profile: RequestProfile) -> set[str]:
+        """Return the dependencies that have had a fault, and that a request must call to count as recovered."""
+        disturbed = self._disturbances.get(profile.name, set()).intersection(profile.dependencies)
+        dependencies = {dependency for dependency in disturbed if (profile.name, dependency) not in self._bypassed}
+        called_in_time = {call.proxy for call in profile.calls_until_response}
+        if self.stopped_work:  # The calls of that work cannot come before the restart.
+            return dependencies & called_in_time
+        # If a worker is silent after a fault elsewhere, it has stopped, and has not merely failed to reconnect.
+        of_later_work = {dependency for dependency, _ in LaterWork.with_quick_jobs(profile).writes} - called_in_time
+        return dependencies - (of_later_work - self._latest_dependencies)
 
     def _note_recovery(self, name: str, recovery: Recovery) -> None:
         self._last_request = name

@@ -1,4 +1,4 @@
-"""The first phase of a scan, which watches the idle service and then sends each request without faults."""
+"""Learning, which sends each request without faults, and watches the idle service."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import math
 import operator
 import random
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
@@ -81,68 +81,103 @@ class WarmUp:
         )
 
 
-async def learn(
-    requests: dict[str, ScanRequest],
-    tracer: Tracer,
-    knowledge: Knowledge,
-    on_event: Callable[[ScanEvent], None],
-    warm_up: WarmUp,
-) -> None:
-    """Add the background traffic and the profile of each request to `knowledge`.
+class Learner:
+    """Adds the background traffic and the profiles of requests to the knowledge, one flow at a time."""
 
-    This changes the steps of flows among `requests`. One that does the same without its flow is replaced by that
-    standalone request, and most of those that only fetch a file are removed.
-    """
-    deadline = now() + _MAX_BUDGET_SHARE * knowledge.settings.budget_seconds
-    await tracer.refresh()
-    early_calls = tracer.calls_since(0.0)
-    first_calls = {
-        name: [call for call in early_calls if start <= call.started_at <= end]
-        for name, (start, end) in warm_up.first_sends.items()
-    }
-    sampler = Sampler(tracer)
-    if any(request.writes for request in requests.values()):
-        await sampler.wait_for_earlier_work()
-    samples_by_name: dict[str, list[Sample]] = {}
-    steps = [request for request in requests.values() if isinstance(request, FlowStep)]
-    groups: list[Sequence[ScanRequest]] = [[request] for request in requests.values() if request not in steps]
-    for group in [*groups, steps]:
-        samples_by_name |= await _sample_in_turns(group, sampler, knowledge, on_event)
-    await tear_down_flows(steps, tracer)
-    for step in _steps_without_use(steps, samples_by_name, first_calls):
-        steps.remove(step)
-        del requests[step.name]
-    for step in steps:
-        if (copy := await _equivalent_copy(step, samples_by_name[step.name], sampler, knowledge)) is not None:
-            requests[step.name] = copy
-            samples_by_name |= await _sample_in_turns([copy], sampler, knowledge)
-    await tracer.wait_for_later_work()
-    samples_by_traits = {_traits_of(request): samples_by_name[name] for name, request in requests.items()}
+    def __init__(self, tracer: Tracer, knowledge: Knowledge, on_event: Callable[[ScanEvent], None]) -> None:
+        self._tracer = tracer
+        self._knowledge = knowledge
+        self._on_event = on_event
+        self._sampler = Sampler(tracer)
+        self._calls_before_learning: list[Call] | None = None
+        """They include the first sends of the user's flows, which the trace no longer has when their turn comes."""
+        self._handshakes: list[Call] = []
+        self._background: Background | None = None
+        self._seconds_for_coincidences = _MAX_BUDGET_SHARE * knowledge.settings.budget_seconds
 
-    # This comes last, because a service that has just started is still busy with migrations and the like.
-    longest_send = max(
-        (
-            samples[-1].watched_until - samples[-1].sent_at
-            for samples in samples_by_traits.values()
-            if samples[-1].outcome.is_good
-        ),
-        default=0.0,
-    )
-    idle_seconds = min(max(_IDLE_SECONDS, _IDLE_FACTOR * longest_send), _MAX_IDLE_SECONDS)
-    if _has_sporadic_dependency(samples_by_traits.values(), first_calls.values()):
-        idle_seconds = _MAX_IDLE_SECONDS
-    background = await _watch_idle_service(tracer, idle_seconds)
-    sampled_calls = [call for samples in samples_by_traits.values() for sample in samples for call in sample.calls]
-    handshakes = tuple(call for call in (*early_calls, *sampled_calls) if call.kind is CallKind.HANDSHAKE)
-    client_libraries = {name: client.library for name, client in tracer.clients.items()}
-    knowledge.observe(IdleTraffic(background=background, handshakes=handshakes, client_libraries=client_libraries))
-    await _rule_out_coincidences(requests, samples_by_traits, sampler, knowledge, deadline)
-    await tear_down_flows(requests.values(), tracer)
-    for traits, samples in samples_by_traits.items():
-        await asyncio.sleep(0)  # The same event loop renews the lease.
-        cold_calls = tuple(first_calls.get(traits.name, ()))
-        knowledge.observe(NormalSends(traits=traits, samples=tuple(samples), first_calls=cold_calls))
-        tracer.expected_work.usual[traits.name] = LaterWork.of(knowledge.profiles[traits.name])
+    async def learn(self, new_requests: Sequence[ScanRequest], first_sends: Mapping[str, Period]) -> list[ScanRequest]:
+        """Send requests without faults, and return those that the trials are to send.
+
+        A step that does the same without its flow is replaced by that standalone request, and most of those that only
+        fetch a file are left out.
+        """
+        started_at = now()
+        tracer = self._tracer
+        await tracer.refresh()
+        early_calls = tracer.calls_since(0.0)
+        if self._calls_before_learning is None:
+            self._calls_before_learning = early_calls
+        known_calls = {call.id: call for call in (*self._calls_before_learning, *early_calls)}.values()
+        first_calls = {}
+        for name, (start, end) in first_sends.items():
+            first_calls[name] = tuple(call for call in known_calls if start <= call.started_at <= end)
+        requests = {request.name: request for request in new_requests}
+        samples_by_traits = await self._take_samples(requests, first_calls)
+
+        # This comes last, because a service that has just started is still busy with migrations and the like.
+        await self._learn_background(_idle_seconds(samples_by_traits.values(), first_calls.values()))
+        assert self._background is not None, "it has just been learned"
+        sampled_calls = [call for samples in samples_by_traits.values() for sample in samples for call in sample.calls]
+        self._handshakes += [call for call in (*early_calls, *sampled_calls) if call.kind is CallKind.HANDSHAKE]
+        client_libraries = {name: client.library for name, client in tracer.clients.items()}
+        self._knowledge.observe(
+            IdleTraffic(
+                background=self._background, handshakes=tuple(self._handshakes), client_libraries=client_libraries
+            )
+        )
+        deadline = started_at + self._seconds_for_coincidences
+        await _rule_out_coincidences(requests, samples_by_traits, self._sampler, self._knowledge, deadline)
+        self._seconds_for_coincidences = deadline - now()
+        await tear_down_flows(requests.values(), tracer)
+        for traits, samples in samples_by_traits.items():
+            await asyncio.sleep(0)  # The same event loop renews the lease.
+            cold_calls = first_calls.get(traits.name, ())
+            self._knowledge.observe(NormalSends(traits=traits, samples=tuple(samples), first_calls=cold_calls))
+            tracer.expected_work.usual[traits.name] = LaterWork.of(self._knowledge.profiles[traits.name])
+        return list(requests.values())
+
+    async def _take_samples(
+        self, requests: dict[str, ScanRequest], first_calls: Mapping[str, Sequence[Call]]
+    ) -> dict[RequestTraits, list[Sample]]:
+        """Return the samples of each request. This replaces and removes steps among `requests`."""
+        sampler = self._sampler
+        knowledge = self._knowledge
+        if any(request.writes for request in requests.values()):
+            await sampler.wait_for_earlier_work()
+        samples_by_name: dict[str, list[Sample]] = {}
+        steps = [request for request in requests.values() if isinstance(request, FlowStep)]
+        for request in requests.values():
+            if request not in steps:
+                samples_by_name |= await _sample_in_turns([request], sampler, knowledge, self._on_event)
+        samples_by_name |= await _sample_in_turns(steps, sampler, knowledge, self._on_event)
+        await tear_down_flows(steps, self._tracer)
+        for step in _steps_without_use(steps, samples_by_name, first_calls):
+            steps.remove(step)
+            del requests[step.name]
+        for step in steps:
+            if (copy := await _equivalent_copy(step, samples_by_name[step.name], sampler, knowledge)) is not None:
+                requests[step.name] = copy
+                samples_by_name |= await _sample_in_turns([copy], sampler, knowledge)
+        await self._tracer.wait_for_later_work()
+        return {_traits_of(request): samples_by_name[name] for name, request in requests.items()}
+
+    async def _learn_background(self, seconds: float) -> None:
+        """Watch the idle service. For a later flow, a brief look is enough if it shows no new kind of call."""
+        known = self._background
+        if known is not None and known.seconds >= seconds:
+            brief_look = await _watch_idle_service(self._tracer, _IDLE_SECONDS)
+            if brief_look.keys <= known.keys:
+                return
+        self._background = await _watch_idle_service(self._tracer, max(seconds, known.seconds if known else 0.0))
+
+
+def _idle_seconds(samples_per_request: Collection[Sequence[Sample]], first_calls: Iterable[Sequence[Call]]) -> float:
+    """Return how long the idle service must be watched to tell its calls from those of some requests."""
+    if _has_sporadic_dependency(samples_per_request, first_calls):
+        return _MAX_IDLE_SECONDS
+    last_samples = [samples[-1] for samples in samples_per_request if samples[-1].outcome.is_good]
+    longest_send = max((sample.watched_until - sample.sent_at for sample in last_samples), default=0.0)
+    return min(max(_IDLE_SECONDS, _IDLE_FACTOR * longest_send), _MAX_IDLE_SECONDS)
 
 
 def _traits_of(request: ScanRequest) -> RequestTraits:
@@ -248,21 +283,24 @@ async def _rule_out_coincidences(
             samples.append(await sampler.take(request, timeout, max_jitter_seconds))
 
 
+def needs_cold_start(knowledge: Knowledge, warm_up: WarmUp) -> bool:
+    """Return whether the requests have occasional calls that a restart may bring about, and that are worth a start."""
+    cold_dependencies = set()
+    for profile in knowledge.working_profiles:
+        for call in profile.other_calls:
+            if call.occurrence is Occurrence.SOMETIMES and call.kind is not CallKind.CONTROL:
+                cold_dependencies.add(call.dependency)
+    if warm_up.seconds > _QUICK_START_SECONDS:
+        for profile in knowledge.working_profiles:
+            cold_dependencies.difference_update(profile.dependencies)
+    return bool(cold_dependencies)
+
+
 async def learn_cold_start(
     requests: Mapping[str, ScanRequest], tracer: Tracer, knowledge: Knowledge, health: Health, warm_up: WarmUp
 ) -> None:
-    """Restart the service to see which of its occasional calls that brings about, if they are worth a start."""
+    """Restart the service to see which of its occasional calls that brings about."""
     profiles = knowledge.working_profiles
-    cold_dependencies = {
-        call.dependency
-        for profile in profiles
-        for call in profile.other_calls
-        if call.occurrence is Occurrence.SOMETIMES and call.kind is not CallKind.CONTROL
-    }
-    if warm_up.seconds > _QUICK_START_SECONDS:
-        cold_dependencies -= {dependency for profile in profiles for dependency in profile.dependencies}
-    if not cold_dependencies or not health.can_restart:
-        return
     restarted_at = now()
     await health.restart()
     await tracer.watch(warm_up.boot_seconds)

@@ -6,6 +6,7 @@ import math
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
+from enum import Enum, auto
 from typing import Final
 
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome
@@ -16,13 +17,12 @@ from raftchaos.scan.history.serializability.comparison import Comparison
 from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, is_job, stored_writes
 from raftchaos.scan.model.outcomes import OutcomeKind
 from raftchaos.scan.model.profiles import CallKey
-from raftchaos.scan.model.trials import ProcedureName, Trial
-from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.procedures.health import Health
+from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.procedures.in_flight import Send, Sends
 from raftchaos.scan.procedures.late_effects import next_attempt_seconds
 from raftchaos.scan.procedures.request import Sendable
-from raftchaos.scan.proxies.tracer import Tracer, now
+from raftchaos.scan.procedures.service import ScannedService
+from raftchaos.scan.proxies.tracer import now
 
 _RETRY_PAUSES_SECONDS: Final = (0.0, 0.3, 1.5)
 """The pause before each retry. The last one outlasts a reconnection, and a lease of one second."""
@@ -40,6 +40,21 @@ _EXECUTION_SECONDS: Final = 0.1
 """The time that a server gets to carry out a call before the service is killed."""
 
 
+class Interference(Enum):
+    """What happens to the first copy at the call that the trial's fault selects."""
+
+    SECOND_COPY = auto()
+    """The call is held while the second copy runs."""
+    DELAY = auto()
+    """The call is held while the workers get time for the request's jobs. There is no second copy."""
+    FAILURE = auto()
+    """The call fails, and the request is retried for as long as a client would."""
+    CONFLICT = auto()
+    """The call fails. One retry follows, which is not judged, and only lets the flow go on."""
+    CRASH = auto()
+    """The service is killed and restarted, and the request is retried."""
+
+
 class Repetition:
     """A single run of a trial that repeats its request. Without faults, each such trial is a serial run.
 
@@ -47,32 +62,30 @@ class Repetition:
         requests: What is sent first, and what is sent after that. They differ only in a pair.
     """
 
-    def __init__(
-        self, trial: Trial, requests: tuple[Sendable, Sendable], tracer: Tracer, health: Health, knowledge: Knowledge
-    ) -> None:
+    def __init__(self, trial: Trial, requests: tuple[Sendable, Sendable], service: ScannedService) -> None:
+        knowledge = service.knowledge
         self._trial = trial
         self._requests = requests
-        self._tracer = tracer
-        self._health = health
+        self._tracer = service.tracer
+        self._health = service.health
         self._knowledge = knowledge
         self._profile = knowledge.profiles[trial.request]
         self._profiles = [knowledge.profiles[request.name] for request in requests]
         response_seconds = max(profile.response_timeout_seconds for profile in self._profiles)
         self._timeout = knowledge.settings.timeout_seconds + 2 * response_seconds
-        self._sends = Sends(tracer)
+        self._sends = Sends(service.tracer)
         self._hold: Hold | None = None
 
-    async def run(self, grace_seconds: float) -> History:
+    async def run(self, interference: Interference, grace_seconds: float) -> History:
         """Send the copies, and give the service up to `grace_seconds` to finish what is then still missing."""
-        procedure = self._trial.procedure
         await self._tracer.inject(self._trial.faults)
         async with self._sends:
             first = self._start_copy()
             if not self._trial.faults:
                 took_effect = await self._send_in_sequence(first)
-            elif procedure in (ProcedureName.RACE, ProcedureName.PAIR, ProcedureName.COMMIT_LATE):
-                took_effect = await self._hold_and_release(first)
-            elif procedure is ProcedureName.CRASH:
+            elif interference in (Interference.SECOND_COPY, Interference.DELAY):
+                took_effect = await self._hold_and_release(first, interference)
+            elif interference is Interference.CRASH:
                 took_effect = await self._crash(first)
             else:
                 await self._sends.wait([first], self._profile.response_timeout_seconds)
@@ -82,7 +95,7 @@ class Repetition:
             await self._sends.wait(self._sends.started, math.inf)
             is_retried = took_effect and bool(self._trial.faults) and self._hold is None
             if is_retried and not is_accepted(first.response().outcome):
-                await self._retry(grace_seconds)
+                await self._retry(interference, grace_seconds)
                 await self._wait_for_next_attempt(first)
             await self._wait_for_later_work()
             if grace_seconds and took_effect:
@@ -114,11 +127,11 @@ class Repetition:
         await self._tracer.wait_until(lambda: first.has_ended or bool(self._tracer.affected_calls()), self._timeout)
         return not first.has_ended and bool(self._tracer.affected_calls())
 
-    async def _hold_and_release(self, first: Send) -> bool:
+    async def _hold_and_release(self, first: Send, interference: Interference) -> bool:
         if not await self._reach_fault(first):
             return False
         second_copy = None
-        if self._trial.procedure is not ProcedureName.COMMIT_LATE:
+        if interference is Interference.SECOND_COPY:
             second_copy = await self._run_second_copy()
         else:
             await self._tracer.watch(_COMMIT_DELAY_SECONDS + 2 * LaterWork.of(self._profile).seconds)
@@ -167,7 +180,7 @@ class Repetition:
 
     # ---- After the faults
 
-    async def _retry(self, grace_seconds: float) -> None:
+    async def _retry(self, interference: Interference, grace_seconds: float) -> None:
         """Send the request again, for as long as a client would."""
         baseline = self._knowledge.baselines[self._profile.name]
         await self._tracer.watch(self._profile.trailing_seconds)
@@ -181,9 +194,7 @@ class Repetition:
             outcome = copy.response().outcome
             if not is_temporary_failure(outcome) or outcome.kind is OutcomeKind.NO_RESPONSE:
                 return
-            if (
-                self._trial.procedure is ProcedureName.CONFLICT
-            ):  # That retry is not judged, and only lets the flow go on.
+            if interference is Interference.CONFLICT:
                 return
             await self._tracer.refresh()
             if outcome.status == baseline.second_status and self._is_as_usual():

@@ -2,27 +2,37 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import dataclass
+import math
+from dataclasses import dataclass, field
+from typing import Final
 
 from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.history.aftermath import Verification
-from raftchaos.scan.model.cases import ScanStopped
-from raftchaos.scan.model.outcomes import Outcome
+from raftchaos.scan.model.cases import Gap, ScanStopped
+from raftchaos.scan.model.outcomes import ClientFailure, Outcome
+from raftchaos.scan.model.profiles import RequestProfile
+from raftchaos.scan.model.trials import Trial
+from raftchaos.scan.planning.faults import CONCURRENT_REQUESTS, brief_delay
 from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.repetition_results import RepetitionResults
+from raftchaos.scan.procedures.events import BatchListener
 from raftchaos.scan.procedures.health import Health
-from raftchaos.scan.procedures.in_flight import run_earlier_steps, send_once
+from raftchaos.scan.procedures.in_flight import Sends, run_earlier_steps, send_once, tear_down_flows
 from raftchaos.scan.procedures.learn import WarmUp
-from raftchaos.scan.procedures.request import FlowStep, ScanRequest, step_of
+from raftchaos.scan.procedures.request import FlowStep, ScanRequest
 from raftchaos.scan.procedures.verify import Verifier
 from raftchaos.scan.proxies.tracer import Tracer
+
+_MAX_FLOW_ATTEMPTS: Final = 5
+"""How often in a row a flow may fail without faults before the step of a trial."""
 
 
 @dataclass
 class ScannedService:
     """The requests of a service, and what their trials have taught the scan."""
 
-    requests: Mapping[str, ScanRequest]
+    requests: dict[str, ScanRequest]
+    """The requests that have been learned so far, by their names."""
     tracer: Tracer
     health: Health
     knowledge: Knowledge
@@ -30,6 +40,13 @@ class ScannedService:
     verifier: Verifier | None = None
     needs_start: bool = False
     """Whether a trial has left the service stopped, or in a doubtful state. A slow start waits until it is needed."""
+    steps: dict[str, FlowStep] = field(default_factory=dict)
+    """The step that each request of a flow is, or that its standalone copy has replaced."""
+    burst_count: int = 0
+    """The number of calls of `send_burst` so far."""
+    repetition_results: RepetitionResults = field(default_factory=RepetitionResults)
+    listener: BatchListener = field(init=False)
+    """Receives what happens in a batch. The workload sets it before the first one."""
 
     async def ensure_working(self, *names: str, needs_later_work: bool = True) -> None:
         """Make sure that these requests work, by a normal start if necessary. Raise `ScanStopped` if that fails."""
@@ -47,13 +64,29 @@ class ScannedService:
 
     def step(self, name: str) -> FlowStep:
         """Return the step of a name, even if a standalone request has replaced it."""
-        step = step_of(self.requests[name])
-        assert step is not None, "the request belongs to a flow"
-        return step
+        return self.steps[name]
 
     async def set_up_step(self, name: str) -> bool:
         """Take a flow up to that step, and return False if it fails."""
         return await run_earlier_steps(self.step(name), self.tracer)
+
+    async def set_up_trial(self, trial: Trial) -> None:
+        """Run the steps before a trial's own, which may still meet a connection that the last trial has broken.
+
+        Raises:
+            ScanStopped: The flow keeps failing before it reaches the step.
+        """
+        name = trial.request if trial.pair is None else trial.pair.earlier
+        for _ in range(_MAX_FLOW_ATTEMPTS):
+            if await (self.set_up(name) if trial.pair is None else self.set_up_step(name)):
+                return
+            self.health.note_faults(trial)
+            await self.health.ensure([name])
+        raise ScanStopped(Gap.FLOW_FAILS)
+
+    async def finish_flows(self, *, may_repeat: bool = True) -> ClientFailure | None:
+        """Let a paused flow end, and return the result of `FlowStep.tear_down`."""
+        return await tear_down_flows(self.requests.values(), self.tracer, may_repeat=may_repeat)
 
     async def verify(self, *names: str, needs_later_work: bool = True) -> Verification | None:
         """Run the user's verification, if there is one. It may need the service, so these requests must work first."""
@@ -74,3 +107,14 @@ class ScannedService:
         if timeout is None:
             timeout = self.knowledge.settings.timeout_seconds + self.knowledge.profiles[name].seconds
         return (await send_once(self.tracer, self.requests[name], timeout)).outcome
+
+    async def send_burst(self, profile: RequestProfile, dependency: str) -> Outcome:
+        """Send a request many times at once, so that its calls to a dependency overlap. Return the worst outcome."""
+        timeout = self.knowledge.settings.timeout_seconds + CONCURRENT_REQUESTS * profile.seconds
+        self.burst_count += 1
+        delays = await self.tracer.inject([brief_delay(dependency, CONCURRENT_REQUESTS)])
+        async with Sends(self.tracer) as sends:
+            burst = [sends.start(self.requests[profile.name], timeout) for _ in range(CONCURRENT_REQUESTS)]
+            await sends.wait(burst, math.inf)
+        await self.tracer.revert(delays)
+        return min((send.response().outcome for send in burst), key=lambda outcome: outcome.is_good)

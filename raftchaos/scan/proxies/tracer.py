@@ -53,7 +53,7 @@ class Tracer:
         renew_token: Callable[[], Awaitable[object]] | None = None,
     ) -> None:
         self._session = session
-        self._address_logs = address_logs
+        self.address_logs = set(address_logs)
         self._own_digests: set[str] = set()
         self._fault_numbers = itertools.count(1)
         self._faults: list[TrialFault] = []
@@ -122,7 +122,7 @@ class Tracer:
 
     def _learn_own_addresses(self, keys: Collection[str]) -> None:
         """Recognize the new addresses of the flows, also in earlier calls: a mail may precede the response."""
-        addresses = [address.encode() for log in self._address_logs for address in log.take_new()]
+        addresses = [address.encode() for log in self.address_logs for address in log.take_new()]
         if addresses:
             self._own_digests |= {destination_digest(bytes.fromhex(key), each) for key in keys for each in addresses}
             self._calls = {call.id: self._with_own_addresses(call) for call in self._calls.values()}

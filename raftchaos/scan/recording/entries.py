@@ -44,8 +44,8 @@ class Occasion(StrEnum):
     """Its trial has run, or an earlier trial was the same experiment."""
     PRELIMINARY = "preliminary"
     """Its run has only prepared a trial, or did not count. It decides nothing, but may show a weakness."""
-    REVISION = "revision"
-    """Later events have changed the history. Only the checks of the aftermath judge it again."""
+    NOTICED_LATER = "revision"
+    """The history also has what came to light after its trial. Only the checks of the aftermath judge it."""
     REPRODUCTION = "reproduction"
     """Its trial has run again after a successful control, in order to confirm a weakness."""
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from raftchaos.scan.model.cases import Site
-from raftchaos.scan.model.trials import Phase
 from raftchaos.scan.results.scan_result import Dependency, Finding, NeededRestart, ScannedRequest
 
 
@@ -34,10 +33,18 @@ class LearningStarted:
 
 @dataclass(frozen=True)
 class LearningFinished:
-    """The calls of all requests are known. No fault has been injected yet."""
+    """The calls of the first requests are known. No fault has been injected yet."""
 
     dependencies: tuple[Dependency, ...]
     requests: tuple[ScannedRequest, ...]
+    may_have_more_requests: bool = False
+
+
+@dataclass(frozen=True)
+class DependenciesAdded:
+    """A later flow has called dependencies that the earlier ones have not."""
+
+    dependencies: tuple[Dependency, ...]
 
 
 @dataclass(frozen=True)
@@ -56,12 +63,13 @@ class TrialStarted:
     site: Site
     checks: tuple[str, ...]
     """The checks that have planned the trial. There are none if it only fills the matrix."""
-    phase: Phase | None
+    round_number: int | None
+    """The round of the trials of requests, starting at 1, or None for a worker, a start or a stop."""
     finished_trials: int
     planned_trials: int
-    """Both count the trials of the phase, as far as they are known. Trials can reveal further ones."""
-    needed_seconds: float
-    """The estimated time for the pending trials of all phases."""
+    """Both count the trials of all rounds, as far as they are known. Trials can reveal further ones."""
+    needed_seconds: float | None
+    """The estimated time for the pending trials, or None in the first round, when the others are not planned yet."""
     available_seconds: float
     """The time until the scan's limit."""
 
@@ -111,6 +119,7 @@ ScanEvent = (
     | FlowStarted
     | LearningStarted
     | LearningFinished
+    | DependenciesAdded
     | TableNotFound
     | TrialStarted
     | FindingConfirmed

@@ -1,7 +1,7 @@
 """The verdict of a scan. `decide` is the only function that weighs what a scan has seen and what it has missed.
 
-It reads the result that follows from the log of trials (`engine.trial_log`), after the phases or the shards of a scan
-have been joined. A scan fails if it has a new finding. Otherwise it passes unless some *reason* prevents that:
+It reads the result that follows from the log of trials (`engine.trial_log`), after the workloads or the shards of a
+scan have been joined. A scan fails if it has a new finding. Otherwise it passes unless some *reason* prevents that:
 
 | kind         | what it is                                                     | it prevents a pass           |
 |--------------|----------------------------------------------------------------|------------------------------|
@@ -218,8 +218,8 @@ def _untested(
 def _incomplete_parts(result: ScanResult) -> Iterator[Reason]:
     """Yield the reasons that concern the scan as a whole."""
     ending = result.stopped_by
-    has_phases = not result.is_replay and any(counted.kind is not SiteKind.EVENT for counted in result.sites)
-    if ending is Gap.OUT_OF_TIME and has_phases:  # Its sites tell whether the time was enough for a pass.
+    has_rounds = not result.is_replay and any(counted.kind is not SiteKind.EVENT for counted in result.sites)
+    if ending is Gap.OUT_OF_TIME and has_rounds:  # Its sites tell whether the time was enough for a pass.
         yield _untested(ending, "", None)
     elif ending is Gap.REQUEST_FAILS:  # The user has named that request, and can correct or remove it.
         yield replace(_untested(ending, "", Requirement.COMPLETE_SCAN), name=None)

@@ -1,11 +1,11 @@
 """Keeps a scan from repeating writes, mails and unreadable traffic to other machines without the user's permission.
 
-The guard has two phases. During the first runs, which have no faults, all traffic passes, so that one question can name
+The guard has two modes. During the first runs, which have no faults, all traffic passes, so that one question can name
 all of its destinations. `check` asks that question before anything is repeated. After `enforce`, traffic without
 permission no longer passes, and ends the scan. A question would then distort the trial in progress, and to go on
 without that host would cause findings of the scan's own making.
 
-A flow that is made between trials has its first runs only then. `first_runs` returns to the first phase for them.
+A flow that is made between trials has its first runs only then. `first_runs` returns to the first mode for them.
 """
 
 from __future__ import annotations

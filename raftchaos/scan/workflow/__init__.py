@@ -4,5 +4,4 @@
 - `environment` holds the scanned program, and what watches it. `dependencies` chooses the proxies that may get faults.
 - `startup` starts a service or a batch job, and waits until it works. `start_errors` words the failures of that.
 - `request_source` provides the requests of a service one flow at a time, whether from URLs, flows or OpenAPI.
-- `phases` runs the engine for the requests of a service, and then for its deployment.
 """

@@ -200,6 +200,11 @@ class ServiceRequests:
 
     # ---- Between trials
 
+    @property
+    def has_more_requests(self) -> bool:
+        """Whether `next_requests` may return a further set."""
+        return bool(self._ready) or (self.maker is not None and not self.maker.is_exhausted)
+
     async def next_requests(self) -> NewRequests | None:
         """Return the next set, or None once there are no more.
 

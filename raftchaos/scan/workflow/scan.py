@@ -29,8 +29,8 @@ from raftchaos.common.errors import RaftchaosError, UsageError
 from raftchaos.experiments.results.scan_report import ScanReport
 from raftchaos.scan.checks.framework.check import Check, DeploymentCheck, JobCheck
 from raftchaos.scan.checks.framework.registry import CheckSelection, select_checks
+from raftchaos.scan.engine.engine import Engine
 from raftchaos.scan.engine.finding_details import DetailCollector
-from raftchaos.scan.engine.loop import Engine
 from raftchaos.scan.inputs.plan import (
     ScanNotice,
     ScanPlan,
@@ -65,7 +65,6 @@ from raftchaos.scan.wording.summary import build_scan_report
 from raftchaos.scan.workflow import start_errors
 from raftchaos.scan.workflow.dependencies import NamedSession, select_proxies
 from raftchaos.scan.workflow.environment import ScanEnvironment
-from raftchaos.scan.workflow.phases import ServicePhases
 from raftchaos.scan.workflow.request_source import ServiceRequests
 from raftchaos.scan.workflow.startup import Startup
 from raftchaos.scan.workloads.batch_job import BatchJobFailed
@@ -228,7 +227,6 @@ class Scan:
         if self._startup.api is not None:
             trace_session = self._startup.api.watch(trace_session)
         service = await self._startup.start(flows)
-        service = await _drained(service)
         service = dataclasses.replace(service, requests=self._needed_requests(service), verifier=self._verifier)
         if self.source is not None:
             self._preparation_seconds = self.source.elapsed_seconds
@@ -317,19 +315,16 @@ class Scan:
 
     # ---- The engine
 
-    def _create_engine(self, workload: RequestWorkload | JobWorkload, budget_seconds: float) -> Engine | ServicePhases:
+    def _create_engine(self, workload: RequestWorkload | JobWorkload, budget_seconds: float) -> Engine:
         environment = self._environment
         checks = self._checks
         if self._startup.batch_job is not None and self._replay is None:  # A batch job is not deployed.
             checks = tuple(check for check in checks if isinstance(check, Check))
-        collector = DetailCollector(workload, environment.inspector, environment.secrets())
-        arguments = (checks, budget_seconds, environment.on_event, self._replay, collector, self._record)
-        if isinstance(workload, JobWorkload):
-            return Engine(workload, *arguments)
-        return ServicePhases(workload, *arguments)
+        collector = DetailCollector(environment.inspector, environment.secrets())
+        return Engine(workload, checks, budget_seconds, environment.on_event, self._replay, collector, self._record)
 
     async def _run_engine(
-        self, session: ScanSession, engine: Engine | ServicePhases, flows: ServiceFlows, target: Target | None = None
+        self, session: ScanSession, engine: Engine, flows: ServiceFlows, target: Target | None = None
     ) -> ScanResult:
         """Run the trials and finish the task. If this is cancelled, the findings so far are stored all the same."""
         trials = asyncio.create_task(engine.run())
@@ -445,17 +440,6 @@ class Scan:
     async def _announce_data_left_behind(self) -> None:
         if self.source is not None and self.result is None:
             await self.source.announce_data_left_behind()
-
-
-async def _drained(service: Service) -> Service:
-    """Take all requests at once. Delete this as soon as the workload asks `Service.source` for them itself."""
-    requests = list(service.requests)
-    first_sends = dict(service.warm_up.first_sends)
-    while service.source is not None and (new := await service.source.next_requests()) is not None:
-        requests += new.requests
-        first_sends |= new.first_sends
-    warm_up = dataclasses.replace(service.warm_up, first_sends=first_sends)
-    return dataclasses.replace(service, requests=requests, warm_up=warm_up, source=None)
 
 
 def _select_checks(plan: ScanPlan) -> CheckSelection:

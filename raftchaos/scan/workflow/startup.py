@@ -164,7 +164,9 @@ class Startup:
         await source.prepare()
 
         plan = environment.plan
-        takes_all = plan.is_dry_run or bool(plan.replay) or plan.shard is not None
+        # A shard needs all names to know its own, and a replay does not know in which flow its request is. The user's
+        # verification must be seen to hold after every flow, before any fault could break it.
+        takes_all = plan.is_dry_run or bool(plan.replay) or plan.shard is not None or plan.verify is not None
         requests: list[ScanRequest] = []
         first_sends: dict[str, Period] = {}
         while takes_all or not (requests and environment.proxies.current()):
@@ -187,7 +189,7 @@ class Startup:
             skipped_requests=source.skipped_own_requests,
             rate_limit=flows.rate_limit,
             renew_token=None if self.api is None else self.api.session.renew_token,
-            source=None if takes_all else source,
+            source=source if source.has_more_requests else None,
         )
 
     async def _wait_until_ready(self, flows: ServiceFlows) -> dict[str, Outcome]:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
+from functools import cached_property
 from typing import Final
 
 from msgspec.structs import replace
@@ -17,16 +18,17 @@ from raftchaos.scan.history.deployments import (
     RestartHistory,
     StopHistory,
 )
-from raftchaos.scan.model.cases import Exemption, Gap, GapKind, NotTested, ScanStopped, Site
+from raftchaos.scan.model.cases import Exemption, GapKind, NotTested, Site
 from raftchaos.scan.planning.deployments import plan_trials
 from raftchaos.scan.planning.shards import ShardAssignment
 from raftchaos.scan.procedures.deployment.readiness import ask_during_outage
 from raftchaos.scan.procedures.deployment.start import StartProcedure
 from raftchaos.scan.procedures.deployment.stop import StopProcedure
+from raftchaos.scan.procedures.events import Control, Ran, Started
 from raftchaos.scan.procedures.service import ScannedService
 from raftchaos.scan.results.scan_result import ScanResult
 from raftchaos.scan.targets.base import ServiceTarget, Target
-from raftchaos.scan.workloads.base import Workload
+from raftchaos.scan.workloads.base import EvidenceSource, Planner, TrialTraits, Workload
 from raftchaos.scan.workloads.judging import judge_deployment, why_not_applicable
 
 _NOT_STARTED: Final = NotTested(
@@ -34,57 +36,84 @@ _NOT_STARTED: Final = NotTested(
 )
 
 
-class DeploymentWorkload(Workload[DeploymentCheck, DeploymentTrial, DeploymentHistory]):
-    """The events of a deployment. Each is a site.
+class _DeploymentPlanner(Planner[DeploymentCheck, DeploymentTrial]):
+    """Each event of a deployment is a site."""
 
-    Args:
-        stopped_by: The reason why no trial can run any more, if the scan has already ended.
-    """
-
-    def __init__(
-        self, service: ScannedService, target: Target | None, stopped_by: Gap | None, assignment: ShardAssignment
-    ) -> None:
-        self.tracer = service.tracer
+    def __init__(self, service: ScannedService, assignment: Callable[[], ShardAssignment], *, can_stop: bool) -> None:
         self._service = service
-        self._stopped_by = stopped_by
         self._assignment = assignment
-        self._revisions: list[DeploymentHistory] = []
-        self._timelines: dict[bytes, Sequence[TimelineEvent]] = {}
-        self._plans = plan_trials(service.knowledge, sorted(self.tracer.clients))
-        if isinstance(target, ServiceTarget):
-            self._start = StartProcedure(service, target)
-            self._stop = StopProcedure(service, target)
-        else:
-            self._plans |= {site: _NOT_STARTED for site in self._plans if site.event != DeploymentEvent.READINESS}
+        self._can_stop = can_stop
 
-    async def learn(self) -> None:
-        if self._stopped_by is not None:
-            raise ScanStopped(self._stopped_by)
+    @cached_property
+    def _plans(self) -> dict[Site, DeploymentTrial | Exemption]:
+        """The trial of each site. They follow from the trials of the requests, so this is first used after those."""
+        plans = dict(plan_trials(self._service.knowledge, sorted(self._service.tracer.clients)))
+        if not self._can_stop:
+            plans |= {site: _NOT_STARTED for site in plans if site.event != DeploymentEvent.READINESS}
+        return plans
 
     def sites(self) -> Iterable[Site]:
         return self._plans
 
-    def owns_case(self, check: DeploymentCheck, site: Site) -> bool:
-        return self._assignment.owns_event(site)
-
-    def plan(self, check: DeploymentCheck, site: Site) -> Iterable[DeploymentTrial | Exemption]:
+    def plan(self, check: DeploymentCheck, site: Site) -> Iterable[DeploymentTrial | Exemption] | None:
+        if not self._assignment().owns_event(site):
+            return None
         return [why_not_applicable(check, site, self._service.knowledge) or self._plans[site]]
 
-    def attempts_allowed(self, trial: DeploymentTrial) -> int:
+    def traits_of(self, trial: DeploymentTrial) -> TrialTraits:
         """Allow a second attempt, which knows the values that any start changes, or may have more luck in timing."""
-        return 2
+        return TrialTraits(kind=trial.key, max_attempts=2)
 
-    async def prepare_batch(self, batch: Sequence[DeploymentTrial]) -> None:
+
+class _DeploymentEvidence(EvidenceSource[DeploymentHistory]):
+    def __init__(self, service: ScannedService) -> None:
+        super().__init__(service.tracer)
+        self._knowledge = service.knowledge
+        self.recorded_timelines: dict[bytes, Sequence[TimelineEvent]] = {}
+
+    def timelines(
+        self, history: DeploymentHistory, weakness: Weakness
+    ) -> tuple[Sequence[TimelineEvent], Sequence[TimelineEvent]]:
+        trial = history.trial
+        if trial.site.event == DeploymentEvent.START:  # Its timeline ends with a normal start.
+            return self.recorded_timelines[trial.key], ()
+        return self.recorded_timelines[trial.key], normal_timeline(self._knowledge.profiles[trial.request])
+
+
+class DeploymentWorkload(Workload[DeploymentCheck, DeploymentTrial, DeploymentHistory]):
+    """The events of a deployment.
+
+    Args:
+        assignment: Returns the cases of this shard, which are known only once the requests have been learned.
+    """
+
+    evidence: _DeploymentEvidence
+
+    def __init__(
+        self, service: ScannedService, target: Target | None, assignment: Callable[[], ShardAssignment]
+    ) -> None:
+        self.tracer = service.tracer
+        self.planner = _DeploymentPlanner(service, assignment, can_stop=isinstance(target, ServiceTarget))
+        self.evidence = _DeploymentEvidence(service)
+        self._service = service
+        if isinstance(target, ServiceTarget):
+            self._start = StartProcedure(service, target)
+            self._stop = StopProcedure(service, target)
+
+    async def learn(self) -> bool:
+        """Return False, since the workload of the requests has learned everything."""
+        return False
+
+    async def run(self, batch: Sequence[DeploymentTrial], *, is_suspect: bool = False) -> None:
+        (trial,) = batch
         if self._service.verifier is not None:
             await self._service.verifier.require_invariant()
-        if batch[0].site.event == DeploymentEvent.START:
+        if trial.site.event == DeploymentEvent.START:
             await self._start.prepare()
-
-    async def run(self, batch: Sequence[DeploymentTrial]) -> Sequence[DeploymentHistory]:
-        (trial,) = batch
+        await self.listener.report(Started((trial,)))
         history = await self._run(trial, 0.0)
-        self._timelines[trial.key] = self.tracer.timeline()
-        return [replace(history, verification=await self._service.verify(trial.request))]
+        self.evidence.recorded_timelines[trial.key] = self.tracer.timeline()
+        await self.listener.report(Ran(replace(history, verification=await self._service.verify(trial.request))))
 
     async def _run(self, trial: DeploymentTrial, grace_seconds: float) -> DeploymentHistory:
         match DeploymentEvent(trial.site.event):
@@ -100,39 +129,23 @@ class DeploymentWorkload(Workload[DeploymentCheck, DeploymentTrial, DeploymentHi
     def judge(self, check: DeploymentCheck, history: DeploymentHistory) -> Judgment:
         return judge_deployment(check, history, self._service.knowledge)
 
-    async def passes_control(self, history: DeploymentHistory) -> bool:
+    async def run_control(self, history: DeploymentHistory) -> Control:
         if isinstance(history, StopHistory):
-            return await self._stop.survives_held_call(history.trial)
+            return Control(has_passed=await self._stop.survives_held_call(history.trial))
         if isinstance(history, RestartHistory):
-            return await self._stop.finishes_work(history)
+            return Control(has_passed=await self._stop.finishes_work(history))
         await self._service.ensure_working(history.trial.request)
-        return True
+        return Control(has_passed=True)
 
     async def repeat(self, history: DeploymentHistory, grace_seconds: float) -> DeploymentHistory:
         repetition = await self._run(history.trial, grace_seconds)
-        verification = await self._service.verify(history.trial.request)
-        if verification is not None and verification.before.is_good and not verification.after.is_good:
-            self._revisions.append(replace(repetition, verification=verification))
-        return repetition
+        return replace(repetition, verification=await self._service.verify(history.trial.request))
 
     def shows_delay(self, check: DeploymentCheck, first: DeploymentHistory, repetition: DeploymentHistory) -> bool:
         if not isinstance(first, RestartHistory) or not isinstance(repetition, RestartHistory):
             return False
         return repetition.waited_seconds >= first.waited_seconds / 2  # The time of a sweep varies.
 
-    def take_revisions(self) -> Sequence[DeploymentHistory]:
-        revisions = self._revisions
-        self._revisions = []
-        return revisions
-
     def complete(self, result: ScanResult) -> ScanResult:
-        """Add the restarts of both phases."""
+        """Add the restarts of the whole scan."""
         return replace(result, restarts=tuple(self._service.health.needed_restarts))
-
-    def timelines(
-        self, history: DeploymentHistory, weakness: Weakness
-    ) -> tuple[Sequence[TimelineEvent], Sequence[TimelineEvent]]:
-        trial = history.trial
-        if trial.site.event == DeploymentEvent.START:  # Its timeline ends with a normal start.
-            return self._timelines[trial.key], ()
-        return self._timelines[trial.key], normal_timeline(self._service.knowledge.profiles[trial.request])

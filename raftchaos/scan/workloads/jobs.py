@@ -5,13 +5,13 @@ Jobs are numbered from 1, and each trial owns a range of numbers. The result of 
 - Its jobs may be done late, or a second time. `_results` therefore counts them anew at each call.
 - The worker may exit or stall only afterwards. `_blame_previous_trial` then replaces the stored result.
 
-The engine learns of both changes from `take_revisions`.
+After each trial and at the end, the results that have changed are reported as noticed later.
 """
 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -42,6 +42,7 @@ from raftchaos.scan.planning.worker_trials import (
     plan_trials,
 )
 from raftchaos.scan.procedures.backlog import WorkerTrialRunner
+from raftchaos.scan.procedures.events import Disturbance, NoticedLater, Ran, Started
 from raftchaos.scan.procedures.worker import JobsRefused, Worker, now
 from raftchaos.scan.proxies.session import ScanSession
 from raftchaos.scan.proxies.tracer import Tracer
@@ -50,7 +51,7 @@ from raftchaos.scan.results.scan_result import ScanResult
 from raftchaos.scan.targets.base import WorkerTarget
 from raftchaos.scan.targets.traffic_guard import TrafficGuard
 from raftchaos.scan.wording.sentences import site_label
-from raftchaos.scan.workloads.base import Workload
+from raftchaos.scan.workloads.base import EvidenceSource, Planner, Workload
 from raftchaos.scan.workloads.guesses import unknown_tables
 from raftchaos.scan.workloads.judging import judge_worker
 
@@ -65,6 +66,33 @@ class _FinishedTrial(NamedTuple):
     job_numbers: range
 
 
+class JobPlanner(Planner[JobCheck, WorkerTrial]):
+    """Every check gets the same trial at each site of a worker."""
+
+    def __init__(self) -> None:
+        self.plans: dict[Site, WorkerTrial | Gap] = {}
+
+    def sites(self) -> Iterable[Site]:
+        return self.plans
+
+    def plan(self, check: JobCheck, site: Site) -> Iterable[WorkerTrial | Gap]:
+        return [self.plans[site]]
+
+
+class JobEvidence(EvidenceSource[WorkerTrialResult]):
+    """The timelines that were taken at the end of a worker's trials."""
+
+    def __init__(self, tracer: Tracer) -> None:
+        super().__init__(tracer)
+        self.recorded_timelines: dict[bytes, Sequence[TimelineEvent]] = {}
+
+    def timelines(
+        self, history: WorkerTrialResult, weakness: Weakness
+    ) -> tuple[Sequence[TimelineEvent], Sequence[TimelineEvent]]:
+        """Return only the events of the trial. Its calls before the fault show how jobs are normally done."""
+        return self.recorded_timelines[history.trial.key], ()
+
+
 class JobWorkload(Workload[JobCheck, WorkerTrial, WorkerTrialResult]):
     """The jobs of a worker. Call `prepare` before the engine runs.
 
@@ -74,6 +102,9 @@ class JobWorkload(Workload[JobCheck, WorkerTrial, WorkerTrialResult]):
         plan: A plan that has a `worker`.
         on_event: Receives the progress.
     """
+
+    planner: JobPlanner
+    evidence: JobEvidence
 
     def __init__(
         self,
@@ -94,8 +125,9 @@ class JobWorkload(Workload[JobCheck, WorkerTrial, WorkerTrialResult]):
         self._on_event = on_event
         self._worker = Worker(command, jobs, self.tracer, self._settings.recovery_seconds, plan.start_timeout)
         self._started_at = now()
-        self._plans: dict[Site, WorkerTrial | Gap] = {}
-        self._timelines: dict[bytes, Sequence[TimelineEvent]] = {}
+        self.planner = JobPlanner()
+        self.evidence = JobEvidence(self.tracer)
+        self._reported_results: dict[bytes, WorkerTrialResult] = {}
         self._finished: list[_FinishedTrial] = []
 
     async def prepare(self, guard: TrafficGuard) -> None:
@@ -111,7 +143,7 @@ class JobWorkload(Workload[JobCheck, WorkerTrial, WorkerTrialResult]):
         if self._settings.forbids_duplicates:
             self._worker.check_no_duplicates()
         await self.tracer.refresh()
-        dependencies = self.dependencies()
+        dependencies = self.evidence.dependencies()
         calls = self.tracer.calls_since(0.0)
         for event in unknown_tables(self._settings.tables, calls):
             self._on_event(event)
@@ -121,7 +153,7 @@ class JobWorkload(Workload[JobCheck, WorkerTrial, WorkerTrialResult]):
         schedule = plan_trials(dependencies, calls, self._settings, use)
         if self.has_seen_calls:
             _check_selection(self._settings.selection, schedule)
-        self._plans = {**{trial.site: trial for trial in schedule.trials}, **schedule.impossible}
+        self.planner.plans = {**{trial.site: trial for trial in schedule.trials}, **schedule.impossible}
         protocols = {dependency.name: dependency.protocol for dependency in dependencies}
         self._runner = WorkerTrialRunner(self._worker, self.tracer, self._speed, protocols, use, self._scan_settings)
 
@@ -147,46 +179,35 @@ class JobWorkload(Workload[JobCheck, WorkerTrial, WorkerTrialResult]):
             unused_while_idle=[name for name in uncalled if not tracer.open_connections(name)],
         )
 
-    async def learn(self) -> None:
-        self._on_event(WorkerMeasured(self.dependencies(), self._speed.jobs_per_second, self._speed.backlog))
+    async def learn(self) -> bool:
+        """Announce what `prepare` has measured, and return False."""
+        dependencies = self.evidence.dependencies()
+        self._on_event(WorkerMeasured(dependencies, self._speed.jobs_per_second, self._speed.backlog))
+        return False
 
-    def sites(self) -> Iterable[Site]:
-        return self._plans
-
-    def plan(self, check: JobCheck, site: Site) -> Iterable[WorkerTrial | Gap]:
-        return [self._plans[site]]
-
-    async def run(self, batch: Sequence[WorkerTrial]) -> Sequence[WorkerTrialResult]:
+    async def run(self, batch: Sequence[WorkerTrial], *, is_suspect: bool = False) -> None:
         (trial,) = batch
         first_number = self._worker.next_number
-        with self._counting_jobs():
+        await self.listener.report(Started((trial,)))
+        async with self._counting_jobs():
             if not await self._runner.prepare(trial):
                 await self._blame_previous_trial(first_number)
-                return ()
+                return
             result = await self._runner.run(trial)
-            self._timelines[trial.key] = self.tracer.timeline()
+            self.evidence.recorded_timelines[trial.key] = self.tracer.timeline()
             self._finished.append(_FinishedTrial(result, self._worker.numbers_from(first_number)))
             if result.has_damage:
                 await self._replace_worker()
-        return self._results()[-1:]
+            self._reported_results[trial.key] = self._results()[-1]
+            await self.listener.report(Ran(self._reported_results[trial.key]))
 
-    async def look_for_late_damage(self, upcoming: Sequence[WorkerTrial]) -> None:
-        if not upcoming:
-            with self._counting_jobs():
+    async def check_health(self, earlier: Disturbance | None = None, *, is_final: bool = False) -> None:
+        if is_final:
+            async with self._counting_jobs():
                 await self._count_after_last_trial()
-
-    def take_revisions(self) -> Sequence[WorkerTrialResult]:
-        """Return all results, since a job of any trial may have been done meanwhile."""
-        return self._results()
 
     def judge(self, check: JobCheck, history: WorkerTrialResult) -> Judgment:
         return judge_worker(check, history, self._settings)
-
-    def timelines(
-        self, history: WorkerTrialResult, weakness: Weakness
-    ) -> tuple[Sequence[TimelineEvent], Sequence[TimelineEvent]]:
-        """Return only the events of the trial. Its calls before the fault show how jobs are normally done."""
-        return self._timelines[history.trial.key], ()
 
     def complete(self, result: ScanResult) -> ScanResult:
         trials = self._results()
@@ -203,14 +224,19 @@ class JobWorkload(Workload[JobCheck, WorkerTrial, WorkerTrialResult]):
             ),
         )
 
-    @contextlib.contextmanager
-    def _counting_jobs(self) -> Iterator[None]:
-        """Stop the scan if jobs cannot be enqueued or counted within the block."""
+    @contextlib.asynccontextmanager
+    async def _counting_jobs(self) -> AsyncIterator[None]:
+        """Report the results that change within the block, and stop the scan if jobs cannot be enqueued or counted."""
         try:
             yield
         except (JobLedgerError, JobsRefused) as error:
             self.error = error
             raise ScanStopped(Gap.CANNOT_COUNT_JOBS) from error
+        finally:
+            for result in self._results():
+                if result != self._reported_results.get(result.trial.key):
+                    self._reported_results[result.trial.key] = result
+                    await self.listener.report(NoticedLater(result))
 
     async def _replace_worker(self) -> None:
         """Replace a worker that the latest trial has damaged, so that the next one inherits no dead thread or buffer.

@@ -13,11 +13,9 @@ from raftchaos.scan.checks.framework.check import Check, DeploymentCheck, JobChe
 from raftchaos.scan.history.aftermath import NO_INVARIANT
 from raftchaos.scan.history.classifier import Classifier, tables_written_by
 from raftchaos.scan.history.deployments import DeploymentHistory
-from raftchaos.scan.history.effects import Effects
 from raftchaos.scan.history.jobs import WorkerTrialResult
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.cases import Exemption, NotApplicable, NotTested, Site
-from raftchaos.scan.model.profiles import RequestProfile
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.settings import WorkerSettings
 from raftchaos.scan.model.transactions import may_write
@@ -49,12 +47,6 @@ def shows_delay(check: Check, first: History, repetition: History, knowledge: Kn
     shortened = repetition.without_grace(max(0.0, waited_seconds / 2 - _SCHEDULING_SECONDS))
     judgment = judge_request(check, shortened, knowledge)
     return judgment is not None and not isinstance(judgment, NotApplicable)
-
-
-def does_the_same(control: History, history: History, profile: RequestProfile) -> bool:
-    """Return whether a send without faults has had the same status as a trial, and has lacked the same writes."""
-    lacks_same_writes = Effects.of(history).missing(profile) <= Effects.of(control).missing(profile)
-    return control.outcome.status == history.outcome.status and lacks_same_writes
 
 
 def _judge_request(check: Check, history: History, knowledge: Knowledge) -> Judgment:

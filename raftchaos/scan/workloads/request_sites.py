@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Sequence, Set
+from collections.abc import Set
 from typing import Final
 
 from raftchaos.proxy.results.calls import CallKind
@@ -60,18 +60,13 @@ def _needs_no_usual_call(item: Trial | Exemption) -> bool:
 
 
 class RequestSites:
-    """Each distinct call of each request is a site, and so is each background call.
+    """Each distinct call of each request is a site, and so is each background call."""
 
-    Args:
-        requests: The names of the requests.
-        gaps: The sites whose calls are not known.
-    """
-
-    def __init__(
-        self, requests: Sequence[str], gaps: dict[Site, Gap], knowledge: Knowledge, *, can_restart: bool
-    ) -> None:
-        self._requests = requests
-        self.gaps = gaps
+    def __init__(self, knowledge: Knowledge, *, can_restart: bool) -> None:
+        self.requests: list[str] = []
+        """The names of the requests, including those that are still being learned."""
+        self.gaps: dict[Site, Gap] = {}
+        """The sites whose calls are not known."""
         self._knowledge = knowledge
         self._can_restart = can_restart
         self._client_trials = ClientTrials(knowledge)
@@ -84,7 +79,7 @@ class RequestSites:
         working = {profile.name: profile for profile in self._knowledge.working_profiles}
         calls = [Site(name, *key) for name, profile in working.items() for key in profile.all_calls]
         calls += [Site("", *key) for key in self._knowledge.background_calls]
-        without_calls = [Site(name) for name in self._requests if name not in working or not working[name].all_calls]
+        without_calls = [Site(name) for name in self.requests if name not in working or not working[name].all_calls]
         unused = sorted(dependencies - {site.dependency for site in calls}) if working else []
         return [*calls, *without_calls, *(Site(dependency=name) for name in unused), *self.gaps]
 

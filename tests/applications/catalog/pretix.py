@@ -85,7 +85,7 @@ APPLICATION = FlowApplication(
     install=functools.partial(install_from_pypi, "pretix"),
     configure=_configure,
     flows=("pretix_payment",),
-    # Its other weaknesses belong to later phases, which a busy machine does not reach within the time limit.
+    # Its other weaknesses belong to later rounds, which a busy machine does not reach within the time limit.
     known_weaknesses=(
         KnownWeakness("an order is logged as paid twice, with two mails", RACE_CHECKS, step="POST */mark_paid/"),
         KnownWeakness(

@@ -72,7 +72,7 @@ class JudgedScan:
         for each in self.judgments:
             key = (each.check.name, each.trial.key)
             is_own = key in self.planned_trials or self.knowledge.is_replay or not isinstance(each.check, Check)
-            is_revised = each.occasion is Occasion.REVISION and each.judgment is not None
+            is_revised = each.occasion is Occasion.NOTICED_LATER and each.judgment is not None
             if is_own and not each.check.is_observer and (each.occasion is Occasion.TRIAL or is_revised):
                 results[key] = each
         return list(results.values())
@@ -114,7 +114,7 @@ def _judge(
     else:
         kind, judge, context = JobCheck, judge_worker, options.worker_settings
     for check in checks:
-        if isinstance(check, kind) and (check.judges_aftermath or occasion is not Occasion.REVISION):
+        if isinstance(check, kind) and (check.judges_aftermath or occasion is not Occasion.NOTICED_LATER):
             judgment = judge(check, history, context) if history.took_effect or check.judges_aftermath else None
             yield TrialJudgment(check, history.trial, occasion, judgment or history.gap)
 

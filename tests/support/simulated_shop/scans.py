@@ -14,9 +14,10 @@ from raftchaos.common.network.http_client import http_session
 from raftchaos.probes.spec.http_requests import SequenceRequest
 from raftchaos.scan.checks.framework.check import Check
 from raftchaos.scan.checks.framework.registry import select_checks
-from raftchaos.scan.engine.loop import Engine
+from raftchaos.scan.engine.engine import Engine
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.inputs.declared_requests import DeclaredRequest
+from raftchaos.scan.model.cases import AnyHistory
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning.shards import WHOLE_SCAN, Shard
 from raftchaos.scan.procedures.learn import WarmUp
@@ -26,7 +27,6 @@ from raftchaos.scan.proxies.rate_limit import RateLimit
 from raftchaos.scan.recording.entries import Occasion
 from raftchaos.scan.results.replay_id import Replay
 from raftchaos.scan.results.scan_result import Finding, ScanResult
-from raftchaos.scan.workloads.base import AnyHistory
 from raftchaos.scan.workloads.flows.runner import FlowRunner, StepRequest
 from raftchaos.scan.workloads.flows.sequence import SequenceFlow
 from raftchaos.scan.workloads.http.requests import create_http_requests

@@ -20,7 +20,6 @@ from raftchaos.experiments.report.scan.excerpts import excerpt
 from raftchaos.experiments.results.finding_details import EventKind, FindingDetails, SourceLine, TimelineEvent
 from raftchaos.experiments.results.scan_report import AcceptedFinding, Severity
 from raftchaos.scan.model.cases import Gap, Site
-from raftchaos.scan.model.trials import Phase
 from raftchaos.scan.results import progress
 from raftchaos.scan.results.left_behind import ChangedRecord, LeftRecords
 from raftchaos.scan.results.scan_result import ScanResult
@@ -183,32 +182,36 @@ def test_a_name_that_matches_no_table_gets_a_warning(known_tables: tuple[str, ..
     assert hint in remedy
 
 
-def trial_started(site: Site, phase: Phase | None, number: int, needed_seconds: float) -> progress.TrialStarted:
-    return progress.TrialStarted(site, ("timeout",), phase, number, 200, needed_seconds, available_seconds=300.0)
+def trial_started(
+    site: Site, round_number: int | None, number: int, needed_seconds: float | None
+) -> progress.TrialStarted:
+    return progress.TrialStarted(site, ("timeout",), round_number, number, 200, needed_seconds, available_seconds=300.0)
 
 
 def test_the_time_that_is_left_falls_during_a_long_trial() -> None:
     seconds = 0
     display = ScanDisplay(FindingsView(), clock=lambda: seconds)
-    display.update(trial_started(Site("GET /", "redis"), Phase.DEPENDENCIES, 0, 500.0))
+    display.update(trial_started(Site("GET /", "redis"), 2, 0, 500.0))
     seconds = 120
     assert "ends in 3 min" in display._status().replace("\N{NO-BREAK SPACE}", " ")
 
 
-def test_a_log_has_one_line_for_each_phase_with_its_count_and_an_estimate(capsys: Capture) -> None:
+def test_a_log_has_one_line_for_each_round_with_its_count_and_an_estimate(capsys: Capture) -> None:
     seconds = 0
     display = ScanDisplay(FindingsView(), clock=lambda: seconds)
     for number in range(200):
         display.update(progress.LearningStarted(f"GET /{number}"))
     seconds = 65
+    display.update(trial_started(Site("GET /", "redis"), 1, 0, None))
     for number in range(200):
-        display.update(trial_started(Site("GET /", "redis"), Phase(1 + number % 2), number, 500.0 / (1 + 3 * number)))
+        display.update(trial_started(Site("GET /", "redis"), 3 + number % 2, number, 500.0 / (1 + 3 * number)))
     display.update(trial_started(Site(event="stop"), None, 0, 4.0))
     lines = capsys.readouterr().err.replace("\N{NO-BREAK SPACE}", " ").splitlines()
     assert [line.partition(". ")[0] for line in lines] == [
         "[0:00] Learning the calls without faults",
-        "[1:05] Phase 1 of 4 (commit points): 0 of 200 trials, about 9 min left, but --max-duration ends in 5 min",
-        "[1:05] Phase 2 of 4 (dependencies): 1 of 200 trials, about 3 min left",
+        "[1:05] Round 1 of 4 (the most promising trials): 0 of 200 trials so far",
+        "[1:05] Round 3 of 4 (all commit points): 0 of 200 trials, about 9 min left, but --max-duration ends in 5 min",
+        "[1:05] Round 4 of 4 (all calls): 1 of 200 trials, about 3 min left",
         "[1:05] Starts and stops: 0 of 200 trials, about 10 s left",
     ]
 

@@ -12,7 +12,8 @@ from raftchaos.scan.checks.framework.registry import select_checks
 from raftchaos.scan.checks.swallowed_error import CHECK, EffectMissing
 from raftchaos.scan.model.cases import NotTested
 from raftchaos.scan.model.content import Content, StableContent
-from raftchaos.scan.workloads.judging import does_the_same, judge_request
+from raftchaos.scan.procedures.confirmation import does_the_same
+from raftchaos.scan.workloads.judging import judge_request
 from tests.support.repeated_requests import write
 from tests.support.scan_traces import RESET, call, good, interrupted, judged, knowledge_of, profile
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 import msgspec
@@ -17,7 +17,7 @@ from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProto
 from raftchaos.proxy.spec.trials import Trace, TrialFault
 from raftchaos.scan.checks.framework.check import JobCheck
 from raftchaos.scan.checks.framework.registry import select_checks
-from raftchaos.scan.engine.loop import Engine
+from raftchaos.scan.engine.engine import Engine
 from raftchaos.scan.history.jobs import (
     RESET_COUNT,
     FailedWrite,
@@ -28,16 +28,17 @@ from raftchaos.scan.history.jobs import (
     WorkerTrialResult,
     inconclusive_reason,
 )
-from raftchaos.scan.model.cases import Gap, Site
+from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.model.settings import WorkerSettings
 from raftchaos.scan.planning import worker_trials
 from raftchaos.scan.planning.worker_trials import MAX_BACKLOG, MIN_BACKLOG, DependencyUse, WorkerSpeed, plan_trials
+from raftchaos.scan.procedures.events import Ran
 from raftchaos.scan.proxies.tracer import Tracer
 from raftchaos.scan.results.scan_result import Dependency, ReportWithResult
 from raftchaos.scan.wording.sentences import site_label
 from raftchaos.scan.wording.summary import build_scan_report, with_result
 from raftchaos.scan.workloads.base import Workload
-from raftchaos.scan.workloads.jobs import JobWorkload
+from raftchaos.scan.workloads.jobs import JobEvidence, JobPlanner, JobWorkload
 
 DEFAULTS = WorkerSettings()
 EXACTLY_ONCE = WorkerSettings(forbids_duplicates=True)
@@ -65,21 +66,21 @@ class RecordedTrials(Workload[JobCheck, WorkerTrial, WorkerTrialResult]):
         self.tracer = Tracer(self)
         self._settings = settings
         self._results = {result.trial.site: result for result in results}
+        self.planner = JobPlanner()
+        self.planner.plans = {result.trial.site: result.trial for result in results}
+        self.evidence = JobEvidence(self.tracer)
 
     async def exchange(self, faults: Sequence[TrialFault], sought_values: Sequence[str] = ()) -> Trace:
         return Trace(clients=(ProxyClient("queue", CallProtocol.REDIS),))
 
-    async def learn(self) -> None:
+    async def learn(self) -> bool:
         await self.tracer.refresh()
+        return False
 
-    def sites(self) -> Iterable[Site]:
-        return self._results
-
-    def plan(self, check: JobCheck, site: Site) -> list[WorkerTrial]:
-        return [self._results[site].trial]
-
-    async def run(self, batch: Sequence[WorkerTrial]) -> list[WorkerTrialResult]:
-        return [self._results[trial.site] for trial in batch]
+    async def run(self, batch: Sequence[WorkerTrial], *, is_suspect: bool = False) -> None:
+        for trial in batch:
+            self.evidence.recorded_timelines[trial.key] = ()
+            await self.listener.report(Ran(self._results[trial.site]))
 
 
 def report_of(results: Sequence[WorkerTrialResult], settings: WorkerSettings = DEFAULTS) -> ReportWithResult:

@@ -16,6 +16,7 @@ from raftchaos.scan.model.cases import Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.repetitions import UNREADABLE_WRITE
 from raftchaos.scan.results.sites import CountedSite, SiteKind
+from raftchaos.scan.workloads.base import TrialTraits
 from tests.support.scan_findings import confirmed_findings
 from tests.support.scan_traces import call, profile
 
@@ -61,12 +62,11 @@ UNKNOWN_WRITE = NotTested("unknown", "it is unknown", needs_verification=True)
 
 
 def reasons_of_sites(plan, judgments, kind=SiteKind.COMMIT_POINT, *, is_verified=False):
-    workload = SimpleNamespace(
+    planner = SimpleNamespace(
         counted_site=lambda site, _: CountedSite(kind, site),
-        kind_of=lambda trial: "hold",
-        is_slow=lambda trial: trial == LAST,
+        traits_of=lambda trial: TrialTraits(kind="hold", is_slow=trial == LAST),
     )
-    sites = coverage_of(plan, judgments).sites(workload, is_verified=is_verified)
+    sites = coverage_of(plan, judgments).sites(planner, is_verified=is_verified)
     return [counted.reason for counted in sites]
 
 

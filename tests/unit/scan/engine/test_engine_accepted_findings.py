@@ -50,15 +50,15 @@ async def test_a_scan_that_stops_early_does_not_say_that_a_race_is_gone(shop: Si
     assert list(build_scan_report(stopped, accepted=accepted).untested_findings) == accepted != []
 
 
-async def test_the_report_keeps_the_numbers_of_the_events_and_of_an_earlier_engine(dependencies: Dependencies) -> None:
+async def test_the_report_keeps_the_numbers_of_the_events(dependencies: Dependencies) -> None:
     events: list[ScanEvent] = []
     endpoints = [endpoint(dependencies, "GET /a", 404), endpoint(dependencies, "GET /b", 403)]
-    options = {"checks": [wrong_status.CHECK], "on_event": events.append, "announced": ["timeout:a"]}
+    options = {"checks": [wrong_status.CHECK], "on_event": events.append}
 
     result = await engine_for(dependencies, endpoints, **options).run()
 
     numbers = {event.finding.fingerprint: event.number for event in events if isinstance(event, FindingConfirmed)}
-    assert list(numbers.values()) == [2, 3]
+    assert list(numbers.values()) == [1, 2]
     assert {finding.fingerprint: finding.number for finding in build_scan_report(result).findings} == numbers
 
 

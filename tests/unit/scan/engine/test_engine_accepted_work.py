@@ -9,8 +9,8 @@ from signal import Signals
 import pytest
 
 from raftchaos.scan.checks import accepted_work
+from raftchaos.scan.engine.engine import Engine, deployment_seconds
 from raftchaos.scan.model.settings import ScanSettings
-from raftchaos.scan.workflow.phases import ServicePhases, deployment_seconds
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
 from tests.support.scanned_services import Dependencies, Endpoint
 
@@ -101,7 +101,7 @@ async def test_only_finished_work_passes_despite_a_slow_heartbeat(
     endpoint = Endpoint("POST /exports", service.export, writes=True, good_statuses=(202,))
     settings = ScanSettings(timeout_seconds=2.0, recovery_seconds=2.0)
     workload = RequestWorkload(dependencies, Service([endpoint], service), settings)
-    result = await ServicePhases(workload, [accepted_work.CHECK], settings.budget_seconds).run()
+    result = await Engine(workload, [accepted_work.CHECK], settings.budget_seconds).run()
     assert result.is_complete
     assert bool(result.passed) is finishes_work
 

@@ -10,8 +10,8 @@ import pytest
 
 from raftchaos.experiments.state.statuses import Verdict
 from raftchaos.scan.checks.framework.check import Check, DeploymentCheck
-from raftchaos.scan.checks.framework.lasting_change import WORK_STOPPED
 from raftchaos.scan.checks.framework.registry import select_checks
+from raftchaos.scan.engine.engine import Engine
 from raftchaos.scan.history.aftermath import CallOrigin
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.cases import Gap
@@ -21,7 +21,6 @@ from raftchaos.scan.results.replay_id import Replay
 from raftchaos.scan.results.scan_result import Finding, ScanResult
 from raftchaos.scan.results.sites import SiteKind
 from raftchaos.scan.wording.summary import build_scan_report
-from raftchaos.scan.workflow.phases import ServicePhases
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
 from tests.support.scanned_services import SETTINGS, Dependencies, Endpoint, fingerprints, obstacles
 from tests.support.simulated_shop.scans import SimulatedShop
@@ -91,7 +90,7 @@ class BusyService:
         workload = RequestWorkload(self._dependencies, service, SETTINGS)
         checks = (*selection.checks, *selection.observers)
         selected = None if replay is None else Replay.parse(replay.replay)
-        return await ServicePhases(workload, checks, budget_seconds, replay=selected).run()
+        return await Engine(workload, checks, budget_seconds, replay=selected).run()
 
     # ---- The process
 
@@ -215,7 +214,7 @@ async def test_the_reproduction_of_another_weakness_does_not_hide_stopped_work(s
     assert trials["recovery"] == trials["wrong_status"]
 
 
-async def test_a_restart_whose_cause_does_not_show_again_keeps_a_case_from_passing(service: BusyService) -> None:
+async def test_a_restart_whose_cause_does_not_show_again_prevents_a_pass(service: BusyService) -> None:
     async def restart_with_repair() -> None:
         service.weakness = None
         await service.start()
@@ -224,7 +223,7 @@ async def test_a_restart_whose_cause_does_not_show_again_keeps_a_case_from_passi
     service.weakness = "a failed request stops the poller"
     result = await service.scan("retry_storm")
     assert (result.findings, len(result.restarts)) == ((), 1)
-    assert ("background", WORK_STOPPED.code) in {(case.check, case.reason) for case in result.not_tested}
+    assert Gap.UNEXPLAINED_DAMAGE in obstacles(result)
 
 
 async def test_a_poller_that_stops_just_before_the_time_runs_out_is_not_tested(service: BusyService) -> None:

@@ -13,8 +13,7 @@ from raftchaos.scan.checks.framework.check import Check
 from raftchaos.scan.checks.framework.registry import select_checks
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.procedures import learn
-from raftchaos.scan.procedures.learn import WarmUp
+from raftchaos.scan.procedures.learn import Learner
 from raftchaos.scan.proxies.tracer import Tracer
 from raftchaos.scan.wording.summary import build_scan_report
 from tests.support.scanned_services import (
@@ -85,8 +84,8 @@ async def test_a_pause_of_the_machine_does_not_hide_a_poller(
     knowledge = Knowledge(SETTINGS)
     async with asyncio.TaskGroup() as tasks:
         poller = tasks.create_task(poll())
-        requests = {"GET /cart": Endpoint("GET /cart", cart)}
-        await learn.learn(requests, Tracer(dependencies), knowledge, lambda event: None, WarmUp())
+        requests = [Endpoint("GET /cart", cart)]
+        await Learner(Tracer(dependencies), knowledge, lambda event: None).learn(requests, {})
         poller.cancel()
 
     assert len(knowledge.background.calls) > 15
@@ -112,8 +111,7 @@ async def test_a_request_that_other_clients_also_send_is_repeated_until_its_call
     endpoints = [Endpoint(f"GET /carts/{number}", cart) for number in range(request_count)]
     async with asyncio.TaskGroup() as tasks:
         other_client = tasks.create_task(use_as_other_client())
-        requests = {endpoint.name: endpoint for endpoint in endpoints}
-        await learn.learn(requests, Tracer(dependencies), knowledge, lambda event: None, WarmUp())
+        await Learner(Tracer(dependencies), knowledge, lambda event: None).learn(endpoints, {})
         other_client.cancel()
 
     assert {profile.dependencies for profile in knowledge.profiles.values()} == {attributed}
@@ -204,6 +202,6 @@ async def test_a_token_that_expires_without_notice_costs_no_request(
 
     knowledge = Knowledge(SETTINGS)
     tracer = Tracer(dependencies, renew_token=renew_token)
-    await learn.learn({"GET /cart": Endpoint("GET /cart", cart)}, tracer, knowledge, lambda event: None, WarmUp())
+    await Learner(tracer, knowledge, lambda event: None).learn([Endpoint("GET /cart", cart)], {})
 
     assert [profile.name for profile in knowledge.working_profiles] == ["GET /cart"]

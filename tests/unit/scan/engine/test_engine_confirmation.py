@@ -12,8 +12,8 @@ import pytest
 
 from raftchaos.experiments.results.finding_details import SourceLine
 from raftchaos.scan.checks import timeout, wrong_status
+from raftchaos.scan.engine.engine import Engine
 from raftchaos.scan.engine.finding_details import DetailCollector
-from raftchaos.scan.engine.loop import Engine
 from raftchaos.scan.evidence.stacks import Frame, Stack
 from raftchaos.scan.model.profiles import RequestKind
 from raftchaos.scan.model.trials import ProcedureName
@@ -109,7 +109,7 @@ async def test_a_finding_is_announced_with_its_line_which_takes_a_second_hold_on
     hold_count = itertools.count()
     events: list[ScanEvent] = []
     workload = RequestWorkload(dependencies, Service([Endpoint("GET /cart", cart)]), SETTINGS)
-    collector = DetailCollector(workload, TaskInspector("cart", "clean_up"))
+    collector = DetailCollector(TaskInspector("cart", "clean_up"))
     async with asyncio.TaskGroup() as tasks:
         await Engine(workload, [wrong_status.CHECK], SETTINGS.budget_seconds, events.append, collector=collector).run()
 

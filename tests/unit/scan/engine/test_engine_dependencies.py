@@ -6,10 +6,9 @@ import pytest
 
 from raftchaos.scan.checks.framework.check import Check
 from raftchaos.scan.checks.framework.registry import select_checks
-from raftchaos.scan.engine.loop import Engine
+from raftchaos.scan.engine.engine import Engine
 from raftchaos.scan.model.cases import Gap, Site
 from raftchaos.scan.model.profiles import RequestKind
-from raftchaos.scan.model.trials import Phase
 from raftchaos.scan.planning.faults import MIN_REFUSALS
 from raftchaos.scan.procedures.learn import Period, WarmUp
 from raftchaos.scan.proxies import tracer
@@ -94,10 +93,10 @@ async def test_a_replay_finds_its_trial_in_a_step_that_a_scan_does_not_choose(sh
     assert (await shop.scan(FLOW, replay=finding)).has_replayed_finding
 
 
-async def test_a_hang_that_misses_its_call_moves_to_another_request_before_the_third_phase(
+async def test_a_hang_that_misses_its_call_moves_to_another_request_before_the_calls(
     dependencies: Dependencies,
 ) -> None:
-    phases = []
+    rounds = []
 
     async def cached() -> int:
         is_hit = any(fault.type == "blackhole" for fault in dependencies.faults)
@@ -106,9 +105,9 @@ async def test_a_hang_that_misses_its_call_moves_to_another_request_before_the_t
     async def uncached() -> int:
         return 200 if await dependencies.call("a") else 503
 
-    def note_phase(event: ScanEvent) -> None:
+    def note_round(event: ScanEvent) -> None:
         if isinstance(event, TrialStarted):
-            phases.append(event.phase)
+            rounds.append(event.round_number)
 
     requests = [
         Endpoint("first", cached, kind=RequestKind.BATCH_JOB),
@@ -117,9 +116,9 @@ async def test_a_hang_that_misses_its_call_moves_to_another_request_before_the_t
     workload = RequestWorkload(dependencies, Service(requests), SETTINGS)
     checks = select_checks(Check, only=["timeout"]).checks
 
-    result = await Engine(workload, checks, SETTINGS.budget_seconds, note_phase).run()
+    result = await Engine(workload, checks, SETTINGS.budget_seconds, note_round).run()
 
     assert [case.site.request for case in result.passed] == ["second"]
     assert not obstacles(result)
-    assert phases[-1] is Phase.CALLS
-    assert phases == sorted(phases, key=list(Phase).index)
+    assert rounds[-1] == 4
+    assert rounds == sorted(rounds)

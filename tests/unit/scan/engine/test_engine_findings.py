@@ -15,7 +15,7 @@ from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.checks import isolation
 from raftchaos.scan.checks.framework.check import Check
 from raftchaos.scan.checks.framework.registry import load_check_file, select_checks
-from raftchaos.scan.engine.loop import Engine
+from raftchaos.scan.engine.engine import Engine
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning.faults import CONCURRENT_REQUESTS

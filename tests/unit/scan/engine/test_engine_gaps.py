@@ -13,7 +13,7 @@ from raftchaos.experiments.state.statuses import Verdict
 from raftchaos.proxy.spec.trials import Trace, TrialFault
 from raftchaos.scan.checks.framework.check import Check, Evidence, Weakness
 from raftchaos.scan.checks.framework.registry import select_checks
-from raftchaos.scan.engine.loop import Engine
+from raftchaos.scan.engine.engine import Engine
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.cases import Gap, Site
 from raftchaos.scan.results.progress import TrialStarted

@@ -11,11 +11,10 @@ import pytest
 from raftchaos.scan.checks import recovery, wrong_status
 from raftchaos.scan.checks.framework.check import Check
 from raftchaos.scan.checks.framework.registry import select_checks
-from raftchaos.scan.model.cases import Gap
-from raftchaos.scan.model.trials import Phase, ProcedureName
+from raftchaos.scan.model.cases import AnyHistory, Gap
+from raftchaos.scan.model.trials import ProcedureName
 from raftchaos.scan.recording.entries import Occasion
 from raftchaos.scan.results.progress import FindingConfirmed, ScanEvent, TrialStarted
-from raftchaos.scan.workloads.base import AnyHistory
 from tests.support.scanned_services import SETTINGS, BreakableService, Dependencies, Endpoint, engine_for, fingerprints
 from tests.support.simulated_shop.scans import SimulatedShop
 from tests.support.virtual_time import VirtualClock
@@ -49,14 +48,18 @@ async def test_a_scan_that_stops_at_its_first_finding_has_tried_the_write_of_its
         if isinstance(event, FindingConfirmed):
             announced.append(event.finding)
             engine.cancel()
+        elif isinstance(event, TrialStarted):
+            checks_by_request[event.site.request].update(event.checks)
 
     announced = []
+    checks_by_request: defaultdict[str, set[str]] = defaultdict(set)
     endpoints = [Endpoint("GET /cart", read), Endpoint("POST /orders", write, writes=True)]
     engine = engine_for(dependencies, endpoints, BreakableService(), on_event=stop_at_finding)
 
     result = await engine.run()
 
-    assert [finding.check for finding in result.findings] == ["duplicate_write"]
+    assert [finding.check for finding in result.findings] == ["wrong_status"]
+    assert checks_by_request["POST /orders"] >= {"race_condition", "unsafe_retry"}
     assert announced[0].details.timeline
 
 
@@ -108,7 +111,7 @@ async def test_a_write_for_which_the_request_does_not_wait_is_held_only_once(dep
     assert {case.reason for case in result.not_tested if case.site.dependency == "b"} == {"later_work"}
 
 
-async def test_the_first_phase_fails_an_outside_write_after_the_response_in_only_one_request(
+async def test_an_outside_write_after_the_response_is_a_commit_point_in_only_one_request(
     dependencies: Dependencies,
 ) -> None:
     async def notify() -> None:
@@ -122,19 +125,19 @@ async def test_the_first_phase_fails_an_outside_write_after_the_response_in_only
 
     def note(event: ScanEvent) -> None:
         if isinstance(event, TrialStarted) and event.site.dependency == "b":
-            requests_by_phase[event.phase].add(event.site.request)
+            requests_by_round[event.round_number].add(event.site.request)
 
-    requests_by_phase: defaultdict[Phase | None, set[str]] = defaultdict(set)
+    requests_by_round: defaultdict[int | None, set[str]] = defaultdict(set)
     endpoints = [Endpoint(name, order, writes=True) for name in ("POST /orders", "POST /refunds")]
     async with asyncio.TaskGroup() as workers:
         await engine_for(dependencies, endpoints, checks=[wrong_status.CHECK], on_event=note).run()
 
-    assert requests_by_phase[Phase.COMMIT_POINTS] == {"POST /orders"}
-    assert "POST /refunds" in requests_by_phase[Phase.CALLS]
+    assert requests_by_round[3] == {"POST /orders"}
+    assert "POST /refunds" in requests_by_round[4]
 
 
 @pytest.mark.simulation
-async def test_the_last_write_and_its_conflict_wait_until_the_commit_is_tested(
+async def test_the_conflict_at_the_last_write_waits_until_the_commit_is_tested(
     shop: SimulatedShop,
 ) -> None:
     names: list[str] = []
@@ -149,11 +152,9 @@ async def test_the_last_write_and_its_conflict_wait_until_the_commit_is_tested(
     def position(*words: str) -> int:
         return next(index for index, name in enumerate(names) if all(word in name for word in words))
 
-    outage = names.index("send POST /order: reset_peer at database")
-    assert position("reset_peer", "name=INSERT orders") < position("lose_reply", "name=COMMIT") < outage
-    assert position("conflict", "name=COMMIT") < outage
-    assert position("reset_peer", "name=INSERT shipments") > position("lose_reply", "name=COMMIT")
-    assert position("conflict", "name=INSERT shipments") > outage
+    last_at_commit = max(position("lose_reply", "name=COMMIT"), position("conflict", "name=COMMIT"))
+    assert position("reset_peer", "name=INSERT orders") < position("lose_reply", "name=COMMIT")
+    assert position("conflict", "name=INSERT shipments") > last_at_commit
 
 
 @pytest.mark.parametrize(("start_seconds", "is_crashed_again"), [(1.0, True), (20.0, False)])
@@ -196,10 +197,10 @@ async def test_a_dependency_whose_fault_has_broken_the_service_is_tested_before_
     result = await engine_for(dependencies, endpoints, service, checks=[recovery.CHECK], on_event=events.append).run()
 
     trials = [event for event in events if isinstance(event, TrialStarted)]
-    phases = [event.phase for event in trials]
+    rounds = [event.round_number for event in trials]
     assert fingerprints(result) == {"recovery:a:never_recovered"}
-    assert Phase.CALLS in phases
-    assert phases == sorted(phases)
+    assert 4 in rounds
+    assert rounds == sorted(rounds)
 
 
 async def test_planning_lets_other_tasks_run_after_each_site(dependencies: Dependencies) -> None:

@@ -121,7 +121,7 @@ async def test_a_pair_is_raced_although_its_first_serial_run_has_failed_by_chanc
     assert (await shop.scan(flow, PAIRS)).findings
 
 
-async def test_pairs_follow_the_commit_points_and_a_scan_that_ends_among_them_does_not_pass(
+async def test_pairs_follow_the_first_races_and_a_scan_that_ends_among_them_does_not_pass(
     shop: SimulatedShop,
 ) -> None:
     await shop.repair()
@@ -132,7 +132,7 @@ async def test_pairs_follow_the_commit_points_and_a_scan_that_ends_among_them_do
     result = await shop.scan("open_ticket approve pay_fee", ["race_condition"], on_trial=ends_at_first_pair)
 
     commit_points, pairs = (result.coverage[kind] for kind in (SiteKind.COMMIT_POINT, SiteKind.PAIR))
-    assert commit_points.complete == commit_points.total
+    assert commit_points.tested == commit_points.total
     assert pairs.tested == 0 < pairs.total
     assert obstacles(result)
 

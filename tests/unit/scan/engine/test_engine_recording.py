@@ -7,7 +7,7 @@ from pathlib import Path
 
 from raftchaos.scan.checks.framework.check import Check, Judgment, Weakness
 from raftchaos.scan.checks.framework.registry import select_checks
-from raftchaos.scan.engine.loop import Engine
+from raftchaos.scan.engine.engine import Engine
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.recording.entries import ScanOptions
 from raftchaos.scan.recording.files import Recorder, read_recording

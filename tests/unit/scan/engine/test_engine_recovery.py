@@ -14,7 +14,7 @@ from aiohttp.test_utils import RawTestServer
 from raftchaos.scan.checks.framework.check import Check
 from raftchaos.scan.checks.framework.lasting_change import WORK_STOPPED
 from raftchaos.scan.checks.framework.registry import select_checks
-from raftchaos.scan.engine.loop import Engine
+from raftchaos.scan.engine.engine import Engine
 from raftchaos.scan.model.cases import Gap, ScanStopped
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.procedures.verify import Verifier
@@ -32,6 +32,7 @@ from tests.support.scanned_services import (
     FragileService,
     engine_for,
     fingerprints,
+    obstacles,
     passed,
 )
 from tests.support.virtual_time import VirtualClock
@@ -352,8 +353,8 @@ async def test_stopped_work_that_no_restart_brings_back_neither_passes_nor_fails
         service = ServiceWithWorker(dependencies, jobs, pause_seconds=math.inf)
         service.does_restart_help = False
         result = await service.scan(can_restart=can_restart)
-    assert {case.site.call for case in result.passed} <= {"connect"}
-    assert WORK_STOPPED.code in {case.reason for case in result.not_tested}
+    assert "POST /items/receipts" not in {case.site.call for case in result.passed}
+    assert WORK_STOPPED.code in obstacles(result)
     assert (result.findings, result.stopped_by) == ((), None)
     assert service.restarts == len(result.restarts) == int(can_restart)
 

@@ -14,7 +14,7 @@ from raftchaos.experiments.results.scan_report import AcceptedFinding, CaseStatu
 from raftchaos.experiments.state.statuses import Verdict
 from raftchaos.scan.checks.framework.check import Check
 from raftchaos.scan.checks.framework.registry import select_checks
-from raftchaos.scan.engine.loop import Engine
+from raftchaos.scan.engine.engine import Engine
 from raftchaos.scan.history.deployments import DeploymentEvent
 from raftchaos.scan.model.cases import Case, Gap, Site
 from raftchaos.scan.model.roles import TableOverrides

@@ -13,9 +13,10 @@ from raftchaos.scan.checks import wrong_status
 from raftchaos.scan.checks.duplicate_write import MAY_BE_REPEATABLE
 from raftchaos.scan.checks.framework.check import Check
 from raftchaos.scan.checks.framework.registry import select_checks
-from raftchaos.scan.engine.loop import Engine
+from raftchaos.scan.engine.engine import Engine
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.cases import Gap, Site
+from raftchaos.scan.procedures.events import Control
 from raftchaos.scan.results.scan_result import SkippedRequest
 from raftchaos.scan.results.sites import CountedSite, SiteKind
 from raftchaos.scan.wording.summary import build_scan_report
@@ -131,7 +132,7 @@ async def test_a_weakness_at_a_call_that_does_not_show_again_prevents_a_pass(dep
     assert obstacles(result) == {Gap.NOT_REPRODUCED}
     report = build_scan_report(result, min_coverage=0)
     assert report.verdict is Verdict.INCONCLUSIVE
-    assert "wrong_status:a:404" in report.summary
+    assert "Wrong status 404" in report.summary
     accepting = build_scan_report(result, accepted=[AcceptedFinding("wrong_status:a:404")], min_coverage=100)
     assert accepting.verdict is Verdict.PASSED
 
@@ -147,14 +148,14 @@ async def test_a_weakness_whose_confirmation_lacks_time_prevents_a_pass(
         del workload.tracer.verify
         await asyncio.sleep(2 * SETTINGS.budget_seconds)
 
-    async def endless_control(history: History) -> bool:
+    async def endless_control(history: History) -> Control:
         if is_control_slow:
             await asyncio.sleep(2 * SETTINGS.budget_seconds)
         workload.tracer.verify = slow_exchange
-        return False
+        return Control(has_passed=False)
 
     workload = RequestWorkload(dependencies, Service([Endpoint("GET /cart", cart)]), SETTINGS)
-    workload.passes_control = endless_control
+    workload.run_control = endless_control
     result = await Engine(workload, select_checks(Check, only=["wrong_status"]).checks, SETTINGS.budget_seconds).run()
 
     assert result.stopped_by is Gap.OUT_OF_TIME

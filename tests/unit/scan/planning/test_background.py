@@ -6,7 +6,7 @@ import pytest
 
 from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.planning.background import BackgroundCall, BackgroundLog, periodic_calls
-from raftchaos.scan.procedures.idle import fault_seconds
+from raftchaos.scan.procedures.kinds.idle import fault_seconds
 from tests.support.scan_traces import call
 
 

@@ -50,12 +50,11 @@ def test_slow_trials_that_will_be_skipped_do_not_count() -> None:
     assert Pace[Trial](lambda trial: Cost(None, 10.0, 25.0), lambda trial: False).seconds_for(pending) == 30.0
 
 
-def test_only_a_trial_that_hangs_alone_is_expected_to_take_the_whole_timeout() -> None:
+def test_a_trial_is_expected_to_take_its_waits_in_addition_to_its_sends() -> None:
     cart = profile("GET /cart", [call("redis", "GET")])
     knowledge = knowledge_of(cart)
-    (overlapping,) = faults.held_calls(cart, cart.calls[0])
-    delayed = Trial(cart.name, "redis", (faults.brief_delay("redis", 1),), Impact.SLOW)
+    hang = faults.hang(cart, "redis")
 
-    for trial, takes_timeout in ((faults.hang(cart, "redis"), True), (overlapping, False), (delayed, False)):
-        seconds = request_cost(trial, knowledge, start_seconds=0.0).seconds
-        assert (seconds > knowledge.settings.timeout_seconds) is takes_timeout
+    without_wait = request_cost(hang, knowledge, waiting_seconds=0.0).seconds
+    assert 0 < without_wait < knowledge.settings.timeout_seconds
+    assert request_cost(hang, knowledge, waiting_seconds=10.0).seconds == pytest.approx(without_wait + 10.0)

@@ -8,8 +8,7 @@ import pytest
 
 from raftchaos.scan.model.profiles import RequestProfile
 from raftchaos.scan.model.trials import Trial
-from raftchaos.scan.planning import faults, pairs
-from raftchaos.scan.planning.schedule import Schedule
+from raftchaos.scan.planning import pairs
 from tests.support.request_pairs import (
     EARLIER,
     LATER,
@@ -18,7 +17,6 @@ from tests.support.request_pairs import (
     READ,
     TITLE,
     TwoRequests,
-    approval_and_payment,
     bill,
     commuting,
     step,
@@ -152,15 +150,3 @@ def test_two_users_are_held_only_after_the_read_that_both_make() -> None:
     own_bill = "SELECT * FROM bills WHERE title = {user}; UPDATE carts SET a = 1 WHERE owner = {user}"
     pair = TwoRequests((f"{own_bill}; {bill('{run}')}", f"{own_bill}; {bill('{run1}')}"))
     assert held_calls(pair) == ["INSERT bills"]
-
-
-def test_pairs_wait_for_the_dependencies_only_while_there_is_time() -> None:
-    pair = approval_and_payment()
-    race = pair.races[0]
-    outage = faults.outage(pair.knowledge.profiles[EARLIER], [race.dependency])
-    pending = {race.key: race, outage.key: outage}
-    schedule = Schedule(pair.knowledge)
-
-    assert schedule.next_batch(pending) == [outage]
-    schedule.is_short_of_time = True
-    assert schedule.next_batch(pending) == [race]

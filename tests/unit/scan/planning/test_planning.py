@@ -15,7 +15,8 @@ from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import WARM_SENDS, RequestKind
 from raftchaos.scan.model.trials import Impact, ProcedureName, Trial
-from raftchaos.scan.planning import matrix
+from raftchaos.scan.planning import faults, matrix
+from raftchaos.scan.planning.priorities import Priorities
 from raftchaos.scan.planning.schedule import Schedule
 from raftchaos.scan.results.scan_result import DependencyCriticality
 from raftchaos.scan.workloads.http.content import UsualContent
@@ -63,7 +64,8 @@ def batches_of(request, *, is_separated=False):
         for item in check.plan(request, each, knowledge)
     ]
     pending = {item.key: item for item in (*items, *matrix.plan(request, knowledge)) if isinstance(item, Trial)}
-    schedule = Schedule(knowledge)
+    schedule = Schedule(knowledge, Priorities(knowledge))
+    schedule.add(list(pending.values()))
     if is_separated:
         schedule.separate(list(pending.values()))
     batches = []
@@ -99,7 +101,7 @@ def test_commits_come_first_and_then_one_reset_one_outage_and_one_held_call_of_e
 def test_the_writes_to_a_cache_are_no_sure_commit_points():
     calls = [call("postgresql", "INSERT orders"), call("redis", "SET"), call("redis", "SET"), call("redis", "LPUSH")]
     step = replace(profile("POST /orders", calls), kind=RequestKind.STEP)
-    lost_replies = [trial for (trial,) in batches_of(step) if trial.has_fault("lose_reply")]
+    lost_replies = [trial for batch in batches_of(step) for trial in batch if trial.has_fault("lose_reply")]
     names = [trial.call for trial in lost_replies]
     assert set(names[: names.index("SET")]) == {"INSERT orders", "LPUSH"}
     assert set(names[names.index("SET") :]) == {"SET"}
@@ -109,11 +111,11 @@ def test_the_work_after_the_response_comes_last_unless_it_leaves_the_service():
     later = [call("postgresql", "UPDATE jobs"), call("redis", "LPUSH")]
     order = profile("POST /orders", [QUERY, *sql_transaction("INSERT orders", "COMMIT")], later=later)
     trials = [trial for batch in batches_of(order) for trial in batch]
-    first_outage = next(position for position, trial in enumerate(trials) if trial.impact is Impact.OUTAGE)
+    first_error_reply = next(position for position, trial in enumerate(trials) if trial.has_fault("postgresql_error"))
     quick_calls = [
         trial.call for trial in trials if trial.procedure is ProcedureName.SEND and trial.impact < Impact.SLOW
     ]
-    assert "LPUSH" in {trial.call for trial in trials[:first_outage]}
+    assert "LPUSH" in {trial.call for trial in trials[:first_error_reply]}
     assert set(quick_calls[quick_calls.index("UPDATE jobs") :]) <= {"UPDATE jobs", "LPUSH"}
 
 
@@ -123,6 +125,42 @@ def test_the_repeated_redis_calls_of_a_step_wait_until_its_database_is_tested():
     trials = [trial for batch in batches_of(step) for trial in batch if trial.call and not trial.is_repetition]
     numbers = [trial.faults[0].parameters["call"].get("number") for trial in trials]
     assert {trial.dependency for trial in trials[numbers.index(2) :]} == {"redis"}
+
+
+def test_the_trials_of_a_flow_share_a_batch_and_a_separated_one_runs_alone():
+    steps = [replace(profile(f"GET /{name}", [QUERY]), kind=RequestKind.STEP, flow="GET /a") for name in "abc"]
+    knowledge = knowledge_of(*steps, CART)
+    trials = [faults.lasting_failures(request, request.calls[0])[1] for request in (*steps, CART)]
+    pending = {trial.key for trial in trials}
+    schedule = Schedule(knowledge, Priorities(knowledge))
+    schedule.add(trials)
+
+    assert schedule.next_batch(pending) == trials[:3]
+    schedule.separate(trials[:1])
+    assert schedule.next_batch(pending) == trials[:1]
+    pending.remove(trials[0].key)
+    assert schedule.next_batch(pending) == trials[1:3]
+
+
+def test_a_choice_looks_at_no_more_trials_in_a_large_scan_than_in_a_small_one():
+    class CountingKeys(set):
+        lookups = 0
+
+        def __contains__(self, key):
+            self.lookups += 1
+            return super().__contains__(key)
+
+    def count_lookups(request_count):
+        requests = [profile(f"GET /{number}", [CACHE_READ, QUERY]) for number in range(request_count)]
+        knowledge = knowledge_of(*requests)
+        trials = [trial for request in requests for trial in faults.lasting_failures(request, request.calls[1])]
+        schedule = Schedule(knowledge, Priorities(knowledge))
+        schedule.add(trials)
+        pending = CountingKeys(trial.key for trial in trials)
+        schedule.next_batch(pending)
+        return pending.lookups
+
+    assert count_lookups(200) == count_lookups(2)
 
 
 def test_checks_share_a_trial():

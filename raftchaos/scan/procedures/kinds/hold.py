@@ -7,7 +7,7 @@ A step cannot be, so its release takes that place: it must then succeed, which s
 Held calls can block other requests, for example in a single-threaded server, in a small pool or on a shared connection.
 That has two consequences:
 
-- A request may not reach its call. Its trial gets no history, and runs in a later round.
+- A request may not reach its call. Its trial gets no history, and runs in a later batch.
 - A request may be waiting at the end for the held call of another trial. The dependencies are therefore released one at
   a time. A request counts as waiting for its own dependency only if the release of that dependency ends its wait.
 """
@@ -20,9 +20,11 @@ from typing import Final
 
 from raftchaos.proxy.results.calls import Call, CallOutcome
 from raftchaos.proxy.spec.trials import TrialFault
-from raftchaos.scan.history.requests import History
-from raftchaos.scan.model.trials import Trial
+from raftchaos.scan.history.requests import History, Recovery
+from raftchaos.scan.model.trials import Impact, ProcedureName, Trial
+from raftchaos.scan.procedures.events import Interfered
 from raftchaos.scan.procedures.in_flight import Send, Sends
+from raftchaos.scan.procedures.kinds.send import SendOnce
 from raftchaos.scan.procedures.service import ScannedService
 
 _REACTION_SECONDS: Final = 0.2
@@ -33,7 +35,55 @@ _LATE_CALL_SECONDS: Final = 0.1
 _OVERTIME_SHARE: Final = 0.25
 """The share of the scan's timeout by which a hold is extended, to tell a slightly longer timeout from none."""
 _SEND_TIMEOUT_FACTOR: Final = 10.0
-"""The multiple of the scan's timeout after which a send would give up by itself. The round ends long before that."""
+"""The multiple of the scan's timeout after which a send would give up by itself. The trial ends long before that."""
+_HOLDS_AT_ONCE: Final = 8
+"""The typical number of held calls that share one wait."""
+
+
+class Hold(SendOnce):
+    """Sends the request, and waits while its call is held. Its control is a plain send."""
+
+    name = ProcedureName.HOLD
+
+    def waiting_seconds(self, trial: Trial) -> float:
+        seconds = self._knowledge.settings.timeout_seconds
+        return seconds / _HOLDS_AT_ONCE if trial.impact is Impact.HELD_CALL else seconds
+
+    async def run_together(self, trials: Sequence[Trial], grace_seconds: float) -> list[History]:
+        """Hold the calls of several trials at once, and measure the recovery of each request."""
+        if not trials[0].faults:
+            return await super().run_together(trials, grace_seconds)
+        async with Sends(self._tracer) as sends:
+            held_calls = HeldCalls(self._service, sends)
+            await held_calls.run(trials)
+        await self._tracer.watch(grace_seconds)
+        histories = await self._with_recoveries(list(held_calls.histories.values()))
+        disturbed = [*held_calls.disturbed]
+        recovered_keys = {history.trial.key for history in histories}
+        disturbed += [history.trial for key, history in held_calls.histories.items() if key not in recovered_keys]
+        if len(trials) > 1 and self._health.exit_code() is not None:
+            # Any of the trials may have ended the service, and with it the requests of the others.
+            histories = []
+            disturbed = list(trials)
+        await self._service.finish_flows()
+        if disturbed:
+            await self._service.listener.report(Interfered(tuple(trial for trial in trials if trial in disturbed)))
+        return histories
+
+    async def _with_recoveries(self, histories: Sequence[History]) -> list[History]:
+        """Add the recovery of each request, and leave out the histories whose request follows a broken one."""
+        recoveries: dict[str, Recovery] = {}
+        recovered = []
+        for history in histories:
+            request = history.trial.request
+            if request not in recoveries and all(recovery.is_complete for recovery in recoveries.values()):
+                recoveries[request] = await self._recover(history)
+            if request in recoveries:
+                recovered.append(replace(history, recovery=recoveries[request]))
+        return recovered
+
+    async def finish(self, history: History, *, may_resend: bool = False) -> History:
+        return history if history.trial.faults else await super().finish(history, may_resend=may_resend)
 
 
 @dataclass(eq=False)
@@ -45,7 +95,7 @@ class _Launch:
 
 
 class HeldCalls:
-    """A round of overlapping trials."""
+    """A set of overlapping trials."""
 
     def __init__(self, service: ScannedService, sends: Sends) -> None:
         self._service = service
@@ -69,8 +119,8 @@ class HeldCalls:
         for launch in self._launches:
             self.histories[launch.trial.key] = self._observe(launch)
         await self._await_late_responses()
-        holding = [each for each in self._launches if self._is_call_pending(each) and not each.send.has_ended]
-        await self._release_in_stages()
+        holding = [launch for launch in self._launches if self._is_call_pending(launch) and not launch.send.has_ended]
+        await self._release_in_turn()
         await self._sends.wait(self._sends.started, max(profile.response_timeout_seconds for profile in profiles))
         for launch in holding:
             key = launch.trial.key
@@ -162,7 +212,7 @@ class HeldCalls:
             if len({other.trial.dependency for other in self._launches}) > 1:
                 self._withdraw([launch])  # It may have waited for another dependency, which no release can show now.
 
-    async def _release_in_stages(self) -> None:
+    async def _release_in_turn(self) -> None:
         """Revert the faults, and withdraw the histories of requests that were waiting for other trials."""
         waiting = [launch for launch in self._launches if not launch.send.has_ended]
         holding = [launch for launch in self._launches if self._is_call_pending(launch)]

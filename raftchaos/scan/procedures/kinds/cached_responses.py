@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final
 
@@ -12,33 +12,34 @@ from raftchaos.scan.model.content import StableContent
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.trials import ProcedureName, Trial
 from raftchaos.scan.procedures.aftermath import RESEND_PAUSE_SECONDS
-from raftchaos.scan.procedures.service import ScannedService
+from raftchaos.scan.procedures.kinds.send import SendOnce
 from raftchaos.scan.proxies.tracer import now
 
 _CONTROL_WRITES: Final = 2
 """The writes without faults that must each change a value. The first may do so even if it always writes the same."""
 
-_SendUnderFaults = Callable[[], Awaitable[History]]
 
-
-class CachedResponses:
+class _ComparingResponses(SendOnce):
     """Surrounds the send of a trial with reads, and fills `History.wrong_responses`."""
 
-    def __init__(self, service: ScannedService) -> None:
-        self._service = service
-        self._aftermath = service.health.aftermath
-        self._tracer = service.tracer
-        self._knowledge = service.knowledge
+    async def _stable_content(self, name: str) -> StableContent:
+        return StableContent.of([(await self._send(name)).content, (await self._send(name)).content])
 
-    async def run(self, trial: Trial, send_under_faults: _SendUnderFaults) -> History:
-        """Carry out a trial whose procedure is `READ_BACK` or `REFILL`."""
-        if trial.procedure is ProcedureName.READ_BACK:
-            return await self._read_back(trial, send_under_faults)
-        return await self._refill(trial, send_under_faults)
+    async def _send(self, name: str) -> Outcome:
+        outcome = await self._service.send(name, self._knowledge.settings.timeout_seconds)
+        await self._tracer.wait_for_later_work()
+        await self._tracer.watch(self._knowledge.profiles[name].trailing_seconds)
+        return outcome
 
-    async def _read_back(self, trial: Trial, send_under_faults: _SendUnderFaults) -> History:
+
+class ReadBack(_ComparingResponses):
+    """Compares the responses to the trial's bystanders before and after a write."""
+
+    name = ProcedureName.READ_BACK
+
+    async def run(self, trial: Trial, grace_seconds: float) -> History:
         old_values = await self._values_that_follow_writes(trial)
-        history = await send_under_faults()
+        history = await super().run(trial, grace_seconds)
         if not old_values or not history.outcome.is_good:
             return history
         responses = await self._wait_for_new_values(old_values)
@@ -58,17 +59,37 @@ class CachedResponses:
                     values[name] = StableContent(changed)
         return values
 
-    async def _refill(self, trial: Trial, send_under_faults: _SendUnderFaults) -> History:
+    async def _wait_for_new_values(self, old_values: Mapping[str, StableContent]) -> tuple[WrongResponse, ...]:
+        """Send requests until their values change, and return the responses that still have the old ones in the end."""
+        deadline = now() + self._knowledge.settings.recovery_seconds
+        names = list(old_values)
+        while True:
+            responses = [WrongResponse(name, await self._send(name)) for name in names]
+            stale = tuple(
+                reply for reply in responses if not old_values[reply.request].changed_in(reply.outcome.content)
+            )
+            if not stale or now() >= deadline:
+                return stale
+            names = [response.request for response in stale]
+            await self._tracer.watch(RESEND_PAUSE_SECONDS)
+
+
+class Refill(_ComparingResponses):
+    """Sends the request while the trial's context makes it miss a cache, and compares its later responses."""
+
+    name = ProcedureName.REFILL
+
+    async def run(self, trial: Trial, grace_seconds: float) -> History:
         usual = await self._stable_content(trial.request)
         await self._send_past_cache(trial)
         refilled = (await self._send(trial.request)).content
         # A value that changes with each refill, such as its time, says nothing.
         normal = {trial.request: usual.without(usual.differences(refilled))}
-        history = await send_under_faults()
-        deviations = await self._aftermath.compare_responses(normal, self._knowledge.settings.recovery_seconds)
+        history = await super().run(trial, grace_seconds)
+        deviations = await self._health.aftermath.compare_responses(normal, self._knowledge.settings.recovery_seconds)
         if deviations:
             await self._send_past_cache(trial)
-            if await self._aftermath.compare_responses(normal, 0.0):
+            if await self._health.aftermath.compare_responses(normal, 0.0):
                 return history
         is_comparable = deviations or usual.filled_paths
         return replace(history, wrong_responses=deviations.wrong_responses) if is_comparable else history
@@ -77,24 +98,3 @@ class CachedResponses:
         await self._tracer.inject(trial.context)
         await self._send(trial.request)
         await self._tracer.revert_all()
-
-    async def _wait_for_new_values(self, old_values: Mapping[str, StableContent]) -> tuple[WrongResponse, ...]:
-        """Send requests until their values change, and return the responses that still have the old ones in the end."""
-        deadline = now() + self._knowledge.settings.recovery_seconds
-        names = list(old_values)
-        while True:
-            responses = [WrongResponse(name, await self._send(name)) for name in names]
-            stale = tuple(each for each in responses if not old_values[each.request].changed_in(each.outcome.content))
-            if not stale or now() >= deadline:
-                return stale
-            names = [response.request for response in stale]
-            await self._tracer.watch(RESEND_PAUSE_SECONDS)
-
-    async def _stable_content(self, name: str) -> StableContent:
-        return StableContent.of([(await self._send(name)).content, (await self._send(name)).content])
-
-    async def _send(self, name: str) -> Outcome:
-        outcome = await self._service.send(name, self._knowledge.settings.timeout_seconds)
-        await self._tracer.wait_for_later_work()
-        await self._tracer.watch(self._knowledge.profiles[name].trailing_seconds)
-        return outcome

@@ -1,0 +1,46 @@
+"""What the loops of one scan share: the clock, the callbacks, and the details of the findings."""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+
+from raftchaos.scan.checks.framework.check import CheckErrors
+from raftchaos.scan.engine.finding_details import DetailCollector
+from raftchaos.scan.engine.progress import FindingAnnouncer
+from raftchaos.scan.model.cases import AnyHistory
+from raftchaos.scan.proxies.tracer import now
+from raftchaos.scan.recording.entries import Occasion
+from raftchaos.scan.results.progress import ScanEvent
+
+logger = logging.getLogger(__name__)
+
+
+@dataclass(kw_only=True)
+class ScanContext:
+    """The state of a scan that belongs to no single workload."""
+
+    budget_seconds: float
+    on_event: Callable[[ScanEvent], None]
+    on_history: Callable[[AnyHistory, Occasion], None]
+    collector: DetailCollector
+    announcer: FindingAnnouncer
+    reserved_seconds: Callable[[], float]
+    """Returns the time that the trials of calls must leave to a later workload."""
+    errors: CheckErrors = field(default_factory=CheckErrors)
+    deadline: float = math.inf
+    learning_seconds: float = 0.0
+
+    @property
+    def remaining_seconds(self) -> float:
+        """The time until the deadline."""
+        return max(0.0, self.deadline - now())
+
+    async def locate(self, fingerprints: Sequence[str]) -> None:
+        """Give findings their source locations, as far as that works."""
+        try:
+            await self.collector.locate(fingerprints)
+        except Exception as error:  # noqa: BLE001 - No failure here is worth the loss of the findings.
+            logger.warning("Some findings have no source location: %r", error)

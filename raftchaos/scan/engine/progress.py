@@ -1,0 +1,107 @@
+"""Tells the user what the loop does: which trial runs, how much time is still needed, and each new finding."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any, Final
+
+from raftchaos.experiments.results.scan_report import Severity
+from raftchaos.scan.engine.agenda import Agenda
+from raftchaos.scan.model.cases import AnyTrial
+from raftchaos.scan.planning.pace import Pace
+from raftchaos.scan.proxies.tracer import now
+from raftchaos.scan.results.progress import FindingConfirmed, ScanEvent, TrialStarted
+from raftchaos.scan.results.scan_result import Finding
+from raftchaos.scan.workloads.base import Planner
+
+_ESTIMATE_INTERVAL_SECONDS: Final = 5.0
+"""An estimate of the remaining time is reused for this long, because it goes through all pending trials."""
+
+
+class TrialProgress:
+    """Measures the pace of a workload's trials, and reports the start of each.
+
+    Args:
+        is_skipped: Returns whether a trial would be left out by now.
+    """
+
+    def __init__(
+        self,
+        planner: Planner[Any, Any],
+        agenda: Agenda,
+        is_skipped: Callable[[AnyTrial], bool],
+        on_event: Callable[[ScanEvent], None],
+    ) -> None:
+        self._planner = planner
+        self._agenda = agenda
+        self._on_event = on_event
+        self._pace = Pace[AnyTrial](lambda trial: planner.traits_of(trial).cost, is_skipped)
+        self._needed_seconds = 0.0
+        self._estimated_at = -math.inf
+        self.running: Sequence[AnyTrial] = ()
+        """The trials that have started last."""
+        self._started_at: float | None = None
+        """When their first run began, or None once their time has been counted."""
+
+    def note_start(self, trials: Sequence[AnyTrial], available_seconds: float, *, is_first_round: bool) -> None:
+        """Report that trials begin, or a run that they need first."""
+        if self._started_at is None:
+            self._started_at = now()
+        self.running = trials
+        if not is_first_round and now() - self._estimated_at >= _ESTIMATE_INTERVAL_SECONDS:
+            self._needed_seconds = self.missing_seconds()
+            self._estimated_at = now()
+        rounds = [self._planner.traits_of(trial).round_number for trial in trials]
+        round_number = min(filter(None, rounds), default=None)
+        event = TrialStarted(
+            site=trials[0].site,
+            checks=self._agenda.planners_of(trials[0]),
+            round_number=1 if is_first_round else round_number,
+            finished_trials=self._agenda.finished_count,
+            planned_trials=self._agenda.finished_count + len(self._agenda.pending),
+            needed_seconds=None if is_first_round else self._needed_seconds,
+            available_seconds=available_seconds,
+        )
+        self._on_event(event)
+
+    def note_run(self, trial: AnyTrial, *, is_reused: bool) -> None:
+        """Count the time since the start for the trials that are running."""
+        if is_reused:
+            self._pace.note([trial], 0.0)
+        elif self._started_at is not None:
+            self._pace.note(self.running, now() - self._started_at)
+            self._started_at = None
+
+    def end_batch(self) -> None:
+        """Keep the time until the next batch, which goes into confirmations, from counting for any trial."""
+        self._started_at = None
+
+    def missing_seconds(self) -> float:
+        """Return the time that the pending trials are expected to take."""
+        return self._pace.seconds_for(self._agenda.pending.values())
+
+
+class FindingAnnouncer:
+    """Reports each finding once, and again if it turns out worse."""
+
+    def __init__(self, on_event: Callable[[ScanEvent], None]) -> None:
+        self._on_event = on_event
+        self.unannounced: dict[str, None] = {}
+        """The fingerprints of the weaknesses that have been confirmed since the last announcement, in order."""
+        self._severities: dict[str, Severity] = {}
+
+    @property
+    def announced(self) -> tuple[str, ...]:
+        """The fingerprints of the findings so far. The position of each gives its number."""
+        return tuple(self._severities)
+
+    def announce(self, findings: Iterable[Finding]) -> None:
+        """Report those of the present findings that have changed."""
+        for finding in findings:
+            key = finding.fingerprint
+            # A symptom is not among the findings, but may make its cause more severe.
+            if key in self.unannounced or self._severities.get(key) is not finding.severity:
+                self._severities[key] = finding.severity
+                self._on_event(FindingConfirmed(finding, number=self.announced.index(key) + 1))
+        self.unannounced.clear()

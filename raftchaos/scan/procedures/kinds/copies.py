@@ -1,0 +1,226 @@
+"""The procedures that send the same request more than once. Without faults, each of their trials is a serial run."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import ClassVar, Final
+
+from raftchaos.scan.history.later_work import LaterWork
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.serializability.baselines import MIN_SERIAL_RUNS
+from raftchaos.scan.model.cases import Exemption, Gap
+from raftchaos.scan.model.profiles import RequestProfile
+from raftchaos.scan.model.trials import Impact, ProcedureName, Trial
+from raftchaos.scan.planning import repetitions
+from raftchaos.scan.planning.observations import SerialCopies
+from raftchaos.scan.procedures.procedure import Procedure, TimeLimit
+from raftchaos.scan.procedures.repetition import Interference, Repetition
+from raftchaos.scan.procedures.request import Repeatable
+from raftchaos.scan.procedures.service import ScannedService
+
+_CRASH_BUDGET_SHARE: Final = 0.05
+"""The share of the scan's time within which any crash but the first must be able to end, with its start."""
+
+
+class _SendingCopies(Procedure):
+    """Sends copies of a request, after the serial runs with which the checks compare them."""
+
+    interference: ClassVar[Interference]
+    needs_optional_writes: ClassVar[bool] = False
+    """Whether the trials can only be judged once failed commits have shown which writes are optional."""
+    stops_after_finding: ClassVar[bool] = True
+    """Whether one finding for a request is enough. In a race or a retry, another call may show worse damage."""
+
+    def __init__(self, service: ScannedService) -> None:
+        super().__init__(service)
+        self._results = service.repetition_results
+
+    def reason_to_skip(self, trial: Trial) -> Exemption | None:
+        if self.stops_after_finding and (trial.request, self.name) in self._results.findings:
+            return Gap.SIMILAR_FINDING
+        if self._results.is_in_later_work(trial, self._knowledge.profiles[trial.request]):
+            return repetitions.LATER_WORK
+        return None
+
+    def prerequisite(self, trial: Trial) -> Trial | None:
+        if not self._has_serial_runs(trial.request):
+            is_given_up = self._results.failed_serial_runs[trial.request] >= MIN_SERIAL_RUNS
+            return None if is_given_up else self.controls(trial)[0]
+        if self.needs_optional_writes:
+            for failure in repetitions.failed_commits(self._knowledge.profiles[trial.request], before=trial):
+                if not self._results.has_been_tried(failure):
+                    return failure
+        return None
+
+    def _has_serial_runs(self, request: str) -> bool:
+        baseline = self._knowledge.baselines.get(request)
+        return baseline is not None and len(baseline.runs) >= MIN_SERIAL_RUNS
+
+    async def run(self, trial: Trial, grace_seconds: float) -> History:
+        """Send the copies. A trial takes no effect if there is nothing to compare it with."""
+        if trial not in self.controls(trial) and not self._has_serial_runs(trial.request):
+            self._results.failed_serial_runs.pop(trial.request, None)  # The next attempt tries them again.
+            return History(trial, self._knowledge.profiles[trial.request].outcome, seconds=0.0, took_effect=False)
+        request = self._service.requests[trial.request]
+        assert isinstance(request, Repeatable), "only HTTP requests get these trials"
+        copies = await request.identical_copies(self._tracer.expected_work.expect)
+        await self._tracer.wait_for_later_work()
+        history = await Repetition(trial, (copies, copies), self._service).run(self.interference, grace_seconds)
+        if len(history.affected_calls) > 1:  # The service's own retries may have opened a circuit breaker.
+            self._health.note_faults(replace(trial, impact=Impact.LASTING_FAILURE))
+        return history
+
+    async def finish(self, history: History, *, may_resend: bool = False) -> History:
+        """Let the flow end. A copy that has succeeded after the faults shows the recovery, which saves a run."""
+        trial = history.trial
+        flow_failure = await self._service.finish_flows(may_repeat=False)
+        has_good_copy = any(copy.outcome.is_good for copy in history.copies)
+        has_recovered = has_good_copy and flow_failure is None and self._health.exit_code() is None
+        if has_recovered and not (trial.faults and self._may_have_left_damage(history)):
+            self._health.note_success(trial.request)
+            return history
+        history = replace(history, recovery=await self._health.recover(trial.request))
+        await self._service.finish_flows()
+        return history
+
+    def _may_have_left_damage(self, history: History) -> bool:
+        return may_have_stopped_work(history, self._knowledge.profiles[history.trial.request])
+
+    async def note_control(self, control: History, history: History) -> bool:
+        self._knowledge.observe(SerialCopies(control))
+        return control.took_effect
+
+    async def note_run(self, history: History) -> bool:
+        trial = history.trial
+        if not trial.faults:
+            self._knowledge.observe(SerialCopies(history))
+            if not history.took_effect:
+                self._results.failed_serial_runs[trial.request] += 1
+            return True
+        self._results.add(history, self._knowledge.profiles[trial.request])
+        return await super().note_run(history)
+
+    def note_finding(self, trial: Trial) -> None:
+        self._results.findings.add((trial.request, self.name))
+
+
+def may_have_stopped_work(history: History, profile: RequestProfile) -> bool:
+    """Return whether the later work needs a look. For a step, that costs a run, so the trace must give a reason."""
+    work = LaterWork.with_quick_jobs(profile)
+    return bool(work.writes) and (profile.is_concurrent or not work.is_attempted_in(history.trace))
+
+
+class Race(_SendingCopies):
+    """Sends a second copy of the request while a call of the first one is held."""
+
+    name = ProcedureName.RACE
+    interference = Interference.SECOND_COPY
+    stops_after_finding = False
+
+    def reason_to_skip(self, trial: Trial) -> Exemption | None:
+        if trial.request in self._results.sequential_requests:
+            return Gap.ONE_AT_A_TIME
+        return super().reason_to_skip(trial)
+
+
+class Redeliver(_SendingCopies):
+    """Sends the request twice in sequence."""
+
+    name = ProcedureName.REDELIVER
+    interference = Interference.FAILURE
+
+    def controls(self, trial: Trial) -> list[Trial]:
+        """Return the serial run of a race. The trial has no faults, so its own control could not be told from it."""
+        return [replace(trial, procedure=Race.name)]
+
+    async def note_run(self, history: History) -> bool:
+        if history.took_effect:
+            self._knowledge.observe(history)
+        return True
+
+
+class CommitLate(_SendingCopies):
+    """Holds a commit for as long as the workers need for the request's jobs."""
+
+    name = ProcedureName.COMMIT_LATE
+    interference = Interference.DELAY
+
+
+class Conflict(_SendingCopies):
+    """Lets the database abort a transaction in a way that invites the service to repeat it by itself."""
+
+    name = ProcedureName.CONFLICT
+    interference = Interference.CONFLICT
+    needs_optional_writes = True
+
+
+class Retry(_SendingCopies):
+    """Sends the request, and sends it again without the faults if it has failed."""
+
+    name = ProcedureName.RETRY
+    interference = Interference.FAILURE
+    needs_optional_writes = True
+    stops_after_finding = False
+
+    def _may_have_left_damage(self, history: History) -> bool:
+        usual_status = self._knowledge.profiles[history.trial.request].outcome.status
+        has_usual_retry = len(history.copies) > 1 and history.copies[-1].outcome.status == usual_status
+        return not has_usual_retry or super()._may_have_left_damage(history)
+
+
+class Crash(Retry):
+    """Kills the service while a reply is held, restarts it, and sends the request again.
+
+    Each crash costs a start, and differs from a lost reply mainly in the cleanup that it prevents. After the first
+    crash, only those calls are therefore tried whose lost reply was followed by a further write, and only for a small
+    share of the scan's time.
+    """
+
+    name = ProcedureName.CRASH
+    interference = Interference.CRASH
+    stops_after_finding = True
+    may_restart_service = True
+
+    def __init__(self, service: ScannedService) -> None:
+        super().__init__(service)
+        self._has_crashed = False
+
+    def waiting_seconds(self, trial: Trial) -> float:
+        return self._service.warm_up.seconds
+
+    def time_limit(self, trial: Trial) -> TimeLimit | None:
+        if self._knowledge.is_replay:
+            return None
+        seconds = _CRASH_BUDGET_SHARE * self._knowledge.settings.budget_seconds - self._service.warm_up.seconds
+        return TimeLimit(self.name, max(0.0, seconds), Gap.ENOUGH_CRASHES)
+
+    def reason_to_skip(self, trial: Trial) -> Exemption | None:
+        if (reason := super().reason_to_skip(trial)) is not None:
+            return reason
+        if not self._health.can_kill:
+            return Gap.CANNOT_KILL
+        if self._would_leave_lease(trial):
+            return Gap.LONG_LEASE
+        if (trial.request, Retry.name) in self._results.findings:
+            return Gap.SIMILAR_FINDING
+        # One crash is always tried, since only a start shows what the service does with unfinished work.
+        if self._has_crashed and not self._knowledge.is_replay and self._results.has_nothing_to_clean_up(trial):
+            return Gap.ENOUGH_CRASHES
+        return None
+
+    def _would_leave_lease(self, trial: Trial) -> bool:
+        """Return whether a crash would rightly block all later sends for longer than the scan waits."""
+        baseline = self._knowledge.baselines.get(trial.request)
+        return baseline is not None and baseline.shared_lease_seconds() >= self._knowledge.settings.recovery_seconds
+
+    async def run(self, trial: Trial, grace_seconds: float) -> History:
+        history = await super().run(trial, grace_seconds)
+        if trial.faults and history.copies:
+            self._has_crashed = True
+        return history
+
+    async def finish(self, history: History, *, may_resend: bool = False) -> History:
+        if history.trial.faults:
+            await self._service.finish_flows(may_repeat=False)
+            await self._service.requests[history.trial.request].prepare()  # The kill may have ended its session.
+        return await super().finish(history, may_resend=may_resend)

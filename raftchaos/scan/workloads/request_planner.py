@@ -1,0 +1,215 @@
+"""The planner of a service that answers requests. It connects the pure modules of `planning` to the engine."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
+from typing import Final
+
+from raftchaos.scan.checks.framework.check import Check, Judgment, Plan
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.model.cases import Exemption, Gap, NotTested, Site
+from raftchaos.scan.model.trials import Impact, Preparation, ProcedureName, Trial
+from raftchaos.scan.planning import faults, first_round, interruptions, matrix, repetitions
+from raftchaos.scan.planning.counted_sites import counted_site_of_exemption, counted_site_of_trial
+from raftchaos.scan.planning.irregular_calls import forced_misses
+from raftchaos.scan.planning.pace import Cost, request_cost
+from raftchaos.scan.planning.priorities import Priorities
+from raftchaos.scan.planning.schedule import Schedule
+from raftchaos.scan.planning.shards import WHOLE_SCAN, ShardAssignment
+from raftchaos.scan.procedures.procedure import Procedure, TimeLimit
+from raftchaos.scan.procedures.service import ScannedService
+from raftchaos.scan.proxies.tracer import now
+from raftchaos.scan.results.scan_result import Subject
+from raftchaos.scan.results.sites import CountedSite, SiteKind
+from raftchaos.scan.workloads.base import Candidates, Planner, TrialTraits
+from raftchaos.scan.workloads.request_sites import RequestSites
+
+_COLD_TRIALS_SECONDS: Final = 15.0
+"""The time for each dependency's trials that need a restart. A framework makes dozens of calls in its first request."""
+_OPTIONAL_TRIALS_SHARE: Final = 0.2
+"""The share of the remaining time that optional trials may use. The trials of starts and stops still follow them."""
+_SHARE_BEFORE_OUTAGES: Final = 0.5
+"""The share of the time for which the first outages wait until all flows are learned.
+
+An outage may stop a worker that only a later flow needs. That flow would then be learned without its jobs.
+"""
+
+
+class RequestPlanner(Planner[Check, Trial]):
+    """Asks the checks for the trials of requests, and puts those in order."""
+
+    def __init__(
+        self, service: ScannedService, procedures: Mapping[ProcedureName, Procedure], sites: RequestSites
+    ) -> None:
+        self._service = service
+        self._procedures = procedures
+        self._sites = sites
+        self._knowledge = service.knowledge
+        self._priorities = Priorities(service.knowledge, can_restart=service.health.can_restart)
+        self._schedule = Schedule(service.knowledge, self._priorities)
+        self._started_at = now()
+        self._spent_seconds: defaultdict[Hashable, float] = defaultdict(float)
+        """The time that the trials of each kind with a time limit have taken."""
+        self.assignment = ShardAssignment(WHOLE_SCAN, (), ())
+        """The cases of this shard. It is final once all requests have been learned."""
+        self.newest_requests: Sequence[str] = ()
+        """The requests that were learned last. The earlier ones have had their first round."""
+        self.has_all_requests = False
+
+    @property
+    def needs_exploration(self) -> bool:
+        """Whether the cold start and the matrix are of use. A replayed finding may have come from any trial."""
+        is_wanted = any(check.needs_exploration for check in self.checks)
+        return is_wanted or self.precedes_deployment or self.is_replay
+
+    # ---- Which trials there are
+
+    def sites(self) -> Iterable[Site]:
+        return self._sites.list_all(self._service.tracer.clients.keys())
+
+    def plan(self, check: Check, site: Site) -> Plan | None:
+        profile = self._knowledge.profiles.get(site.request)
+        call = None if profile is None else profile.all_calls.get((site.dependency, site.call))
+        if not self.assignment.owns_case(check.name, site, is_regular=call is not None and call.is_regular):
+            return None
+        return self._sites.plan(check, site)
+
+    def first_round(self) -> Iterator[Candidates[Trial]]:
+        knowledge = self._knowledge
+        profiles = [knowledge.profiles[name] for name in self.newest_requests]
+        profiles = [profile for profile in profiles if profile.outcome.is_good]
+        if not knowledge.has_invariant:  # A mere duplicate may break it, which ends the scan.
+            yield Candidates(first_round.of_writes(profiles, knowledge), self.newest_requests)
+            yield Candidates(first_round.of_pairs(profiles, knowledge), self.newest_requests)
+        elapsed_share = (now() - self._started_at) / knowledge.settings.budget_seconds
+        if self.has_all_requests or elapsed_share > _SHARE_BEFORE_OUTAGES:
+            trials = self._first_outages()
+            yield Candidates(trials, {trial.request for trial in trials})
+
+    def _first_outages(self) -> list[Trial]:
+        knowledge = self._knowledge
+        has_standalone_requests = any(profile.is_concurrent for profile in knowledge.working_profiles)
+        if has_standalone_requests and not self._priorities.can_restart:
+            return []  # See `Priority.CALL_BEFORE_DEPENDENCIES`.
+        dependencies = dict.fromkeys(name for profile in knowledge.working_profiles for name in profile.dependencies)
+        trials = []
+        for dependency in dependencies:
+            past_trials = knowledge.past_at_call(dependency, "")
+            if not any(past.trial.impact is Impact.OUTAGE for past in past_trials):
+                trials += first_round.of_dependency(dependency, knowledge)
+        return trials
+
+    def exploratory_trials(self) -> Iterator[Trial]:
+        knowledge = self._knowledge
+        for profile in knowledge.working_profiles:
+            if self.assignment.owns_request(profile.name):
+                for procedure in self._procedures.values():
+                    yield from procedure.plan(profile)
+        if not self.needs_exploration:
+            return
+        needs_whole_matrix = self.precedes_deployment and self.assignment.needs_whole_matrix()
+        for profile in knowledge.working_profiles:
+            if needs_whole_matrix or self.assignment.owns_request(profile.name):
+                yield from matrix.plan(profile, knowledge)
+            if self.is_replay:  # It asks its check about one call only, which a miss may have to reveal first.
+                misses = forced_misses(profile, has_invariant=knowledge.has_invariant)
+                yield from (miss for miss in misses if miss.only_for == self.checks[0].name)
+        for trial in interruptions.relay_outages(knowledge):
+            if self.assignment.owns_dependency(Subject.BACKGROUND, trial.dependency):
+                yield trial
+
+    def conditional_trials(self, site: Site) -> Iterable[Trial]:
+        if not site.request:
+            return []
+        profile = self._knowledge.profiles[site.request]
+        at_call = interruptions.conditional_trials(profile, (site.dependency, site.call), self._knowledge)
+        interrupted = (*repetitions.retries(profile), *repetitions.conflicts(profile))
+        at_call += [repetitions.as_single_send(trial) for trial in interrupted if trial.site == site]
+        return [*at_call, faults.hang(profile, site.dependency), faults.half_open(profile, site.dependency)]
+
+    def note_judgment(self, check: Check, history: History, judgment: Judgment) -> None:
+        """Take into account whether a trial has decided a check. If not, it cannot stand for other calls."""
+        key = (check.name, history.trial.key)
+        if isinstance(judgment, NotTested) or judgment is Gap.SERVICE_EXITED:
+            self._sites.undecided_trials.add(key)
+        elif history.took_effect:
+            self._sites.undecided_trials.discard(key)
+
+    def note_miss(self, trial: Trial) -> None:
+        """Take into account that the faults of a trial have not taken effect."""
+        if self._priorities.priority_of(trial).site_kind is SiteKind.DEPENDENCY:
+            self._sites.undecided_trials.update((check.name, trial.key) for check in self.checks)
+
+    # ---- What a trial is like
+
+    def traits_of(self, trial: Trial) -> TrialTraits:
+        priority = self._priorities.priority_of(trial)
+        # A change of the reply has no effect on one without a body, however often it is tried.
+        is_worth_attempts = trial.preparation is Preparation.NONE and not trial.has_fault("http_modify")
+        is_plain_send = trial.procedure is ProcedureName.SEND and not trial.only_for
+        return TrialTraits(
+            kind=trial.impact,
+            site_kind=priority.site_kind,
+            round_number=priority.round_number,
+            cost=self._cost_of(trial, priority.site_kind),
+            max_attempts=self._procedures[trial.procedure].max_attempts if is_worth_attempts else 1,
+            is_slow=not is_plain_send or trial.impact is Impact.SLOW,
+        )
+
+    def _cost_of(self, trial: Trial, site_kind: SiteKind) -> Cost:
+        waiting_seconds = self._procedures[trial.procedure].waiting_seconds(trial)
+        if trial.preparation is Preparation.RESTART:
+            waiting_seconds += self._service.warm_up.seconds
+        cost = request_cost(trial, self._knowledge, waiting_seconds)
+        limit = self._time_limit(trial)
+        if limit is None:  # A failed commit is followed by waits for late writes, which most other calls do not need.
+            return Cost((cost.kind, site_kind), cost.seconds)
+        return Cost(limit.kind, cost.seconds, limit.seconds)
+
+    def counted_site(self, site: Site, item: Trial | Exemption) -> CountedSite:
+        if not isinstance(item, Trial):
+            return counted_site_of_exemption(site, item, self._knowledge.profiles.get(site.request))
+        kind = self._priorities.priority_of(item).site_kind
+        return counted_site_of_trial(site, item, kind, self._knowledge.profiles[item.request])
+
+    # ---- Whether and when it runs
+
+    def reason_to_skip(self, trial: Trial, *, has_similar_finding: bool) -> Exemption | None:
+        if (reason := self._procedures[trial.procedure].reason_to_skip(trial)) is not None:
+            return reason
+        takes_seconds = trial.has_fault("blackhole") or (trial.only_for and trial.impact is Impact.SLOW)
+        if has_similar_finding and takes_seconds and not trial.is_repetition:
+            return Gap.SIMILAR_FINDING
+        limit = self._time_limit(trial)
+        if limit is not None and self._spent_seconds[limit.kind] > limit.seconds:
+            return limit.gap
+        return None
+
+    def _time_limit(self, trial: Trial) -> TimeLimit | None:
+        if trial.preparation is Preparation.RESTART:
+            return TimeLimit((trial.preparation, trial.dependency), _COLD_TRIALS_SECONDS, Gap.COLD_CALL)
+        if (limit := self._procedures[trial.procedure].time_limit(trial)) is not None:
+            return limit
+        if trial.is_optional:
+            remaining_seconds = self._started_at + self._knowledge.settings.budget_seconds - now()
+            return TimeLimit(Gap.ENOUGH_HOLDS, _OPTIONAL_TRIALS_SHARE * remaining_seconds, Gap.ENOUGH_HOLDS)
+        return None
+
+    def note_duration(self, trial: Trial, seconds: float) -> None:
+        """Count the time of a batch against the time limit of its first trial, if that has one."""
+        if (limit := self._time_limit(trial)) is not None:
+            self._spent_seconds[limit.kind] += seconds
+
+    def schedule(self, trials: Sequence[Trial], *, apart: bool = False) -> None:
+        if apart:
+            self._schedule.separate(trials)
+        else:
+            self._schedule.add(trials)
+
+    def next_batch(self, pending: Mapping[bytes, Trial]) -> Sequence[Trial]:
+        return self._schedule.next_batch(pending)
+
+    def postpone_similar(self, trial: Trial) -> None:
+        """Run the other trials of this request and dependency last, because this one has left the service broken."""
+        self._schedule.postpone_similar(trial)

@@ -1,0 +1,1 @@
+"""A kind of trial that is not built in, as an example for CONTRIBUTING.md."""

@@ -1,0 +1,116 @@
+"""A scan goes wide before it goes deep, and tries each flow as soon as it has learned it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Sequence
+
+import pytest
+
+from raftchaos.scan.checks.framework.check import Check
+from raftchaos.scan.checks.framework.registry import select_checks
+from raftchaos.scan.engine.engine import Engine
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.model.cases import AnyHistory, Gap
+from raftchaos.scan.model.settings import ScanSettings
+from raftchaos.scan.model.trials import Impact, ProcedureName, Trial
+from raftchaos.scan.procedures.request import FlowRun
+from raftchaos.scan.recording.entries import Occasion
+from raftchaos.scan.results.progress import DependenciesAdded, LearningStarted, ScanEvent, TrialStarted
+from raftchaos.scan.results.scan_result import ScanResult
+from raftchaos.scan.results.sites import SiteKind
+from raftchaos.scan.workloads.requests import RequestWorkload, Service
+from raftchaos.scan.workloads.sources import NewRequests
+from tests.support.scanned_services import BreakableService, Dependencies, Endpoint, fingerprints, obstacles
+from tests.support.simulated_shop.scans import SimulatedShop
+
+
+async def test_the_first_round_reaches_each_writing_step_each_pair_and_the_dependency(shop: SimulatedShop) -> None:
+    await shop.repair()
+    trials: list[Trial] = []
+
+    def stop_after_outage(history: History, run: FlowRun) -> bool:
+        trials.append(history.trial)
+        return history.trial.impact is Impact.OUTAGE
+
+    result = await shop.scan("open_ticket approve pay_fee", on_trial=stop_after_outage)
+
+    steps = [f"POST /{name}" for name in ("open_ticket", "approve", "pay_fee")]
+    counts = Counter((trial.procedure, trial.request) for trial in trials if trial.pair is None)
+    for step in steps:
+        assert counts[ProcedureName.RACE, step] == counts[ProcedureName.RETRY, step] == 1
+    held_in_pairs = Counter((trial.pair, trial.request) for trial in trials if trial.pair and trial.faults)
+    assert set(held_in_pairs.values()) == {1}
+    assert {request for _, request in held_in_pairs} >= {"POST /approve", "POST /pay_fee"}
+    assert result.coverage[SiteKind.DEPENDENCY].tested == 1
+    assert result.coverage[SiteKind.COMMIT_POINT].complete == 0
+    assert obstacles(result)
+
+
+class LaterRequests:
+    """A source with one set for each endpoint. It takes some time to make each."""
+
+    def __init__(self, endpoints: Sequence[Endpoint], seconds: float) -> None:
+        self._endpoints = list(endpoints)
+        self._seconds = seconds
+
+    async def next_requests(self) -> NewRequests | None:
+        await asyncio.sleep(self._seconds)
+        return NewRequests([self._endpoints.pop(0)]) if self._endpoints else None
+
+
+def writer(name: str, dependencies: Dependencies, dependency: str, failure_status: int = 503) -> Endpoint:
+    async def handle() -> int:
+        return 200 if await dependencies.call(dependency, timeout=None) else failure_status
+
+    return Endpoint(name, handle, writes=True)
+
+
+async def scan_in_sets(
+    dependencies: Dependencies, endpoints: Sequence[Endpoint], seconds_per_set: float, log: list[object]
+) -> ScanResult:
+    def note_history(history: AnyHistory, occasion: Occasion) -> None:
+        log.append(history.trial)
+
+    settings = ScanSettings(timeout_seconds=1.0, recovery_seconds=2.0, budget_seconds=200.0)
+    service = Service(endpoints[:1], BreakableService(), source=LaterRequests(endpoints[1:], seconds_per_set))
+    workload = RequestWorkload(dependencies, service, settings, log.append)
+    checks = select_checks(Check, only=["race_condition", "wrong_status", "recovery"]).checks
+    return await Engine(workload, checks, settings.budget_seconds, log.append, on_history=note_history).run()
+
+
+def is_outage(entry: object) -> bool:
+    return isinstance(entry, Trial) and entry.impact is Impact.OUTAGE
+
+
+async def test_a_request_is_tried_before_the_next_is_learned_and_outages_wait_for_the_last(
+    dependencies: Dependencies,
+) -> None:
+    log: list[ScanEvent | Trial] = []
+    endpoints = [writer("POST /orders", dependencies, "a"), writer("POST /refunds", dependencies, "b", 404)]
+
+    result = await scan_in_sets(dependencies, endpoints, 0.0, log)
+
+    second_learned_at = log.index(LearningStarted("POST /refunds"))
+    earlier_trials = [entry for entry in log[:second_learned_at] if isinstance(entry, Trial)]
+    assert [(trial.procedure, trial.request) for trial in earlier_trials] == [(ProcedureName.RACE, "POST /orders")]
+    (added,) = (entry for entry in log if isinstance(entry, DependenciesAdded))
+    assert [dependency.name for dependency in added.dependencies] == ["b"]
+    assert "wrong_status:b:404" in fingerprints(result)
+    assert result.is_complete
+    rounds = [entry.round_number for entry in log if isinstance(entry, TrialStarted)]
+    assert rounds == sorted(rounds)
+
+
+@pytest.mark.simulation
+async def test_a_scan_whose_flows_take_all_its_time_still_gives_the_dependency_an_outage_and_does_not_pass(
+    dependencies: Dependencies,
+) -> None:
+    log: list[object] = []
+    endpoints = [writer(f"POST /{name}", dependencies, "a") for name in "abcdefghij"]
+
+    result = await scan_in_sets(dependencies, endpoints, 30.0, log)
+
+    assert sum(map(is_outage, log)) == 1
+    assert Gap.OUT_OF_TIME in obstacles(result)

@@ -1,0 +1,109 @@
+"""Which trial runs again, given the leads of a log."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from raftchaos.experiments.results.scan_report import Severity
+from raftchaos.scan.checks import recovery, timeout, wrong_status
+from raftchaos.scan.checks.framework.check import Check, Weakness
+from raftchaos.scan.engine.suspects import PossibleCause, UnconfirmedWeaknesses, UnexplainedSuspicion, choose_suspect
+from raftchaos.scan.engine.trial_log import (
+    Cleared,
+    Confirmed,
+    Examined,
+    Lead,
+    NeedsOwnRun,
+    RanAlone,
+    Refutation,
+    Seen,
+    Suspected,
+)
+from raftchaos.scan.history.requests import History, Recovery
+from raftchaos.scan.model.cases import GapKind, NotTested
+from raftchaos.scan.model.trials import Trial
+from raftchaos.scan.planning import faults
+from raftchaos.scan.procedures.events import Disturbance, DisturbanceKind
+from tests.support.scan_traces import call, good, profile
+
+CART = profile("GET /cart", [call("redis", f"GET {number}") for number in range(6)])
+TRIALS = tuple(faults.single_failure(CART, distinct_call, "reset_peer", {}) for distinct_call in CART.calls)
+SUSPICION = NotTested("may_fail_open", "it may have failed open", GapKind.SUSPICIOUS, has_control=True)
+
+
+def history_of(trial: Trial) -> History:
+    return History(trial, good(), 0.1, took_effect=True)
+
+
+def seen(history: History, severity: Severity, check: Check = wrong_status.CHECK) -> Seen:
+    return Seen(check, history.trial, Weakness(severity, timeout.StillWaiting(10.0)), history)
+
+
+def trials_that_run_alone(leads: list[Lead]) -> list[Trial]:
+    """Return the suspects in their order, if none of them shows anything."""
+    trials = []
+    while (suspect := choose_suspect(leads)) is not None:
+        assert isinstance(suspect, PossibleCause)
+        trials.append(suspect.trial)
+        leads.append(RanAlone(suspect.trial, suspect.disturbance and suspect.disturbance.subject))
+    return trials
+
+
+def test_the_worst_weakness_is_examined_first_together_with_the_others_of_its_history() -> None:
+    shared_history = history_of(TRIALS[1])
+    medium = seen(history_of(TRIALS[0]), Severity.MEDIUM)
+    low = seen(shared_history, Severity.LOW)
+    high = seen(shared_history, Severity.HIGH, timeout.CHECK)
+    leads: list[Lead] = [NeedsOwnRun(TRIALS[2]), medium, low, high]
+
+    assert choose_suspect(leads) == UnconfirmedWeaknesses((high, low))
+    assert choose_suspect([*leads, Examined(high), Examined(low)]) == UnconfirmedWeaknesses((medium,))
+
+
+def test_damage_is_examined_before_a_worse_weakness_whose_control_would_restart_the_service() -> None:
+    broken = replace(history_of(TRIALS[1]), recovery=Recovery(succeeds=False))
+    damage = seen(broken, Severity.MEDIUM, recovery.CHECK)
+
+    assert choose_suspect([seen(history_of(TRIALS[0]), Severity.HIGH), damage]) == UnconfirmedWeaknesses((damage,))
+
+
+def test_a_minor_weakness_can_wait_but_is_not_forgotten() -> None:
+    minor = seen(history_of(TRIALS[0]), Severity.LOW)
+
+    assert choose_suspect([minor], includes_minor=False) is None
+    assert choose_suspect([minor], includes_minor=True) == UnconfirmedWeaknesses((minor,))
+
+
+def test_a_suspicion_gets_a_control_until_one_has_failed_to_explain_the_same() -> None:
+    first, second = (Suspected(wrong_status.CHECK, trial, SUSPICION, history_of(trial)) for trial in TRIALS[:2])
+    cleared = Cleared(first.check, first.trial, SUSPICION.code, Refutation.SAME_WITHOUT_FAULTS)
+
+    assert choose_suspect([first, second]) == UnexplainedSuspicion(first)
+    assert choose_suspect([first, second, Examined(first), cleared]) == UnexplainedSuspicion(second)
+    assert choose_suspect([first, second, Examined(first)]) is None
+
+
+def test_only_the_last_few_trials_run_again_after_a_temporary_disturbance() -> None:
+    leads: list[Lead] = [Disturbance(DisturbanceKind.TEMPORARY, TRIALS, CART.name)]
+
+    assert trials_that_run_alone(leads) == [TRIALS[5], TRIALS[4], TRIALS[3]]
+
+
+def test_the_search_for_lasting_damage_goes_backward_and_ends_with_a_finding_about_damage() -> None:
+    damage = Disturbance(DisturbanceKind.LASTING, TRIALS, CART.name)
+    weakness = Weakness(Severity.HIGH, timeout.StillWaiting(10.0))
+
+    assert trials_that_run_alone([damage, Confirmed(wrong_status.CHECK, TRIALS[5], weakness)]) == list(reversed(TRIALS))
+    assert not trials_that_run_alone([damage, Confirmed(recovery.CHECK, TRIALS[5], weakness, explains_damage=True)])
+
+
+def test_a_trial_that_has_run_alone_for_another_reason_is_not_ruled_out_as_the_cause_of_damage() -> None:
+    leads: list[Lead] = [RanAlone(TRIALS[0]), Disturbance(DisturbanceKind.LASTING, TRIALS[:1], "GET /other")]
+
+    assert trials_that_run_alone(leads) == [TRIALS[0]]
+
+
+def test_the_search_for_a_stopped_poller_begins_with_the_trial_during_which_it_was_last_seen() -> None:
+    leads: list[Lead] = [Disturbance(DisturbanceKind.STOPPED_BACKGROUND_CALL, TRIALS, "poller")]
+
+    assert trials_that_run_alone(leads) == list(TRIALS)
