@@ -206,8 +206,8 @@ async def _sample_in_turns(
         each for each in requests if not has_enough_samples(_traits_of(each), samples[each.name], sampler.idle_keys)
     ]:
         for request in pending:
+            on_event(LearningStarted(request.name))
             if not samples[request.name]:
-                on_event(LearningStarted(request.name))
                 await request.prepare()
             # No client waits for a batch job, so only the budget limits its time.
             timeout = settings.budget_seconds if request.kind is RequestKind.BATCH_JOB else settings.timeout_seconds

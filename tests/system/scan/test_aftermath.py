@@ -50,7 +50,9 @@ def test_a_weakness_replays_until_it_is_repaired(tmp_path: Path, check: str, wor
             command = [*shop.arguments[:-1], str(SOURCES / "aftermath_shop.py"), *background_work]
             return run_scan(peer, option, *shop.url_options(requests), "--", *command, timeout_seconds=1.5, name=name)
 
-        (finding,) = scan(f"--check={check}", repaired=False, name=f"{sample}-weak").findings
+        finding, *others = scan(f"--check={check}", repaired=False, name=f"{sample}-weak").findings
+        # That request cannot do without its cache either, which is a milder weakness of the same check.
+        assert [other.fingerprint for other in others] == (["cache:redis:no_fallback"] if "currency" in work else [])
         assert finding.evidence["code"] == evidence
         assert scan(f"--replay={finding.replay}", repaired=False).has_replayed_finding
         repaired = scan(f"--replay={finding.replay}", repaired=True, name=f"{sample}-repaired")

@@ -29,6 +29,8 @@ SERVICE = ("--", *PROGRAM, "service")
 URL = f"http://127.0.0.1:{SERVICE_PORT}/"
 WEB = f"{TwoHosts.THERE[0]}:{WEB_PORT}"
 MAIL = f"{TwoHosts.THERE[0]}:{MAIL_PORT}"
+RUNS_TO_MAKE_A_REQUEST = 5
+"""Two runs find a creation, two find its flow, and one sends that as a whole."""
 FLOW = f"--flow=curl -fsS -d '' {WEB} && curl -fsS -d '' {TwoHosts.HERE[0]}:{WEB_PORT} && curl -fsS -d '' {URL}"
 
 
@@ -124,6 +126,32 @@ def test_an_option_and_an_answer_allow_traffic_without_faults(project: Project) 
         (MAIL, "mail"),
     }
     assert min(project.received()[kind] for kind in ("POST", "mail")) > 2
+
+
+def later_flow_options(project: Project) -> tuple[str, ...]:
+    """Return the options of a scan that begins with a read, and only then makes a flow that causes a mail."""
+    document = {"openapi": "3.1.0", "paths": {"/notes": {"post": {"summary": "Create a note"}}}}
+    (project.folder / "openapi.json").write_text(json.dumps(document))
+    return (f"--url={URL}", "--openapi=openapi.json", "--allow-writes", "--check=race_condition", *SERVICE)
+
+
+def test_without_a_terminal_the_traffic_of_a_later_flow_is_blocked(project: Project) -> None:
+    code, report = project.scan(*later_flow_options(project))
+    assert (code, report["result"]["stoppedBy"]) == (4, Gap.TRAFFIC_NOT_ALLOWED)
+    assert not project.received()
+
+
+@pytest.mark.parametrize("answer", [b"y", b"n"])
+def test_the_user_is_asked_about_the_traffic_of_a_later_flow(project: Project, answer: bytes) -> None:
+    user, terminal = os.openpty()
+    with open(user, "r+b", buffering=0) as screen, open(terminal, "r+b", buffering=0):
+        screen.write(answer + b"\n")
+        project.environment["TERM"] = "dumb"
+        _, report = project.scan(*later_flow_options(project), stdin=terminal, stderr=terminal)
+        assert f"mail to {MAIL}\r\nAllow it?" in screen.read(4096).decode()
+    is_refused = answer == b"n"
+    assert (report["result"].get("stoppedBy") == Gap.TRAFFIC_NOT_ALLOWED) is is_refused
+    assert (project.received()["mail"] <= RUNS_TO_MAKE_A_REQUEST) is is_refused
 
 
 def test_an_alert_under_a_fault_is_blocked_and_ends_the_scan_without_a_finding(project: Project) -> None:

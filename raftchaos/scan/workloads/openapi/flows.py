@@ -26,8 +26,9 @@ from raftchaos.scan.workloads.openapi.steps import Reply, RunPair, Sender, Step,
 
 MAX_CONTENTS: Final = 2
 """The number of children that a record gets before it is deleted."""
+_MAX_READS_BESIDE_WRITES: Final = 2
+"""Each trial of a write costs a run of its whole flow, so further reads get flows of their own, which come last."""
 _MAX_READS_PER_FLOW: Final = 5
-"""Each trial of a write costs a run of its whole flow, so further reads get another one."""
 _MAX_SINGLE_READS: Final = 10
 """The number of single reads that are learned together. Each such set costs one watch of the idle service."""
 
@@ -191,7 +192,7 @@ class FlowGenerator:
         goals = sorted(
             (goal for goal in goals if deleter is None or goal.operation is not deleter.operation), key=_rank
         )
-        further_reads = [goal for goal in goals if goal.purpose is Purpose.READ][_MAX_READS_PER_FLOW:]
+        further_reads = [goal for goal in goals if goal.purpose is Purpose.READ][_MAX_READS_BESIDE_WRITES:]
         first_goals = [goal for goal in goals if goal not in further_reads]
         if deleter is not None:
             contents = []

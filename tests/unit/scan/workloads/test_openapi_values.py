@@ -137,7 +137,8 @@ async def test_further_reads_of_a_record_get_another_flow(api: DocumentedApi) ->
     for part in ("label", "receipt", "route", "weight", "history"):
         api.add(f"GET /orders/{{order_id}}/{part}")
     flows = (await api.generate()).flows
-    assert flows[-1] == ["(POST /orders)", "GET /orders/{order_id}/history", "(DELETE /orders/{order_id})"]
+    further_reads = [f"GET /orders/{{order_id}}/{part}" for part in ("receipt", "route", "weight", "history")]
+    assert flows[-1] == ["(POST /orders)", *further_reads, "(DELETE /orders/{order_id})"]
 
 
 async def test_a_record_that_only_a_failed_step_needed_is_not_in_the_flow(api: DocumentedApi) -> None:
