@@ -7,8 +7,9 @@ writes store the same.
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Set
 from enum import StrEnum
+from functools import cached_property
 from typing import Final, NamedTuple
 
 from raftchaos.common.records.record import Record, Text
@@ -82,6 +83,7 @@ class TotalEffect:
         """The rows of the tables with a write whose reply does not say how many it has added, such as an upsert."""
         self.has_unreadable_write = False
         self._values: defaultdict[Quantity, list[WrittenValue]] = defaultdict(list)
+        self._updated_columns: defaultdict[tuple[str, str], set[str]] = defaultdict(set)  # By table.
         self._idempotency_keys: set[tuple[Quantity, str]] = set()
         for write in self.all_writes:
             if write.kind is CallKind.BLOCKING or is_live_notification(write):
@@ -104,6 +106,19 @@ class TotalEffect:
     def updates(self, column: Quantity) -> list[WrittenValue]:
         """Return those of its values that may have replaced another."""
         return [value for value in self.values(column) if not value.is_new_row]
+
+    def updated_columns(self, table: tuple[str, str]) -> Set[str]:
+        """Return the names of the columns of a `Quantity.table` that have `updates`."""
+        return self._updated_columns.get(table, frozenset())
+
+    @cached_property
+    def tables_with_deletions(self) -> Set[tuple[str, str]]:
+        """The tables with a deletion, or with a write that cannot be read and may be one."""
+        tables = set()
+        for write in self.all_writes:
+            deleted = [change.table for change in write.changes if change.operation is WriteOperation.DELETE]
+            tables |= {(write.proxy, table) for table in (deleted if write.changes else write.tables_written)}
+        return tables
 
     def last_write(self, rows: Quantity, operation: WriteOperation) -> Call | None:
         """Return the last write that has inserted, or has deleted, some rows of a table."""
@@ -138,6 +153,8 @@ class TotalEffect:
             digest = assignment.digest or f"unknown-{write.id}"  # A value that the server computes equals no other.
             value = WrittenValue(digest, assignment.kind, is_new_row, change.row_digest, write, assignment.item_count)
             self._values[column].append(value)
+            if not is_new_row:
+                self._updated_columns[column.table].add(assignment.column)
 
     def _count(self, quantity: Quantity, write: Call, amount: int) -> None:
         if write.idempotency_key_digest:

@@ -7,7 +7,7 @@ if their conditions are equal, and a deletion anywhere in a table may have remov
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Sequence, Set
 from typing import Final
 
 from raftchaos.proxy.results.calls import ConditionKind, ValueKind, WriteOperation
@@ -27,9 +27,11 @@ def counter_of(column: Quantity) -> Quantity:
 
 def updated_rows(effect: TotalEffect, column: Quantity) -> list[Row]:
     """Return each row in which a column was set."""
+    changed_columns = effect.updated_columns(column.table)
+    if column.column not in changed_columns:
+        return []
     updates = [*effect.updates(column), *effect.updates(counter_of(column))]
     updates.sort(key=lambda update: effect.all_writes.index(update.write))
-    changed_columns = {other.column for other in effect.writes if other.table == column.table and effect.updates(other)}
     rows: list[list[WrittenValue]] = []
     for update in updates:
         row = next((row for row in rows if _is_same_row(row[0], update, column.name, changed_columns)), None)
@@ -40,7 +42,7 @@ def updated_rows(effect: TotalEffect, column: Quantity) -> list[Row]:
     return [row for row in rows if values_set(row)]
 
 
-def _is_same_row(first: WrittenValue, second: WrittenValue, table: str, changed_columns: set[str | None]) -> bool:
+def _is_same_row(first: WrittenValue, second: WrittenValue, table: str, changed_columns: Set[str]) -> bool:
     """Return whether two updates have the same conditions, apart from further ones as on a state or a version."""
     if first.row_digest and first.row_digest == second.row_digest:
         return True
@@ -49,7 +51,7 @@ def _is_same_row(first: WrittenValue, second: WrittenValue, table: str, changed_
     return bool(first_key and second_key) and (first_key <= second_key or second_key <= first_key)
 
 
-def _key_of(update: WrittenValue, table: str, changed_columns: set[str | None]) -> set[tuple[str, str]]:
+def _key_of(update: WrittenValue, table: str, changed_columns: Set[str]) -> set[tuple[str, str]]:
     key = set()
     for condition in update.write.conditions:
         is_own_column = condition.table in ("", table) and condition.column not in changed_columns
@@ -103,7 +105,7 @@ def is_hidden_by_deletion(run: Run, quantity: Quantity) -> bool:
 
     That is not assumed of copies. Their deletions are the same in every run, so they hide no difference.
     """
-    tables = _tables_with_deletions(run.effect)
+    tables = run.effect.tables_with_deletions
     if run.is_of_copies or not tables:
         return False
     if quantity.measure is Measure.VALUE and quantity.table in tables:
@@ -118,15 +120,6 @@ def is_hidden_by_deletion(run: Run, quantity: Quantity) -> bool:
             if (call.proxy, change.table) == quantity.table and (is_missed_deletion or is_missed_update):
                 return True
     return False
-
-
-def _tables_with_deletions(effect: TotalEffect) -> set[tuple[str, str]]:
-    """Return the tables with a deletion, or with a write that cannot be read and may be one."""
-    tables = set()
-    for write in effect.all_writes:
-        deleted = [change.table for change in write.changes if change.operation is WriteOperation.DELETE]
-        tables |= {(write.proxy, table) for table in (deleted if write.changes else write.tables_written)}
-    return tables
 
 
 def may_have_cascaded(effect: TotalEffect, rows: Quantity) -> bool:
