@@ -86,6 +86,7 @@ class TrialLoop:
         )
         self._confirmation = Confirmation(workload, self.screening, self.log, context.errors, self._note_repetition)
         self._is_first_round = True
+        self._postpones_minor_weaknesses = False
         self._batch: Sequence[AnyTrial] = ()
         self._lead_count_before_batch = 0
         workload.listener = self
@@ -95,9 +96,7 @@ class TrialLoop:
     async def run(self) -> None:
         """Run all trials. Raises `ScanStopped` with the reason if that is impossible."""
         while await self._learn():
-            await self._examine_suspects()
-            while await self.agenda.plan_first_round():
-                await self._run_pending_trials()
+            await self._run_first_round()
         self._is_first_round = False
         await self._examine_suspects()
         while True:
@@ -110,6 +109,14 @@ class TrialLoop:
             await self.workload.check_health(is_final=True)
             if not await self._examine_suspects():
                 return
+
+    async def _run_first_round(self) -> None:
+        """Run the most promising trials of what has just been learned. Minor weaknesses are confirmed after them."""
+        self._postpones_minor_weaknesses = True
+        while await self.agenda.plan_first_round():
+            await self._run_pending_trials()
+        self._postpones_minor_weaknesses = False
+        await self._examine_suspects()
 
     async def _learn(self) -> bool:
         started_at = now()
@@ -223,7 +230,7 @@ class TrialLoop:
 
     def _next_suspect(self) -> Suspect | None:
         is_time_short = self._context.remaining_seconds < _FINAL_BUDGET_SHARE * self._context.budget_seconds
-        includes_minor = not self._is_first_round or is_time_short or self.workload.has_verification
+        includes_minor = not self._postpones_minor_weaknesses or is_time_short or self.workload.has_verification
         return choose_suspect(self.log.leads, includes_minor=includes_minor)
 
     async def _examine_suspects(self) -> bool:

@@ -59,7 +59,7 @@ def choose_suspect(leads: Sequence[Lead], *, includes_minor: bool = True) -> Sus
     """Return the most urgent suspect that the leads of a log name, or None if all have been examined.
 
     Args:
-        includes_minor: Whether weaknesses of low severity are due. In the first round, worse ones may still come.
+        includes_minor: Whether weaknesses below high severity are due. In a flow's first round, worse ones may come.
     """
     return (
         _unconfirmed_weaknesses(leads, includes_minor=includes_minor)
@@ -95,7 +95,7 @@ def _unconfirmed_weaknesses(leads: Sequence[Lead], *, includes_minor: bool) -> U
 
 
 def _is_minor(sighting: Seen) -> bool:
-    return sighting.weakness.severity is Severity.LOW and not sighting.check.judges_aftermath
+    return sighting.weakness.severity is not Severity.HIGH and not sighting.check.judges_aftermath
 
 
 def _unexplained_suspicion(leads: Sequence[Lead]) -> UnexplainedSuspicion | None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable
+from collections.abc import Iterable, Set
 from dataclasses import replace
 from typing import Final
 
@@ -29,8 +29,12 @@ class BackgroundLearner:
         self._unrepeated_calls: set[CallKey] = set()
         """The calls to dependencies that no request uses. They belong either to the start or to a slow poller."""
 
-    async def learn(self, warm_up: WarmUp) -> None:
-        """Add the background calls to the knowledge, after the first requests, and before any fault."""
+    async def learn(self, warm_up: WarmUp, idle_since: float) -> None:
+        """Add the background calls to the knowledge, after the first requests, and before any fault.
+
+        Args:
+            idle_since: The time since which the service has had no request, which counts as a part of the watch.
+        """
         knowledge = self._knowledge
         if all(profile.is_batch_job for profile in knowledge.working_profiles):
             return
@@ -45,16 +49,11 @@ class BackgroundLearner:
         used = {dependency for profile in knowledge.working_profiles for dependency, _ in profile.all_calls}
         unused = {call.proxy for call in unexplained} - used
         subscriptions = log.subscriptions
-        started_at = now()
         if unexplained or subscriptions:
-            await self._tracer.watch(min(_WATCH_SECONDS, knowledge.settings.timeout_seconds))
-            await self._tracer.wait_until(
-                lambda: unused <= {call.proxy for call in self._tracer.calls_since(started_at)},
-                max(knowledge.settings.timeout_seconds - _WATCH_SECONDS, _WATCH_SECONDS),
-            )
-        calls = periodic_calls(self._tracer.calls_since(started_at), unexplained, now())
+            await self._watch(unused, idle_since)
+        calls = periodic_calls(self._tracer.calls_since(idle_since), unexplained, now())
         # A longer period was not watched in full. It may merely be the time since a similar call of the start.
-        max_period = PERIOD_MARGIN * (now() - started_at)
+        max_period = PERIOD_MARGIN * (now() - idle_since)
         calls = [
             replace(call, period_seconds=math.inf)
             if call.example.proxy in used and (call.period_seconds or 0.0) > max_period
@@ -68,6 +67,17 @@ class BackgroundLearner:
         ]
         knowledge.observe(BackgroundWork(tuple(calls)))
         self._unrepeated_calls = {call_key(call) for call in unexplained if call.proxy in unused}
+
+    async def _watch(self, unused_dependencies: Set[str], idle_since: float) -> None:
+        """Watch for a few seconds, and for longer until each dependency that no request uses has had a call."""
+        timeout_seconds = self._knowledge.settings.timeout_seconds
+        short_watch_end = idle_since + min(_WATCH_SECONDS, timeout_seconds)
+        long_watch_end = short_watch_end + max(timeout_seconds - _WATCH_SECONDS, _WATCH_SECONDS)
+        await self._tracer.watch(short_watch_end - now())
+        await self._tracer.wait_until(
+            lambda: unused_dependencies <= {call.proxy for call in self._tracer.calls_since(idle_since)},
+            long_watch_end - now(),
+        )
 
     def notice_slow_pollers(self, calls: Iterable[Call]) -> None:
         """Add the calls of the service's start that it has repeated during a trial."""

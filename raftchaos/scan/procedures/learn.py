@@ -91,6 +91,8 @@ class Learner:
         self._sampler = Sampler(tracer)
         self._calls_before_learning: list[Call] | None = None
         """They include the first sends of the user's flows, which the trace no longer has when their turn comes."""
+        self.idle_since = now()
+        """When `learn` sent its last request, and the work that followed was over."""
         self._handshakes: list[Call] = []
         self._background: Background | None = None
         self._seconds_for_coincidences = _MAX_BUDGET_SHARE * knowledge.settings.budget_seconds
@@ -115,6 +117,7 @@ class Learner:
         samples_by_traits = await self._take_samples(requests, first_calls)
 
         # This comes last, because a service that has just started is still busy with migrations and the like.
+        self.idle_since = now()
         await self._learn_background(_idle_seconds(samples_by_traits.values(), first_calls.values()))
         assert self._background is not None, "it has just been learned"
         sampled_calls = [call for samples in samples_by_traits.values() for sample in samples for call in sample.calls]
@@ -126,9 +129,10 @@ class Learner:
             )
         )
         deadline = started_at + self._seconds_for_coincidences
-        await _rule_out_coincidences(requests, samples_by_traits, self._sampler, self._knowledge, deadline)
+        if await _rule_out_coincidences(requests, samples_by_traits, self._sampler, self._knowledge, deadline):
+            await tear_down_flows(requests.values(), tracer)
+            self.idle_since = now()
         self._seconds_for_coincidences = deadline - now()
-        await tear_down_flows(requests.values(), tracer)
         for traits, samples in samples_by_traits.items():
             await asyncio.sleep(0)  # The same event loop renews the lease.
             cold_calls = first_calls.get(traits.name, ())
@@ -262,13 +266,14 @@ async def _rule_out_coincidences(
     sampler: Sampler,
     knowledge: Knowledge,
     deadline: float,
-) -> None:
-    """Add samples of the requests whose calls may be background traffic.
+) -> bool:
+    """Add samples of the requests whose calls may be background traffic, and return whether any was sent.
 
     The requests take turns, so the random pauses of a whole round lie between two sends of each. Their variances add
     up, which lets each pause shrink with the square root of their number.
     """
     timeout = knowledge.settings.timeout_seconds
+    has_sent = False
     while now() < deadline:
         doubtful = [
             (requests[traits.name], samples)
@@ -276,11 +281,13 @@ async def _rule_out_coincidences(
             if needs_another_send(traits, samples, knowledge.background)
         ]
         if not doubtful:
-            return
+            break
+        has_sent = True
         random.shuffle(doubtful)  # In a fixed order, a late call of one request would always accompany the next.
         max_jitter_seconds = _MAX_JITTER_AMONG_TRAFFIC_SECONDS / math.sqrt(len(doubtful))
         for request, samples in doubtful:
             samples.append(await sampler.take(request, timeout, max_jitter_seconds))
+    return has_sent
 
 
 def needs_cold_start(knowledge: Knowledge, warm_up: WarmUp) -> bool:

@@ -86,7 +86,7 @@ class RequestLearning:
         await self._learn(first_requests)
         if self._source is None:
             self._note_last_requests()
-        await self._background_learner.learn(self._service.warm_up)
+        await self._background_learner.learn(self._service.warm_up, self._learner.idle_since)
         has_outages = self._planner.needs_exploration and not knowledge.is_replay
         has_background_trials = any(check.plan_background for check in self._planner.checks)
         self._health_check.watches_background = self._service.health.can_restart and (

@@ -136,7 +136,7 @@ async def test_a_race_behind_a_lock_that_has_been_met_passes_without_running(
 
 
 @pytest.mark.simulation
-async def test_a_weakness_of_low_severity_is_confirmed_after_the_first_phase_or_before_the_time_is_up(
+async def test_a_weakness_of_low_severity_is_confirmed_after_the_first_round_or_before_the_time_is_up(
     shop: SimulatedShop,
 ) -> None:
     flow = "register join order open_order pay"
