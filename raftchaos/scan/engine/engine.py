@@ -22,6 +22,7 @@ from raftchaos.scan.engine.finding_details import DetailCollector
 from raftchaos.scan.engine.findings import suspicions_of
 from raftchaos.scan.engine.loop import TrialLoop
 from raftchaos.scan.engine.progress import FindingAnnouncer
+from raftchaos.scan.engine.suspects import trials_to_run_alone
 from raftchaos.scan.engine.trial_log import conclude
 from raftchaos.scan.model.cases import AnyHistory, Case, Gap, GapKind, ScanStopped
 from raftchaos.scan.proxies.tracer import now
@@ -159,7 +160,8 @@ class Engine:
     def _result_of(self, loop: TrialLoop, stopped_by: Gap | None, duration_seconds: float) -> ScanResult:
         context = self._context
         workload = loop.workload
-        conclusions = conclude(loop.log)
+        open_suspects = {suspect.trial.key for suspect in trials_to_run_alone(loop.log.leads)}
+        conclusions = conclude(loop.log, open_suspects)
         unfinished = stopped_by or Gap.CANCELLED
         coverage = Coverage(loop.agenda.plans, conclusions, unfinished)
         cases = coverage.cases()

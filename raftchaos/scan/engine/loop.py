@@ -53,6 +53,8 @@ logger = logging.getLogger(__name__)
 
 _FINAL_BUDGET_SHARE: Final = 0.2
 """The last part of the budget, in which no confirmation is postponed, so that the time limit loses no finding."""
+_MAX_BATCHES_PER_SUSPECT: Final = 5
+"""A batch of one may only run a prerequisite, or end at its health check. After these, the schedule takes over."""
 
 
 class TrialLoop:
@@ -86,6 +88,7 @@ class TrialLoop:
         )
         self._confirmation = Confirmation(workload, self.screening, self.log, context.errors, self._note_repetition)
         self._is_first_round = True
+        self._first_round_histories: list[AnyHistory] = []
         self._postpones_minor_weaknesses = False
         self._batch: Sequence[AnyTrial] = ()
         self._lead_count_before_batch = 0
@@ -98,6 +101,8 @@ class TrialLoop:
         while await self._learn():
             await self._run_first_round()
         self._is_first_round = False
+        while self._first_round_histories:  # A flow that was learned later may show what their writes mean.
+            self.screening.look_for_problems(self._first_round_histories.pop())
         await self._examine_suspects()
         while True:
             await self.agenda.plan()
@@ -187,12 +192,8 @@ class TrialLoop:
             case events.Started(trials):
                 self._context.collector.note_output(())
                 self.progress.note_start(trials, self._context.remaining_seconds, is_first_round=self._is_first_round)
-            case events.Ran(history):
-                if not event.is_reused:
-                    is_only_trial = len(self.progress.running) == 1
-                    self._context.collector.note_output([history.trial] if is_only_trial else ())
-                self.progress.note_run(history.trial, is_reused=event.is_reused)
-                self.screening.note_run(event)
+            case events.Ran():
+                self._note_run(event)
             case events.Discarded(history):
                 self._context.on_history(history, Occasion.PRELIMINARY)
                 self.screening.look_for_problems(history)
@@ -209,6 +210,16 @@ class TrialLoop:
                 self.log.append(NeedsOwnRun(trial))
             case _:
                 assert_never(event)
+
+    def _note_run(self, run: events.Ran) -> None:
+        trial = run.history.trial
+        if not run.is_reused:
+            is_only_trial = len(self.progress.running) == 1
+            self._context.collector.note_output([trial] if is_only_trial else ())
+        self.progress.note_run(trial, is_reused=run.is_reused)
+        self.screening.note_run(run)
+        if self._is_first_round:
+            self._first_round_histories.append(run.history)
 
     def needs_run(self, trial: AnyTrial) -> bool:
         """Return whether a trial is still pending. One that is not worth its time is finished here."""
@@ -255,9 +266,11 @@ class TrialLoop:
             case UnexplainedSuspicion(entry):
                 await self._confirmation.explain(entry)
             case PossibleCause(trial, disturbance):
-                self.log.append(RanAlone(trial, None if disturbance is None else disturbance.subject))
                 self.agenda.reopen(trial)
-                await self._run_batch([trial], suspect)
+                for _ in range(_MAX_BATCHES_PER_SUSPECT):
+                    if trial.key in self.agenda.pending:
+                        await self._run_batch([trial], suspect)
+                self.log.append(RanAlone(trial, None if disturbance is None else disturbance.subject))
             case _:
                 assert_never(suspect)
 

@@ -135,7 +135,8 @@ class Screening:
         for check in self._agenda.judges_of(trial):
             judgment = self.judge(check, history)
             if isinstance(judgment, NotTested) and is_suspicion(judgment):
-                self._log.append(Suspected(check, trial, judgment))
+                if not self._log.has_suspected(trial, judgment):
+                    self._log.append(Suspected(check, trial, judgment))
             elif isinstance(judgment, Weakness):
                 sighting = Seen(check, trial, judgment, history)
                 if not (self._log.is_known(sighting) or self._log.has_seen(sighting)):

@@ -1,4 +1,4 @@
-"""Chooses what must run again. This is the only place that decides which trial may be to blame for what.
+"""Chooses what must run again. A workload only reports facts, such as the damage that it has found after some trial.
 
 A batch only *screens*: its trials share their runs, so what it shows may be chance, or the doing of another trial.
 Each *suspect* therefore runs alone afterward. In the order of their urgency, the suspects are:
@@ -12,7 +12,7 @@ Each *suspect* therefore runs alone afterward. In the order of their urgency, th
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -64,9 +64,24 @@ def choose_suspect(leads: Sequence[Lead], *, includes_minor: bool = True) -> Sus
     return (
         _unconfirmed_weaknesses(leads, includes_minor=includes_minor)
         or _unexplained_suspicion(leads)
-        or _trial_in_doubt(leads)
-        or _cause_of_damage(leads)
+        or next(trials_to_run_alone(leads), None)
     )
+
+
+def trials_to_run_alone(leads: Sequence[Lead]) -> Iterator[PossibleCause]:
+    """Yield the trials that are suspected of leaving something behind, and have not run alone since, in order."""
+    damage = _unexplained_damage(leads)
+    runs = [lead for lead in leads if isinstance(lead, RanAlone)]
+    have_run_alone = {run.trial.key for run in runs}
+    for lead in reversed(leads):
+        for trial in _trials_in_doubt(lead):
+            if trial.key not in have_run_alone:
+                yield PossibleCause(trial, damage)
+    if damage is not None:
+        ruled_out = {run.trial.key for run in runs if run.subject == damage.subject}
+        for trial in possible_causes(damage):
+            if trial.key not in ruled_out:
+                yield PossibleCause(trial, damage)
 
 
 def possible_causes(disturbance: Disturbance) -> Sequence[AnyTrial]:
@@ -116,31 +131,12 @@ def _unexplained_suspicion(leads: Sequence[Lead]) -> UnexplainedSuspicion | None
     return None
 
 
-def _trial_in_doubt(leads: Sequence[Lead]) -> PossibleCause | None:
-    """Return the latest trial that needs a run of its own, and has not had one as a suspect."""
-    have_run_alone = {lead.trial.key for lead in leads if isinstance(lead, RanAlone)}
-    for lead in reversed(leads):
-        trials: Sequence[AnyTrial] = ()
-        if isinstance(lead, NeedsOwnRun):
-            trials = [lead.trial]
-        elif isinstance(lead, Disturbance) and lead.kind is DisturbanceKind.TEMPORARY:
-            trials = possible_causes(lead)
-        for trial in trials:
-            if trial.key not in have_run_alone:
-                return PossibleCause(trial, _unexplained_damage(leads))
-    return None
-
-
-def _cause_of_damage(leads: Sequence[Lead]) -> PossibleCause | None:
-    disturbance = _unexplained_damage(leads)
-    if disturbance is None:
-        return None
-    runs = (lead for lead in leads if isinstance(lead, RanAlone))
-    ruled_out = {run.trial.key for run in runs if run.subject == disturbance.subject}
-    for trial in possible_causes(disturbance):
-        if trial.key not in ruled_out:
-            return PossibleCause(trial, disturbance)
-    return None
+def _trials_in_doubt(lead: Lead) -> Sequence[AnyTrial]:
+    if isinstance(lead, NeedsOwnRun):
+        return [lead.trial]
+    if isinstance(lead, Disturbance) and lead.kind is DisturbanceKind.TEMPORARY:
+        return possible_causes(lead)
+    return ()
 
 
 def _unexplained_damage(leads: Sequence[Lead]) -> Disturbance | None:

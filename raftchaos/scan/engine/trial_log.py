@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import itertools
 from collections import defaultdict
-from collections.abc import Hashable, Iterable, Iterator, Mapping
+from collections.abc import Container, Hashable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import assert_never
@@ -154,6 +154,8 @@ class TrialLog:
         if isinstance(entry, Confirmed):
             self._confirmed[entry.fingerprint].append(entry)
             self._checks_with_findings.add((entry.check.name, entry.trial.site.dependency))
+        if isinstance(entry, Suspected):
+            self._seen.add((entry.trial.key, entry.reason.code))
         if isinstance(entry, Sighting):
             self._seen.add((entry.trial.key, entry.fingerprint))
 
@@ -167,6 +169,10 @@ class TrialLog:
     def has_seen(self, sighting: Sighting) -> bool:
         """Return whether the same trial has shown a weakness with the same fingerprint before."""
         return (sighting.trial.key, sighting.fingerprint) in self._seen
+
+    def has_suspected(self, trial: AnyTrial, reason: NotTested) -> bool:
+        """Return whether a trial has been suspicious for the same reason before."""
+        return (trial.key, reason.code) in self._seen
 
     def confirmed_in(self, check: BaseCheck, trial: AnyTrial) -> set[str]:
         """Return the fingerprints of the weaknesses that a check has confirmed in a trial at any time."""
@@ -204,14 +210,22 @@ Conclusions = Mapping[tuple[str, bytes], Conclusion]
 """The conclusions by the name of their check and the key of their trial."""
 
 
-def conclude(entries: Iterable[Entry]) -> Conclusions:
-    """Return what follows from the entries of a log."""
+def conclude(entries: Iterable[Entry], open_suspects: Container[bytes] = ()) -> Conclusions:
+    """Return what follows from the entries of a log.
+
+    Args:
+        open_suspects: The keys of the trials that should have run alone, for which no check of the aftermath can pass.
+    """
     conclusions: dict[tuple[str, bytes], Conclusion] = {}
     for entry in entries:
         key = (entry.check.name, entry.trial.key)
         if key not in conclusions:
             conclusions[key] = Conclusion(entry.check, entry.trial)
         _apply(entry, conclusions[key])
+    for conclusion in conclusions.values():
+        has_passed = conclusion.latest is not None and conclusion.latest.reason is None
+        if has_passed and conclusion.check.judges_aftermath and conclusion.trial.key in open_suspects:
+            conclusion.latest = None
     _drop_explained(list(conclusions.values()))
     return conclusions
 

@@ -136,6 +136,17 @@ class ScanPlan:
         return option == "--verify" and self.verify is None
 
     @property
+    def learns_all_requests_first(self) -> bool:
+        """Whether no trial may run before all flows are known.
+
+        A shard needs all names to know its own, and a replay does not know in which flow its request is. The user's
+        verification must be seen to hold after every flow. And only a restart makes sure that a flow which follows a
+        fault is not learned on a damaged service.
+        """
+        needs_all_names = self.is_dry_run or bool(self.replay) or self.shard is not None
+        return needs_all_names or self.verify is not None or not self.starts_program
+
+    @property
     def starts_program(self) -> bool:
         """Whether the scan starts its subject, and so sees its connections."""
         return bool(self.command or self.compose)

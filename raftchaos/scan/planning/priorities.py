@@ -103,6 +103,15 @@ class Rank(NamedTuple):
     is_error_reply: bool = False
 
 
+class _FirstTrials(NamedTuple):
+    """What has been given to the first trial of a kind already."""
+
+    kinds: set[tuple[str, Priority, ProcedureName]]
+    """The kinds of trial that each dependency has been given as a whole."""
+    senders: dict[CallKey, str]
+    """For each outside write that follows a response, the request in which it counts as a commit point."""
+
+
 class Priorities:
     """Gives each trial its priority and its rank, which never change afterward.
 
@@ -120,10 +129,7 @@ class Priorities:
         self._request_positions: dict[str, int] = {}
         self._transactions: dict[str, list[Transaction]] = {}
         self._turns: dict[str, dict[bytes, int]] = {}
-        self._first_trials: set[tuple[str, Priority, ProcedureName]] = set()
-        """The kinds of trial that each dependency has been given as a whole."""
-        self._first_senders: dict[CallKey, str] = {}
-        """For each outside write that follows a response, the request in which it counts as a commit point."""
+        self._first = _FirstTrials(kinds=set(), senders={})
 
     def add(self, trials: Sequence[Trial]) -> None:
         """Rate those of some trials that are new."""
@@ -131,14 +137,17 @@ class Priorities:
         if len(self._request_positions) < len(self._knowledge.profiles):
             self._request_positions = {name: position for position, name in enumerate(self._knowledge.profiles)}
         for trial in sorted(new_trials, key=self._is_poor_example):
-            self._priorities[trial.key] = self._find_priority(trial)
+            self._priorities[trial.key] = self._find_priority(trial, self._first)
             self._ranks[trial.key] = self._find_rank(trial)
 
     def priority_of(self, trial: Trial) -> Priority:
-        """Return the priority of a trial, which is added if it is new."""
-        if trial.key not in self._priorities:
-            self.add([trial])
-        return self._priorities[trial.key]
+        """Return the priority of a trial.
+
+        One that was never pending, such as a prerequisite, is rated here. It takes no priority from a later trial.
+        """
+        if trial.key in self._priorities:
+            return self._priorities[trial.key]
+        return self._find_priority(trial, _FirstTrials(set(self._first.kinds), dict(self._first.senders)))
 
     def rank_of(self, trial: Trial) -> Rank:
         """Return the rank of a trial that has been added."""
@@ -150,7 +159,7 @@ class Priorities:
         call = profile.all_calls.get((trial.dependency, trial.call))
         return (not profile.is_concurrent, call is not None and not (call.is_regular and call.kind in DATA_KINDS))
 
-    def _find_priority(self, trial: Trial) -> Priority:
+    def _find_priority(self, trial: Trial, first: _FirstTrials) -> Priority:
         if trial.is_optional:
             return Priority.OPTIONAL
         if trial.pair is not None:
@@ -170,11 +179,11 @@ class Priorities:
         if is_sure and transaction is not None and _interrupts_commit(trial, call, transaction):
             if not is_later_work:  # A batch job has no races and no retries, so these are its best trials.
                 return Priority.PROMISING_COMMIT_POINT if profile.is_batch_job else Priority.COMMIT_POINT
-            if self._is_first_sender(trial, transaction):
+            if _is_first_sender(trial, transaction, first):
                 return Priority.POSSIBLE_COMMIT_POINT
         if not self.can_restart and profile.is_concurrent and trial.impact is Impact.SINGLE_FAILURE:
             return Priority.CALL_BEFORE_DEPENDENCIES
-        if (priority := self._priority_for_dependency(trial)) is not None:
+        if (priority := _priority_for_dependency(trial, first)) is not None:
             return priority
         return Priority.CALL if can_share_run(trial, profile) and not is_later_work else Priority.SLOW_CALL
 
@@ -186,33 +195,6 @@ class Priorities:
             return Priority.POSSIBLE_COMMIT_POINT
         is_promising = self._turn_of(trial) < _TURNS_IN_SECOND_ROUND
         return Priority.PROMISING_COMMIT_POINT if is_promising else Priority.COMMIT_POINT
-
-    def _is_first_sender(self, trial: Trial, transaction: Transaction) -> bool:
-        """Return whether a trial's request is the first that causes some outside write after its response.
-
-        Usually one kind of job sends the mails of all requests, and each trial waits seconds for its retry.
-        """
-        if not any(map(is_outside_write, transaction.writes)):
-            return False
-        return self._first_senders.setdefault((trial.dependency, trial.call), trial.request) == trial.request
-
-    def _priority_for_dependency(self, trial: Trial) -> Priority | None:
-        """Return the priority of a trial that stands for its whole dependency, as the first of its kind there."""
-        if trial.impact is Impact.SINGLE_FAILURE and trial.has_fault("reset_peer"):
-            priority = Priority.FIRST_RESET
-        elif trial.impact is Impact.OUTAGE:
-            priority = Priority.FIRST_OUTAGE
-        elif trial.procedure in (ProcedureName.HOLD, ProcedureName.KEEP_SENDING):
-            priority = Priority.FIRST_SLOW_FAULT
-        else:
-            return None
-        kind = (trial.dependency, priority, trial.procedure)
-        # The slow faults that do not overlap are planned only once for each client of the dependency.
-        is_of_client = priority is Priority.FIRST_SLOW_FAULT and trial.impact is Impact.SLOW
-        if kind in self._first_trials and not is_of_client:
-            return None
-        self._first_trials.add(kind)
-        return priority
 
     def _find_rank(self, trial: Trial) -> Rank:
         profile = self._knowledge.profiles[trial.request]
@@ -259,6 +241,35 @@ class Priorities:
         if profile.name not in self._transactions:
             self._transactions[profile.name] = normal_transactions(profile) if profile.writes else []
         return self._transactions[profile.name]
+
+
+def _is_first_sender(trial: Trial, transaction: Transaction, first: _FirstTrials) -> bool:
+    """Return whether a trial's request is the first that causes some outside write after its response.
+
+    Usually one kind of job sends the mails of all requests, and each trial waits seconds for its retry.
+    """
+    if not any(map(is_outside_write, transaction.writes)):
+        return False
+    return first.senders.setdefault((trial.dependency, trial.call), trial.request) == trial.request
+
+
+def _priority_for_dependency(trial: Trial, first: _FirstTrials) -> Priority | None:
+    """Return the priority of a trial that stands for its whole dependency, as the first of its kind there."""
+    if trial.impact is Impact.SINGLE_FAILURE and trial.has_fault("reset_peer"):
+        priority = Priority.FIRST_RESET
+    elif trial.impact is Impact.OUTAGE:
+        priority = Priority.FIRST_OUTAGE
+    elif trial.procedure in (ProcedureName.HOLD, ProcedureName.KEEP_SENDING):
+        priority = Priority.FIRST_SLOW_FAULT
+    else:
+        return None
+    kind = (trial.dependency, priority, trial.procedure)
+    # The slow faults that do not overlap are planned only once for each client of the dependency.
+    is_of_client = priority is Priority.FIRST_SLOW_FAULT and trial.impact is Impact.SLOW
+    if kind in first.kinds and not is_of_client:
+        return None
+    first.kinds.add(kind)
+    return priority
 
 
 def _surely_commits(transaction: Transaction, profile: RequestProfile) -> bool:

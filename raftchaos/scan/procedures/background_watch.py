@@ -27,8 +27,8 @@ class BackgroundWatch:
         self._aftermath = service.health.aftermath
         self._tracer = service.tracer
         self._knowledge = service.knowledge
-        self.has_seen_stop = False
-        """Whether a call has stayed away until a restart."""
+        self.unexplained_stops: set[CallKey] = set()
+        """The calls that have stayed away until a restart, and about which there is no finding."""
         self._trials_since_call: dict[CallKey, list[Trial]] = {}
         """For each call, the trials since the one during which it was last seen."""
         self._stopped_calls: set[CallKey] = set()
@@ -52,6 +52,7 @@ class BackgroundWatch:
         """Take into account that a finding explains some missing calls."""
         for key in background_keys(deviations):
             self._stopped_calls.add(key)
+            self.unexplained_stops.discard(key)
             self._trials_since_call.pop(key, None)
 
     def undecided_calls(self) -> set[CallKey]:
@@ -77,7 +78,7 @@ class BackgroundWatch:
         deviations = await self._health.try_restart(deviations)
         if not deviations.is_cured_by_restart:
             return None
-        self.has_seen_stop = True
+        self.unexplained_stops.update(background_keys(deviations))
         trials = self._untried_idle_outages(deviations)
         for key in background_keys(deviations):
             trials += [trial for trial in trials_since_call[key] if trial not in trials]

@@ -50,6 +50,7 @@ class BatchRunner:
         self._knowledge = service.knowledge
         self._shared_run = SharedRun(service, runner, health_check)
         self._was_last_trial_alone = False
+        self._earlier_disturbance_count = 0
 
     async def run(self, batch: Sequence[Trial], *, may_reuse: bool) -> list[History]:
         """Run the trials of a batch until something is unusual or more urgent, and return the new histories.
@@ -59,19 +60,21 @@ class BatchRunner:
         """
         overlaps = batch[0].impact is Impact.HELD_CALL
         is_alone = len(batch) == 1 or overlaps
+        if not may_reuse:
+            self._known_results.forget(batch[0])
         if not is_alone:
             batch = await self._without_unsteady_requests(batch)
         queues = _queues_of(batch)
         histories: list[History] = []
         is_first = True
-        self._health_check.has_reported_disturbance = False
+        self._earlier_disturbance_count = self._health_check.disturbance_count
         try:
             while (trial := await self._next_trial(queues, may_reuse=may_reuse)) is not None:
                 if is_first:
                     await self._check_health_before(trial, is_alone=is_alone)
                 elif not await self._may_continue_with(trial):
                     break
-                if self._health_check.has_reported_disturbance:
+                if self._is_disturbed:
                     break
                 trials = list(filter(self._service.listener.needs_run, batch)) if overlaps else [trial]
                 histories += await self._run(trials, is_alone=is_alone)
@@ -84,6 +87,11 @@ class BatchRunner:
         return histories
 
     # ---- Between two trials
+
+    @property
+    def _is_disturbed(self) -> bool:
+        """Whether anything was unusual since the batch began. Its suspects must then run before any further trial."""
+        return self._health_check.disturbance_count > self._earlier_disturbance_count
 
     async def _without_unsteady_requests(self, batch: Sequence[Trial]) -> list[Trial]:
         """Return the trials that can share a run, and have each of the others run alone."""
@@ -127,11 +135,11 @@ class BatchRunner:
             await self._health_check.check(trial.requests)
         if trial.preparation is Preparation.RESTART or self._runner.procedure_of(trial).may_restart_service:
             await self._health_check.check_background_calls()
-        if not is_alone and self._health.is_restart_due and not self._health_check.has_reported_disturbance:
+        if not is_alone and self._health.is_restart_due and not self._is_disturbed:
             await self._health.ensure([trial.request])
 
     async def _may_continue_with(self, trial: Trial) -> bool:
-        if self._health_check.has_reported_disturbance or self._health.is_restart_due:
+        if self._is_disturbed or self._health.is_restart_due:
             return False
         if self._shared_run.is_between_runs(trial) and self._service.listener.should_end_batch():
             return False

@@ -79,6 +79,7 @@ class Health:
         """For each request that has not succeeded since the last fault, the dependencies that have had faults."""
         self._latest_dependencies: set[str] = set()
         """The dependencies that have had the latest fault."""
+        self._working_since_learning: set[str] = set()
         self._bypassed: set[tuple[str, str]] = set()
         """The requests that have stopped calling a dependency without failing, each with that dependency."""
         self._changed_requests: set[str] = set()
@@ -121,7 +122,16 @@ class Health:
 
     def note_success(self, name: str) -> bool:
         """Record that a request needs no proof of its recovery, and return whether it has needed one until now."""
+        self._working_since_learning.add(name)
         return self._disturbances.pop(name, None) is not None
+
+    def note_learned(self, names: Iterable[str]) -> None:
+        """Record that some requests have just been learned. What they have stored may break the earlier ones."""
+        self._working_since_learning = set(names)
+
+    def has_worked_since_learning(self, name: str) -> bool:
+        """Return whether a request has worked since the latest flow was learned, so that it has survived that."""
+        return name in self._working_since_learning
 
     def require_proof(self, name: str, dependency: str) -> None:
         """Record that a request must be seen to work, and to call a dependency, before its next trial."""

@@ -41,8 +41,7 @@ class HealthCheck:
         """Whether any trial may meet the background calls, and the service can be restarted if they stop."""
         self.latest_history: History | None = None
         """That of the latest trial whose faults have affected anything."""
-        self.has_reported_disturbance = False
-        """Whether anything was unusual since the batch began, which then ends."""
+        self.disturbance_count = 0
         self._attempts: list[Trial] = []
         """The quick trials with faults, in order. Unlike the others, they are followed by no look at other requests."""
         self._attempts_before_success: dict[str, int] = {}
@@ -64,6 +63,12 @@ class HealthCheck:
     def note_working(self, name: str) -> None:
         """Record that a request has just worked."""
         self._attempts_before_success[name] = len(self._attempts)
+
+    def forget_trials(self) -> None:
+        """Record that the service has been restarted, so that no earlier trial can be the cause of any damage."""
+        self.latest_history = None
+        self._attempts.clear()
+        self._attempts_before_success.clear()
 
     # ---- Looking for damage
 
@@ -90,7 +95,11 @@ class HealthCheck:
         """Wait for a late exit, send all requests, and wait for the background calls."""
         if self.latest_history is not None and self._health.can_restart:
             await self._tracer.wait_until(lambda: self._health.exit_code() is not None, LATE_EXIT_SECONDS)
-        await self.check(self._all_names())
+        await self.check_before_restart(self._all_names())
+
+    async def check_before_restart(self, names: Iterable[str]) -> None:
+        """Send some requests, and wait for the background calls."""
+        await self.check(names)
         await self.check_background_calls()
 
     async def check_after_outage(self, dependency: str) -> None:
@@ -169,7 +178,7 @@ class HealthCheck:
         await self._report(Disturbance(DisturbanceKind.TEMPORARY, tuple(trials), subject=name))
 
     async def _report(self, disturbance: Disturbance) -> None:
-        self.has_reported_disturbance = True
+        self.disturbance_count += 1
         await self._service.listener.report(disturbance)
 
     @contextlib.asynccontextmanager
@@ -179,9 +188,14 @@ class HealthCheck:
             yield
         except ScanStopped as stop:
             latest = self.latest_history
-            if stop.reason is not Gap.REQUEST_REJECTED and latest is not None and not latest.recovery.is_complete:
+            if stop.reason is not Gap.REQUEST_REJECTED and latest is not None and self._has_broken_service(latest):
                 recovery = replace(latest.recovery, survives_restart=stop.reason is Gap.STORED_DAMAGE)
                 await self._service.listener.report(
                     NoticedLater(replace(latest, recovery=recovery), can_be_repeated=False)
                 )
             raise
+
+    def _has_broken_service(self, history: History) -> bool:
+        """Return whether a request is broken after a trial, and has worked since anything else could have broken it."""
+        name = history.recovery.damaged_request or history.trial.request
+        return not history.recovery.is_complete and self._health.has_worked_since_learning(name)

@@ -133,9 +133,8 @@ class ServiceRequests:
     async def _make_first_flows(self, maker: FlowMaker) -> None:
         """Make those flows of the document without which the scan cannot begin."""
         plan = self._plan
-        needs_all_names = plan.is_dry_run or bool(plan.replay) or plan.shard is not None
         # A step of the user gets another name if an operation with its name works, and findings depend on that name.
-        if needs_all_names or self._has_own_flows or self._named_operations:
+        if plan.learns_all_requests_first or self._has_own_flows or self._named_operations:
             maker.is_out_of_time = self._time_limit(_ADVANCE_BUDGET_SHARE)
             while not maker.is_exhausted:
                 await self._make_flow(maker)

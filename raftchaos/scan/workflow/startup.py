@@ -164,9 +164,7 @@ class Startup:
         await source.prepare()
 
         plan = environment.plan
-        # A shard needs all names to know its own, and a replay does not know in which flow its request is. The user's
-        # verification must be seen to hold after every flow, before any fault could break it.
-        takes_all = plan.is_dry_run or bool(plan.replay) or plan.shard is not None or plan.verify is not None
+        takes_all = plan.learns_all_requests_first
         requests: list[ScanRequest] = []
         first_sends: dict[str, Period] = {}
         while takes_all or not (requests and environment.proxies.current()):

@@ -25,7 +25,7 @@ from raftchaos.scan.workloads.sources import NewRequests, RequestSource
 class RequestLearning:
     """Learns the first requests, then each further flow, and at last what a restart changes.
 
-    The engine runs the first round between those steps.
+    The engine runs the first round between those steps. A source is only for a service that the scan can restart.
     """
 
     def __init__(
@@ -56,6 +56,8 @@ class RequestLearning:
         """None once their learning has begun."""
         self._request_names: list[str] = []
         """The names of all requests that the source has provided, including those that fail."""
+        self._latest_names: list[str] = []
+        """The requests that were learned last, and that work."""
         self._announced_dependencies: set[str] = set()
         self._note_sites(first_requests)
 
@@ -68,9 +70,8 @@ class RequestLearning:
             await self._learn_first(first_requests)
             return True
         if self._source is not None:
-            await self._prepare_for_learning()
-            await self._learn_from_source()
-            self._announce_new_dependencies()
+            await self._undo_effects_of_faults()
+            await self._learn_from(self._source)
             return True
         await self._learn_cold_start()
         return False
@@ -86,7 +87,6 @@ class RequestLearning:
         await self._learn(first_requests)
         if self._source is None:
             self._note_last_requests()
-        await self._background_learner.learn(self._service.warm_up, self._learner.idle_since)
         has_outages = self._planner.needs_exploration and not knowledge.is_replay
         has_background_trials = any(check.plan_background for check in self._planner.checks)
         self._health_check.watches_background = self._service.health.can_restart and (
@@ -99,22 +99,36 @@ class RequestLearning:
 
     # ---- Each flow
 
-    async def _prepare_for_learning(self) -> None:
-        """Make sure that the trials so far have left nothing that would be learned as normal."""
-        await self._service.finish_flows()
-        if self._service.health.is_restart_due:
-            await self._service.health.ensure(profile.name for profile in self._knowledge.working_profiles[:1])
-            await self._service.finish_flows()
+    async def _undo_effects_of_faults(self) -> None:
+        """Restart a service that has met a fault, so that no damage is learned as its normal behavior.
 
-    async def _learn_from_source(self) -> None:
-        assert self._source is not None, "the source has not ended"
-        new_requests = await self._source.next_requests()
-        if new_requests is None:
-            self._source = None
-            self._note_last_requests()
-        else:
+        A fault may have stopped a worker, or turned off a feature, that only a later flow needs. No request that is
+        known so far would show that.
+        """
+        service = self._service
+        health = service.health
+        await service.finish_flows()
+        if self._health_check.latest_history is None:
+            return
+        simple_names = [profile.name for profile in health.aftermath.simple_requests()]
+        await self._health_check.check_before_restart([*self._latest_names, *simple_names])
+        service.tracer.background.early_calls.clear()
+        await health.restart()
+        await health.wait_for_start(simple_names[:1])
+        await service.finish_flows()
+        # Workers may start later than the server, and the next flow must not be learned without them.
+        await health.aftermath.compare_background_calls(health.aftermath.usual_background_calls(), health.work_seconds)
+        self._health_check.forget_trials()
+
+    async def _learn_from(self, source: RequestSource) -> None:
+        new_requests = await source.next_requests()
+        if new_requests is not None:
             self._note_sites(new_requests)
             await self._learn(new_requests)
+            self._announce_new_dependencies()
+        if new_requests is None or not source.has_more_requests:
+            self._source = None
+            self._note_last_requests()
 
     def _note_sites(self, new_requests: NewRequests) -> None:
         """List requests before they are learned, so that they count as not tested if the scan ends meanwhile."""
@@ -143,10 +157,14 @@ class RequestLearning:
             service.requests[request.name] = request
             if (step := step_of(request)) is not None:
                 service.steps[request.name] = step
-        self._planner.newest_requests = [*self._planner.newest_requests, *(request.name for request in requests)]
+        names = [request.name for request in requests]
+        self._latest_names = [name for name in names if self._knowledge.profiles[name].outcome.is_good]
+        self._planner.newest_requests = self._latest_names
+        service.health.note_learned(names)
+        await self._background_learner.learn(new_requests.first_sends, self._learner.idle_since)
         self._assign_cases()
         if service.verifier is not None:
-            await self._verify_without_faults([request.name for request in requests])
+            await self._verify_without_faults(names)
 
     async def _verify_without_faults(self, names: list[str]) -> None:
         """Send the writing requests many times at once, as some trials do. A race needs no fault to break the data."""

@@ -32,7 +32,7 @@ _OPTIONAL_TRIALS_SHARE: Final = 0.2
 _SHARE_BEFORE_OUTAGES: Final = 0.5
 """The share of the time for which the first outages wait until all flows are learned.
 
-An outage may stop a worker that only a later flow needs. That flow would then be learned without its jobs.
+The restart before a further flow would hide what an outage does to the requests of that flow.
 """
 
 
@@ -54,7 +54,7 @@ class RequestPlanner(Planner[Check, Trial]):
         self.assignment = ShardAssignment(WHOLE_SCAN, (), ())
         """The cases of this shard. It is final once all requests have been learned."""
         self.newest_requests: Sequence[str] = ()
-        """The requests that were learned last. The earlier ones have had their first round."""
+        """The requests that were learned last, and that work. The earlier ones have had their first round."""
         self.has_all_requests = False
 
     @property
@@ -78,7 +78,6 @@ class RequestPlanner(Planner[Check, Trial]):
     def first_round(self) -> Iterator[Candidates[Trial]]:
         knowledge = self._knowledge
         profiles = [knowledge.profiles[name] for name in self.newest_requests]
-        profiles = [profile for profile in profiles if profile.outcome.is_good]
         if not knowledge.has_invariant:  # A mere duplicate may break it, which ends the scan.
             yield Candidates(first_round.of_writes(profiles, knowledge), self.newest_requests)
             yield Candidates(first_round.of_pairs(profiles, knowledge), self.newest_requests)

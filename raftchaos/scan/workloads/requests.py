@@ -202,11 +202,11 @@ class RequestWorkload(Workload[Check, Trial, History]):
     def _has_unexplained_damage(self, result: ScanResult) -> bool:
         """Return whether the service has exited, stayed broken or lost a background call, and no finding says why."""
         checks = [check for check in self.planner.judges if check.judges_aftermath]
+        if self._health_check.background.unexplained_stops and any(check.plan_background for check in checks):
+            return True
         names = {check.name for check in checks}
-        if not checks or any(case.fingerprints for case in result.cases if case.check in names):
-            return False
-        is_background_judged = any(check.plan_background is not None for check in checks)
-        return self._health.was_ever_down or (is_background_judged and self._health_check.background.has_seen_stop)
+        is_explained = any(case.fingerprints for case in result.cases if case.check in names)
+        return bool(checks) and self._health.was_ever_down and not is_explained
 
 
 def _with_untested_sites(result: ScanResult, sites: set[Site], reason: Gap) -> ScanResult:

@@ -25,6 +25,10 @@ class NewRequests:
 class RequestSource(Protocol):
     """Provides requests one flow at a time, so that the trials of a flow need not wait until all others are made."""
 
+    @property
+    def has_more_requests(self) -> bool:
+        """Whether `next_requests` may return further requests."""
+
     async def next_requests(self) -> NewRequests | None:
         """Return further requests, or None once there are no more.
 

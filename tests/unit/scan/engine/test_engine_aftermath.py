@@ -226,6 +226,35 @@ async def test_a_restart_whose_cause_does_not_show_again_prevents_a_pass(service
     assert Gap.UNEXPLAINED_DAMAGE in obstacles(result)
 
 
+async def test_another_finding_about_recovery_does_not_explain_a_poller_that_has_stopped(
+    service: BusyService, dependencies: Dependencies
+) -> None:
+    start = service.start
+    failed_reads = 0
+
+    async def restart_with_repair() -> None:
+        service.weakness = None
+        await start()
+
+    async def read() -> int:
+        nonlocal failed_reads
+        if failed_reads:
+            failed_reads -= 1
+            return 503
+        if await dependencies.call("a", query="/prices"):
+            return 200
+        failed_reads = 4
+        return 503
+
+    service.restart = restart_with_repair
+    service.weakness = "a failed request stops the poller"
+
+    result = await service.scan("recovery", other_requests=[Endpoint("GET /prices", read)])
+
+    assert fingerprints(result) == {"recovery:a:later_requests_failed"}
+    assert Gap.UNEXPLAINED_DAMAGE in obstacles(result)
+
+
 async def test_a_poller_that_stops_just_before_the_time_runs_out_is_not_tested(service: BusyService) -> None:
     polls = service.remaining_polls
     complete = await service.scan("background")

@@ -137,9 +137,7 @@ async def test_an_outside_write_after_the_response_is_a_commit_point_in_only_one
 
 
 @pytest.mark.simulation
-async def test_the_conflict_at_the_last_write_waits_until_the_commit_is_tested(
-    shop: SimulatedShop,
-) -> None:
+async def test_the_other_writes_of_a_transaction_wait_until_its_commit_is_tested(shop: SimulatedShop) -> None:
     names: list[str] = []
     await shop.repair()
 
@@ -154,7 +152,7 @@ async def test_the_conflict_at_the_last_write_waits_until_the_commit_is_tested(
 
     last_at_commit = max(position("lose_reply", "name=COMMIT"), position("conflict", "name=COMMIT"))
     assert position("reset_peer", "name=INSERT orders") < position("lose_reply", "name=COMMIT")
-    assert position("conflict", "name=INSERT shipments") > last_at_commit
+    assert position("send", "postgresql_error", "name=INSERT shipments") > last_at_commit
 
 
 @pytest.mark.parametrize(("start_seconds", "is_crashed_again"), [(1.0, True), (20.0, False)])

@@ -20,6 +20,7 @@ from raftchaos.scan.recording.entries import Occasion
 from raftchaos.scan.results.progress import DependenciesAdded, LearningStarted, ScanEvent, TrialStarted
 from raftchaos.scan.results.scan_result import ScanResult
 from raftchaos.scan.results.sites import SiteKind
+from raftchaos.scan.targets.base import Target
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
 from raftchaos.scan.workloads.sources import NewRequests
 from tests.support.scanned_services import BreakableService, Dependencies, Endpoint, fingerprints, obstacles
@@ -55,6 +56,10 @@ class LaterRequests:
         self._endpoints = list(endpoints)
         self._seconds = seconds
 
+    @property
+    def has_more_requests(self) -> bool:
+        return bool(self._endpoints)
+
     async def next_requests(self) -> NewRequests | None:
         await asyncio.sleep(self._seconds)
         return NewRequests([self._endpoints.pop(0)]) if self._endpoints else None
@@ -68,15 +73,21 @@ def writer(name: str, dependencies: Dependencies, dependency: str, failure_statu
 
 
 async def scan_in_sets(
-    dependencies: Dependencies, endpoints: Sequence[Endpoint], seconds_per_set: float, log: list[object]
+    dependencies: Dependencies,
+    endpoints: Sequence[Endpoint],
+    seconds_per_set: float,
+    log: list[object],
+    target: Target | None = None,
 ) -> ScanResult:
     def note_history(history: AnyHistory, occasion: Occasion) -> None:
         log.append(history.trial)
 
-    settings = ScanSettings(timeout_seconds=1.0, recovery_seconds=2.0, budget_seconds=200.0)
-    service = Service(endpoints[:1], BreakableService(), source=LaterRequests(endpoints[1:], seconds_per_set))
+    settings = ScanSettings(timeout_seconds=1.0, recovery_seconds=2.0, startup_seconds=3.0, budget_seconds=200.0)
+    service = Service(endpoints[:1], target or BreakableService(), source=LaterRequests(endpoints[1:], seconds_per_set))
     workload = RequestWorkload(dependencies, service, settings, log.append)
-    checks = select_checks(Check, only=["race_condition", "wrong_status", "recovery"]).checks
+    checks = select_checks(
+        Check, only=["race_condition", "unsafe_retry", "wrong_status", "recovery", "background"]
+    ).checks
     return await Engine(workload, checks, settings.budget_seconds, log.append, on_history=note_history).run()
 
 
@@ -94,7 +105,10 @@ async def test_a_request_is_tried_before_the_next_is_learned_and_outages_wait_fo
 
     second_learned_at = log.index(LearningStarted("POST /refunds"))
     earlier_trials = [entry for entry in log[:second_learned_at] if isinstance(entry, Trial)]
-    assert [(trial.procedure, trial.request) for trial in earlier_trials] == [(ProcedureName.RACE, "POST /orders")]
+    assert [(trial.procedure, trial.request) for trial in earlier_trials] == [
+        (ProcedureName.RACE, "POST /orders"),
+        (ProcedureName.RETRY, "POST /orders"),
+    ]
     (added,) = (entry for entry in log if isinstance(entry, DependenciesAdded))
     assert [dependency.name for dependency in added.dependencies] == ["b"]
     assert "wrong_status:b:404" in fingerprints(result)
@@ -114,3 +128,69 @@ async def test_a_scan_whose_flows_take_all_its_time_still_gives_the_dependency_a
 
     assert sum(map(is_outage, log)) == 1
     assert Gap.OUT_OF_TIME in obstacles(result)
+
+
+async def test_a_later_flow_is_not_learned_with_the_damage_of_earlier_trials(dependencies: Dependencies) -> None:
+    service = BreakableService()
+
+    async def order() -> int:
+        has_succeeded = await dependencies.call("a", timeout=None)
+        service.is_broken |= not has_succeeded  # It stands for a feature that turns itself off.
+        return 200 if has_succeeded else 503
+
+    async def prices() -> int:
+        return 200 if service.is_broken or await dependencies.call("b") else 503
+
+    endpoints = [Endpoint("POST /orders", order, writes=True), Endpoint("GET /prices", prices)]
+
+    result = await scan_in_sets(dependencies, endpoints, 0.0, [], service)
+
+    (learned,) = (request for request in result.requests if request.name == "GET /prices")
+    assert [call.dependency for call in learned.calls] == ["b"]
+
+
+@pytest.mark.simulation
+async def test_a_poller_that_a_later_flow_starts_is_tested(dependencies: Dependencies) -> None:
+    async def poll() -> None:
+        while await dependencies.call("b"):  # noqa: ASYNC110
+            await asyncio.sleep(0.5)
+
+    class ServiceWithLazyPoller(BreakableService):
+        poller: asyncio.Task[None] | None = None
+
+        async def restart(self) -> None:
+            if self.poller is not None:
+                self.poller.cancel()
+                self.poller = tasks.create_task(poll())
+
+        async def subscribe(self) -> int:
+            self.poller = self.poller or tasks.create_task(poll())
+            return 200 if await dependencies.call("a") else 503
+
+    service = ServiceWithLazyPoller()
+    endpoints = [writer("POST /orders", dependencies, "a"), Endpoint("GET /feed", service.subscribe)]
+    async with asyncio.TaskGroup() as tasks:
+        result = await scan_in_sets(dependencies, endpoints, 0.0, [], service)
+        service.poller.cancel()
+
+    assert "background:b:poller" in fingerprints(result)
+
+
+async def test_a_request_that_a_later_flow_breaks_without_any_fault_is_no_finding(dependencies: Dependencies) -> None:
+    has_bad_record = False
+
+    async def order() -> int:
+        has_succeeded = await dependencies.call("a", timeout=None)
+        return 200 if has_succeeded and not has_bad_record else 503
+
+    async def store_bad_record() -> int:
+        nonlocal has_bad_record
+        has_bad_record = True
+        return 200 if await dependencies.call("a", timeout=None) else 503
+
+    endpoints = [Endpoint("POST /orders", order, writes=True), Endpoint("POST /notes", store_bad_record, writes=True)]
+
+    result = await scan_in_sets(dependencies, endpoints, 0.0, [])
+
+    assert "recovery" not in {finding.check for finding in result.findings}
+    assert obstacles(result)

@@ -7,17 +7,25 @@ from dataclasses import replace
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.checks import recovery, timeout, wrong_status
 from raftchaos.scan.checks.framework.check import Check, Weakness
-from raftchaos.scan.engine.suspects import PossibleCause, UnconfirmedWeaknesses, UnexplainedSuspicion, choose_suspect
+from raftchaos.scan.engine.suspects import (
+    PossibleCause,
+    UnconfirmedWeaknesses,
+    UnexplainedSuspicion,
+    choose_suspect,
+    trials_to_run_alone,
+)
 from raftchaos.scan.engine.trial_log import (
     Cleared,
     Confirmed,
     Examined,
+    Judged,
     Lead,
     NeedsOwnRun,
     RanAlone,
     Refutation,
     Seen,
     Suspected,
+    conclude,
 )
 from raftchaos.scan.history.requests import History, Recovery
 from raftchaos.scan.model.cases import GapKind, NotTested
@@ -107,3 +115,12 @@ def test_the_search_for_a_stopped_poller_begins_with_the_trial_during_which_it_w
     leads: list[Lead] = [Disturbance(DisturbanceKind.STOPPED_BACKGROUND_CALL, TRIALS, "poller")]
 
     assert trials_that_run_alone(leads) == list(TRIALS)
+
+
+def test_a_trial_that_has_passed_is_undecided_for_as_long_as_it_is_an_open_suspect() -> None:
+    entries = [Judged(check, TRIALS[0]) for check in (recovery.CHECK, wrong_status.CHECK)]
+    open_suspects = trials_to_run_alone([Disturbance(DisturbanceKind.TEMPORARY, TRIALS[:1], CART.name)])
+
+    conclusions = conclude(entries, {suspect.trial.key for suspect in open_suspects})
+
+    assert {name for (name, _), conclusion in conclusions.items() if conclusion.latest} == {"wrong_status"}
