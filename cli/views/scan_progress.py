@@ -189,8 +189,10 @@ class ScanDisplay:
         # Trials reveal further trials, but a progress bar should not move backward.
         self._fraction = max(self._fraction, elapsed_seconds / max(elapsed_seconds + seconds, 1.0))
         checks = ", ".join(map(check_label, event.checks))
+        if not checks:
+            checks = "all checks" if event.site.call else "outage"
         heading = "Faults of the worker" if self._is_worker else _describe_round(event.round_number)
-        self._set_status(heading, f"Trying {site_label(event.site)}: {checks or 'outage'}")
+        self._set_status(heading, f"Trying {site_label(event.site)}: {checks}")
 
     def _show_restart(self, restart: NeededRestart) -> None:
         reason = describe_damage(restart)

@@ -62,7 +62,7 @@ class TrialStarted:
 
     site: Site
     checks: tuple[str, ...]
-    """The checks that have planned the trial. There are none if it only fills the matrix."""
+    """The checks that have planned the trial. There are none if it fills the matrix, or follows up on another."""
     round_number: int | None
     """The round of the trials of requests, starting at 1, or None for a worker, a start or a stop."""
     finished_trials: int
