@@ -206,8 +206,8 @@ class TrialLoop:
                 self.screening.note_disturbance(event)
             case events.Interfered(trials):
                 self.agenda.separate(trials)
-            case events.FollowUp(trial):
-                self.log.append(NeedsOwnRun(trial))
+            case events.FollowUp(trial, source):
+                self.log.append(NeedsOwnRun(trial, is_minor=self.log.has_any_weakness(source)))
             case _:
                 assert_never(event)
 

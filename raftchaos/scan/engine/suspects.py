@@ -59,22 +59,23 @@ def choose_suspect(leads: Sequence[Lead], *, includes_minor: bool = True) -> Sus
     """Return the most urgent suspect that the leads of a log name, or None if all have been examined.
 
     Args:
-        includes_minor: Whether weaknesses below high severity are due. In a flow's first round, worse ones may come.
+        includes_minor: Whether weaknesses below high severity are due, and trials that can only add to a weakness.
+            In a flow's first round, worse ones may still come.
     """
     return (
         _unconfirmed_weaknesses(leads, includes_minor=includes_minor)
         or _unexplained_suspicion(leads)
-        or next(trials_to_run_alone(leads), None)
+        or next(trials_to_run_alone(leads, includes_minor=includes_minor), None)
     )
 
 
-def trials_to_run_alone(leads: Sequence[Lead]) -> Iterator[PossibleCause]:
+def trials_to_run_alone(leads: Sequence[Lead], *, includes_minor: bool = True) -> Iterator[PossibleCause]:
     """Yield the trials that are suspected of leaving something behind, and have not run alone since, in order."""
     damage = _unexplained_damage(leads)
     runs = [lead for lead in leads if isinstance(lead, RanAlone)]
     have_run_alone = {run.trial.key for run in runs}
     for lead in reversed(leads):
-        for trial in _trials_in_doubt(lead):
+        for trial in _trials_in_doubt(lead, includes_minor=includes_minor):
             if trial.key not in have_run_alone:
                 yield PossibleCause(trial, damage)
     if damage is not None:
@@ -131,8 +132,8 @@ def _unexplained_suspicion(leads: Sequence[Lead]) -> UnexplainedSuspicion | None
     return None
 
 
-def _trials_in_doubt(lead: Lead) -> Sequence[AnyTrial]:
-    if isinstance(lead, NeedsOwnRun):
+def _trials_in_doubt(lead: Lead, *, includes_minor: bool) -> Sequence[AnyTrial]:
+    if isinstance(lead, NeedsOwnRun) and (includes_minor or not lead.is_minor):
         return [lead.trial]
     if isinstance(lead, Disturbance) and lead.kind is DisturbanceKind.TEMPORARY:
         return possible_causes(lead)

@@ -111,6 +111,8 @@ class NeedsOwnRun:
     """A trial must run alone: its request was not seen to work after it, or a check has asked for it."""
 
     trial: AnyTrial
+    is_minor: bool = False
+    """Whether it can only add to a weakness that another trial has shown already."""
 
 
 @dataclass(frozen=True)
@@ -140,9 +142,10 @@ class TrialLog:
         self._entries: list[Entry] = []
         self.leads: list[Lead] = []
         """The leads, in order. Their number grows with the problems of the target, and not with its trials."""
-        # The engine asks about weaknesses for every trial, so these three are indexes.
+        # The engine asks about weaknesses for every trial, so these are indexes.
         self._confirmed: defaultdict[str, list[Confirmed]] = defaultdict(list)
         self._checks_with_findings: set[tuple[str, str]] = set()
+        self._weak_trials: set[bytes] = set()
         self._seen: set[tuple[bytes, str]] = set()
 
     def append(self, entry: Entry | Lead) -> None:
@@ -157,6 +160,7 @@ class TrialLog:
         if isinstance(entry, Suspected):
             self._seen.add((entry.trial.key, entry.reason.code))
         if isinstance(entry, Sighting):
+            self._weak_trials.add(entry.trial.key)
             self._seen.add((entry.trial.key, entry.fingerprint))
 
     def __iter__(self) -> Iterator[Entry]:
@@ -169,6 +173,10 @@ class TrialLog:
     def has_seen(self, sighting: Sighting) -> bool:
         """Return whether the same trial has shown a weakness with the same fingerprint before."""
         return (sighting.trial.key, sighting.fingerprint) in self._seen
+
+    def has_any_weakness(self, trial: AnyTrial) -> bool:
+        """Return whether any check has seen a weakness in a trial."""
+        return trial.key in self._weak_trials
 
     def has_suspected(self, trial: AnyTrial, reason: NotTested) -> bool:
         """Return whether a trial has been suspicious for the same reason before."""

@@ -2,7 +2,8 @@
 
 An attempt that follows the path up to its fault has met the state of a clean run, as far as the calls show it. That
 makes a separate health check unnecessary. Calls that vary without faults are not part of the path: those of the idle
-service, those that may follow the response or come from a worker, and those whose number changes.
+service, those that may follow the response or come from a worker, those whose number changes, and those that only
+update a timestamp.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ import math
 from collections import Counter
 from collections.abc import Iterable, Sequence
 
-from raftchaos.proxy.results.calls import Call, CallOutcome, CallProtocol
+from raftchaos.proxy.results.calls import Call, CallOutcome, CallProtocol, ValueKind, WriteOperation
 from raftchaos.scan.history.effects import count_calls
 from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.requests import History
@@ -111,8 +112,15 @@ def _path_of(profile: RequestProfile, background: Background) -> list[Call]:
     late_keys.update(map(call_key, _possible_worker_calls(profile.last_calls)))
     late_keys.update(write.key for write in profile.effect if write.seconds_after_response is not None)
     steady_keys = {call.key for call in profile.calls if call.count == call.max_count and call.kind in DATA_KINDS}
-    keys = steady_keys - late_keys - background.keys
+    keys = steady_keys - late_keys - background.keys - set(map(call_key, filter(_sets_only_times, profile.last_calls)))
     return [call for call in profile.last_calls if call_key(call) in keys]
+
+
+def _sets_only_times(call: Call) -> bool:
+    """Return whether a call only updates timestamps. Many ORMs leave that out if the clock shows the same second."""
+    updates = [change for change in call.changes if change.operation is WriteOperation.UPDATE]
+    kinds = {assignment.kind for update in updates for assignment in update.assignments}
+    return len(updates) == len(call.changes) and kinds == {ValueKind.TIME}
 
 
 def _possible_worker_calls(calls: Sequence[Call]) -> list[Call]:

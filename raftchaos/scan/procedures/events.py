@@ -91,6 +91,8 @@ class FollowUp:
     """A check asks for a trial that can decide what another one has only suggested."""
 
     trial: AnyTrial
+    source: AnyTrial
+    """The trial that has suggested it."""
 
 
 BatchEvent = Started | Ran | Discarded | Recovered | NoticedLater | Disturbance | Interfered | FollowUp

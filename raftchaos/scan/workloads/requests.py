@@ -146,7 +146,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
         profile = self._knowledge.profiles[history.trial.request]
         for check in self.planner.judges:
             if check.follow_up is not None and (trial := check.follow_up(history, profile, self._knowledge)):
-                await self.listener.report(FollowUp(trial))
+                await self.listener.report(FollowUp(trial, source=history.trial))
 
     async def check_health(self, earlier: Disturbance | None = None, *, is_final: bool = False) -> None:
         dependency = self._disturbed_dependency

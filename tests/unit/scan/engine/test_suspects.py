@@ -82,6 +82,13 @@ def test_a_minor_weakness_can_wait_but_is_not_forgotten() -> None:
     assert choose_suspect([minor], includes_minor=True) == UnconfirmedWeaknesses((minor,))
 
 
+def test_a_trial_that_can_only_add_to_a_known_weakness_can_wait() -> None:
+    leads = [NeedsOwnRun(TRIALS[0], is_minor=True)]
+
+    assert choose_suspect(leads, includes_minor=False) is None
+    assert choose_suspect(leads, includes_minor=True) == PossibleCause(TRIALS[0])
+
+
 def test_a_suspicion_gets_a_control_until_one_has_failed_to_explain_the_same() -> None:
     first, second = (Suspected(wrong_status.CHECK, trial, SUSPICION, history_of(trial)) for trial in TRIALS[:2])
     cleared = Cleared(first.check, first.trial, SUSPICION.code, Refutation.SAME_WITHOUT_FAULTS)

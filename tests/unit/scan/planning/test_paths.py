@@ -10,6 +10,7 @@ from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.profiles import Background
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.paths import follows_path
+from tests.support.request_pairs import OPEN, step
 from tests.support.scan_traces import RESET, bad, call, good, in_sequence, interrupted, profile
 
 USER = call("postgresql", "SELECT users")
@@ -68,4 +69,14 @@ def test_a_call_on_a_further_connection_after_a_job_may_be_a_workers_and_come_la
     job = call("redis", "LPUSH", connection=50)
     request = profile("POST /checkout", [USER, job, replace(CART, connection=connection), ORDER])
     history = interrupted(request, [USER, job, replace(ORDER, **RESET)], bad())
+    assert follows_path(history, request, Background()) is expected
+
+
+@pytest.mark.parametrize(
+    ("assignments", "expected"), [("last_used = now()", True), ("last_used = now(), n = 1", False)]
+)
+def test_an_update_that_only_sets_a_time_may_be_missing(assignments, expected):
+    request = step("POST /checkout", f"UPDATE tokens SET {assignments} WHERE id = 1; {OPEN}")
+    _, insert = request.last_calls
+    history = interrupted(request, [replace(insert, **RESET)], bad())
     assert follows_path(history, request, Background()) is expected
