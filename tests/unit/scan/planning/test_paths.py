@@ -72,11 +72,10 @@ def test_a_call_on_a_further_connection_after_a_job_may_be_a_workers_and_come_la
     assert follows_path(history, request, Background()) is expected
 
 
-@pytest.mark.parametrize(
-    ("assignments", "expected"), [("last_used = now()", True), ("last_used = now(), n = 1", False)]
-)
-def test_an_update_that_only_sets_a_time_may_be_missing(assignments, expected):
-    request = step("POST /checkout", f"UPDATE tokens SET {assignments} WHERE id = 1; {OPEN}")
+@pytest.mark.parametrize(("further_assignment", "expected"), [("", True), (", uses = 1", False)])
+def test_an_update_that_only_sets_a_time_may_be_missing(further_assignment, expected):
+    update = f"UPDATE tokens SET last_used = '2020-01-01 12:00:00'{further_assignment} WHERE id = 1"
+    request = step("POST /checkout", f"{update}; {OPEN}")
     _, insert = request.last_calls
     history = interrupted(request, [replace(insert, **RESET)], bad())
     assert follows_path(history, request, Background()) is expected
