@@ -109,6 +109,9 @@ class _WatcherClient:
     def follow(self, pids: Iterable[int]) -> None:
         self._send("follow", *pids)
 
+    def expect_new_work(self) -> None:
+        self._send("expect_new_work")
+
     async def count_writes(self) -> None:
         if not self._reading.done():
             self._is_counting.clear()
@@ -195,7 +198,9 @@ class SqliteWatch:
         await asyncio.gather(*(watcher.count_writes() for watcher in self._watchers if not watcher.is_ended))
 
     async def resume(self) -> None:
-        """Count the writes again if a restart has ended that. Call this before requests are first learned."""
+        """Watch closely again, also if a restart has ended the watch. Call this before requests are first learned."""
+        for watcher in self._watchers:
+            watcher.expect_new_work()
         if self._start_watchers is not None and self._watchers and self._watchers[-1].is_ended:
             await self._start_watchers()
             await self.count_writes()

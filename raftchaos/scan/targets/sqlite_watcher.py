@@ -2,8 +2,11 @@
 
 It only looks, so it cannot change what the service does. It samples the service's descriptors in /proc, and knows a
 database by its header. A request may keep the file open for less than a millisecond, so a sample is also taken whenever
-inotify reports a write in one of the service's folders. Neither that event nor a file's time tells who has written,
-but SQLite's write lock does (https://www.sqlite.org/walformat.html#locks).
+inotify reports a write to a possible database in one of the service's folders. Neither that event nor a file's time
+tells who has written, but SQLite's write lock does (https://www.sqlite.org/walformat.html#locks).
+
+A database that is only read, or that is in another folder, causes no event. The timed samples that find it are frequent
+while the service does new work, and rare once it only repeats itself.
 
 A seccomp filter on those locks would miss nothing, but it reaches neither a container nor a running service. And a
 signal can make a suspended `fcntl` fail, which would cause a finding.
@@ -46,12 +49,18 @@ _COVERAGE_TABLE: Final = b"CREATE TABLE coverage_schema"
 _WRITE_LOCKS: Final = (("", 0x4000_0001), ("-shm", 120))
 """The suffix of a file, and the byte of it that a writer locks: with a rollback journal, and in WAL mode."""
 _FLOCK: Final = struct.Struct("hhqqi4x")
+_JOURNAL_SUFFIXES: Final = ("-journal", "-wal", "-shm")
+_EVENT: Final = struct.Struct("iIII")
+"""The start of an inotify event: its watch, mask and cookie, and the length of the name that follows."""
 _IN_MODIFY: Final = 0x2
 _IN_CREATE: Final = 0x100
 _IN_MASK_ADD: Final = 0x2000_0000
 _READ_BYTES: Final = 64 * 1024
 
-_TIMED_SAMPLES_CPU_SHARE: Final = 0.03
+_FREQUENT_SAMPLES_CPU_SHARE: Final = 0.03
+_RARE_SAMPLES_CPU_SHARE: Final = 0.002
+_NEW_WORK_SECONDS: Final = 20.0
+"""How long the timed samples stay frequent. Most requests are first sent within this time of being announced."""
 _MAX_CPU_SHARE: Final = 0.1
 """Beyond this share of one core, events cause no samples. A busy log file would otherwise keep the watcher running."""
 _FREE_CPU_SECONDS: Final = 1.0
@@ -116,10 +125,15 @@ class _FolderEvents:
     def __init__(self) -> None:
         self._libc = ctypes.CDLL(None)
         self.fd: int = self._libc.inotify_init1(os.O_NONBLOCK)
+        self._folders: dict[int, str] = {}
+        """The path of each watched folder, by the number of its watch."""
+        self._other_files: set[str] = set()
 
     def watch(self, folder: str, mask: int = _IN_CREATE | _IN_MODIFY) -> None:
         """Watch the files of a folder, if it exists and can be read."""
-        self._libc.inotify_add_watch(self.fd, os.fsencode(folder), mask | _IN_MASK_ADD)
+        watch_number = self._libc.inotify_add_watch(self.fd, os.fsencode(folder), mask | _IN_MASK_ADD)
+        if watch_number >= 0:
+            self._folders[watch_number] = folder
 
     def watch_trees(self, roots: Iterable[str], mask: int = _IN_CREATE | _IN_MODIFY) -> None:
         """Watch folders with their subfolders, the nearest first."""
@@ -134,6 +148,37 @@ class _FolderEvents:
                     if entry.is_dir(follow_symlinks=False) and entry.name not in _SKIPPED_FOLDERS:
                         pending.append(entry.path)
 
+    def take_database_event(self) -> bool:
+        """Read the pending events, and return whether any of them may concern a database."""
+        data = os.read(self.fd, _READ_BYTES)
+        offset = 0
+        while offset < len(data):
+            watch_number, _mask, _cookie, name_length = _EVENT.unpack_from(data, offset)
+            name_start = offset + _EVENT.size
+            offset = name_start + name_length
+            name = os.fsdecode(data[name_start:offset].rstrip(b"\0"))
+            folder = self._folders.get(watch_number)
+            if folder is None:  # The kernel has dropped events.
+                return True
+            # A setting may name a database itself, whose events then have no name.
+            if self._may_be_database(os.path.join(folder, name) if name else folder):
+                return True
+        return False
+
+    def _may_be_database(self, path: str) -> bool:
+        if path.endswith(_JOURNAL_SUFFIXES):
+            return True
+        if path in self._other_files:
+            return False
+        try:
+            is_database = _is_database(path)
+        except OSError:  # It has been deleted, or this user may not read it.
+            return True
+        if is_database is False:
+            _remember(path, self._other_files)
+            return False
+        return True
+
 
 class Watcher:
     """The state of the watcher. It has its own process, because closing a file drops a process's locks on it."""
@@ -146,9 +191,12 @@ class Watcher:
         self._other_files: set[str] = set()
         self._counts_since_ns: int | None = None
         self._events = _FolderEvents()
+        self._new_work_at = time.monotonic()
+        self._next_sample_at = 0.0
+        self._unfinished_line = b""
 
     def watch_folders(self, root: str, trees: list[str], folders: list[str], temporary_folder: str) -> None:
-        """Take a sample at each write in these folders.
+        """Take a sample at each write to a possible database in these folders.
 
         Args:
             root: The path under which this process sees the service's root folder. It is empty if they share one.
@@ -165,42 +213,57 @@ class Watcher:
     def follow(self, *pids: int) -> None:
         """Take these processes and their descendants for the service."""
         self._service = _ProcessTree(pids)
+        self.expect_new_work()
         self._find_databases(self._service.refresh())
 
     def count_writes(self) -> None:
         """Report the changes and the locks from now on."""
         self._counts_since_ns = time.time_ns()
+        self.expect_new_work()
         _print(Fact.COUNTING, "")
+
+    def expect_new_work(self) -> None:
+        """Take frequent samples for a while, because the service may use a database for the first time."""
+        self._new_work_at = time.monotonic()
+        self._next_sample_at = self._new_work_at
 
     def run(self) -> None:
         """Take samples until the input ends."""
         started_at = time.monotonic()
-        pause_seconds = _MIN_PAUSE_SECONDS
-        unfinished_line = b""
         while True:
             cpu_seconds = time.process_time()
             sources = [sys.stdin.fileno()]
             may_use_cpu = cpu_seconds < _FREE_CPU_SECONDS + _MAX_CPU_SHARE * (time.monotonic() - started_at)
             if self._events.fd >= 0 and may_use_cpu:
                 sources.append(self._events.fd)
-            readable, _, _ = select.select(sources, [], [], pause_seconds)
-            self._sample(has_event=self._events.fd in readable)
-            if sys.stdin.fileno() in readable:
+            readable, _, _ = select.select(sources, [], [], max(0.0, self._next_sample_at - time.monotonic()))
+            has_event = self._events.fd in readable and self._events.take_database_event()
+            has_input = sys.stdin.fileno() in readable
+            is_due = time.monotonic() >= self._next_sample_at
+            if has_event or has_input or is_due:
+                self._sample(has_event=has_event)
+            if is_due:
+                self._next_sample_at = time.monotonic() + self._pause_after(time.process_time() - cpu_seconds)
+            if has_input:
                 data = os.read(sys.stdin.fileno(), _READ_BYTES)
                 if not data:
                     return
-                *lines, unfinished_line = (unfinished_line + data).split(b"\n")
-                for line in lines:
-                    method, *arguments = json.loads(line)
-                    getattr(self, method)(*arguments)
-            elif not readable:
-                pause_seconds = (time.process_time() - cpu_seconds) / _TIMED_SAMPLES_CPU_SHARE
-                pause_seconds = min(max(pause_seconds, _MIN_PAUSE_SECONDS), _MAX_PAUSE_SECONDS)
+                self._execute(data)
+
+    def _pause_after(self, sample_cpu_seconds: float) -> float:
+        """Return the seconds until the next timed sample, with which such samples keep to their share of a core."""
+        has_new_work = time.monotonic() - self._new_work_at < _NEW_WORK_SECONDS
+        cpu_share = _FREQUENT_SAMPLES_CPU_SHARE if has_new_work else _RARE_SAMPLES_CPU_SHARE
+        return min(max(sample_cpu_seconds / cpu_share, _MIN_PAUSE_SECONDS), _MAX_PAUSE_SECONDS)
+
+    def _execute(self, data: bytes) -> None:
+        *lines, self._unfinished_line = (self._unfinished_line + data).split(b"\n")
+        for line in lines:
+            method, *arguments = json.loads(line)
+            getattr(self, method)(*arguments)
 
     def _sample(self, *, has_event: bool) -> None:
         """Look at the locks, the descriptors and the files' times. What lasts the shortest comes first."""
-        if has_event:
-            os.read(self._events.fd, _READ_BYTES)
         self._check_locks()
         self._find_databases(self._service.members)
         if has_event or time.monotonic() - self._service.refreshed_at > _PROCESS_LIST_SECONDS:
@@ -235,9 +298,7 @@ class Watcher:
             self._report(Fact.OPENED, path)
             self._check_locks()
         elif is_database is not None:
-            if len(self._other_files) >= _MAX_OTHER_FILES:
-                self._other_files.clear()
-            self._other_files.add(path)
+            _remember(path, self._other_files)
 
     def _has_changed(self, path: str) -> bool:
         if self._counts_since_ns is None:
@@ -254,6 +315,13 @@ class Watcher:
         if fact not in self._facts[path]:
             self._facts[path].add(fact)
             _print(fact, path)
+
+
+def _remember(path: str, other_files: set[str]) -> None:
+    """Add a file that is no database to a set of limited size."""
+    if len(other_files) >= _MAX_OTHER_FILES:
+        other_files.clear()
+    other_files.add(path)
 
 
 def _print(fact: Fact, path: str) -> None:
