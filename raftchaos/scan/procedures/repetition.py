@@ -124,7 +124,11 @@ class Repetition:
 
     async def _reach_fault(self, first: Send) -> bool:
         """Wait until the fault holds a call, and return whether the first copy is then still in progress."""
-        await self._tracer.wait_until(lambda: first.has_ended or bool(self._tracer.affected_calls()), self._timeout)
+        await self._tracer.wait_until(
+            lambda: first.has_ended or bool(self._tracer.affected_calls()),
+            self._timeout,
+            usual_seconds=self._profile.seconds,
+        )
         return not first.has_ended and bool(self._tracer.affected_calls())
 
     async def _hold_and_release(self, first: Send, interference: Interference) -> bool:
@@ -156,7 +160,7 @@ class Repetition:
             return quiet_seconds >= factor * (_SILENCE_SECONDS + 2 * profile.seconds)
 
         timeout = factor * profile.response_timeout_seconds
-        await self._tracer.wait_until(lambda: second.has_ended or has_stopped(), timeout)
+        await self._tracer.wait_until(lambda: second.has_ended or has_stopped(), timeout, usual_seconds=profile.seconds)
         if second.has_ended:
             return SecondCopy.ENDED
         return SecondCopy.WAITING if own_calls() else SecondCopy.NOT_STARTED

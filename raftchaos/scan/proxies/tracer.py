@@ -142,10 +142,14 @@ class Tracer:
         """Return the numbers of the connections that were open at the latest refresh."""
         return self._open_connections.get(dependency, ())
 
-    async def wait_until(self, condition: Callable[[], bool], timeout: float) -> bool:
-        """Refresh the trace until a condition holds or `timeout` seconds have passed. Return whether it holds."""
+    async def wait_until(self, condition: Callable[[], bool], timeout: float, *, usual_seconds: float = 0.0) -> bool:
+        """Refresh the trace until a condition holds or `timeout` seconds have passed. Return whether it holds.
+
+        Args:
+            usual_seconds: How long the wait is expected to take. This spares the polls that would come too early.
+        """
         deadline = now() + timeout
-        interval = _FIRST_POLL_SECONDS
+        interval = min(max(usual_seconds, _FIRST_POLL_SECONDS), _MAX_POLL_SECONDS)
         while not condition() and now() < deadline:
             await asyncio.sleep(min(interval, max(0.0, deadline - now())))
             interval = min(1.5 * interval, _MAX_POLL_SECONDS)
