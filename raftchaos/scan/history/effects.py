@@ -160,7 +160,7 @@ def names_of(calls: Iterable[Call]) -> tuple[str, ...]:
 
 def normal_transactions(profile: RequestProfile) -> list[Transaction]:
     """Return the transactions in which a request writes when no fault is active."""
-    return [each for each in split_transactions(profile.last_calls) if each.commit is not None and each.writes]
+    return [each for each in profile.transactions if each.commit is not None and each.writes]
 
 
 def left_behind(history: History, profile: RequestProfile) -> list[Call]:

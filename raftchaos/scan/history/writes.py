@@ -10,7 +10,7 @@ from raftchaos.scan.history.classifier import is_query
 from raftchaos.scan.model.cases import Exemption, Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
-from raftchaos.scan.model.transactions import may_write, split_transactions
+from raftchaos.scan.model.transactions import Transaction, may_write, split_transactions
 
 BACKGROUND_WORK_SECONDS: Final = 1.5
 """The time after a response in which a service may still retry a write, undo one, or roll back."""
@@ -60,8 +60,15 @@ def transactions(calls: Iterable[Call]) -> list[tuple[Call, list[Call]]]:
 
     That is a COMMIT with the accepted writes of its transaction, or a write outside of a transaction with itself.
     """
-    decided = (each for each in split_transactions(calls) if not each.has_unknown_fate)
-    return [(each.commit, [] if each.is_aborted else each.writes) for each in decided if each.commit is not None]
+    return _commits_with_writes(split_transactions(calls))
+
+
+def _commits_with_writes(all_transactions: Iterable[Transaction]) -> list[tuple[Call, list[Call]]]:
+    return [
+        (transaction.commit, [] if transaction.is_aborted else transaction.writes)
+        for transaction in all_transactions
+        if transaction.commit is not None and not transaction.has_unknown_fate
+    ]
 
 
 def stored_writes(calls: Iterable[Call]) -> list[Call]:
@@ -93,7 +100,7 @@ def commit_points(profile: RequestProfile, call: DistinctCall) -> list[CommitPoi
     if not call.is_regular:
         return Gap.COLD_CALL
     points = []
-    for final_call, writes in transactions(profile.last_calls):
+    for final_call, writes in _commits_with_writes(profile.transactions):
         if writes and call.key in map(call_key, (final_call, *writes)):
             after = final_call.previous_name if final_call.kind is CallKind.COMMIT else ""
             points.append(

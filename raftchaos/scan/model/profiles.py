@@ -30,7 +30,7 @@ from typing import Final, NamedTuple
 from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol
 from raftchaos.scan.model.content import StableContent
 from raftchaos.scan.model.outcomes import Outcome
-from raftchaos.scan.model.transactions import split_transactions
+from raftchaos.scan.model.transactions import Transaction, split_transactions
 
 CallKey = tuple[str, str]
 """The dependency and the name of a call."""
@@ -274,7 +274,12 @@ class RequestProfile(RequestTraits):
         """The regular calls, and then the others. Every check is asked about each of them."""
         return {call.key: call for call in (*self.calls, *self.other_calls)}
 
-    @property
+    @cached_property
+    def transactions(self) -> Sequence[Transaction]:
+        """The transactions among `last_calls`. All checks share them, so they must not be changed."""
+        return split_transactions(self.last_calls)
+
+    @cached_property
     def calls_until_response(self) -> tuple[Call, ...]:
         """The beginning of `last_calls`, without the work that follows the response."""
         return tuple(call for call in self.last_calls if call.started_at <= self.last_responded_at)

@@ -104,6 +104,11 @@ class Knowledge:
         return Classifier.of(self.working_profiles, self.background, self.settings.tables)
 
     @cached_property
+    def data_writes_by_step(self) -> dict[str, list[Call]]:
+        """A cache that the planner of pairs fills. Like the classifier, it lasts until any profile changes."""
+        return {}
+
+    @cached_property
     def baselines(self) -> dict[str, CopyBaseline]:
         """The serial runs of each request that has been repeated, by its name.
 
@@ -199,6 +204,7 @@ class Knowledge:
         self.profiles[profile.name] = profile
         vars(self).pop("working_profiles", None)
         vars(self).pop("classifier", None)
+        vars(self).pop("data_writes_by_step", None)
         vars(self).pop("baselines", None)
         self._independent_profiles.clear()
 

@@ -153,7 +153,10 @@ def _data_writes(profile: RequestProfile, knowledge: Knowledge) -> list[Call]:
     """Return what a writing step of a flow stores in databases, without logs and the like."""
     if profile.flow is None or not profile.writes or profile.is_refused:
         return []
-    return writes_of_data(stored_writes(profile.calls_until_response), profile, knowledge)
+    cache = knowledge.data_writes_by_step
+    if profile.name not in cache:
+        cache[profile.name] = writes_of_data(stored_writes(profile.calls_until_response), profile, knowledge)
+    return cache[profile.name]
 
 
 def _reads_of(calls: Iterable[Call], writes: Collection[Call]) -> list[Call]:
