@@ -27,6 +27,7 @@ MAX_PREPARED_BYTES: Final = 4 * 1024 * 1024
 """Once the prepared statements of a connection have this size, only the start of each further one is kept."""
 _CACHED_QUERIES: Final = 512
 """A scan sends the same requests many times, so most queries recur even with their values."""
+_CACHED_STRUCTURES: Final = 256
 _MAX_SHOWN_BYTES: Final = 4096
 _MAX_CHANGE_ITEMS: Final = 4 * MAX_ASSIGNMENTS
 """The number of changes and assignments that are listed for one query. It bounds the size of a trace."""
@@ -48,6 +49,26 @@ class Query(NamedTuple):
     """Whether `sql` is the whole text. It is empty for a prepared statement that the proxy has not seen."""
     read_parameters: Callable[[int], Sequence[Value]] | None = None
     """For a prepared statement, a function that takes the number of parameters and returns those that it can read."""
+
+
+class _Keywords(NamedTuple):
+    """An `OutlinedStatement` without its text."""
+
+    verb: str
+    table: str
+    kind: CallKind
+
+
+class _Structure(NamedTuple):
+    """The part of an analysis that does not depend on values, so that queries with new IDs can share it."""
+
+    name: str
+    kind: CallKind
+    is_within_transaction: bool
+    commits: bool
+    first_commit: int | None
+    calls_procedure: bool
+    has_unknown_fate: bool
 
 
 class _Analysis(NamedTuple):
@@ -133,8 +154,47 @@ def _analyze(query: Query, *, in_transaction: bool, is_recorded: bool) -> _Analy
 
         facts = read_query(outlines, mysql=mysql, read_parameters=query.read_parameters)
     statements = facts.statements if facts else ()
-    kinds = [statement.kind for statement in statements or outlines]
     leaves_transaction_open = _leaves_transaction_open(outlines, in_transaction=in_transaction)
+    structure = _structure_of(
+        tuple(_Keywords(outline.verb, outline.table, outline.kind) for outline in outlines),
+        tuple(statement.kind for statement in statements or outlines),
+        mysql=mysql,
+        in_transaction=in_transaction,
+        leaves_transaction_open=leaves_transaction_open,
+    )
+    sql = query.sql
+    description = CallDescription(
+        protocol=query.protocol,
+        name=structure.name,
+        kind=structure.kind,
+        is_idempotent=_is_idempotent(structure.kind, facts),
+        in_transaction=structure.is_within_transaction,
+        commits=structure.commits,
+        sql=facts.summary if facts and facts.summary and len(sql) > _MAX_SHOWN_BYTES else sql[:_MAX_SHOWN_BYTES],
+    )
+    return _Analysis(
+        description=description,
+        leaves_transaction_open=leaves_transaction_open,
+        first_commit=structure.first_commit,
+        facts=facts,
+        statements=() if structure.calls_procedure else statements,  # A procedure may send any number of results.
+        writes=_listed_writes(statements) if structure.kind is CallKind.WRITE else (),
+        has_unknown_fate=structure.has_unknown_fate,
+    )
+
+
+_analyze_with_cache: Final = functools.lru_cache(_CACHED_QUERIES)(_analyze)
+
+
+@functools.lru_cache(_CACHED_STRUCTURES)
+def _structure_of(
+    outlines: tuple[_Keywords, ...],
+    kinds: tuple[CallKind, ...],
+    *,
+    mysql: bool,
+    in_transaction: bool,
+    leaves_transaction_open: bool,
+) -> _Structure:
     kind = _kind_of(kinds, outlines, leaves_transaction_open=leaves_transaction_open)
     has_data = kind in (*_WRITING_KINDS, CallKind.READ)
     commits = has_data and in_transaction and CallKind.COMMIT in kinds
@@ -142,30 +202,16 @@ def _analyze(query: Query, *, in_transaction: bool, is_recorded: bool) -> _Analy
         is_within_transaction = commits or leaves_transaction_open
     else:
         is_within_transaction = in_transaction and kind is not CallKind.BEGIN
-    sql = query.sql
-    description = CallDescription(
-        protocol=query.protocol,
+    hides_boundary = _hides_boundary(kinds, outlines, leaves_transaction_open=leaves_transaction_open)
+    return _Structure(
         name=_name_of(outlines),
         kind=kind,
-        is_idempotent=_is_idempotent(kind, facts),
-        in_transaction=is_within_transaction,
+        is_within_transaction=is_within_transaction,
         commits=commits,
-        sql=facts.summary if facts and facts.summary and len(sql) > _MAX_SHOWN_BYTES else sql[:_MAX_SHOWN_BYTES],
-    )
-    calls_procedure = mysql and any(outline.verb == "call" for outline in outlines)
-    hides_boundary = _hides_boundary(kinds, outlines, leaves_transaction_open=leaves_transaction_open)
-    return _Analysis(
-        description=description,
-        leaves_transaction_open=leaves_transaction_open,
         first_commit=_first_commit(kinds, commits_each_write=mysql and not in_transaction),
-        facts=facts,
-        statements=() if calls_procedure else statements,  # A procedure may send any number of results.
-        writes=_listed_writes(statements) if kind is CallKind.WRITE else (),
+        calls_procedure=mysql and any(outline.verb == "call" for outline in outlines),
         has_unknown_fate=hides_boundary and kind is not CallKind.ROLLBACK,
     )
-
-
-_analyze_with_cache: Final = functools.lru_cache(_CACHED_QUERIES)(_analyze)
 
 
 def _leaves_transaction_open(outlines: Sequence[OutlinedStatement], *, in_transaction: bool) -> bool:
@@ -190,14 +236,12 @@ def _listed_writes(statements: Sequence[StatementFacts]) -> tuple[Write, ...]:
     return tuple(writes) if item_count <= _MAX_CHANGE_ITEMS else ()
 
 
-def _name_of(statements: Sequence[OutlinedStatement]) -> str:
+def _name_of(statements: Sequence[_Keywords]) -> str:
     main = min(statements, key=lambda statement: _KINDS_BY_RANK.index(statement.kind))
     return main.verb if main.verb == OTHER_OPERATIONS else f"{main.verb.upper()} {main.table}".rstrip()
 
 
-def _kind_of(
-    kinds: Sequence[CallKind], outlines: Sequence[OutlinedStatement], *, leaves_transaction_open: bool
-) -> CallKind:
+def _kind_of(kinds: Sequence[CallKind], outlines: Sequence[_Keywords], *, leaves_transaction_open: bool) -> CallKind:
     """Return the kind of a query. It is unknown if only some of its writes are committed or rolled back."""
     write_positions = [position for position, kind in enumerate(kinds) if kind in _WRITING_KINDS]
     endings = [position for position, kind in enumerate(kinds) if kind in _ENDING_KINDS]
@@ -217,9 +261,7 @@ def _is_partly_open(kinds: Sequence[CallKind], *, leaves_transaction_open: bool)
     return leaves_transaction_open and has_ending and steps[-1] in _WRITING_KINDS
 
 
-def _hides_boundary(
-    kinds: Sequence[CallKind], outlines: Sequence[OutlinedStatement], *, leaves_transaction_open: bool
-) -> bool:
+def _hides_boundary(kinds: Sequence[CallKind], outlines: Sequence[_Keywords], *, leaves_transaction_open: bool) -> bool:
     """Return whether a query has a rollback, a savepoint or a commit that its single call cannot show."""
     verbs = {each.verb for each in outlines}
     has_savepoint = leaves_transaction_open and not verbs.isdisjoint(("savepoint", "release"))
