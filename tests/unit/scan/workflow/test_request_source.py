@@ -24,6 +24,7 @@ from raftchaos.scan.planning.shards import Shard
 from raftchaos.scan.results.progress import OperationStarted, ScanEvent
 from raftchaos.scan.results.scan_result import ScanResult
 from raftchaos.scan.results.verdict import Policy, decide
+from raftchaos.scan.targets.traffic_guard import TrafficGuard
 from raftchaos.scan.wording.accepted import updated_entries
 from raftchaos.scan.wording.coverage import describe_gaps
 from raftchaos.scan.workflow.dependencies import DependencyProxies
@@ -131,6 +132,19 @@ async def test_a_shard_gets_all_requests_at_once(api: DocumentedApi) -> None:
     async with started(api, shard=Shard(1, 2)) as scan:
         assert scan.service.source is None
         assert {"POST /teams", "GET /teams"} <= {request.name for request in scan.service.requests}
+
+
+async def test_a_scan_with_a_verification_leaves_half_of_its_time_to_the_trials(
+    api: DocumentedApi, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def clock(_: TrafficGuard) -> float:
+        return 60.0 if "teams" in paths_of(api) else 0.0
+
+    monkeypatch.setattr(TrafficGuard, "scan_clock", clock)
+    async with started(api, verify="true", settings=ScanSettings(budget_seconds=100.0)) as scan:
+        assert scan.service.source is None
+        gaps = {operation.name: operation.gap for operation in scan.result().operations}
+    assert (gaps["POST /orders"], gaps["GET /teams"]) == (None, Gap.OUT_OF_TIME)
 
 
 async def test_no_flow_is_made_after_the_time_limit(api: DocumentedApi) -> None:
