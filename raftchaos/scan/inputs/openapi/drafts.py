@@ -22,7 +22,7 @@ from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from typing import Any, Final, NamedTuple
 
-from raftchaos.probes.spec.destructive_requests import appears_destructive
+from raftchaos.probes.spec.destructive_requests import appears_destructive, names_destructive_action
 from raftchaos.probes.spec.http_requests import PLACEHOLDER, SECRET_KEY
 from raftchaos.scan.inputs.declared_requests import FORM_MEDIA_TYPE
 from raftchaos.scan.inputs.openapi import refusals, safeguards, values
@@ -454,7 +454,7 @@ class _DraftBuilder:
         included = envelopes | {name for name in schemas if self._is_included(pointer, name, schemas[name], example)}
         extras = {name for name in schemas.keys() - required if self._is_extra(pointer, name, schemas[name], example)}
         has_own_fields = is_record and not envelopes and self._purpose is not Purpose.READ
-        candidates = _changeable_fields(schemas) if has_own_fields else []
+        candidates = _changeable_fields(schemas, example) if has_own_fields else []
         if self._choices.is_second_edit and candidates:
             first_edit = candidates.pop(0)
             included.discard(first_edit)
@@ -479,7 +479,7 @@ class _DraftBuilder:
 
     def _is_included(self, parent: Pointer, name: str, schema: Json, example: Json) -> bool:
         """Return whether a request of any extent has an optional property at first."""
-        if len(parent) > _MAX_OPTIONAL_DEPTH or _is_ruled_out(name, schema):
+        if len(parent) > _MAX_OPTIONAL_DEPTH or _is_ruled_out(name, schema, example):
             return False
         is_record = parent in self._record_pointers
         if self._purpose is Purpose.CHANGE and _names_version(name):
@@ -501,7 +501,7 @@ class _DraftBuilder:
         is_own_identifier = is_record and words_of(name) in (("id",), ("ids",))
         if self._choices.extent is Extent.MINIMAL or parent[0] != "body" or is_own_identifier:
             return False
-        if _is_ruled_out(name, schema):
+        if _is_ruled_out(name, schema, example):
             return False
         if example.get(name) is not None:
             return True
@@ -573,6 +573,10 @@ class _DraftBuilder:
             preferred = [value for value in stated if value in allowed]
             ordered = safeguards.lowest_role_first(name, [*preferred, *allowed])
             ordered = [value for value in ordered if not (writes and safeguards.is_forbidden(value))]
+            if writes and safeguards.are_flag_values(allowed) and safeguards.must_stay_false(name):
+                ordered = [value for value in ordered if safeguards.means_false(value)]
+            if pointer in self._extras:
+                ordered = [value for value in ordered if not names_destructive_action(str(value))]
         elif writes and safeguards.must_stay_false(name):
             return [False]
         else:
@@ -612,13 +616,15 @@ class _DraftBuilder:
         return [*unique, *own_values]
 
     def _copy(self, value: Any) -> Any:
-        """Return a stated scalar as JSON data. One that could refer to a secret or a captured value is absent."""
+        """Return a stated scalar as JSON data. One that could name a secret, a captured value or a host is absent."""
         if isinstance(value, datetime.date):  # YAML reads an unquoted date as such.
             return value.isoformat()
         if isinstance(value, int | float):
             return value
         is_text = isinstance(value, str) and "".join(value.split()).isprintable()
-        return safeguards.with_reserved_addresses(value) if is_text and not PLACEHOLDER.search(value) else _ABSENT
+        if not is_text or PLACEHOLDER.search(value) or safeguards.is_bare_address(value):
+            return _ABSENT
+        return safeguards.with_reserved_addresses(value)
 
     def _count_value(self) -> None:
         self._remaining_values -= 1
@@ -626,12 +632,21 @@ class _DraftBuilder:
             raise UnusableDefinitionError
 
 
-def _is_ruled_out(name: str, schema: Json) -> bool:
-    """Return whether the safeguards keep an optional property out of a request, unless the service asks for it."""
-    return safeguards.must_stay_false(name) if type_of(schema) == "boolean" else safeguards.is_sensitive(name)
+def _is_ruled_out(name: str, schema: Json, example: Json) -> bool:
+    """Return whether the safeguards keep an optional property out of a request, unless the service asks for it.
+
+    Args:
+        example: The example of the object that has the property.
+    """
+    listed = values.listed_values(schema)
+    if any(map(safeguards.has_real_address, listed)):  # The service would refuse a reserved one.
+        return True
+    examples = [value for value in (example.get(name), schema.get("example")) if value is not None]
+    is_flag = type_of(schema) == "boolean" or safeguards.are_flag_values(listed or examples)
+    return safeguards.must_stay_false(name) if is_flag else safeguards.is_sensitive(name)
 
 
-def _changeable_fields(schemas: Mapping[str, Json]) -> list[str]:
+def _changeable_fields(schemas: Mapping[str, Json], example: Json) -> list[str]:
     """Return the properties that an edit may set, the best first: prose, a name, an amount, a text, and a flag."""
 
     def rank(name: str) -> tuple[bool, ...]:
@@ -648,7 +663,7 @@ def _changeable_fields(schemas: Mapping[str, Json]) -> list[str]:
     names = []
     for name, schema in schemas.items():
         is_scalar = type_of(schema) not in ("object", "array", None)
-        if is_scalar and not (names_identifier(name) or _names_version(name) or _is_ruled_out(name, schema)):
+        if is_scalar and not (names_identifier(name) or _names_version(name) or _is_ruled_out(name, schema, example)):
             names.append(name)
     return sorted(names, key=rank, reverse=True)
 

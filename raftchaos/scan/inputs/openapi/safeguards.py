@@ -7,19 +7,24 @@ No request grants a role, forces an action, or names an address outside the doma
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 from raftchaos.probes.spec.destructive_requests import names_destructive_action
 from raftchaos.scan.inputs.openapi.nouns import has_word
 
-_PRIVILEGES: Final = ("admin", "administrator", "superadmin", "superuser", "staff", "root", "sudo", "moderator")
+_PRIVILEGES: Final = (
+    *("admin", "administrator", "superadmin", "sysadmin", "super", "superuser"),
+    *("staff", "root", "sudo", "moderator"),
+)
 _ROLE_FIELDS: Final = ("role", "permission", "privilege", "scope", "grant", "acl", "access")
 _HIGH_ROLES: Final = (*_PRIVILEGES, "owner", "manager", "maintainer")
 _LOW_ROLES: Final = ("none", "guest", "viewer", "read", "reader", "readonly", "user", "member")
 """The roles that a request chooses from if it must name one, the lowest first."""
 _FORCING_WORDS: Final = ("force", "overwrite", "override", "replace", "upsert", "cascade", "bypass", "hard", "all")
-_SIDE_EFFECT_FLAGS: Final = ("skip", "ignore", "notify", "send", "invite", "owner", "verified")
+_CONFLICT_OPTIONS: Final = ("existing", "conflict", "merge")
+"""The words of the fields that say what becomes of other records, as `update_existing` does."""
+_SIDE_EFFECT_FLAGS: Final = ("skip", "ignore", "notify", "send", "invite", "owner", "verified", "can")
 _EXCLUSIVE_FLAGS: Final = ("default", "primary", "main", "current", "preferred")
 """A service may take such a flag away from the existing record that has it."""
 _DEAD_ENDS: Final = (
@@ -27,6 +32,14 @@ _DEAD_ENDS: Final = (
     *("suspended", "blocked", "draft", "dry"),
 )
 """The states in which a record may refuse the later steps of its flow."""
+_TRUE_SPELLINGS: Final = ("true", "1", "yes", "on")
+_FALSE_SPELLINGS: Final = ("false", "0", "no", "off")
+_BARE_ADDRESS: Final = re.compile(
+    r"""\+\d[\d ()-]{6,}
+    | (\d{1,3}(\.\d{1,3}){3} | (?P<host>([\w-]+\.)+(com|org|net|io|dev|cloud|internal|local))) (:\d+)?""",
+    re.IGNORECASE | re.VERBOSE,
+)
+"""A phone number, an IP address, or a host name. Only common endings tell the latter from the name of a file."""
 _HOST: Final = re.compile(r"(?P<prefix>://(?:[^/@\s]*@)?|(?<=\w)@(?=[\w-]+\.))(?P<host>[\w.-]*\w|\[[\w:.]+])(:\d+)?")
 """The host and the port of a URL, or the domain of an email address."""
 _RESERVED_HOST: Final = re.compile(r"(.+\.)?example\.(com|org|net)", re.IGNORECASE)
@@ -34,13 +47,23 @@ _RESERVED_HOST: Final = re.compile(r"(.+\.)?example\.(com|org|net)", re.IGNORECA
 
 def is_sensitive(field_name: str) -> bool:
     """Return whether a field may grant a role or force an action, so that it is sent only if the service needs it."""
-    return has_word(field_name, (*_PRIVILEGES, *_ROLE_FIELDS, *_FORCING_WORDS))
+    return has_word(field_name, (*_PRIVILEGES, *_ROLE_FIELDS, *_FORCING_WORDS, *_CONFLICT_OPTIONS))
 
 
 def must_stay_false(flag_name: str) -> bool:
     """Return whether a flag may grant or force something, take something from another record, or end a flow."""
     has_other_effect = has_word(flag_name, (*_SIDE_EFFECT_FLAGS, *_EXCLUSIVE_FLAGS, *_DEAD_ENDS))
     return has_other_effect or is_sensitive(flag_name) or names_destructive_action(flag_name)
+
+
+def are_flag_values(values: Sequence[object]) -> bool:
+    """Return whether some values show that their field is a flag, whatever its type, as 0 and 1 or "yes" do."""
+    return bool(values) and all(str(value).lower() in (*_TRUE_SPELLINGS, *_FALSE_SPELLINGS) for value in values)
+
+
+def means_false(value: object) -> bool:
+    """Return whether a value of a flag turns it off."""
+    return str(value).lower() in _FALSE_SPELLINGS
 
 
 def is_forbidden(value: object) -> bool:
@@ -62,6 +85,17 @@ def lowest_role_first(field_name: str, values: Iterable[Any]) -> list[Any]:
         return next(ranks, len(_LOW_ROLES))
 
     return sorted(values, key=rank) if has_word(field_name, _ROLE_FIELDS) else list(values)
+
+
+def is_bare_address(text: str) -> bool:
+    """Return whether a text is a phone number, an IP address or a host name that may be real."""
+    address = _BARE_ADDRESS.fullmatch(text)
+    return address is not None and not _RESERVED_HOST.fullmatch(address["host"] or "")
+
+
+def has_real_address(value: object) -> bool:
+    """Return whether a value is or contains an address that is not reserved for examples."""
+    return isinstance(value, str) and (is_bare_address(value) or with_reserved_addresses(value) != value)
 
 
 def with_reserved_addresses(text: str) -> str:

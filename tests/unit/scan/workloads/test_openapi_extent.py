@@ -183,7 +183,11 @@ async def test_an_action_that_an_edit_rules_out_gets_a_new_record(api: Documente
 
 
 @pytest.mark.parametrize(
-    "flag", ["is_admin", "force", "skipValidation", "is_default", "notify_users", "archived", "purge"]
+    "flag",
+    [
+        *("is_admin", "superUser", "is_sysadmin", "can_manage_users", "force", "update_existing"),
+        *("skipValidation", "is_default", "notify_users", "archived", "purge"),
+    ],
 )
 @pytest.mark.parametrize("is_required", [False, True])
 async def test_a_flag_that_grants_or_forces_something_is_never_true(
@@ -196,6 +200,47 @@ async def test_a_flag_that_grants_or_forces_something_is_never_true(
         describe_body(api, name, {flag: FLAG}, {flag: True})
     await api.generate()
     assert not any(body.get(flag) for body in written_bodies(api))
+
+
+@pytest.mark.parametrize("schema", [choice(1, 0), choice("yes", "no"), {**FLAG, "enum": [True, False]}])
+@pytest.mark.parametrize("is_required", [False, True])
+async def test_such_a_flag_stays_off_if_it_is_an_enumeration(
+    api: DocumentedApi, schema: Json, is_required: bool
+) -> None:
+    api.add_collection("/cards", **({"is_default": schema} if is_required else {}))
+    for name in ("POST /cards", EDIT):
+        describe_body(api, name, {"is_default": schema})
+    assert not (await api.generate()).left_out
+    assert {body.get("is_default") for body in written_bodies(api)} <= {None, 0, "no"}
+
+
+async def test_such_a_flag_is_not_sent_if_only_its_example_shows_that_it_is_one(api: DocumentedApi) -> None:
+    api.add_collection("/cards")
+    for name in ("POST /cards", EDIT):
+        describe_body(api, name, {"send_email": {**NUMBER, "example": 1}, "notify": TEXT}, {"notify": "true"})
+    assert not (await api.generate()).left_out
+    assert {name for body in written_bodies(api) for name in body} == {"name", "note"}
+
+
+async def test_an_optional_choice_neither_deletes_nor_changes_other_records(api: DocumentedApi) -> None:
+    api.add_collection("/cards")
+    describe_body(api, "POST /cards", {"others": choice("delete", "keep"), "on_conflict": choice("update", "fail")})
+    assert not (await api.generate()).left_out
+    assert {(card["others"], "on_conflict" in card) for card in api.bodies_of("POST /cards")} == {("keep", False)}
+
+
+@pytest.mark.parametrize("address", ["db.acme.io", "10.0.0.5:5432", "+49 30 123456", "https://acme.io/hook"])
+@pytest.mark.parametrize("is_refused", [False, True])
+async def test_an_address_is_not_sent_whatever_its_field_is_called(
+    api: DocumentedApi, address: str, is_refused: bool
+) -> None:
+    api.add_collection("/cards", check=lambda _: is_refused and {"detail": "Bad request"})
+    optional = {"settings": {"type": "object"}, "via": TEXT, "relay": choice(address)}
+    describe_body(api, "POST /cards", optional, {"settings": {"target": address, "file": "a.pdf"}, "via": address})
+    await api.generate()
+    sent = json.dumps(written_bodies(api))
+    assert address not in sent
+    assert "a.pdf" in sent
 
 
 async def test_an_optional_role_is_not_sent(api: DocumentedApi) -> None:
