@@ -19,6 +19,7 @@ from dataclasses import replace
 
 from msgspec import structs
 
+from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import Call, ValueKind
 from raftchaos.scan.checks.framework.check import Partner, Weakness
 from raftchaos.scan.checks.framework.repetition_check import Anomalies, evidence_of, severity_of, weakness_of
@@ -150,9 +151,7 @@ def weakness_of_pair(comparison: PairComparison, rejected: Call | None, knowledg
     anomalies = certain(comparison.anomalies)
     anomalies = [anomaly for anomaly in anomalies if anomaly.kind is not AnomalyKind.UNBALANCED] or anomalies
     anomalies.sort(key=lambda anomaly: _rank_for_pair(anomaly, comparison, read_tables, knowledge))
-    severity = severity_of(anomalies[0], comparison) if anomalies else harms.PASSING_ERROR
-    if anomalies and anomalies[0].kind is AnomalyKind.UNBALANCED:
-        severity = max(severity, harms.WORK_UNEVEN, key=severity_rank)
+    severity = _severity_in_pair(anomalies[0], comparison) if anomalies else harms.PASSING_ERROR
     if anomalies:
         rejected = None
 
@@ -180,6 +179,13 @@ def weakness_of_pair(comparison: PairComparison, rejected: Call | None, knowledg
     )
 
 
+def _severity_in_pair(anomaly: Anomaly, comparison: PairComparison) -> Severity:
+    severity = severity_of(anomaly, comparison)
+    if anomaly.kind is AnomalyKind.UNBALANCED:
+        return max(severity, harms.WORK_UNEVEN, key=severity_rank)
+    return severity
+
+
 def _rank_for_pair(
     anomaly: Anomaly, comparison: PairComparison, read_tables: set[str], knowledge: Knowledge
 ) -> tuple[object, ...]:
@@ -193,7 +199,7 @@ def _rank_for_pair(
         for profile in knowledge.working_profiles:
             writer_count += any(table_of(write.example) == quantity.name for write in profile.effect)
     return (
-        severity_rank(severity_of(anomaly, comparison)),
+        severity_rank(_severity_in_pair(anomaly, comparison)),
         quantity.is_outside,
         quantity.name not in read_tables,
         list(Aspect).index(anomaly.aspect),

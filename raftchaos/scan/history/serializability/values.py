@@ -106,6 +106,8 @@ class _ColumnComparison:
 
     def _is_applied_again(self) -> bool:
         """Return whether a number that the service computes, such as a balance, has changed more than it may."""
+        if not self._run.is_of_copies:  # Each of two requests may set its own number, and the last writer may win.
+            return False
         if not self._updates or self._updates[-1].kind is not ValueKind.NUMBER:
             return False
         usual_changes = agreed(self._serial_runs, lambda serial: len(_digests(serial.effect.updates(self._column))))

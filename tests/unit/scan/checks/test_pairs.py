@@ -66,6 +66,19 @@ def test_the_cause_is_the_same_whichever_request_is_held() -> None:
     assert weakness.cause == pair.race(f"{READ}; | {UNPAID}", f"{READ}; {PAY}").cause
 
 
+def test_the_cause_of_unbalanced_calls_does_not_prefer_a_charge_to_a_mail() -> None:
+    """Users have accepted this fingerprint."""
+    pair = TwoRequests((f"{READ}; {OPEN}; mail", f"{READ}; {TITLE}"), (f"{READ}; {TITLE}; charge", f"{READ}; {OPEN}"))
+    weakness = pair.race(f"{READ}; | {OPEN}; mail", f"{READ}; {TITLE}; charge")
+    assert (weakness.severity, weakness.cause) == (Severity.MEDIUM, f"{EARLIER} beside {LATER}:MAIL")
+
+
+def test_the_last_writer_of_a_number_may_win_although_only_the_first_sets_it_in_sequence() -> None:
+    low, high = update("price = 6"), update("price = 7")
+    pair = TwoRequests((f"{READ}; {low}", f"{READ}; {PAY}"), (f"{READ}; {high}; {PAY}", READ))
+    assert pair.race(f"{READ}; | {low}", f"{READ}; {high}; {PAY}") is None
+
+
 def test_the_last_writer_may_win() -> None:
     pair = commuting(f"{READ}; {OPEN}", f"{READ}; {COMPLETE}")
     assert pair.race(f"{READ}; | {OPEN}", f"{READ}; {COMPLETE}") is None
