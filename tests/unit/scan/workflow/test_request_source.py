@@ -67,6 +67,7 @@ async def started(
         origin = f"http://{address}"
         api.document["servers"] = [{"url": origin}]
         plan = ScanPlan(
+            command=("shop",),  # Flows are made on demand only if a scan can restart its service. This never runs.
             requests=tuple(parse_url_options([origin + path for path in paths], {})),
             flows=tuple(flow.replace("$URL", origin) for flow in flows),
             **{"openapi": api.write_document(), "allow_writes": True, **fields},
