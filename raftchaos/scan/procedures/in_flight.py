@@ -5,18 +5,15 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
-from typing import Final, Self, TypeVar
+from typing import Self, TypeVar
 
 from raftchaos.scan.history.requests import Response
 from raftchaos.scan.model.outcomes import ClientFailure, Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import RequestKind
 from raftchaos.scan.procedures.request import FlowStep, ResponseListener, ScanRequest, Sendable
-from raftchaos.scan.proxies.tracer import Tracer, now
+from raftchaos.scan.proxies.tracer import IDLE_POLL_SECONDS, Tracer, now
 
 _Result = TypeVar("_Result")
-
-_REFRESH_SECONDS: Final = 0.2
-"""The interval at which the trace is read during a wait. This keeps it from overflowing, and notices a halt."""
 
 
 class Send:
@@ -79,7 +76,7 @@ class Sends:
         deadline = now() + timeout
         tasks = {send.task for send in sends}
         while tasks and now() < deadline:
-            _, tasks = await asyncio.wait(tasks, timeout=min(_REFRESH_SECONDS, deadline - now()))
+            _, tasks = await asyncio.wait(tasks, timeout=min(IDLE_POLL_SECONDS, deadline - now()))
             if tasks:
                 await self._tracer.refresh()
 
@@ -111,7 +108,7 @@ async def _while_tracing(work: Coroutine[None, None, _Result], tracer: Tracer) -
     """Return the result of some work, and keep reading the trace meanwhile."""
     task = asyncio.create_task(work)
     try:
-        while not (await asyncio.wait([task], timeout=_REFRESH_SECONDS))[0]:
+        while not (await asyncio.wait([task], timeout=IDLE_POLL_SECONDS))[0]:
             await tracer.refresh()
     finally:
         if task.cancel():

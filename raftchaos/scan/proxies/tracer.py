@@ -30,7 +30,7 @@ _MAX_CALLS: Final = 100_000
 _FIRST_POLL_SECONDS: Final = 0.005
 _MAX_POLL_SECONDS: Final = 0.1
 """Most waits end within milliseconds, so polling starts fast. It then slows down to leave the service the processor."""
-_WATCH_POLL_SECONDS: Final = 0.4
+IDLE_POLL_SECONDS: Final = 0.4
 """A plain wait polls only to notice a halt and to empty the proxies' buffers. This also spares it the renewals."""
 
 
@@ -160,7 +160,7 @@ class Tracer:
         """Keep refreshing the trace for some time. Polling is slow, so `unless` suits a condition that rarely holds."""
         deadline = now() + seconds
         while (remaining := deadline - now()) > 0 and not unless():
-            await asyncio.sleep(min(remaining, _WATCH_POLL_SECONDS))
+            await asyncio.sleep(min(remaining, IDLE_POLL_SECONDS))
             await self.refresh()
 
     def count_missing_writes(self) -> int:
