@@ -1,11 +1,17 @@
-"""The names of SQLite databases, and the rule that attributes a write."""
+"""The names of SQLite databases, the rule that attributes a write, and the writes that cause a sample."""
 
 from __future__ import annotations
+
+import contextlib
+import os
+import sqlite3
+import sys
+from pathlib import Path
 
 import pytest
 
 from raftchaos.scan.targets.sqlite_files import ServiceFolders, is_written_by_service, stable_name
-from raftchaos.scan.targets.sqlite_watcher import Fact
+from raftchaos.scan.targets.sqlite_watcher import Fact, _FolderEvents
 
 
 @pytest.mark.parametrize(
@@ -46,3 +52,22 @@ def test_a_container_without_a_working_folder_has_absolute_names() -> None:
 )
 def test_a_change_is_the_services_unless_only_others_were_seen_writing(facts: set[Fact], is_written: bool) -> None:
     assert is_written_by_service({Fact.OPENED, *facts}) == is_written
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs inotify")
+@pytest.mark.parametrize("journal", ["delete", "wal", "off"])
+def test_a_write_to_a_database_causes_a_sample_and_one_to_a_log_does_not(tmp_path: Path, journal: str) -> None:
+    events = _FolderEvents()
+    with contextlib.ExitStack() as stack:
+        stack.callback(os.close, events.fd)
+        database = stack.enter_context(contextlib.closing(sqlite3.connect(tmp_path / "notes", isolation_level=None)))
+        database.execute(f"PRAGMA journal_mode = {journal}")
+        database.execute("CREATE TABLE notes (text)")
+        events.watch(str(tmp_path))
+
+        (tmp_path / "service.log").write_text("started")
+        assert not events.take_database_event()
+
+        (tmp_path / "service.log").write_text("adding a note")
+        database.execute("INSERT INTO notes VALUES ('first')")
+        assert events.take_database_event()
