@@ -218,10 +218,10 @@ class ServiceRequests:
         return await self.take_next()
 
     async def _make_flow_between_trials(self, maker: FlowMaker) -> None:
-        if self._guard.ask is None:  # Nobody could allow new traffic, so it stays blocked, and ends the scan.
-            await self._make_flow(maker)
-            return
         try:
+            if self._guard.ask is None:  # Nobody could allow new traffic, so it stays blocked, and ends the scan.
+                await self._make_flow(maker)
+                return
             with self._guard.first_runs():
                 await self._make_flow(maker)
                 await self.check_traffic()

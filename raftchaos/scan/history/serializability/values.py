@@ -3,8 +3,23 @@
 The trace has only digests of values, and many values differ from run to run. So no single rule is enough. Each of these
 looks at another property, and stays silent unless the serial runs agree on it. The first that speaks decides.
 
-The first rules hold for every run, even one with a failed request, because they demand only what all orders have in
-common. The others hold only for races, and compare the final state with that of one order at a time.
+These are the rules, in their order. *Copies* are races and retries of one request, and *pairs* races of two.
+
+| rule                    | holds for       | the column …                                                      |
+|-------------------------|-----------------|-------------------------------------------------------------------|
+| `_is_undone`            | every run       | has got the value in which all orders end, and then another       |
+| `_lacks_update`         | every run       | has not got the value, or the update, that all orders give it     |
+| `_is_applied_again`     | copies          | has got more different numbers than any order gives it            |
+| `_repeated_number`      | races           | has the same number in two rows, where the order has two numbers  |
+| `_other_new_numbers`    | races           | has other numbers in its new rows                                 |
+| `_other_final_state`    | races           | ends with another size or value (if known, else the next two)     |
+| `_has_other_writers`    | races of a pair | was last written by other requests                                |
+| `_repeats_stale_value`  | races           | has got the same value twice, where the order has two values      |
+| `_further_rows`         | races           | was updated in more rows, although the order refuses a request    |
+
+The first three demand only what all orders have in common, so they hold even if a request has failed. The others
+compare a race with one order at a time. It is an anomaly if it differs from each order. If a pair matches just one
+order, the result is `UNBALANCED`: harmless by itself, but the other data must then fit the same order.
 """
 
 from __future__ import annotations

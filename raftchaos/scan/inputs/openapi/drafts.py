@@ -537,7 +537,8 @@ class _DraftBuilder:
             alternatives.append(values.unused_identifier(schema))
         elif self._is_content(pointer) and stated:
             # The caller rejects a value that may identify a record, but cannot tell that of an address.
-            verbatim = [] if isinstance(stated[0], str) and values.has_format(name, schema) else stated[:1]
+            has_format = isinstance(stated[0], str) and values.has_format(name, schema)
+            verbatim = [] if has_format or safeguards.may_name_person_or_role(name, stated[0]) else stated[:1]
             alternatives = [*verbatim, *own_values[:2], *references[:1], *absence]
         elif is_changed:
             is_plain = type_of(schema) == "string" or values.is_measure(name, schema)

@@ -21,6 +21,17 @@ _ROLE_FIELDS: Final = ("role", "permission", "privilege", "scope", "grant", "acl
 _HIGH_ROLES: Final = (*_PRIVILEGES, "owner", "manager", "maintainer")
 _LOW_ROLES: Final = ("none", "guest", "viewer", "read", "reader", "readonly", "user", "member")
 """The roles that a request chooses from if it must name one, the lowest first."""
+_PERSON_FIELDS: Final = (
+    "assignee",
+    "reviewer",
+    "recipient",
+    "author",
+    "owner",
+    "member",
+    "user",
+    "username",
+    "watcher",
+)
 _FORCING_WORDS: Final = ("force", "overwrite", "override", "replace", "upsert", "cascade", "bypass", "hard", "all")
 _CONFLICT_OPTIONS: Final = ("existing", "conflict", "merge")
 """The words of the fields that say what becomes of other records, as `update_existing` does."""
@@ -70,6 +81,11 @@ def is_forbidden(value: object) -> bool:
     """Return whether a value names a high role or a forced action, as `ADMIN` and `overwrite` do. Prose does not."""
     is_keyword = isinstance(value, str) and re.fullmatch(r"[\w:*-]+", value) is not None
     return is_keyword and ("*" in str(value) or has_word(str(value), (*_HIGH_ROLES, *_FORCING_WORDS)))
+
+
+def may_name_person_or_role(field_name: str, value: object) -> bool:
+    """Return whether a text of an example may name an existing user or a high role, as `Org Admin` does."""
+    return isinstance(value, str) and (has_word(field_name, _PERSON_FIELDS) or has_word(value, _HIGH_ROLES))
 
 
 def is_dead_end(value: object) -> bool:

@@ -188,3 +188,11 @@ def test_the_description_of_a_key_may_name_its_prefix() -> None:
     scheme = {"type": "apiKey", "in": "header", "name": "Authorization", "description": 'Send "Key <token>".'}
     document = Document({"openapi": "3.1.0", "paths": {}, "components": {"securitySchemes": {"key": scheme}}})
     assert security.schemes_of(document)[0].placements[0].prefix == "Key "
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "may_name"),
+    [("assignee", "maria", True), ("team", "Org Admin", True), ("label", "Positive", False), ("owner", 3, False)],
+)
+def test_a_text_of_an_example_may_name_a_person_or_a_role(name: str, value: object, may_name: bool) -> None:
+    assert safeguards.may_name_person_or_role(name, value) is may_name
