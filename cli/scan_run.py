@@ -211,7 +211,7 @@ def _describe_operations(notice: OperationsTried) -> str:
     flows = f", in {count_of(notice.flow_count, 'flow')}" if notice.flow_count else ""
     lines = [f"The scan can send {notice.scanned_count} of {total}{flows}."]
     if untried_count := notice.total_count - notice.scanned_count - len(notice.skipped):
-        lines.append(f"It did not get to {count_of(untried_count, 'operation')}.")
+        lines = [f"The scan got to {notice.scanned_count} of {total}{flows}, and has not tried {untried_count} others."]
     if notice.skipped:
         causes = describe_skipped(notice.skipped, notice.failing, is_brief=True)
         lines += ["Left out:", *(f"  {one_line(line)}" for line in causes)]

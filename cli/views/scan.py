@@ -87,7 +87,7 @@ def _brief_gap_lines(report: ScanReport) -> list[str]:
         line_count += len(_item_lines(gap))
     title = "Not tested"
     if len(listed_gaps) < len(gaps):
-        title += f" ({len(listed_gaps)} of {len(gaps)} reasons; --verbose and --report have all)"
+        title += f" (--verbose and --report have {count_of(len(gaps) - len(listed_gaps), 'more reason')})"
     return _list_lines(title, (*listed_gaps, *limits))
 
 

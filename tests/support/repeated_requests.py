@@ -14,6 +14,7 @@ from raftchaos.scan.history.classifier import Classifier
 from raftchaos.scan.history.requests import History, Hold, Response, SecondCopy
 from raftchaos.scan.history.serializability.anomalies import AnomalyKind
 from raftchaos.scan.history.serializability.baselines import CopyBaseline
+from raftchaos.scan.model.content import Content
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import Background
 from raftchaos.scan.model.roles import NO_OVERRIDES
@@ -134,9 +135,11 @@ class Service:
         calls = [*first[:-1], structs.replace(first[-1], **RESET), *at_start]
         return self.judge(unsafe_retry.CRASH_CHECK, self.history(trial, calls, second, (503, 200)))
 
-    def conflict(self, calls: Sequence[Call]) -> Judgment:
+    def conflict(self, calls: Sequence[Call], body: str | None = None) -> Judgment:
         """Judge a single copy that has succeeded, although the database has reported a conflict."""
         history = self.history(next(repetitions.conflicts(self.profile)), calls, [], (200, 200))
+        if body is not None:
+            history = replace(history, outcome=structs.replace(history.outcome, content=Content.of(body)))
         return self.judge(transaction_conflict.CHECK, replace(history, copies=history.copies[:1]))
 
 

@@ -6,11 +6,13 @@ request then succeeds with doubled or missing work, or if it repeats the writes 
 
 Not a finding: a part that is given up at a savepoint, and a request that simply fails. `unsafe_retry` tests what its
 client does next. A success without any of the request's data is suspicious, and `swallowed_error` then examines it.
+Missing work is also only suspicious if the response differs from the usual ones, because it may report the error.
 """
 
 from __future__ import annotations
 
 from dataclasses import replace
+from typing import Final
 
 from raftchaos.common.records.record import Texts
 from raftchaos.common.text import format_names
@@ -24,16 +26,25 @@ from raftchaos.scan.checks.framework.repetition_check import (
     weakness_of,
 )
 from raftchaos.scan.checks.framework.repetition_wording import describe_anomalies, repeated_action
+from raftchaos.scan.history.claims import Claim, claim_of
 from raftchaos.scan.history.effects import Effects, names_of
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.serializability.anomalies import AnomalyKind, certain, doubted
 from raftchaos.scan.history.serializability.comparison import CopyComparison
 from raftchaos.scan.model import harms
+from raftchaos.scan.model.cases import GapKind, NotTested
 from raftchaos.scan.model.profiles import call_key
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
 from raftchaos.scan.wording.sentences import request_label
+
+MAY_REPORT_CONFLICT: Final = NotTested(
+    "may_report_conflict",
+    "a deadlock lost a write, and the response was a success with other content. Make sure that it reports the loss",
+    GapKind.SUSPICIOUS,
+    symptom_of="swallowed_error",
+)
 
 
 class RetriedWithoutTransaction(Evidence, frozen=True, tag="retried_without_transaction"):
@@ -46,12 +57,16 @@ def judge(comparison: CopyComparison, knowledge: Knowledge) -> Judgment:
     history = comparison.history
     if not history.outcome.is_good:
         return None
+    profile = comparison.baseline.profile
+    duplicates = comparison.duplicates()
     missing = doubted(comparison.missing(), lambda _: _returns_to_savepoint(history))
-    anomalies = [*comparison.duplicates(), *missing]
+    anomalies = [*duplicates, *missing]
+    may_report_error = claim_of(history, profile, knowledge.settings) is not Claim.SUCCESS
+    if certain(missing) and may_report_error and not certain(duplicates):
+        return MAY_REPORT_CONFLICT
     if certain(anomalies):
         weakness = weakness_of(comparison, anomalies)
         return replace(weakness, symptom_of=("swallowed_error", "partial_write") if certain(missing) else ())
-    profile = comparison.baseline.profile
     single_keys = {call_key(call) for call in profile.last_calls if not call.in_transaction}
     unprotected = [
         write

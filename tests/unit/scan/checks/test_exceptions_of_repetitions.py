@@ -121,6 +121,13 @@ def test_only_a_savepoint_shows_that_a_part_of_a_transaction_is_optional() -> No
     assert anomalies(judgment) == [(AnomalyKind.MISSING, "orders")]
 
 
+def test_a_response_with_other_content_may_report_what_a_conflict_has_lost() -> None:
+    service = Service(sql_transaction(ORDER, SHIPMENT, "COMMIT"))
+    aborted = sql_transaction(ORDER, structs.replace(SHIPMENT, **REJECTED), "ROLLBACK")
+    judgment = service.conflict(aborted + sql_transaction(SHIPMENT, "COMMIT"), body='{"error": "deadlock"}')
+    assert judgment == transaction_conflict.MAY_REPORT_CONFLICT
+
+
 @pytest.mark.parametrize(("condition", "may_expire"), [("key = 1 AND created_at > 2", True), ("key = 1", False)])
 def test_a_claim_may_block_retries_if_they_look_at_its_age(condition: str, may_expire: bool) -> None:
     lookup = call(
