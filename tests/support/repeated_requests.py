@@ -139,7 +139,7 @@ class Service:
         """Judge a single copy that has succeeded, although the database has reported a conflict."""
         history = self.history(next(repetitions.conflicts(self.profile)), calls, [], (200, 200))
         if body is not None:
-            history = replace(history, outcome=structs.replace(history.outcome, content=Content.of(body)))
+            history = replace(history, outcome=history.outcome.with_content(Content.of(body)))
         return self.judge(transaction_conflict.CHECK, replace(history, copies=history.copies[:1]))
 
 
