@@ -70,13 +70,13 @@ class BatchRunner:
         self._earlier_disturbance_count = self._health_check.disturbance_count
         try:
             while (trial := await self._next_trial(queues, may_reuse=may_reuse)) is not None:
+                trials = list(filter(self._service.listener.needs_run, batch)) if overlaps else [trial]
                 if is_first:
-                    await self._check_health_before(trial, is_alone=is_alone)
+                    await self._check_health_before(trials, is_alone=is_alone)
                 elif not await self._may_continue_with(trial):
                     break
                 if self._is_disturbed:
                     break
-                trials = list(filter(self._service.listener.needs_run, batch)) if overlaps else [trial]
                 histories += await self._run(trials, is_alone=is_alone)
                 is_first = False
                 if is_alone:
@@ -126,13 +126,14 @@ class BatchRunner:
         await listener.report(Ran(history, awaits_recovery=self._shared_run.is_unverified(trial), is_reused=True))
         return False
 
-    async def _check_health_before(self, trial: Trial, *, is_alone: bool) -> None:
+    async def _check_health_before(self, trials: Sequence[Trial], *, is_alone: bool) -> None:
         """Look for the damage of earlier batches, so that it is not taken for that of this one.
 
         Among attempts that follow each other, the path of the next one shows that by itself.
         """
+        trial = trials[0]
         if is_alone or self._was_last_trial_alone or trial.pair is not None:
-            await self._health_check.check(trial.requests)
+            await self._health_check.check(dict.fromkeys(name for other in trials for name in other.requests))
         if trial.preparation is Preparation.RESTART or self._runner.procedure_of(trial).may_restart_service:
             await self._health_check.check_background_calls()
         if not is_alone and self._health.is_restart_due and not self._is_disturbed:
@@ -178,19 +179,25 @@ class BatchRunner:
         trial = trials[0]
         started_at = now()
         histories = await self._runner.run_alone(trials, may_resend=trial.preparation is Preparation.RESTART)
-        if len(trials) > 1 or trial.is_repetition or not histories:
+        if len(trials) > 1 or not histories:
             return histories
         (history,) = histories
+        if not trial.is_repetition:
+            history = await self._repeat_if_in_doubt(trial, history, started_at)
+        if can_share_run(trial, self._knowledge.profiles[trial.request]):
+            self._health_check.note_attempt(history)
+        return [history]
+
+    async def _repeat_if_in_doubt(self, trial: Trial, history: History, started_at: float) -> History:
+        """Return the history of a send, or that of a further run if its recovery may be misleading."""
         is_excused = self._health.has_excused_slow_recovery(trial.request, history.recovery)
         if is_excused and trial.impact is Impact.SINGLE_FAILURE and self._health.can_restart:
             await self._health.restart()  # Only earlier trials can have opened a circuit breaker.
             await self._health.wait_for_start([trial.request])
-            (history,) = await self._runner.run_alone(trials)
+            (history,) = await self._runner.run_alone([trial])
         if self._knowledge.is_replay and trial.impact is Impact.OUTAGE and history.recovery.failed_requests:
             history = await self._worst_recovery(history, started_at + _REPLAYED_OUTAGES_SECONDS)
-        if can_share_run(trial, self._knowledge.profiles[trial.request]):
-            self._health_check.note_attempt(history)
-        return [history]
+        return history
 
     async def _worst_recovery(self, first: History, deadline: float) -> History:
         """Repeat an outage, since it is a matter of chance how many broken connections background work uses up."""

@@ -101,6 +101,8 @@ class Health:
         self._last_recovery = Recovery()
         self.was_ever_down = False
         """Whether the service has exited, or a request has kept failing, at any time."""
+        self.failing_request: str | None = None
+        """The request whose recovery from a fault is being awaited, if its latest send has failed."""
         self.has_stored_damage = False
         """Whether a request has stayed broken through a restart, so that another one is of no use."""
         self.fatal_dependencies: set[str] = set()
@@ -359,6 +361,8 @@ class Health:
             sent_at = now()
             outcome = await self._send(profile, max(start + limit - clock(), profile.response_timeout_seconds))
             content = outcome.content
+            has_failed_after_fault = not outcome.is_good and bool(self._disturbances.get(name))
+            self.failing_request = name if has_failed_after_fault else None
             if outcome.is_good:
                 streak += 1
                 unused = await self._still_unused(profile, unused, started_at)
@@ -385,6 +389,7 @@ class Health:
 
         if not streak:
             await self._tracer.refresh()
+        self.failing_request = None
         is_changed = deviations and streak and exit_code is None
         calls = profile.own_calls(self._tracer.calls_since(started_at), self._knowledge.background)
         recovery = Recovery(

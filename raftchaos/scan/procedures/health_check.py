@@ -93,12 +93,12 @@ class HealthCheck:
 
     async def check_everything(self) -> None:
         """Wait for a late exit, send all requests, and wait for the background calls."""
-        if self.latest_history is not None and self._health.can_restart:
-            await self._tracer.wait_until(lambda: self._health.exit_code() is not None, LATE_EXIT_SECONDS)
         await self.check_before_restart(self._all_names())
 
     async def check_before_restart(self, names: Iterable[str]) -> None:
-        """Send some requests, and wait for the background calls."""
+        """Wait for a late exit, send some requests, and wait for the background calls."""
+        if self.latest_history is not None and self._health.can_restart:
+            await self._tracer.wait_until(lambda: self._health.exit_code() is not None, LATE_EXIT_SECONDS)
         await self.check(names)
         await self.check_background_calls()
 

@@ -163,10 +163,11 @@ def _count_passed_cases(result: ScanResult) -> int:
 
 def _suspicion(suspicion: Suspicion, policy: Policy) -> Reason:
     """Return the reason for a suspicion. A weakness prevents a pass only if it would fail the scan as a finding."""
-    name: str | None = f"{ReasonKind.SUSPICIOUS}:{suspicion.code}:{suspicion.subject}"
+    may_be_accepted = suspicion.code not in _NEVER_ACCEPTED
+    name = f"{ReasonKind.SUSPICIOUS}:{suspicion.code}:{suspicion.subject}" if may_be_accepted else None
     status = ReasonStatus.PREVENTS_PASS
     if suspicion.severity is not None:
-        name = FLAKY_PREFIX + suspicion.subject if suspicion.code not in _NEVER_ACCEPTED else None
+        name = FLAKY_PREFIX + suspicion.subject if may_be_accepted else None
         if (entry := accepting_entry(suspicion.subject, policy.accepted)) is not None:
             name = entry.fingerprint
         elif policy.tolerates(suspicion.severity):

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
+from typing import Final
 
 from msgspec.structs import replace
 
 from raftchaos.experiments.results.scan_report import CaseStatus
-from raftchaos.scan.checks.framework.check import Check, Judgment
+from raftchaos.scan.checks.framework.check import BaseCheck, Check, Judgment
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.cases import Case, Gap, Site
 from raftchaos.scan.model.settings import ScanSettings
@@ -31,7 +32,7 @@ from raftchaos.scan.proxies.rate_limit import RateLimit
 from raftchaos.scan.proxies.session import ScanSession
 from raftchaos.scan.proxies.tracer import Tracer, now
 from raftchaos.scan.results.progress import ScanEvent
-from raftchaos.scan.results.scan_result import ScanResult, SkippedRequest, main_ending
+from raftchaos.scan.results.scan_result import ScanResult, SkippedRequest, Suspicion, main_ending
 from raftchaos.scan.results.sites import SiteGap, SiteKind
 from raftchaos.scan.targets.base import Target
 from raftchaos.scan.workloads.base import Workload
@@ -43,6 +44,8 @@ from raftchaos.scan.workloads.request_planner import RequestPlanner
 from raftchaos.scan.workloads.request_sites import RequestSites
 from raftchaos.scan.workloads.scanned_requests import scanned_requests
 from raftchaos.scan.workloads.sources import NewRequests, RequestSource
+
+_STILL_FAILING: Final = "the time ran out while the request was still failing after a fault. Raise `--max-duration`"
 
 
 @dataclass(frozen=True)
@@ -192,6 +195,8 @@ class RequestWorkload(Workload[Check, Trial, History]):
     def complete(self, result: ScanResult) -> ScanResult:
         if self._has_unexplained_damage(result):
             result = replace(result, stopped_by=main_ending(result.stopped_by, Gap.UNEXPLAINED_DAMAGE))
+        if result.stopped_by is Gap.OUT_OF_TIME:
+            result = replace(result, suspicions=(*result.suspicions, *self._unfinished_recoveries(result)))
         if result.stopped_by is not None:
             undecided = {Site("", *key) for key in self._health_check.background.undecided_calls()}
             result = _with_untested_sites(result, undecided, result.stopped_by)
@@ -204,9 +209,27 @@ class RequestWorkload(Workload[Check, Trial, History]):
         checks = [check for check in self.planner.judges if check.judges_aftermath]
         if self._health_check.background.unexplained_stops and any(check.plan_background for check in checks):
             return True
-        names = {check.name for check in checks}
-        is_explained = any(case.fingerprints for case in result.cases if case.check in names)
-        return bool(checks) and self._health.was_ever_down and not is_explained
+        return bool(checks) and self._health.was_ever_down and not _has_finding_of(checks, result)
+
+    def _unfinished_recoveries(self, result: ScanResult) -> list[Suspicion]:
+        """Return a suspicion if the scan has ended while a request was failing, and no finding says why."""
+        checks = [check for check in self.planner.judges if check.judges_aftermath]
+        request = self._health.failing_request
+        if request is None or not checks or _has_finding_of(checks, result):
+            return []
+        suspicion = Suspicion(
+            code=Gap.OUT_OF_TIME,
+            check=checks[0].name,
+            site=Site(request),
+            subject=request,
+            explanation=_STILL_FAILING,
+        )
+        return [suspicion]
+
+
+def _has_finding_of(checks: Sequence[BaseCheck], result: ScanResult) -> bool:
+    names = {check.name for check in checks}
+    return any(case.fingerprints for case in result.cases if case.check in names)
 
 
 def _with_untested_sites(result: ScanResult, sites: set[Site], reason: Gap) -> ScanResult:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import Counter
 from collections.abc import Sequence
 
@@ -20,6 +21,7 @@ from raftchaos.scan.recording.entries import Occasion
 from raftchaos.scan.results.progress import DependenciesAdded, LearningStarted, ScanEvent, TrialStarted
 from raftchaos.scan.results.scan_result import ScanResult
 from raftchaos.scan.results.sites import SiteKind
+from raftchaos.scan.results.verdict import Policy, decide
 from raftchaos.scan.targets.base import Target
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
 from raftchaos.scan.workloads.sources import NewRequests
@@ -78,11 +80,14 @@ async def scan_in_sets(
     seconds_per_set: float,
     log: list[object],
     target: Target | None = None,
+    budget_seconds: float = 200.0,
 ) -> ScanResult:
     def note_history(history: AnyHistory, occasion: Occasion) -> None:
         log.append(history.trial)
 
-    settings = ScanSettings(timeout_seconds=1.0, recovery_seconds=2.0, startup_seconds=3.0, budget_seconds=200.0)
+    settings = ScanSettings(
+        timeout_seconds=1.0, recovery_seconds=2.0, startup_seconds=3.0, budget_seconds=budget_seconds
+    )
     service = Service(endpoints[:1], target or BreakableService(), source=LaterRequests(endpoints[1:], seconds_per_set))
     workload = RequestWorkload(dependencies, service, settings, log.append)
     checks = select_checks(
@@ -194,3 +199,75 @@ async def test_a_request_that_a_later_flow_breaks_without_any_fault_is_no_findin
 
     assert "recovery" not in {finding.check for finding in result.findings}
     assert obstacles(result)
+
+
+async def test_the_restart_before_a_later_flow_does_not_hide_a_late_exit(dependencies: Dependencies) -> None:
+    loop = asyncio.get_running_loop()
+
+    class ServiceThatExitsAfterRace:
+        exits_at = math.inf
+        order_count = 0
+
+        def exit_code(self) -> int | None:
+            return 1 if loop.time() >= self.exits_at else None
+
+        async def restart(self) -> None:
+            self.exits_at = math.inf
+
+        async def order(self) -> int:
+            if self.exit_code() is not None:
+                return 503
+            delays = [fault.parameters for fault in dependencies.faults if fault.type == "latency"]
+            is_write_held = any(delay["call"]["name"] == ["POST /items"] for delay in delays)
+            if self.order_count and is_write_held:
+                self.exits_at = min(self.exits_at, loop.time() + 1.0)
+            self.order_count += 1
+            try:
+                return 200 if await dependencies.call("a", timeout=None) else 503
+            finally:
+                self.order_count -= 1
+
+    service = ServiceThatExitsAfterRace()
+    endpoints = [Endpoint("POST /orders", service.order, writes=True), writer("POST /refunds", dependencies, "b")]
+
+    result = await scan_in_sets(dependencies, endpoints, 0.0, [], service)
+
+    assert "recovery:a:exited" in fingerprints(result) or Gap.UNEXPLAINED_DAMAGE in obstacles(result)
+
+
+async def test_damage_that_a_retry_does_to_another_request_is_found(dependencies: Dependencies) -> None:
+    service = BreakableService()
+
+    async def order() -> int:
+        has_succeeded = await dependencies.call("a", timeout=None)
+        service.is_broken |= any(fault.type == "lose_reply" for fault in dependencies.faults)
+        return 200 if has_succeeded else 503
+
+    async def prices() -> int:
+        return 200 if not service.is_broken and await dependencies.call("b") else 503
+
+    endpoints = [Endpoint("POST /orders", order, writes=True), Endpoint("GET /prices", prices)]
+
+    result = await scan_in_sets(dependencies, endpoints, 0.0, [], service)
+
+    assert fingerprints(result) == {"recovery:a:never_recovered"}
+
+
+async def test_a_scan_that_ends_while_a_request_keeps_failing_does_not_pass(dependencies: Dependencies) -> None:
+    service = BreakableService()
+
+    async def order() -> int:
+        if service.is_broken:
+            return 503
+        has_succeeded = await dependencies.call("a")
+        service.is_broken = not has_succeeded and any(fault.type == "http_error" for fault in dependencies.faults)
+        return 200 if has_succeeded else 503
+
+    endpoints = [Endpoint("POST /orders", order, writes=True)]
+
+    result = await scan_in_sets(dependencies, endpoints, 0.0, [], service, budget_seconds=10.0)
+
+    assert service.is_broken
+    assert result.stopped_by is Gap.OUT_OF_TIME
+    (obstacle,) = decide(result, Policy(min_coverage=0)).obstacles
+    assert (obstacle.subject, obstacle.name) == ("POST /orders", None)
