@@ -227,6 +227,8 @@ class FlowMaker:
             return None
         if operation.name in self._ledger.changed_records:
             return Gap.CHANGED_EXISTING_RECORD
+        if failure.gap is Gap.FAILS_WHEN_REPEATED and self._plan.is_dry_run:
+            return Gap.OPERATION_FAILS  # The earlier success may only have been assumed.
         if not failure.is_forbidden or failure.gap is Gap.FAILS_WHEN_REPEATED:
             return failure.gap
         has_login = self._session.token_login is not None or bool(self._session.http.plan.login)
