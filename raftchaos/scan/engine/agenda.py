@@ -93,6 +93,10 @@ class Agenda:
         self.pending[trial.key] = trial
         self._planner.schedule([trial], apart=True)
 
+    def allow_again(self, trials: Iterable[AnyTrial]) -> None:
+        """Let the next `plan` hand out some finished trials once more."""
+        self._finished.difference_update(trial.key for trial in trials)
+
     def separate(self, trials: Sequence[AnyTrial]) -> None:
         """Keep those of some trials that are pending from running beside each other again."""
         self._planner.schedule([trial for trial in trials if trial.key in self.pending], apart=True)

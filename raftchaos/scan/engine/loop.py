@@ -98,12 +98,28 @@ class TrialLoop:
 
     async def run(self) -> None:
         """Run all trials. Raises `ScanStopped` with the reason if that is impossible."""
+        await self._go_wide()
+        await self._go_deep()
+
+    async def _go_wide(self) -> None:
+        """Learn one flow after the other, and give each its first round."""
+        known_requests: set[str] = set()
+        early_trials: list[AnyTrial] = []
         while await self._learn():
+            requests = {site.request for site in self.workload.planner.sites()}
+            if requests - known_requests:
+                early_trials = [history.trial for history in self._first_round_histories]
+            known_requests = requests
             await self._run_first_round()
         self._is_first_round = False
         while self._first_round_histories:  # A flow that was learned later may show what their writes mean.
             self.screening.look_for_problems(self._first_round_histories.pop())
         await self._examine_suspects()
+        # They may break something that only a later flow needs, and the restart before that flow has hidden it.
+        self.agenda.allow_again(trial for trial in early_trials if not self.log.has_any_weakness(trial))
+
+    async def _go_deep(self) -> None:
+        """Run whatever the checks plan, until they plan nothing more and the target is healthy."""
         while True:
             await self.agenda.plan()
             if self.agenda.pending:

@@ -271,3 +271,28 @@ async def test_a_scan_that_ends_while_a_request_keeps_failing_does_not_pass(depe
     assert result.stopped_by is Gap.OUT_OF_TIME
     (obstacle,) = decide(result, Policy(min_coverage=0)).obstacles
     assert (obstacle.subject, obstacle.name) == ("POST /orders", None)
+
+
+async def test_damage_that_a_race_does_to_a_later_flow_is_not_hidden_by_the_restart(dependencies: Dependencies) -> None:
+    class ServiceThatRaceBreaks(BreakableService):
+        order_count = 0
+
+        async def order(self) -> int:
+            delays = [fault.parameters for fault in dependencies.faults if fault.type == "latency"]
+            is_write_held = any(delay["call"]["name"] == ["POST /items"] for delay in delays)
+            self.is_broken |= bool(self.order_count) and is_write_held
+            self.order_count += 1
+            try:
+                return 200 if await dependencies.call("a", timeout=None) else 503
+            finally:
+                self.order_count -= 1
+
+        async def prices(self) -> int:
+            return 200 if not self.is_broken and await dependencies.call("b") else 503
+
+    service = ServiceThatRaceBreaks()
+    endpoints = [Endpoint("POST /orders", service.order, writes=True), Endpoint("GET /prices", service.prices)]
+
+    result = await scan_in_sets(dependencies, endpoints, 0.0, [], service)
+
+    assert fingerprints(result) == {"recovery:a:never_recovered"}
