@@ -157,6 +157,8 @@ class ScanDisplay:
                 self._print_targets(f"Scanning {subject}{' first' if may_have_more_requests else ''}.", dependencies)
             case progress.DependenciesAdded(dependencies):
                 self._print_dependencies("A further flow calls other servers.", dependencies)
+            case progress.LastFlowLearned(request_count):
+                self.print_line(f"Scanning {count_of(request_count, 'request')} in all.")
             case progress.TableNotFound():
                 self.print_line(one_line(_describe_unknown_table(event)))
             case progress.WorkerMeasured(dependencies, jobs_per_second, backlog):
@@ -169,16 +171,19 @@ class ScanDisplay:
                 self._print_finding(describe_new_finding(finding, number, self._accepted))
             case progress.ServiceRestarting(restart):
                 self._show_restart(restart)
-            case progress.RateLimitReached(request, seconds):
-                self._activity = f"Waiting {format_duration(seconds)}, because {request} got status 429"
-                if self._findings.verbose or not self._has_met_rate_limit:
-                    self.print_line(one_line(f"{self._activity}. A higher rate limit makes the scan faster."))
-                self._has_met_rate_limit = True
+            case progress.RateLimitReached():
+                self._show_rate_limit(event)
             case progress.FlowFinishing(seconds):
                 self._trial = None
                 self._set_status("Finishing", f"The flow gets up to {format_duration(seconds)} to clean up")
             case _:
                 assert_never(event)
+
+    def _show_rate_limit(self, event: progress.RateLimitReached) -> None:
+        self._activity = f"Waiting {format_duration(event.seconds)}, because {event.request} got status 429"
+        if self._findings.verbose or not self._has_met_rate_limit:
+            self.print_line(one_line(f"{self._activity}. A higher rate limit makes the scan faster."))
+        self._has_met_rate_limit = True
 
     def _show_trial(self, event: progress.TrialStarted) -> None:
         self._trial = event

@@ -48,6 +48,13 @@ class DependenciesAdded:
 
 
 @dataclass(frozen=True)
+class LastFlowLearned:
+    """A scan that has begun with some of its requests now knows how many it scans in all."""
+
+    request_count: int
+
+
+@dataclass(frozen=True)
 class TableNotFound:
     """A pattern of the user names nothing that was used without faults. A fault may still reveal such a table."""
 
@@ -120,6 +127,7 @@ ScanEvent = (
     | LearningStarted
     | LearningFinished
     | DependenciesAdded
+    | LastFlowLearned
     | TableNotFound
     | TrialStarted
     | FindingConfirmed

@@ -13,7 +13,7 @@ from raftchaos.scan.procedures.learn import Learner, learn_cold_start, needs_col
 from raftchaos.scan.procedures.request import step_of
 from raftchaos.scan.procedures.service import ScannedService
 from raftchaos.scan.proxies.addresses import HasAddresses
-from raftchaos.scan.results.progress import DependenciesAdded, LearningFinished, ScanEvent
+from raftchaos.scan.results.progress import DependenciesAdded, LastFlowLearned, LearningFinished, ScanEvent
 from raftchaos.scan.workloads.base import EvidenceSource
 from raftchaos.scan.workloads.guesses import unknown_tables
 from raftchaos.scan.workloads.request_planner import RequestPlanner
@@ -129,6 +129,8 @@ class RequestLearning:
         if new_requests is None or not source.has_more_requests:
             self._source = None
             self._note_last_requests()
+            requests = scanned_requests(self._knowledge, self._service.tracer.clients)
+            self._on_event(LastFlowLearned(len(requests)))
 
     def _note_sites(self, new_requests: NewRequests) -> None:
         """List requests before they are learned, so that they count as not tested if the scan ends meanwhile."""

@@ -18,7 +18,7 @@ from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.model.trials import Impact, ProcedureName, Trial
 from raftchaos.scan.procedures.request import FlowRun
 from raftchaos.scan.recording.entries import Occasion
-from raftchaos.scan.results.progress import DependenciesAdded, LearningStarted, ScanEvent, TrialStarted
+from raftchaos.scan.results.progress import DependenciesAdded, LastFlowLearned, LearningStarted, ScanEvent, TrialStarted
 from raftchaos.scan.results.scan_result import ScanResult
 from raftchaos.scan.results.sites import SiteKind
 from raftchaos.scan.results.verdict import Policy, decide
@@ -114,6 +114,7 @@ async def test_a_request_is_tried_before_the_next_is_learned_and_outages_wait_fo
         (ProcedureName.RACE, "POST /orders"),
         (ProcedureName.RETRY, "POST /orders"),
     ]
+    assert [entry for entry in log if isinstance(entry, LastFlowLearned)] == [LastFlowLearned(len(result.requests))]
     (added,) = (entry for entry in log if isinstance(entry, DependenciesAdded))
     assert [dependency.name for dependency in added.dependencies] == ["b"]
     assert "wrong_status:b:404" in fingerprints(result)
