@@ -257,7 +257,7 @@ def test_a_log_gets_the_status_after_a_silence_without_any_event(capsys: Capture
 def test_the_terminal_shows_the_first_gaps_and_the_limits() -> None:
     reasons = [Gap.ENCRYPTED, Gap.ONE_AT_A_TIME, Gap.CALL_NOT_HIT, Gap.NOT_CONCURRENT]
     result = replace(RESULT, cases=tuple(untested(reason, "timeout", TIMEOUT.site) for reason in reasons))
-    assert "2 of 3 reasons" in ending(result)
+    assert "--verbose and --report have 1 more reason)" in ending(result)
     assert "Limits" in ending(result)
     assert "not made again" not in ending(result)
     assert "not made again" in ending(result, FindingsView(verbose=True))
