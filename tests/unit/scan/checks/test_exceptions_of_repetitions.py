@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from msgspec import structs
 
-from raftchaos.proxy.results.calls import Call, CallKind, Change, WriteOperation
+from raftchaos.proxy.results.calls import Assignment, Call, CallKind, Change, ValueKind, WriteOperation
 from raftchaos.scan.checks import redelivery, transaction_conflict, unsafe_retry
 from raftchaos.scan.history.serializability.anomalies import AnomalyKind
 from raftchaos.scan.model.cases import GapKind, NotTested
@@ -144,3 +144,21 @@ def test_a_replay_passes_although_the_job_of_a_failed_attempt_was_never_sent() -
     assert isinstance(service.retry(calls, calls), NotTested)
     service.is_replay = True
     assert service.retry(calls, calls) is None
+
+
+def test_a_race_that_replaces_the_right_number_has_lost_an_update() -> None:
+    service = Service([READ, balance(90)], [READ, balance(90)])
+    assert anomalies(service.race(balance(80), [balance(90)])) == [(AnomalyKind.LOST_UPDATE, "accounts")]
+
+
+def test_a_race_may_leave_a_pending_row_without_the_rest_of_its_work() -> None:
+    pending = write("INSERT payments", state="pending")
+    calls = [pending, write("UPDATE payments", state="paid"), ORDER]
+    service = Service([READ, *calls], [READ, *calls])
+    assert isinstance(service.race(pending, calls), NotTested)
+
+
+def test_a_cache_entry_that_a_retry_does_not_write_is_no_finding() -> None:
+    value = Assignment("value", ValueKind.CONSTANT, "page")
+    cache_entry = call("redis", "SET", rows_changed=1, change=Change(WriteOperation.UPSERT, "key", "row", (value,)))
+    assert isinstance(Service([ORDER, cache_entry]).retry([ORDER], [], fault="lose_reply"), NotTested)
