@@ -1,4 +1,4 @@
-"""What the loops of one scan share: the clock, the callbacks, and the details of the findings."""
+"""The state that the loops of one scan share: the clock, the callbacks, and the details of the findings."""
 
 from __future__ import annotations
 

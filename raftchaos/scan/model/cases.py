@@ -177,7 +177,7 @@ class Gap(StrEnum):
 
 
 class GapKind(StrEnum):
-    """What a case without a result means for the verdict. The most important kind comes first."""
+    """The meaning of a case without a result for the verdict. The most important kind comes first."""
 
     SUSPICIOUS = "suspicious"
     """A trial has shown something that a sound service rarely does, but that is no finding. It prevents a pass."""

@@ -1,4 +1,4 @@
-"""What the trials with several copies of a request have shown, as far as that makes further ones needless."""
+"""The results of trials with several copies of a request, as far as they make further trials needless."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a workload tells the engine while it runs a batch, or checks the target's health.
+"""The events that a workload reports to the engine while it runs a batch, or checks the target's health.
 
 These are facts. The engine decides what they mean: it lets the checks judge each run, and chooses the suspects.
 """

@@ -41,7 +41,7 @@ _EXECUTION_SECONDS: Final = 0.1
 
 
 class Interference(Enum):
-    """What happens to the first copy at the call that the trial's fault selects."""
+    """The treatment of the first copy at the call that the trial's fault selects."""
 
     SECOND_COPY = auto()
     """The call is held while the second copy runs."""

@@ -30,7 +30,7 @@ from raftchaos.scan.workflow.dependencies import DependencyProxies
 
 
 class ScanEnvironment:
-    """What all parts of one scan share. Raises `UsageError` if a destination in the plan is invalid."""
+    """The objects that all parts of one scan share. Raises `UsageError` if a destination in the plan is invalid."""
 
     def __init__(self, plan: ScanPlan) -> None:
         self.plan = plan

@@ -219,7 +219,7 @@ class ServiceRequests:
 
     async def _make_flow_between_trials(self, maker: FlowMaker) -> None:
         try:
-            if self._guard.ask is None:  # Nobody could allow new traffic, so it stays blocked, and ends the scan.
+            if self._guard.ask is None:  # Without a terminal, new traffic stays blocked, and ends the scan.
                 await self._make_flow(maker)
                 return
             with self._guard.first_runs():
@@ -329,7 +329,7 @@ class ServiceRequests:
 
     @property
     def skipped_requests(self) -> list[SkippedRequest]:
-        """Those, and the operations that are in no request."""
+        """The user's skipped requests, and the operations that are in no request."""
         if self.maker is None:
             return self.skipped_own_requests
         skipped = self.maker.skipped_requests

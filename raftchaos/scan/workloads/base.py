@@ -33,7 +33,7 @@ HistoryT = TypeVar("HistoryT", bound=AnyHistory)
 
 @dataclass(frozen=True, kw_only=True)
 class TrialTraits:
-    """What the engine needs to know about a trial of any workload."""
+    """The facts that the engine needs about a trial of any workload."""
 
     kind: Hashable
     """A value that is equal for trials so similar that one can stand for another, as in a failed reproduction."""

@@ -211,7 +211,7 @@ class FlowMaker:
 
     @property
     def failing_requests(self) -> list[ScannedRequest]:
-        """Those of them that the service has refused."""
+        """The operations that are left out because the service has refused them."""
         failing = []
         for operation, failure in self._left_out.items():
             is_refused = self._gap_of(operation) in (Gap.OPERATION_FAILS, Gap.FAILS_WHEN_REPEATED)

@@ -104,7 +104,7 @@ class Step:
 
     @property
     def name(self) -> str:
-        """Its name in a scan. Findings ignore the number, so both edits of a record share theirs."""
+        """The step's name in a scan. Findings ignore the number, so both edits of a record share theirs."""
         return f"{self.operation.name} (2)" if self.is_second_edit else self.operation.name
 
     @property
@@ -114,7 +114,7 @@ class Step:
 
     @property
     def claims(self) -> list[Claim]:
-        """What a run must have proved before it may write with this step."""
+        """The claims that a run must have proved before it may write with this step."""
         return [value.claim for _, value in self.own_records if value.claim is not None]
 
     @property
