@@ -15,6 +15,7 @@ Modules defer slow imports to the functions that need them, because imports take
 - `local_peer` starts a peer in the background for a user who has no cluster.
 - `project` finds the peer of the current project.
 - `error_text` formats errors, and `hints` suggests what to correct when an experiment was inconclusive.
+- `scan_options` turns the options of a scan into its plan.
 - `scan_run`, `scan_config`, `scan_files` and `scan_replay` run a scan and keep its settings and accepted findings.
 - `onboarding` has the logic of `raftchaos init` and `raftchaos doctor`.
 - `demo` has the programs behind `raftchaos demo`, and `mcp` the server for AI assistants.
