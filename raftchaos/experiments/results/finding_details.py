@@ -60,7 +60,7 @@ class FindingDetails(ApiObject, frozen=True):
     logged_trace: tuple[SourceLine, ...] = ()
     """The user's lines in a stack trace that the service logged. They may handle the error, and not make the call."""
     library_modules: tuple[str, ...] = ()
-    """The modules, packages or classes through which that line makes the call, the outermost first."""
+    """The modules, packages or classes of the call, the outermost first, followed by those of the read it relies on."""
     language: str = ""
     """The language of those modules: Python, JavaScript or Java."""
     native_drivers: tuple[str, ...] = ()

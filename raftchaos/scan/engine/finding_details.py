@@ -114,8 +114,8 @@ class DetailCollector:
     ) -> FindingDetails:
         timeline, normal_timeline = evidence.timelines(history, weakness)
         lines = self._logs.lines(history.trial.key)
-        stacks = next(iter(self._stacks.get(fingerprint, ())), ())
-        location, read_location = self._locations(*self._stacks.get(fingerprint, ()))
+        stacks_by_call = self._stacks.get(fingerprint, ())
+        location, read_location = self._locations(*stacks_by_call)
         partner_location, partner_read_location = self._locations(*self._partner_stacks.get(fingerprint, ()))
         logged_lines = (line for line in self._source_lines(logged_frames(lines)) if not os.path.isabs(line.file))
         return FindingDetails(
@@ -125,8 +125,8 @@ class DetailCollector:
             partner_location=next(iter(partner_location), None),
             partner_read_location=partner_read_location,
             logged_trace=tuple(logged_lines)[:_SHOWN_FRAMES],
-            library_modules=library_modules(stacks, self._caller(stacks)),
-            language=language_of(stacks),
+            library_modules=self._library_modules(stacks_by_call),
+            language=language_of(next(iter(stacks_by_call), ())),
             native_drivers=() if self._inspector is None else self._inspector.native_drivers(),
             has_unhandled_error_event=has_unhandled_error_event(lines),
             timeline=self._without_secrets(timeline),
@@ -137,6 +137,13 @@ class DetailCollector:
     def _caller(self, stacks: Sequence[Stack]) -> Caller | None:
         command_words = () if self._inspector is None else self._inspector.command_words
         return find_caller(stacks, command_words, self._shared_code.application_packages)
+
+    def _library_modules(self, stacks_by_call: Iterable[Sequence[Stack]]) -> tuple[str, ...]:
+        """Return the modules of a call and of its read. The fix for a duplicate HTTP call may be to lock a row."""
+        modules: list[str] = []
+        for stacks in stacks_by_call:
+            modules += library_modules(stacks, self._caller(stacks))
+        return tuple(dict.fromkeys(modules))
 
     def _logic(self, stacks: Sequence[Stack]) -> Caller | None:
         caller = self._caller(stacks)

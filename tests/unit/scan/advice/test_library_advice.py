@@ -114,6 +114,7 @@ def test_the_library_selects_the_advice(
     [
         ("postgresql", Problem.ROW_LOCK, stack("Python", "django.db.models", "psycopg.cursor"), "django-row-lock"),
         ("mysql", Problem.ROW_LOCK, stack("Python", "django.db.models", "MySQLdb.cursors"), "django-row-lock"),
+        ("mysql", Problem.ROW_LOCK, stack("Python", "requests.api", "sqlalchemy.orm"), "sqlalchemy-row-lock"),
         ("postgresql", Problem.DUPLICATE_WRITE, stack("Python", "dbos._datasource", "sqlalchemy.orm"), "dbos"),
         ("mongodb", Problem.TRANSACTION_RETRY, stack("JavaScript", "mongoose", "mongodb"), "mongoose-transaction"),
     ],
