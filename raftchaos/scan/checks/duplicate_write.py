@@ -264,10 +264,10 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
         return Description(
             title=f"A failure of {name} repeats {evidence.acknowledged_write}: {finding.site.request}",
             text=f"When {failure}, {request} or its job sent {evidence.acknowledged_write} "
-            f"{format_times(evidence.times_sent)}, although the first one had been acknowledged. "
-            f"{unknown_receiver('the receiver')}",
+            f"{format_times(evidence.times_sent)}, although the first one had been acknowledged.",
             fix="Retry only the call that has failed, or make this write last, or use the same idempotency key in "
             "every attempt. If its receiver drops duplicates, accept the finding.",
+            caveat=unknown_receiver("the receiver"),
         )
     detail = "with a different idempotency key" if evidence.has_changed_key else "without an idempotency key"
     if dependency.protocol != CallProtocol.HTTP:
@@ -289,7 +289,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
             f"Find out whether {name} drops a repeated call, as by an ID in its content. If so, accept the finding. "
             "Otherwise create an idempotency key once, and send it in every attempt."
         )
-        return Description(title, paragraph(text, unknown_receiver(name)), fix, Problem.DUPLICATE_WRITE)
+        return Description(title, text, fix, Problem.DUPLICATE_WRITE, caveat=unknown_receiver(name))
     return Description(
         title=title,
         text=text,

@@ -22,7 +22,7 @@ from raftchaos.scan.checks.framework.repetition_check import (
     repetition_check,
     weakness_of,
 )
-from raftchaos.scan.checks.framework.repetition_wording import AFTER_COMMIT_FIX, describe_anomalies
+from raftchaos.scan.checks.framework.repetition_wording import AFTER_COMMIT_FIX, caveat_of, describe_anomalies
 from raftchaos.scan.history.serializability.anomalies import Anomaly, AnomalyKind, Aspect, certain
 from raftchaos.scan.history.serializability.comparison import CopyComparison
 from raftchaos.scan.history.serializability.runs import Run
@@ -104,6 +104,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
         ),
         fix=f"The worker can get the job before it can see the data. {AFTER_COMMIT_FIX}",
         problem=Problem.EFFECT_AFTER_COMMIT,
+        caveat=caveat_of(evidence.anomalies),
     )
 
 

@@ -15,7 +15,7 @@ from typing import Final
 
 from raftchaos.scan.checks.framework.check import Judgment
 from raftchaos.scan.checks.framework.repetition_check import Anomalies, note_on, repetition_check, weakness_of
-from raftchaos.scan.checks.framework.repetition_wording import describe_anomalies, repeated_action
+from raftchaos.scan.checks.framework.repetition_wording import caveat_of, describe_anomalies, repeated_action
 from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.requests import is_server_error
 from raftchaos.scan.history.serializability.anomalies import certain, doubted
@@ -106,6 +106,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
         fix="Store that ID under a unique constraint, in the same transaction as the work. If it is already there, "
         "skip the work, and answer with success.",
         problem=Problem.REDELIVERY,
+        caveat=caveat_of(evidence.anomalies),
     )
 
 

@@ -27,7 +27,7 @@ from raftchaos.scan.checks.framework.repetition_check import (
     repetition_check,
     weakness_of,
 )
-from raftchaos.scan.checks.framework.repetition_wording import describe_anomalies, repeated_action
+from raftchaos.scan.checks.framework.repetition_wording import caveat_of, describe_anomalies, repeated_action
 from raftchaos.scan.history.claims import Claim, claim_of
 from raftchaos.scan.history.effects import Effects, names_of
 from raftchaos.scan.history.faulted_calls import ignored_conflict
@@ -100,12 +100,14 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
     if isinstance(evidence, RetriedWithoutTransaction):
         harm = "is retried without a transaction"
         result = f"It sent {format_names(evidence.writes)} again without BEGIN, so that nothing could be rolled back."
+        caveat = ""
     else:
         first = evidence.anomalies[0]
         harm = (
             f"duplicates {repeated_action(first.quantity)}" if first.kind is AnomalyKind.DUPLICATE else "loses a write"
         )
         result = describe_anomalies(evidence.anomalies)
+        caveat = caveat_of(evidence.anomalies)
         if first.kind is AnomalyKind.DUPLICATE and first.quantity.dependency != dependency.name:
             fix = "A rollback does not undo that call, so move it out of the code that is retried."
             problem = None
@@ -124,6 +126,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
         ),
         fix=fix,
         problem=problem,
+        caveat=caveat,
     )
 
 

@@ -40,6 +40,7 @@ from raftchaos.scan.checks.framework.repetition_check import (
 from raftchaos.scan.checks.framework.repetition_wording import (
     AFTER_COMMIT_FIX,
     IDEMPOTENCY_KEY_FIX,
+    caveat_of,
     describe_anomalies,
     repeated_action,
 )
@@ -244,6 +245,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
         fix=fix,
         problem=problem,
         advised_dependency=advised,
+        caveat=caveat_of(evidence.anomalies),
     )
 
 

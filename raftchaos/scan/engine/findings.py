@@ -63,7 +63,7 @@ def _unconfirmed_weakness(
         check=sighting.check.name,
         site=finding.site,
         subject=finding.fingerprint,
-        explanation=finding.description.text,
+        explanation=paragraph(finding.description.text, finding.description.caveat),
         title=finding.description.title,
         severity=finding.severity,
         replay=finding.replay,

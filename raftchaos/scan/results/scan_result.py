@@ -72,6 +72,8 @@ class Description(Record, frozen=True):
     """The key by which advice for the client library is added to the fix. A check itself names no library."""
     advised_dependency: str | None = None
     """The dependency whose library that advice is for, if it is not the one with the fault."""
+    caveat: str = ""
+    """A sentence about what the scan cannot see, if any. It follows the texts of all symptoms of a cause, once."""
 
 
 class EarlyWrite(Record, frozen=True):

@@ -170,7 +170,9 @@ def _former_findings(result: ScanResult, numbers: Mapping[str, int]) -> tuple[st
 
 
 def _describe(finding: Finding, number: int, accepted: Sequence[AcceptedFinding]) -> ReportedFinding:
-    text = " ".join(description.text for description in (finding.description, *finding.symptoms))
+    descriptions = (finding.description, *finding.symptoms)
+    caveats = dict.fromkeys(description.caveat for description in descriptions)
+    text = paragraph(*(description.text for description in descriptions), *caveats)
     if titles := [f'"{variant.title}"' for variant in finding.variants]:
         text += f" The same cause explains {format_names(titles)}."
     named_requests = {*finding.details.pair, *(variant.request for variant in finding.variants)}

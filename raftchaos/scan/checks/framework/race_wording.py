@@ -9,6 +9,7 @@ from raftchaos.proxy.results.calls import CallProtocol, ValueKind, WriteOperatio
 from raftchaos.scan.checks.framework.repetition_check import Anomalies
 from raftchaos.scan.checks.framework.repetition_wording import (
     IDEMPOTENCY_KEY_FIX,
+    caveat_of,
     describe_anomalies,
     repeated_action,
     subject_of,
@@ -126,6 +127,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
         fix=fix,
         problem=problem,
         advised_dependency=evidence.database or damaged_dependency,
+        caveat=caveat_of(evidence.anomalies),
     )
 
 

@@ -61,14 +61,17 @@ def describe_anomalies(anomalies: Sequence[Anomaly], pair: tuple[str, str] | Non
     clauses = [_clause(anomaly, anomalies, pair) for anomaly in described[:_MAX_DESCRIBED]]
     if further := [anomaly.quantity.name for anomaly in described[_MAX_DESCRIBED:]]:
         clauses.append(f"further differences in {format_names(further)}")
-    receivers = (anomaly.quantity.dependency for anomaly in described if _is_repeated_call(anomaly))
-    receiver = next(receivers, None)
-    result = f"Result: {'; '.join(clauses)}." if clauses else ""
-    return result if receiver is None else f"{result} {unknown_receiver(receiver)}"
+    return f"Result: {'; '.join(clauses)}." if clauses else ""
+
+
+def caveat_of(anomalies: Sequence[Anomaly]) -> str:
+    """Return the caveat for the first repeated call among the anomalies, or an empty text if there is none."""
+    repeated_call = next(filter(_is_repeated_call, anomalies), None)
+    return "" if repeated_call is None else unknown_receiver(repeated_call.quantity.dependency)
 
 
 def unknown_receiver(name: str) -> str:
-    """Return the sentence that every finding about a repeated call to another service has."""
+    """Return the caveat that every finding about a repeated call to another service has."""
     return f"The scan cannot see whether {name} drops a repeated call."
 
 

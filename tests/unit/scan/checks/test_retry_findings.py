@@ -186,8 +186,13 @@ def test_a_finding_about_a_repeated_call_says_that_its_receiver_may_drop_it() ->
         (duplicate_write.CHECK, history.trial, judge_request(duplicate_write.CHECK, history, knowledge_of(request))),
         (unsafe_retry.CHECK, service.serial.trial, service.retry([charge(), ORDER], [charge(), ORDER])),
     ]
+    caveat = "The scan cannot see whether payments drops a repeated call."
 
     for judgment in judgments:
         (finding,) = confirmed_findings([judgment], DEPENDENCIES)
-        assert "The scan cannot see whether payments drops a repeated call." in finding.description.text
+        assert finding.description.caveat == caveat
         assert "not retry" not in finding.description.fix
+    cause, symptom = confirmed_findings(judgments, DEPENDENCIES)
+    merged = structs.replace(cause, symptoms=(symptom.description,))
+    (reported,) = build_scan_report(ScanResult(findings=(merged,))).findings
+    assert reported.text == f"{cause.description.text} {symptom.description.text} {caveat}"
