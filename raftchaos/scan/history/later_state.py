@@ -32,6 +32,10 @@ from raftchaos.scan.model.transactions import may_write
 
 WHOLE: Final = "*"
 """The column of a change that concerns the existence of a row, or the status of a response."""
+LOGIN_STATUSES: Final = (401, 403, 419, 440)
+"""The statuses with which services ask for a new login, or refuse the token of an old session."""
+_INVALID_INPUT_STATUSES: Final = (400, 422)
+"""Some services take a token whose signature no longer fits for invalid input."""
 _MIN_PAUSE_SHARE: Final = 0.8
 """Two pauses count as equal if the shorter one has this share of the other. The time of a start varies as much."""
 
@@ -68,9 +72,9 @@ class ValueChange(Record, frozen=True, omit_defaults=True):
 
     @property
     def is_refusal(self) -> bool:
-        """Whether a read has got a status from 400 to 499 that does not say that its data is gone."""
+        """Whether a read has got a status with which services refuse the token of an old session."""
         is_status = not self.is_row and self.cell.column == WHOLE
-        return is_status and not self.is_loss and (self.cell.after.text or "").startswith("4")
+        return is_status and self.cell.after.text in map(str, (*LOGIN_STATUSES, *_INVALID_INPUT_STATUSES))
 
     def has_same_result(self, other: ValueChange) -> bool:
         """Return whether two runs have changed a value in the same way."""
@@ -228,6 +232,11 @@ class StateComparison:
             values = [change for change in values if not change.is_row or change.source in own_tables]
             writes = [write for write in writes if not own_tables.isdisjoint(_tables_written_by([write]))]
         return bool(values or writes or self.actual.new_entries.failed)
+
+    @property
+    def has_added_data(self) -> bool:
+        """Whether the run has left an unusual value, row or failed job. Unlike `has_record`, a loss does not count."""
+        return bool(self.actual.new_entries.failed) or not all(change.is_loss for change in self.new_values)
 
     @property
     def has_new_state(self) -> bool:

@@ -230,7 +230,7 @@ class JobCall:
     is_certain: bool = True
     """Whether it was seen to end after the response. Otherwise only a hold shows whether it is that of a job."""
     is_ambiguous: bool = False
-    """Whether another connection, such as that of the request, has a call of the same name, so `number` may vary."""
+    """Whether another connection has a call of the same name before the response, so that `number` may vary."""
     delay_seconds: float = 0.0
     """How long after the response it may begin."""
     writes: tuple[Call, ...] = ()

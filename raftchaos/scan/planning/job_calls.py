@@ -49,11 +49,12 @@ def _candidates_in(sample: Sample, background: Background) -> Iterator[JobCall]:
         if is_certain or may_be_of_worker or is_outside_write(call):
             # A fault selects by name, and a ping such as SELECT 1 may have that of a query.
             calls_of_name = [other for other in all_calls if call_key(other) == call_key(call)]
+            early_calls = (other for other in calls_of_name if other.started_at <= sample.responded_at)
             yield JobCall(
                 example=call,
                 number=1 + calls_of_name.index(call),
                 is_certain=is_certain,
-                is_ambiguous=any(other.connection != call.connection for other in calls_of_name),
+                is_ambiguous=any(other.connection != call.connection for other in early_calls),
                 delay_seconds=max(0.0, call.started_at - sample.responded_at),
                 writes=tuple(write for write in writes if write.id >= call.id),
             )

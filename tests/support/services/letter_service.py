@@ -37,6 +37,8 @@ class Mode(StrEnum):
     """The variants of the service."""
 
     SOUND = auto()
+    BLOCKS_LONG = auto()
+    """It is sound too, and its worker waits for a job without a timeout."""
     # ---- These have a weakness.
     TEXT_IN_MEMORY = auto()
     DROPS_JOB = auto()
@@ -114,7 +116,8 @@ class Service:
             pass
         async with http_session(raise_for_status=True) as client:
             while True:
-                if letter_id := await self.redis.blmove("queue:letters", "queue:taken", 1):
+                timeout = 0 if self.mode is Mode.BLOCKS_LONG else 1
+                if letter_id := await self.redis.blmove("queue:letters", "queue:taken", timeout):
                     if self.mode is Mode.ACKNOWLEDGES_EARLY:
                         await self.redis.lrem("queue:taken", 1, letter_id)
                     await self.do_job(client, int(letter_id))

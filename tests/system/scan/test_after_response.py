@@ -150,6 +150,17 @@ def test_a_job_is_seen_to_vanish_without_a_flow(letters: Letters, path: str) -> 
 
 
 @pytest.mark.release
+def test_a_job_gets_its_outage_although_its_worker_cannot_be_kept_waiting(letters: Letters) -> None:
+    request = f"--url=POST http://127.0.0.1:{letters.port}/forwards"
+
+    result = letters.scan_requests(Mode.BLOCKS_LONG, request, LONG_OUTAGE)
+
+    assert not result.findings
+    assert not result.not_tested
+    assert any("long_outage" in trial for case in result.passed for trial in case.trials)
+
+
+@pytest.mark.release
 @pytest.mark.parametrize(("mode", "finding_count"), [(Mode.TEXT_IN_MEMORY, 1), (Mode.SESSIONS_IN_MEMORY, 0)])
 def test_the_sequence_of_an_application_judges_a_restart(letters: Letters, mode: Mode, finding_count: int) -> None:
     sequence = [

@@ -146,7 +146,7 @@ def _wrong_data(history: History, comparison: StateComparison, knowledge: Knowle
     if has_lost_rows and not history.trial.dependency:
         return RESETS_DATA
     shown_changes = tuple(comparison.wrong_changes[:_MAX_SHOWN_CHANGES])
-    if comparison.is_work_undone and (comparison.has_new_state or comparison.actual.new_entries.failed):
+    if comparison.is_work_undone and comparison.has_added_data:
         explanation = (
             f"the job has recorded its failure, and removed data ({describe_changes(shown_changes)}). If that undoes "
             "the request on purpose, accept this"

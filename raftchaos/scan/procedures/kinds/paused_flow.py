@@ -22,7 +22,15 @@ from msgspec import structs
 from raftchaos.proxy.results.calls import Call
 from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.history.classifier import Classifier, tables_used_by
-from raftchaos.scan.history.later_state import FailedStep, FlowResult, LaterState, StateComparison, Stop, may_be_work
+from raftchaos.scan.history.later_state import (
+    LOGIN_STATUSES,
+    FailedStep,
+    FlowResult,
+    LaterState,
+    StateComparison,
+    Stop,
+    may_be_work,
+)
 from raftchaos.scan.history.requests import History, Recovery, Response
 from raftchaos.scan.history.writes import confirmed_writes, is_lasting_write, is_outside_write
 from raftchaos.scan.model.cases import Exemption, Gap, GapKind, NotApplicable, NotTested
@@ -59,8 +67,6 @@ _SIGNAL_SECONDS: Final = 0.5
 """The time in which a service begins its shutdown. A held call is then released, so that the job can be finished."""
 _MAX_SHUTDOWN_SECONDS: Final = 10.0
 """A slower service is killed, because the flow is waiting. The shutdown check allows it all of its time."""
-_LOGIN_STATUSES: Final = (401, 403, 419, 440)
-"""The statuses with which services ask for a new login, or refuse the token of an old session."""
 _REDIRECT_STATUSES: Final = (301, 302, 303, 307)
 """These lead to a login page only if the flow has had a session."""
 
@@ -256,7 +262,11 @@ class _AfterResponse(Procedure):
             return None
         waiting_call = after_response.waiting_call(run.profile, self._knowledge)
         if run.job.is_ambiguous and waiting_call is not None:
-            return None if await self._hold_workers(run, waiting_call, is_cut_off=False) else _JOB_NOT_HELD
+            if await self._hold_workers(run, waiting_call, is_cut_off=False):
+                return None
+            # These workers block for longer. The number from learning is less reliable, but often right.
+            await self._tracer.revert(run.hold_of_workers)
+            run.hold_of_workers = ()
         await self._hold_call(run, run.job.key, run.job.number)
         return None
 
@@ -289,7 +299,10 @@ class _AfterResponse(Procedure):
             return _JOB_NOT_SEEN
         held_call = self._held_calls(run)[0]
         run.job_began_at = held_call.started_at
-        return None if held_call.ended_at is None else _IS_AWAITED  # The client has given up before it responded.
+        if held_call.ended_at is None:
+            return None
+        # The client has given up before it responded. If a job is known to exist, that was the request's own call.
+        return _JOB_NOT_HELD if run.job.is_certain and run.job.is_ambiguous else _IS_AWAITED
 
     def _held_calls(self, run: _Run) -> list[Call]:
         return [call for fault in run.hold for call in self._tracer.calls_affected_by(fault)]
@@ -474,8 +487,11 @@ class RestartBetweenSteps(_AfterResponse):
         run.job_began_at = now()
         await self._tracer.watch(_POLL_SECONDS)
         assert run.job is not None, "the trial is about a job"
-        calls = self._tracer.calls_since(run.job_began_at - run.profile.seconds - _POLL_SECONDS)
-        self._can_keep_job_queued = [*map(call_key, calls)].count(run.job.key) < run.job.number
+        if run.job.is_ambiguous:  # An earlier call of that name may be the request's own.
+            self._can_keep_job_queued = run.job.key not in map(call_key, self._tracer.calls_since(run.job_began_at))
+        else:
+            calls = self._tracer.calls_since(run.job_began_at - run.profile.seconds - _POLL_SECONDS)
+            self._can_keep_job_queued = [*map(call_key, calls)].count(run.job.key) < run.job.number
         return None if self._can_keep_job_queued else _WORKER_KEEPS_WAITING
 
     async def _disturb(self, run: _Run, values: ValueWatch) -> Stop | None:
@@ -541,7 +557,7 @@ def _is_usable(normal: WatchedRun) -> bool:
 def _has_lost_login(state: LaterState, normal: WatchedRun, values: ValueWatch) -> bool:
     """Return whether a later step was asked for a login, or the reads look like those of a client without one."""
     status = None if state.failed_step is None else state.failed_step.outcome.status
-    if status in _LOGIN_STATUSES or (status in _REDIRECT_STATUSES and state.may_have_login):
+    if status in LOGIN_STATUSES or (status in _REDIRECT_STATUSES and state.may_have_login):
         return True
     usual_keys = {change.key for change in normal.state.changes}
     return values.shows_lost_login(state.changes, normal.noisy_keys | usual_keys)

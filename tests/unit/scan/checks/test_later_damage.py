@@ -154,7 +154,12 @@ def test_the_members_of_a_collection_were_right_unless_a_normal_run_removes_some
 
 @pytest.mark.parametrize(
     "actual",
-    [state([row("state", text="failed"), LOST_ROW]), state([LOST_ROW], new_entries=NewEntries(failed=1))],
+    [
+        state([row("state", text="failed"), LOST_ROW]),
+        state([row("failed_at", CellKind.TIME, ""), LOST_ROW]),
+        state([replace(NEW_ROW, source="failed_jobs"), LOST_ROW]),
+        state([LOST_ROW], new_entries=NewEntries(failed=1)),
+    ],
 )
 def test_a_loss_beside_a_recorded_failure_may_undo_the_request(actual):
     judgment = judge(replace(actual, flow_result=FAILED), SENDS_MAIL)
@@ -166,7 +171,7 @@ def test_a_status_that_says_that_data_is_gone_is_no_record_of_a_failure():
     assert isinstance(judge(state(read({}, {}, (200, 404)), flow_result=FAILED), SENDS_MAIL), Weakness)
 
 
-@pytest.mark.parametrize(("status", "is_refusal"), [(401, True), (422, True), (404, False), (302, False)])
+@pytest.mark.parametrize(("status", "is_refusal"), [(401, True), (422, True), (404, False), (409, False), (302, False)])
 def test_a_refused_read_is_told_from_one_whose_data_is_gone(status, is_refusal):
     (change,) = read({}, {}, (200, status))
     assert change.is_refusal == is_refusal

@@ -63,6 +63,12 @@ def test_a_call_of_a_job_is_ambiguous_if_the_request_makes_it_too():
     assert not job.is_ambiguous
 
 
+def test_a_job_that_makes_its_call_on_two_connections_is_not_ambiguous():
+    receipts = [replace(RECEIPT, connection=connection) for connection in (2, 3)]
+    (job,) = step("POST /orders", [call("redis", "LPUSH")], later=receipts).job_calls
+    assert not job.is_ambiguous
+
+
 def test_workers_wait_in_a_blocked_call_and_not_in_a_subscription():
     order = step("POST /orders", [call("redis", "LPUSH")], later=[RECEIPT])
     subscription = replace(call("redis", "GET"), name="PSUBSCRIBE", kind=CallKind.BLOCKING)
