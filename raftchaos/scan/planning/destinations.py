@@ -26,6 +26,7 @@ from msgspec import structs
 from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol
 from raftchaos.scan.history.effects import Effects
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.writes import is_job
 from raftchaos.scan.model.profiles import CallKey, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
 
@@ -88,11 +89,11 @@ class Destinations:
         return replace(history, calls=attributed(history.calls), trace=attributed(history.trace))
 
     def goes_elsewhere(self, call: Call, profile: RequestProfile) -> bool:
-        """Return whether a mail goes neither to the request's usual recipients, nor to the run's user.
+        """Return whether a mail or an outside call goes neither to its usual recipients, nor to the run's user.
 
         A job is no alert if it goes to another queue, such as one of a lower priority.
         """
-        is_to_others = call.protocol is CallProtocol.SMTP and OWN_ADDRESS not in call.destinations
+        is_to_others = not is_job(call) and OWN_ADDRESS not in call.destinations
         return is_to_others and self._is_unusual(call, profile)
 
     def _is_unusual(self, call: Call, profile: RequestProfile) -> bool:

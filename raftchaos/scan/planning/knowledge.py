@@ -180,9 +180,10 @@ class Knowledge:
         """Return the rows of a trial that has sent its request once, beside those of the normal sends."""
         return SingleSendRows(history, self.profiles[history.trial.request], self.classifier, self.background)
 
-    def goes_elsewhere(self, call: Call, request: str) -> bool:
-        """Return whether a call is a mail that a request does not cause without faults, such as an alert."""
-        return self._destinations.goes_elsewhere(call, self.profiles[request])
+    def possible_work(self, calls: Iterable[Call], request: str) -> list[Call]:
+        """Return the calls that may be the work of a request. A failing job may send an alert in place of its mail."""
+        profile = self.profiles[request]
+        return [call for call in calls if not self._destinations.goes_elsewhere(call, profile)]
 
     def _profile_from(self, sends: NormalSends) -> RequestProfile:
         profile = learn_profile(sends.traits, sends.samples, self.background)

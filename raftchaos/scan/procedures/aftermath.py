@@ -146,10 +146,7 @@ class Aftermath:
 
     async def _await_writes(self, name: str, work: LaterWork, sent_at: float) -> list[CallKey]:
         def missing() -> list[CallKey]:
-            # A worker whose jobs fail may send an alert in place of each mail.
-            calls = (
-                call for call in self._tracer.calls_since(sent_at) if not self._knowledge.goes_elsewhere(call, name)
-            )
+            calls = self._knowledge.possible_work(self._tracer.calls_since(sent_at), name)
             return list(work.writes - count_calls(calls))
 
         await self._tracer.wait_until(lambda: not missing(), work.timeout_seconds)

@@ -388,7 +388,8 @@ class SharedRun:
         profile = self._knowledge.profiles[name]
         calls = self._service.own_calls(name, sent_at)
         called_dependencies = {call.proxy for call in calls if call.outcome is CallOutcome.ANSWERED}
-        stored = count_calls(stored_writes(self._tracer.calls_since(sent_at)))
+        writes = stored_writes(self._tracer.calls_since(sent_at))
+        stored = count_calls(self._knowledge.possible_work(writes, name))
         return (
             outcome.status == profile.outcome.status
             and not (outcome.lacks_content or self._has_exited)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import pytest
 from msgspec.structs import replace
@@ -33,6 +33,10 @@ def mail(*recipients: str) -> Call:
     return replace(job(*recipients), proxy="smtp", protocol=CallProtocol.SMTP, name="MAIL")
 
 
+def mail_by_http(recipient: str) -> Call:
+    return call("payments", "POST /mail/send", is_message=True, destinations=(recipient,))
+
+
 def job(*queues: str) -> Call:
     return call("redis", "LPUSH", destinations=queues)
 
@@ -55,9 +59,17 @@ def later_names(knowledge: Knowledge, calls: Sequence[Call], outcome: Outcome) -
     return [each.name for each in knowledge.attributed(trial(knowledge, calls, outcome)).calls[1:]]
 
 
-@pytest.mark.parametrize(("recipient", "expected"), [("ann", False), (OWN_ADDRESS, False), ("operators", True)])
-def test_only_a_mail_to_someone_else_does_not_show_that_a_worker_runs(recipient: str, expected: bool) -> None:
-    assert learned([ORDER, mail("ann")]).goes_elsewhere(mail(recipient), REQUEST) is expected
+@pytest.mark.parametrize(("recipient", "expected"), [("ann", True), (OWN_ADDRESS, True), ("operators", False)])
+@pytest.mark.parametrize("send", [mail, mail_by_http])
+def test_only_a_mail_to_someone_else_does_not_show_that_a_worker_runs(
+    send: Callable[[str], Call], recipient: str, expected: bool
+) -> None:
+    assert bool(learned([ORDER, send("ann")]).possible_work([send(recipient)], REQUEST)) is expected
+
+
+def test_a_job_on_another_queue_may_be_the_usual_work() -> None:
+    usual, other = (replace(job(queue), is_message=True) for queue in ("default", "low"))
+    assert learned([ORDER, usual]).possible_work([other], REQUEST) == [other]
 
 
 @pytest.mark.parametrize("customer", ["ann", OWN_ADDRESS])
