@@ -128,7 +128,8 @@ class EffectComparison:
             return []
         later_writes = (write for write in self.effects.stored if write.started_at > self.history.responded_at)
         sent = (write for write in later_writes if is_outside_write(write) and not is_job(write))
-        return [write for write in sent if any(write.id < failure.id for failure in self.history.affected_calls)]
+        last_failure_id = max((failure.id for failure in self.history.affected_calls), default=None)
+        return [] if last_failure_id is None else [write for write in sent if write.id < last_failure_id]
 
     def repetitions(self) -> Iterator[Repetition]:
         """Yield the outside writes, and the writes without a reply, that were made again after a failure."""

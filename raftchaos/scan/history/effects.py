@@ -9,7 +9,7 @@ A client cannot know what became of a commit that got no reply. The scan often c
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from raftchaos.proxy.results.calls import Assignment, Call, CallKind, CallOutcome, ValueKind
@@ -112,8 +112,7 @@ class Effects:
         own_ids = {call.id for call in history.calls}
         transactions = split_transactions(history.trace or history.calls)
         own = [each for each in transactions if any(write.id in own_ids for write in each.attempted_writes)]
-        key = (history.trial.dependency, history.trial.call)
-        selected = [call for call in history.trace or history.calls if call.fault_ids and call_key(call) == key]
+        selected = _selected_ids_by_connection(history)
         results = [(each, _is_committed(each, history, selected)) for each in own]
         return cls(
             committed=tuple(each for each, is_committed in results if is_committed),
@@ -138,7 +137,17 @@ class Effects:
         return usual_counts - count_calls(write for write in writes if write.rows_changed != 0)
 
 
-def _is_committed(transaction: Transaction, history: History, selected: list[Call]) -> bool | None:
+def _selected_ids_by_connection(history: History) -> dict[int, list[int]]:
+    """Return the sorted IDs of the calls that the trial's fault has selected. A retry storm has thousands of them."""
+    key = (history.trial.dependency, history.trial.call)
+    ids: dict[int, list[int]] = {}
+    for call in history.trace or history.calls:
+        if call.fault_ids and call_key(call) == key:
+            ids.setdefault(call.connection, []).append(call.id)
+    return {connection: sorted(selected) for connection, selected in ids.items()}
+
+
+def _is_committed(transaction: Transaction, history: History, selected: Mapping[int, Sequence[int]]) -> bool | None:
     """Return whether the writes of a transaction are permanent, or None if the trace does not show that.
 
     `selected` has the calls that the trial's fault has selected. It also cuts off those that are pipelined with them.
@@ -151,9 +160,10 @@ def _is_committed(transaction: Transaction, history: History, selected: list[Cal
         return False
     if commit.outcome is CallOutcome.ANSWERED:
         return True
-    if trial.has_fault("lose_reply", "blackhole") and commit in selected:
+    selected_ids = selected.get(commit.connection, ())
+    if trial.has_fault("lose_reply", "blackhole") and commit.id in selected_ids:
         return True
-    is_behind_reset = any(call.connection == commit.connection and call.id <= commit.id for call in selected)
+    is_behind_reset = bool(selected_ids) and selected_ids[0] <= commit.id
     is_behind_reset |= not trial.call and bool(commit.fault_ids)  # An outage begins before the send.
     return False if trial.has_fault("reset_peer") and is_behind_reset else None
 
