@@ -3,6 +3,9 @@
 Each case is scanned with the queue's default settings, which must leave jobs undone, and with the tuned ones, which
 must pass if there is a fix. The counts of each scan must equal those of the files that the producer and the jobs
 have written.
+
+No setting saves the job that Celery has just taken from Redis, but not yet stored as unacknowledged. A fault meets that
+moment by chance, so Redis' append-only file must show that this was the fate of each job that tuned Celery has lost.
 """
 
 from __future__ import annotations
@@ -20,6 +23,7 @@ from typing import NamedTuple
 import msgspec
 import pytest
 import yaml
+from redis import Redis
 
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.experiments.state.statuses import Verdict
@@ -50,12 +54,19 @@ class Queue:
     worker: str
     setup: str = ""
     tuned_worker_options: str = ""
+    stores_job_after_fetch: bool = False
+    """Whether the worker removes a job from Redis, and needs a second call to store it as unacknowledged."""
 
 
 _PROCRASTINATE = "python -m procrastinate --app procrastinate_jobs.app"
 QUEUES = {
     "bullmq": Queue(dependencies.REDIS, "node bullmq_jobs.js", "node bullmq_jobs.js worker"),
-    "celery": Queue(dependencies.REDIS, "python celery_jobs.py", "celery -A celery_jobs worker --concurrency 2"),
+    "celery": Queue(
+        dependencies.REDIS,
+        "python celery_jobs.py",
+        "celery -A celery_jobs worker --concurrency 2",
+        stores_job_after_fetch=True,
+    ),
     "dramatiq": Queue(dependencies.REDIS, "python dramatiq_jobs.py", "dramatiq dramatiq_jobs --processes 1"),
     "procrastinate": Queue(
         dependencies.POSTGRESQL,
@@ -115,6 +126,8 @@ class Outcome(NamedTuple):
     report: ReportWithResult
     output: str
     counted: JobCounts
+    lost_during_fetch: int
+    """The jobs that are not done, and that the worker has never stored as unacknowledged."""
 
 
 def reported_counts(worker: ScannedWorker) -> JobCounts:
@@ -134,6 +147,13 @@ def _count_lines(folder: Path) -> JobCounts:
         not_done=sum(completions[job_id] == 0 for job_id in enqueued),
         done_twice=sum(completions[job_id] > 1 for job_id in enqueued),
     )
+
+
+def _count_lost_during_fetch(folder: Path) -> int:
+    """Count the undone jobs that only their producer has written to Redis."""
+    commands = "".join(file.read_text() for file in folder.glob("appendonlydir/*.incr.aof"))
+    undone_ids = set((folder / "enqueued.log").read_text().split()) - set((folder / "done.log").read_text().split())
+    return sum(commands.count(job_id) == 1 for job_id in undone_ids)
 
 
 def _start_server(server: str, processes: ProcessGroup) -> str:
@@ -161,6 +181,9 @@ def scan(name: str, queue: Queue, options: Sequence[str], *, is_tuned: bool) -> 
         shutil.copytree(_EXAMPLES, folder, dirs_exist_ok=True, ignore=shutil.ignore_patterns("node_modules", ".*"))
         folder.chmod(0o711)  # The copy has the permissions of the original, but PostgreSQL may run as another user.
         url = _start_server(queue.server, processes)
+        if queue.stores_job_after_fetch:
+            with Redis.from_url(url) as client:
+                client.config_set("appendonly", "yes")
         # The home folder is private, so that the user's own logins and settings have no effect.
         environment = dict.fromkeys(("HOME", "XDG_CONFIG_HOME", "XDG_STATE_HOME", "XDG_RUNTIME_DIR"), str(folder))
         environment["PATH"] = f"{install_from_pypi('job-queues')}{os.pathsep}{os.environ['PATH']}"
@@ -185,7 +208,7 @@ def scan(name: str, queue: Queue, options: Sequence[str], *, is_tuned: bool) -> 
         output = (folder / "command.err").read_text() + output
         assert (folder / "scan.json").exists(), output
         report = msgspec.json.decode((folder / "scan.json").read_bytes(), type=ReportWithResult)
-        return Outcome(report, output, _count_lines(folder))
+        return Outcome(report, output, _count_lines(folder), _count_lost_during_fetch(folder))
 
 
 @pytest.mark.parametrize("settings", ["tuned", "default"])
@@ -196,13 +219,17 @@ def test_a_scan_agrees_with_the_guide_and_the_files(case: Case, settings: str) -
     if is_tuned:
         options.append(f"--recover-within={case.tuned_recovery_seconds}s")
 
-    report, output, counted = scan(f"queues/{case.name}-{settings}", QUEUES[case.queue], options, is_tuned=is_tuned)
+    report, output, counted, lost_during_fetch = scan(
+        f"queues/{case.name}-{settings}", QUEUES[case.queue], options, is_tuned=is_tuned
+    )
 
     print(output)
     worker = report.result.worker
     assert worker is not None
     if is_tuned and case.has_fix:
-        assert report.verdict is Verdict.PASSED
+        assert sum(trial.not_done for trial in worker.trials) == lost_during_fetch
+        assert all(trial.not_done <= trial.injections for trial in worker.trials)  # It fetches one job at a time.
+        assert report.verdict is (Verdict.FAILED if lost_during_fetch else Verdict.PASSED)
         assert not report.result.not_tested
     else:
         assert {result.trial.name for result in worker.trials if result.not_done} == set(case.trials)
