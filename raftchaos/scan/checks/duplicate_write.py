@@ -28,7 +28,7 @@ from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol
 from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.checks.framework.repetition_wording import unknown_receiver
 from raftchaos.scan.history.effect_comparison import EffectComparison, may_add_row
-from raftchaos.scan.history.effects import count_calls, normal_transactions
+from raftchaos.scan.history.effects import count_calls, count_distinct_writes, normal_transactions
 from raftchaos.scan.history.essential_writes import essential_writes, is_live_notification
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.row_effects import has_indirect_changes, rows_show
@@ -246,7 +246,7 @@ def _stored_twice(comparison: EffectComparison, delivery: Call, knowledge: Knowl
     """Return the name of a write of data that has taken effect more often than usual after a repeated delivery."""
     profile = comparison.profile
     writes = (each for each in comparison.effects.stored if each.is_idempotent is False and not each.is_message)
-    counts = count_calls({each.idempotency_key_digest or each.id: each for each in writes}.values())
+    counts = count_distinct_writes(writes)
     for usual in essential_writes(profile, knowledge.classifier):
         is_data = knowledge.classifier.classify(usual.example, profile).role is Role.DATA
         is_work = resource_of(usual.example) != resource_of(delivery) and not only_takes_number(usual.example, profile)

@@ -8,7 +8,7 @@ server error after a constraint has rejected a write. A lost update shows in num
 Not a finding: a second copy that waits for a lock, is refused, or is asked to retry, and a total that both copies
 compute anew. The case is not tested if the second copy makes no call or waits inside the service, since a second
 process may not wait. Two successes in place of any other refusal are suspicious: they are harmless for a mere change of
-state, but not for a voucher.
+state, but not for a voucher. Two calls with the same idempotency key are one change.
 
 In SQLite, each writing transaction is held before it takes the write lock. If it does not wait for that lock, a real
 second request must get status 500, or succeed without its write, for the finding "database is locked".
@@ -37,7 +37,7 @@ from raftchaos.scan.checks.framework.check import Check, Judgment
 from raftchaos.scan.checks.framework.race_weaknesses import weakness_of_copies, weakness_of_pair
 from raftchaos.scan.checks.framework.repetition_check import UNKNOWN_RESULT, note_on, repetition_check
 from raftchaos.scan.history.claims import Claim, claim_of
-from raftchaos.scan.history.effects import count_calls
+from raftchaos.scan.history.effects import count_distinct_writes
 from raftchaos.scan.history.essential_writes import essential_writes
 from raftchaos.scan.history.requests import History, Recovery, is_refusal, is_server_error
 from raftchaos.scan.history.serializability.anomalies import AnomalyKind, certain
@@ -128,8 +128,8 @@ def _write_of_both_winners(comparison: CopyComparison) -> Call | None:
     is_refused_in_sequence = (baseline.second_status or 0) >= HTTPStatus.BAD_REQUEST
     if not is_refused_in_sequence or not all(outcome.is_good for outcome in comparison.run.outcomes):
         return None
-    race_counts = count_calls(comparison.run.effect.all_writes)
-    serial_counts = count_calls(baseline.twice.all_writes)
+    race_counts = count_distinct_writes(comparison.run.effect.all_writes)
+    serial_counts = count_distinct_writes(baseline.twice.all_writes)
     essential = essential_writes(baseline.profile, baseline.classifier)
     essential = [write for write in essential if not write.example.is_message]
     shared_writes = [

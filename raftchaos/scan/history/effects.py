@@ -173,6 +173,12 @@ def count_calls(calls: Iterable[Call]) -> Counter[CallKey]:
     return Counter(map(call_key, calls))
 
 
+def count_distinct_writes(writes: Iterable[Call]) -> Counter[CallKey]:
+    """Count writes by their dependencies and names. Those that share an idempotency key count as one."""
+    distinct = {(call_key(write), write.idempotency_key_digest or write.id): write for write in writes}
+    return count_calls(distinct.values())
+
+
 def names_of(calls: Iterable[Call]) -> tuple[str, ...]:
     """Return the distinct names of some calls, in order."""
     return tuple(dict.fromkeys(call.name for call in calls))

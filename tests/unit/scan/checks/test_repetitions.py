@@ -193,6 +193,14 @@ def test_two_successes_in_place_of_a_refusal_do_not_pass() -> None:
     assert Service([change], second_status=400).race(change, [change]) is race_condition.BOTH_SUCCEEDED
 
 
+def test_two_successes_whose_only_write_has_one_idempotency_key_pass() -> None:
+    keyed = charge("order-7")
+    assert Service([keyed], second_status=404).race(keyed, [keyed]) is None
+    change = write("UPDATE carts", state="paid")
+    judgment = Service([keyed, change], second_status=404).race(keyed, [keyed, change], after_release=[change])
+    assert judgment is race_condition.BOTH_SUCCEEDED
+
+
 def test_a_replay_passes_despite_a_note_only_if_that_difference_is_never_a_finding() -> None:
     charging = Service([charge(), ORDER])
     logging = Service([write("INSERT attempts"), ORDER])
