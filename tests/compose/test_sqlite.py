@@ -41,7 +41,8 @@ def test_a_written_database_is_listed(project: ComposeProject, arguments: list[s
     before = project.engine_state()
 
     checks = ("--check=wrong_status", "--check=startup")
-    report = project.scan("--compose=notes", f"--url=http://127.0.0.1:{port}/", *checks, codes=(0, 1, 3))
+    exit_code = 4 if written else 0  # A database without faults is untested.
+    report = project.scan("--compose=notes", f"--url=http://127.0.0.1:{port}/", *checks, codes=(exit_code,))
 
     assert report.result.sqlite_files == written
     assert project.engine_state() == before
