@@ -204,6 +204,10 @@ class FaultExecutor:
         """Return the runs that have lost a target, each with the loss."""
         return self._monitor.losses
 
+    def retargetable_runs(self) -> frozenset[str]:
+        """Return the active runs that may be injected again into the replacements of their targets."""
+        return self._monitor.retargetable_runs()
+
     def relayed_connections(self) -> Sequence[RelayedConnections]:
         """Return the connections that still pass through a proxy although their redirect has ended."""
         return [

@@ -107,6 +107,10 @@ class RunExecutor(Protocol):
         """Return the runs that have lost a target, each with the loss. A run stays listed until it is forgotten."""
         ...
 
+    def retargetable_runs(self) -> frozenset[str]:
+        """Return the active runs that may be injected again into the replacements of their targets."""
+        ...
+
     def one_shot_outcomes(self) -> dict[str, bool]:
         """For each one-shot run in the undo journal, return whether its action is known to have been performed.
 

@@ -112,6 +112,10 @@ class FaultMonitor:
         )
         self._runs[run] = _MonitoredRun(step, injections, target_pods, self._clock.boot(), may_retarget)
 
+    def retargetable_runs(self) -> frozenset[str]:
+        """Return the active runs that may be injected again into the replacements of their targets."""
+        return frozenset(run for run, monitored in self._runs.items() if monitored.may_retarget)
+
     def end(self, run: str) -> None:
         """Stop watching the targets of a run. A target that has not returned by now is lost."""
         monitored = self._runs.pop(run, None)

@@ -244,6 +244,7 @@ class Agent:
             one_shot_injected=self._executor.one_shot_outcomes(),
             early_end_reasons=self._executor.early_end_reasons(),
             target_losses=self._executor.target_losses(),
+            retargetable_runs=self._executor.retargetable_runs(),
             unfinished_runs=self._executor.unfinished_runs(),
             grant_epochs=self._grant_epochs,
             offered_at=self._offered_at,

@@ -33,6 +33,7 @@ from raftchaos.experiments.state.runs import ANY_NODE, Effect, Run
 from raftchaos.experiments.state.statuses import InterruptReason, TaskStatus
 from raftchaos.faults.results import early_end_reasons
 from raftchaos.faults.results.target_loss import TargetLoss
+from raftchaos.faults.spec.redirect_steps import uses_redirect
 from raftchaos.peer.agent.run_status import EXPIRED_EPOCH, LocalRun, LocalRunPhase
 
 MAX_OFFER_JITTER: Final = 0.5
@@ -126,6 +127,8 @@ class View:
     """The runs whose faults ended prematurely, with the reason, which is usually a failure."""
     target_losses: Mapping[str, TargetLoss] = field(default_factory=dict)
     """The runs that have lost a target, each with the loss."""
+    retargetable_runs: frozenset[str] = frozenset()
+    """The active runs that may be injected again into the replacements of their targets."""
     unfinished_runs: frozenset[str] = frozenset()
     """The runs that the undo journal lists but has not marked as reverted."""
     grant_epochs: Mapping[RunId, int] = field(default_factory=dict)
@@ -236,8 +239,30 @@ def _reconcile_active(view: View, local: LocalRun, desired: Run | None) -> Itera
         )
     elif view.now - local.started_at >= local.duration_seconds:
         yield Revert(local.id, RunStatus.SUCCEEDED)
+    elif str(local.id) in view.retargetable_runs and _has_lost_redirect(view.state, desired):
+        yield Revert(local.id, RunStatus.INTERRUPTED, early_end_reasons.TARGET_REPLACED)
     elif desired.status is RunStatus.GRANTED or _is_loss_unreported(view, desired):
         yield ReportActive(local.id)
+
+
+def _has_lost_redirect(state: ClusterState, run: Run) -> bool:
+    """Return whether the redirect for which a run was planned has ended, in order to follow a replaced client.
+
+    A run that began after the replacement has all of its targets, and so does not move by itself. But only the task's
+    redirect may close the new client's connections, which would otherwise bypass the fault.
+    """
+    task = state.tasks.get(run.id.task)
+    if task is None or task.redirect is None or run.id.is_redirect:
+        return False
+    step_of = task.orchestration.step_of
+    latest_by_index = {}
+    for redirect in sorted(state.redirects_of(task.id), key=lambda redirect: redirect.id.attempt):
+        if redirect.node == run.node and uses_redirect(step_of(run.id), step_of(redirect.id)):
+            latest_by_index[redirect.id.step] = redirect
+    return any(
+        redirect.reason == early_end_reasons.TARGET_REPLACED or redirect.planned_ms > run.planned_ms
+        for redirect in latest_by_index.values()
+    )
 
 
 def _is_loss_unreported(view: View, desired: Run) -> bool:

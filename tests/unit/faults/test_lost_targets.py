@@ -167,6 +167,14 @@ async def test_the_time_until_a_replacement_appears_is_lost(
     assert executor.target_losses()[FIRST].after_ms == 1000
 
 
+async def test_only_a_run_that_follows_its_targets_is_retargetable(
+    executor: FaultExecutor, tmp_path: Path, sleepers: Sleepers
+) -> None:
+    await start(executor, FIRST, fault_on(tmp_path / "first", sleepers[0].pid), retarget=True)
+    await start(executor, SECOND, fault_on(tmp_path / "second", sleepers[1].pid), retarget=False)
+    assert executor.retargetable_runs() == {FIRST}
+
+
 async def test_a_run_may_be_forgotten_while_another_one_is_checked(
     executor: FaultExecutor, tmp_path: Path, sleepers: Sleepers, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -12,14 +12,15 @@ from msgspec.structs import replace
 
 from raftchaos.cluster.state_machine.state import ClusterState, HaltRecord
 from raftchaos.common.node_selection import TargetRule
-from raftchaos.common.runs import RunId, RunStatus
+from raftchaos.common.runs import REDIRECT_ITERATION, RunId, RunStatus
 from raftchaos.experiments.state.nodes import Node, NodeStatus
+from raftchaos.experiments.state.redirects import RedirectState
 from raftchaos.experiments.state.resolved import ResolvedOrchestration, SafetyLimits
 from raftchaos.experiments.state.run_reasons import ONE_SHOT_OUTCOME_UNKNOWN
 from raftchaos.experiments.state.runs import ANY_NODE, Run, UnrevertedRun
 from raftchaos.experiments.state.statuses import CoordinationMode, TaskStatus
 from raftchaos.experiments.state.tasks import Task
-from raftchaos.faults.results.early_end_reasons import TARGET_RECOVERED
+from raftchaos.faults.results.early_end_reasons import TARGET_RECOVERED, TARGET_REPLACED
 from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
 from raftchaos.peer.agent.reconcile import (
     MAX_OFFER_JITTER,
@@ -392,3 +393,34 @@ def test_the_failed_revert_of_a_lost_run_is_reported_until_it_is_recorded(record
     state = replace(node_view.state, unreverted_runs={RUN: UnrevertedRun(run(recorded_status))})
     expected = [ReportFinished(RUN, RunStatus.REVERT_FAILED, "no")] if recorded_status is RunStatus.INTERRUPTED else []
     assert list(reconcile(dataclasses.replace(node_view, state=state)).actions) == expected
+
+
+MOVED_REDIRECT = run(INTERRUPTED, id=RunId("t", REDIRECT_ITERATION, 0, "a", 1), reason=TARGET_REPLACED)
+NEXT_REDIRECT = run(RunStatus.ACTIVE, id=MOVED_REDIRECT.id._replace(attempt=2), planned_ms=500)
+
+
+@pytest.mark.parametrize(
+    ("redirects", "is_retargetable", "moves"),
+    [
+        pytest.param([MOVED_REDIRECT], True, True, id="ended"),
+        pytest.param([MOVED_REDIRECT, replace(NEXT_REDIRECT, planned_ms=2000)], True, True, id="renewed since"),
+        pytest.param([NEXT_REDIRECT, MOVED_REDIRECT], True, False, id="renewed before"),
+        pytest.param([MOVED_REDIRECT], False, False, id="must not be repeated"),
+        pytest.param([replace(MOVED_REDIRECT, node="b")], True, False, id="other node"),
+        pytest.param([replace(MOVED_REDIRECT, id=MOVED_REDIRECT.id._replace(step=1))], True, False, id="other server"),
+    ],
+)
+def test_a_fault_moves_with_its_redirect_although_it_has_all_of_its_targets(
+    redirects: list[Run], is_retargetable: bool, moves: bool
+) -> None:
+    faults = [ResolvedFault("http_error", {"dependency": name}, is_redirected=True) for name in ("pay", "mail")]
+    steps = tuple(replace(STEP, faults=(fault,)) for fault in faults)
+    task = replace(TASK, orchestration=replace(TASK.orchestration, steps=steps), redirect=RedirectState())
+    retargetable_runs = frozenset([str(RUN)] if is_retargetable else [])
+    active = replace(ACTIVE, planned_ms=1000)
+    node_view = view(*redirects, active, local_run=LOCAL_ACTIVE, retargetable_runs=retargetable_runs)
+
+    decision = reconcile(dataclasses.replace(node_view, state=replace(node_view.state, tasks={"t": task})))
+
+    actions = [action for action in decision.actions if action.run == RUN]
+    assert actions == ([Revert(RUN, INTERRUPTED, TARGET_REPLACED)] if moves else [])
