@@ -229,6 +229,7 @@ def test_a_scan_agrees_with_the_guide_and_the_files(case: Case, settings: str) -
     if is_tuned and case.has_fix:
         assert sum(trial.not_done for trial in worker.trials) == lost_during_fetch
         assert all(trial.not_done <= trial.injections for trial in worker.trials)  # It fetches one job at a time.
+        assert {finding.check for finding in report.findings} <= {"unfinished_jobs"}
         assert report.verdict is (Verdict.FAILED if lost_during_fetch else Verdict.PASSED)
         assert not report.result.not_tested
     else:

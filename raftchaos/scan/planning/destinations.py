@@ -89,11 +89,11 @@ class Destinations:
         return replace(history, calls=attributed(history.calls), trace=attributed(history.trace))
 
     def goes_elsewhere(self, call: Call, profile: RequestProfile) -> bool:
-        """Return whether a mail or an outside call goes neither to its usual recipients, nor to the run's user.
+        """Return whether a mail, by SMTP or HTTP, goes neither to its usual recipients, nor to the run's user.
 
         A job is no alert if it goes to another queue, such as one of a lower priority.
         """
-        is_to_others = not is_job(call) and OWN_ADDRESS not in call.destinations
+        is_to_others = call.is_message and not is_job(call) and OWN_ADDRESS not in call.destinations
         return is_to_others and self._is_unusual(call, profile)
 
     def _is_unusual(self, call: Call, profile: RequestProfile) -> bool:

@@ -148,8 +148,8 @@ def _wrong_data(history: History, comparison: StateComparison, knowledge: Knowle
     shown_changes = tuple(comparison.wrong_changes[:_MAX_SHOWN_CHANGES])
     if comparison.is_work_undone and comparison.has_added_data:
         explanation = (
-            f"the job has recorded its failure, and removed data ({describe_changes(shown_changes)}). If that undoes "
-            "the request on purpose, accept this"
+            f"the job's work was not done, and data is gone ({describe_changes(shown_changes)}). The service has also "
+            "stored something unusual. If that records a failure, and the request was undone on purpose, accept this"
         )
         return NotTested("may_be_compensation", explanation, GapKind.SUSPICIOUS)
     first = shown_changes[0]

@@ -487,11 +487,10 @@ class RestartBetweenSteps(_AfterResponse):
         run.job_began_at = now()
         await self._tracer.watch(_POLL_SECONDS)
         assert run.job is not None, "the trial is about a job"
-        if run.job.is_ambiguous:  # An earlier call of that name may be the request's own.
-            self._can_keep_job_queued = run.job.key not in map(call_key, self._tracer.calls_since(run.job_began_at))
-        else:
-            calls = self._tracer.calls_since(run.job_began_at - run.profile.seconds - _POLL_SECONDS)
-            self._can_keep_job_queued = [*map(call_key, calls)].count(run.job.key) < run.job.number
+        calls = self._tracer.calls_since(run.job_began_at - run.profile.seconds - _POLL_SECONDS)
+        # The request has an ambiguous call too, even if a quick worker made its own first during learning.
+        request_call_count = max(run.job.number - 1, 1 if run.job.is_ambiguous else 0)
+        self._can_keep_job_queued = [*map(call_key, calls)].count(run.job.key) <= request_call_count
         return None if self._can_keep_job_queued else _WORKER_KEEPS_WAITING
 
     async def _disturb(self, run: _Run, values: ValueWatch) -> Stop | None:

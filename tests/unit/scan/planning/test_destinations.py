@@ -67,6 +67,11 @@ def test_only_a_mail_to_someone_else_does_not_show_that_a_worker_runs(
     assert bool(learned([ORDER, send("ann")]).possible_work([send(recipient)], REQUEST)) is expected
 
 
+def test_a_call_with_another_id_in_its_path_may_be_the_usual_work() -> None:
+    other = replace(CHARGE, destinations=("other session",))
+    assert learned([ORDER, CHARGE]).possible_work([other], REQUEST) == [other]
+
+
 def test_a_job_on_another_queue_may_be_the_usual_work() -> None:
     usual, other = (replace(job(queue), is_message=True) for queue in ("default", "low"))
     assert learned([ORDER, usual]).possible_work([other], REQUEST) == [other]
