@@ -35,16 +35,18 @@ class TemplateRunner:
         self.cluster.wait_ready(120)
         return port
 
-    def run(self, *, breaks_in: str | None = None, **variables: object) -> None:
+    def run(self, *, breaks_in: str | None = None, is_ready: bool = False, **variables: object) -> None:
         """Run the template against the service, and assert its verdict.
 
         Args:
             breaks_in: The name of the step that must break the service, and so be the last one that runs.
+            is_ready: Whether the service is known to be up, so that no request precedes the experiment.
             variables: The values to set, apart from `url`.
         """
         address = f"127.0.0.1:{self.service_port}"
         url = f"http://{address}/"
-        wait_until(lambda: _responds(url), 60, "the service responds")
+        if not is_ready:
+            wait_until(lambda: _responds(url), 60, "the service responds")
         template = run_raftchaos("template", self._declared_run.template).stdout
         if "{{ url }}" in template:
             variables["url"] = url

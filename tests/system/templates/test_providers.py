@@ -59,7 +59,8 @@ def test_provider_down_passes_a_service_that_has_both_and_is_always_slow(
     template: TemplateRunner, start_chat: StartChat
 ) -> None:
     start_chat("completing-slowly")
-    template.run()
+    # The probes of so slow a service leave no gaps, so the call of an earlier request could be that of a poller.
+    template.run(is_ready=True)
 
 
 @pytest.mark.template("rate-limited", "failed")
