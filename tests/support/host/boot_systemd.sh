@@ -24,6 +24,8 @@ mount --bind /run/resolv.conf /etc/resolv.conf
 mkdir /run/dev /run/memory
 mount -t tmpfs -o mode=755 dev /run/dev
 cp -a /dev/{null,zero,random,urandom} /run/dev
+mkdir /run/dev/net
+[ ! -e /dev/net/tun ] || cp -a /dev/net/tun /run/dev/net # It delays packets on a kernel without netem.
 mkdir -m 1777 /run/dev/shm
 ln -s /proc/self/fd /run/dev/fd
 mount --move /run/dev /dev
