@@ -288,7 +288,9 @@ class ProbeSeries(ABC):
             candidates = self._baseline.get(vantage, ())
             baseline = [measurements for measurements in candidates if measurements[0].begin_ms < self._first_fault_ms]
             for index, objective in enumerate(objectives):
-                objective.set_baseline([measurements[index] for measurements in baseline])
+                own = (measurements[index] for measurements in baseline)
+                # The errors of a measurement during which the fault began count for the fault, and must not excuse it.
+                objective.set_baseline([each for each in own if not each.bad or each.end_ms <= self._first_fault_ms])
         return objectives
 
 

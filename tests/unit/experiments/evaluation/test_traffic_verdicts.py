@@ -107,6 +107,20 @@ def test_an_outage_breaks_the_service_if_it_is_clearly_longer_than_tolerated(
     assert (result.verdict, result.explanation.reasons[0]) == (verdict, reason)
 
 
+@pytest.mark.parametrize("offset_ms", [0, 300])
+def test_errors_in_the_second_in_which_a_fault_begins_do_not_spoil_a_sparse_baseline(offset_ms: int) -> None:
+    driver = StateMachineDriver()
+    driver.now_ms += offset_ms
+    driver.accept("t", orchestration("parallel", step("one", 15.0), steady_state=(client_probe(0.05),)))
+    while "t" in driver.state.tasks:
+        driver.now_ms += 1000
+        is_faulty = any(run.active_ms and not run.ended for run in driver.state.runs.values())
+        requests, failed = (10, 3) if is_faulty else (1, 0)
+        driver.tell("t", ProbeSource(0), requests, failed)
+        driver.settle()
+    assert driver.result("t").verdict == "failed"
+
+
 def run_with_statuses(
     field: str, usual_share: float, faulty_share: float, *, rate: int = 20, seed: int = 0, change_seconds: int = 30
 ) -> FinishedTask:
