@@ -23,7 +23,7 @@ def test_only_a_failure_that_needs_the_mutant_catches_it(tmp_path: Path) -> None
     tests = tmp_path / "test_queries.py"
     tests.write_text(TESTS)
     harmful = RuleMutant("history.classifier.is_query", "False", False)
-    harmless = RuleMutant("history.classifier._QUERY_WORDS", "without-list", ("search",))
+    harmless = RuleMutant("history.classifier._QUERY_WORDS", "without-list", r"\bsearch\b")
     with fork_server([str(tests)], tmp_path) as catching_test:
         assert catching_test(harmful).endswith("::test_search")
         assert catching_test(harmless) is None
