@@ -42,7 +42,8 @@ def run_against_load_balancer(
     servers = " ".join(f"server 127.0.0.1:{port} max_fails=0;" for port in ports)
     server = f"listen 127.0.0.1:{template.service_port}; location / {{ proxy_pass http://shop; {settings} }}"
     with nginx(folder, template.service_port, f"upstream shop {{ {servers} }} server {{ {server} }}"):
-        template.run(breaks_in=breaks_in)
+        # The load leaves no gaps, so the call of an earlier request could be that of a background worker.
+        template.run(breaks_in=breaks_in, is_ready=True)
 
 
 @pytest.mark.template("zone-outage", "failed")

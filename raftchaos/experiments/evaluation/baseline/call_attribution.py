@@ -297,13 +297,6 @@ class _Comparison:
         variance = max(pvariance(excess_calls), pvariance(self._typical_controls))
         return round(self.calls_per_request) >= 1 and self.calls_per_request > self._uncertainty(variance)
 
-    def has_unexplained_calls(self) -> bool:
-        """Return whether most windows have far more calls than a poller with the rate of the idle time would make."""
-        if len(self.windows) < _MIN_WINDOWS:
-            return False
-        max_calls_per_ms = _MAX_BACKGROUND_GROWTH * self.idle.calls_per_ms
-        return median_low(window.calls / window.length_ms for window in self.windows) > max_calls_per_ms
-
     def _uncertainty(self, variance: float) -> float:
         """Return the half-width of the confidence interval for the calls per request, given the variance per window."""
         # Even a perfectly regular background varies by one call, depending on where a window begins.
@@ -410,9 +403,6 @@ class _Analysis:
         is_unchanged = with_quiet.matches_background() and unchanged.matches_background(precisely=True)
         if overall_p_value > _DOUBT_ALPHA and (baseline.lacks_calls() or is_unchanged):
             return Attribution(DependencyUse.UNUSED, 0.0, background_rate)
-        # A check that the service is up, just before the experiment, is no background that could explain the calls.
-        if idle.calls and not with_quiet.has_controls and with_quiet.has_unexplained_calls():
-            return Attribution(DependencyUse.UNKNOWN)
         return Attribution(DependencyUse.UNKNOWN, None, background_rate)
 
     def _may_hide_poller(self, baseline: _Comparison, overall: _Comparison, source: Source) -> bool:

@@ -202,22 +202,6 @@ def test_a_load_without_idle_time_is_compared_with_the_time_before(calls: int, e
     assert load[:2] == (expected, pytest.approx(calls, abs=0.1))
 
 
-def test_one_call_just_before_a_load_without_gaps_is_no_background() -> None:
-    load = Page(110, calls=1, interval_ms=100, is_load=True)
-    assert measure(Random(1), [load], [FIRST_REQUEST_MS - 3_000], quiet_ms=3_500) == [Attribution(UNKNOWN)]
-
-
-@pytest.mark.parametrize("polls_per_second", [0.4, 0.6, 0.9, 1.4, 10, 100])
-def test_a_poller_stays_the_background_of_a_load_without_gaps_despite_little_quiet_time(
-    polls_per_second: float,
-) -> None:
-    load = Page(110, calls=0, interval_ms=100, is_load=True)
-    for rng in map(Random, SEEDS):
-        (attribution,) = measure(rng, [load], poller(rng, polls_per_second), quiet_ms=3_500)
-        assert attribution.use is not USED
-        assert attribution.background_calls_per_second
-
-
 def test_without_any_idle_time_the_use_is_unknown() -> None:
     rng = Random(1)
     (load,) = measure(rng, [Page(50, calls=0, interval_ms=20, is_load=True)], poller(rng, 100), quiet_ms=0)
