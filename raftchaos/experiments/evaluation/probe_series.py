@@ -289,9 +289,12 @@ class ProbeSeries(ABC):
             baseline = [measurements for measurements in candidates if measurements[0].begin_ms < self._first_fault_ms]
             for index, objective in enumerate(objectives):
                 own = (measurements[index] for measurements in baseline)
-                # The errors of a measurement during which the fault began count for the fault, and must not excuse it.
-                objective.set_baseline([each for each in own if not each.bad or each.end_ms <= self._first_fault_ms])
+                objective.set_baseline([measurement for measurement in own if not self._counts_for_fault(measurement)])
         return objectives
+
+    def _counts_for_fault(self, measurement: Measurement) -> bool:
+        """Return whether `_assign_to_window` blames the first fault for some errors, so that they cannot excuse it."""
+        return bool(measurement.bad) and min(measurement.end_ms, measurement.begin_ms + 1000) > self._first_fault_ms
 
 
 class PolledSeries(ProbeSeries):
