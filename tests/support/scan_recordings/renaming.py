@@ -13,6 +13,7 @@ from msgspec import structs
 from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.protocols import traits_of
+from raftchaos.scan.model.rows import ChangedRow, LimitedTable, RowChanges
 from raftchaos.scan.planning.observations import NormalSends
 from raftchaos.scan.recording.entries import Entry
 
@@ -30,7 +31,7 @@ def tables_in(entries: Iterable[Entry]) -> list[str]:
 
 
 class Renamer:
-    """Gives tables new names in all calls, and wherever a trial or a fault names a call."""
+    """Gives tables new names in all calls and rows, and wherever a trial or a fault names a call."""
 
     def __init__(self, new_names: Mapping[str, str]) -> None:
         self._new_names = new_names
@@ -58,6 +59,10 @@ class Renamer:
         return self._renamed_by_id[id(value)]
 
     def _container(self, value: Any) -> Any:
+        if isinstance(value, ChangedRow | LimitedTable):
+            return structs.replace(value, table=self._table(value.table))
+        if isinstance(value, RowChanges):
+            value = structs.replace(value, tables=tuple((server, self._table(table)) for server, table in value.tables))
         if isinstance(value, msgspec.Struct):
             return structs.replace(value, **dict(self._fields(value, value.__struct_fields__)))
         if dataclasses.is_dataclass(value):
