@@ -178,6 +178,13 @@ def test_a_finding_says_which_of_several_commits_has_failed() -> None:
     )
 
 
+def test_a_finding_about_a_repeated_row_has_no_caveat() -> None:
+    service = Service([LETTER, ORDER])
+    judgment = service.retry([LETTER, ORDER], [LETTER, ORDER])
+    (finding,) = confirmed_findings([(unsafe_retry.CHECK, service.serial.trial, judgment)], DEPENDENCIES)
+    assert not finding.description.caveat
+
+
 def test_a_finding_about_a_repeated_call_says_that_its_receiver_may_drop_it() -> None:
     request = profile("POST /orders", [charge()])
     history = interrupted(request, [structs.replace(charge(), **RESET), charge()], good(), fault="lose_reply")
