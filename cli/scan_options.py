@@ -185,7 +185,11 @@ def _split_command(option: str, text: str) -> tuple[str, ...]:
 
 
 def accepted_findings(options: ScanOptions) -> Sequence[AcceptedFinding]:
-    """Return the entries of `--accepted` that apply to this scan. Raises `UsageError` if the file is needed."""
+    """Return the entries of `--accepted` that apply to this scan.
+
+    Raises:
+        UsageError: `--update-accepted` is given without `--accepted`.
+    """
     if options.replay:  # It must fail until the finding is fixed, even if that is accepted.
         return ()
     if options.accepted is None:

@@ -288,8 +288,8 @@ class ProbeSeries(ABC):
             candidates = self._baseline.get(vantage, ())
             baseline = [measurements for measurements in candidates if measurements[0].begin_ms < self._first_fault_ms]
             for index, objective in enumerate(objectives):
-                own = (measurements[index] for measurements in baseline)
-                objective.set_baseline([measurement for measurement in own if not self._counts_for_fault(measurement)])
+                of_objective = (measurements[index] for measurements in baseline)
+                objective.set_baseline([each for each in of_objective if not self._counts_for_fault(each)])
         return objectives
 
     def _counts_for_fault(self, measurement: Measurement) -> bool:
