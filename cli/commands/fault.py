@@ -23,6 +23,7 @@ from raftchaos.cli.views.reverts import unconfirmed_exit_code, unconfirmed_parts
 from raftchaos.cli.views.task import task_exit_code, task_parts
 from raftchaos.common.errors import InvalidDocument, NotFound, RaftchaosError, Refused, RevertFailed, UsageError
 from raftchaos.common.hints import InspectWith
+from raftchaos.common.schema.fault_type import SPEAKS_HTTP_PARAMETER
 from raftchaos.common.system.files import absolute_path
 from raftchaos.common.text import format_names
 from raftchaos.experiments.results.unconfirmed import UnconfirmedStatus, node_names
@@ -154,6 +155,12 @@ def list_(nodes: tuple[str, ...], peers: str, output: str) -> int:
     metavar="NAME",
     help="A side effect that a redirect may have: closeDatabaseConnections or disableTls; repeatable.",
 )
+@click.option(
+    "--http",
+    "speaks_http",
+    is_flag=True,
+    help="The redirected calls are HTTP or HTTPS, so their connections may be closed without --allow.",
+)
 @click.option("--environment", metavar="NAME", help="The environment of the nodes, if their peers have one.")
 @click.option(
     "--duration", type=duration_seconds, metavar="TIME", help="Duration of the fault, such as 90s or 5m; default 60s."
@@ -167,6 +174,7 @@ def inject(
     settings: tuple[str, ...],
     disabled_safeguards: tuple[str, ...],
     consents: tuple[str, ...],
+    speaks_http: bool,
     environment: str | None,
     duration: float | None,
     wait: bool,
@@ -183,6 +191,8 @@ def inject(
       raftchaos fault inject http_error --node node-1 --set pulse.activeSeconds=5 --set pulse.dormantSeconds=5
     """
     parameters = _parse_parameters(settings)
+    if speaks_http:
+        parameters[SPEAKS_HTTP_PARAMETER] = True
     if "service" in parameters and not nodes:
         targets: Json = {"count": 1}
     else:

@@ -137,6 +137,10 @@ LOCATION_PARAMETERS: Final = ("namespace", "container", "pidFile", "proxy")
 
 SELECTION_PARAMETERS: Final = ("service", "dependency", "externalHost")
 """The parameters that select the traffic of running programs by name."""
+SPEAKS_HTTP_PARAMETER: Final = "speaksHttp"
+"""The parameter of a proxy fault that says that the calls which it redirects are known to be HTTP."""
+REDIRECT_PARAMETERS: Final = (*SELECTION_PARAMETERS, SPEAKS_HTTP_PARAMETER)
+"""The parameters of a proxy fault that concern only the redirect, and mean nothing to the proxy itself."""
 
 ParametersClass = type[Parameters]
 Symptom = Literal["slow", "down", "wrong", "overloaded", "other"]

@@ -6,14 +6,14 @@ from typing import Final
 
 from raftchaos.common.errors import InvalidDocument, UsageError
 from raftchaos.common.schema.errors import Origin, Problems
-from raftchaos.common.schema.fault_type import SELECTION_PARAMETERS
+from raftchaos.common.schema.fault_type import REDIRECT_PARAMETERS
 from raftchaos.common.schema.validator import parse_model_or_raise
 from raftchaos.experiments.validation.faults import ValidationContext, resolve_fault_list
 from raftchaos.proxy.catalog import PROXY_FAULTS, proxy_fault_type
 from raftchaos.proxy.spec.fault_parameters import ProxyParameters
 from raftchaos.proxy.spec.trials import TrialFault
 
-_RESERVED_PARAMETERS: Final = ("proxy", *SELECTION_PARAMETERS, "pulse")
+_RESERVED_PARAMETERS: Final = ("proxy", *REDIRECT_PARAMETERS, "pulse")
 """The parameters that say where and when a fault is active, which the scan decides."""
 
 

@@ -17,7 +17,7 @@ from typing import Any, Final, Literal, get_args, get_origin
 from raftchaos.common import limits
 from raftchaos.common.errors import InvalidDocument
 from raftchaos.common.schema.base import document_fields
-from raftchaos.common.schema.fault_type import SELECTION_PARAMETERS
+from raftchaos.common.schema.fault_type import REDIRECT_PARAMETERS
 from raftchaos.common.schema.validator import parse_model_or_raise
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.peer.toxiproxy.errors import (
@@ -59,7 +59,7 @@ milliseconds.
 
 EXTENSION_TYPES: Final = frozenset(PROXY_FAULTS) - STANDARD_ATTRIBUTES.keys()
 """The faults that toxiproxy lacks, such as `http_error`."""
-_EXCLUDED_PARAMETERS: Final = ("proxy", *SELECTION_PARAMETERS, "pulse", "probability")
+_EXCLUDED_PARAMETERS: Final = ("proxy", *REDIRECT_PARAMETERS, "pulse", "probability")
 """The fault parameters that clients cannot set as attributes of a toxic.
 
 The request's path selects the proxy, and the toxicity sets `probability`. Toxics do not support `externalHost` or

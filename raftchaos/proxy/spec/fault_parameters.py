@@ -180,6 +180,11 @@ class ProxyParameters(FaultParameters):
         "Alternative to `dependency`: the called HOST or HOST:PORT, such as api.stripe.com (the port defaults to 443). "
         "If both are omitted, the fault affects the node's proxies, or the incoming calls of the targeted pods.",
     ] = None
+    speaks_http: Annotated[
+        bool | None,
+        "Whether the redirected calls are known to be HTTP or HTTPS. Their connections may then be closed without "
+        "`safety.allow`. If they turn out to be something else, the redirect ends.",
+    ] = None
     probability: Annotated[
         Probability, "Share of the connections that are affected, 0 to 1; default 1; 0 affects none."
     ] = 1.0

@@ -22,7 +22,7 @@ from raftchaos.common.network.address import (
     unix_socket_name,
 )
 from raftchaos.common.records.record import Record
-from raftchaos.common.schema.fault_type import SELECTION_PARAMETERS, Parameters
+from raftchaos.common.schema.fault_type import REDIRECT_PARAMETERS, Parameters
 from raftchaos.common.schema.names import is_proxy_name
 from raftchaos.proxy.catalog.scan import proxy_group
 from raftchaos.proxy.spec.kubelet_probes import KubeletProbe
@@ -226,5 +226,5 @@ def encode_for_proxy(parameters: Parameters) -> dict[str, Any]:
     return {
         name: value
         for name, value in encoded.items()
-        if value is not None and name not in ("proxy", *SELECTION_PARAMETERS)
+        if value is not None and name not in ("proxy", *REDIRECT_PARAMETERS)
     }
