@@ -3,5 +3,6 @@
 - `address` parses addresses, `own_addresses` recognizes a peer's own, and `well_known_services` common servers.
 - `http_client` and `blocking_http` are HTTP clients, and `forward_proxy` supports the proxies of company networks.
 - `kubernetes` and `container_engine` call the APIs of Kubernetes and of Docker or Podman.
-- `redirect` describes the redirect of outbound connections, and `sse` encodes and decodes server-sent events.
+- `redirect` describes the redirect of outbound connections, and `netlink_codec` the messages of the kernel's netlink.
+- `sse` encodes and decodes server-sent events.
 """

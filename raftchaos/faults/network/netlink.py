@@ -11,25 +11,28 @@ import errno
 import os
 import socket
 import struct
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import Final
 
+from raftchaos.common.network.netlink_codec import (
+    NETFILTER_HEADER,
+    NFNL_SUBSYS_NFTABLES,
+    NFPROTO_INET,
+    NLMSG_ERROR,
+    encode_attribute,
+    encode_message,
+    parse_messages,
+)
 from raftchaos.faults.network.netns import CommandError
 
 _NETLINK_NETFILTER: Final = 12
-_NFNL_SUBSYS_NFTABLES: Final = 10
 _NFNL_MSG_BATCH_BEGIN = 0x10
 _NFNL_MSG_BATCH_END = 0x11
-_NLMSG_ERROR = 2
 _NLMSG_DONE = 3
-_NLM_F_REQUEST = 0x1
 _NLM_F_ACK = 0x4
 _NLM_F_DUMP = 0x300
 _NLM_F_DUMP_INTR: Final = 0x10
 """The flag that the kernel sets on a reply if the ruleset changed during the dump."""
-_NFPROTO_INET: Final = 1
-_NLA_F_NESTED: Final = 0x8000
-_NLA_TYPE_MASK: Final = 0x3FFF
 _MAX_DATAGRAM_BYTES: Final = 64 * 1024  # The kernel's datagrams are at most half this size.
 _SOCKET_BUFFER_BYTES: Final = 4 * 1024 * 1024
 _FORCE_BUFFER_OPTIONS: Final = (32, 33)  # SO_SNDBUFFORCE, SO_RCVBUFFORCE
@@ -37,10 +40,6 @@ _CAP_ACK_OPTION: Final = (270, 10)  # SOL_NETLINK, NETLINK_CAP_ACK: errors do no
 _TIMEOUT_SECONDS: Final = 1.0
 _MAX_DUMP_ATTEMPTS: Final = 5
 
-_MESSAGE_HEADER: Final = struct.Struct("=IHHII")  # struct nlmsghdr: length, type, flags, sequence number, port ID
-_NETFILTER_HEADER: Final = struct.Struct(">BBH")  # struct nfgenmsg: address family, version, resource ID
-_ATTRIBUTE_HEADER: Final = struct.Struct("=HH")  # struct nlattr: length, type
-_ATTRIBUTE_HEADER_BYTES: Final = _ATTRIBUTE_HEADER.size
 _NFNL_BATCH_GENID: Final = 1
 
 NetlinkMessage = tuple[int, int, bytes]
@@ -55,7 +54,7 @@ def transact(
     groups: Sequence[Sequence[NetlinkMessage]],
     generation: bytes = b"",
     *,
-    family: int = _NFPROTO_INET,
+    family: int = NFPROTO_INET,
     owner: socket.socket | None = None,
 ) -> dict[int, int]:
     """Send groups of messages as one atomic transaction. If the kernel rejects any message, nothing is changed.
@@ -76,7 +75,7 @@ def transact(
             sock.send(encode_transaction(groups, generation, family))
             while True:  # The kernel has queued all replies by the time `send` returns.
                 for kind, _, sequence, body in parse_messages(sock.recv(_MAX_DATAGRAM_BYTES, socket.MSG_DONTWAIT)):
-                    error_number = -struct.unpack_from("=i", body)[0] if kind == _NLMSG_ERROR else 0
+                    error_number = -struct.unpack_from("=i", body)[0] if kind == NLMSG_ERROR else 0
                     if error_number == errno.ERESTART:
                         raise GenerationChangedError("the nftables ruleset has changed")
                     # Sequence number 0 belongs to no group. Such an error, like EPERM, concerns the whole transaction.
@@ -92,25 +91,25 @@ def transact(
 
 
 def encode_transaction(
-    groups: Sequence[Sequence[NetlinkMessage]], generation: bytes = b"", family: int = _NFPROTO_INET
+    groups: Sequence[Sequence[NetlinkMessage]], generation: bytes = b"", family: int = NFPROTO_INET
 ) -> bytes:
     """Return the datagram that `transact` sends."""
     batch = [
-        _encode_message(
+        encode_message(
             _NFNL_MSG_BATCH_BEGIN,
             0,
             0,
             encode_attribute(_NFNL_BATCH_GENID, generation) if generation else b"",
-            subsystem=_NFNL_SUBSYS_NFTABLES,
+            subsystem=NFNL_SUBSYS_NFTABLES,
         )
     ]
     # The messages of a group share a sequence number, by which an error reply identifies the group.
     for sequence_number, group in enumerate(groups, 1):
         batch += [
-            _encode_message(_NFNL_SUBSYS_NFTABLES << 8 | kind, flags, sequence_number, body, family=family)
+            encode_message(NFNL_SUBSYS_NFTABLES << 8 | kind, flags, sequence_number, body, family=family)
             for kind, flags, body in group
         ]
-    return b"".join([*batch, _encode_message(_NFNL_MSG_BATCH_END, 0, 0, b"", subsystem=_NFNL_SUBSYS_NFTABLES)])
+    return b"".join([*batch, encode_message(_NFNL_MSG_BATCH_END, 0, 0, b"", subsystem=NFNL_SUBSYS_NFTABLES)])
 
 
 def dump(kind: int, body: bytes = b"") -> list[bytes]:
@@ -144,16 +143,16 @@ def _request(kind: int, flags: int, body: bytes) -> tuple[bool, list[bytes]]:
     with open_socket() as sock:
         sock.settimeout(_TIMEOUT_SECONDS)
         try:
-            sock.send(_encode_message(_NFNL_SUBSYS_NFTABLES << 8 | kind, flags, 1, body))
+            sock.send(encode_message(NFNL_SUBSYS_NFTABLES << 8 | kind, flags, 1, body))
             while True:
                 for reply_type, reply_flags, _, reply in parse_messages(sock.recv(_MAX_DATAGRAM_BYTES)):
                     is_consistent = is_consistent and not reply_flags & _NLM_F_DUMP_INTR
-                    error_number = -struct.unpack_from("=i", reply)[0] if reply_type == _NLMSG_ERROR else 0
+                    error_number = -struct.unpack_from("=i", reply)[0] if reply_type == NLMSG_ERROR else 0
                     if error_number:
                         raise kernel_error(error_number)
-                    if reply_type in (_NLMSG_DONE, _NLMSG_ERROR):
+                    if reply_type in (_NLMSG_DONE, NLMSG_ERROR):
                         return is_consistent, replies
-                    replies.append(reply[_NETFILTER_HEADER.size :])
+                    replies.append(reply[NETFILTER_HEADER.size :])
         except OSError as error:
             raise kernel_error(error.errno or errno.ETIMEDOUT) from None
 
@@ -176,77 +175,3 @@ def kernel_error(error_number: int) -> CommandError:
     description = os.strerror(error_number)
     capability_hint = " (CAP_NET_ADMIN)" if error_number == errno.EPERM else ""
     return CommandError(f"the nftables request failed: {description}{capability_hint}", output=description)
-
-
-# ---- Encoding and decoding
-
-
-def _encode_message(
-    kind: int, flags: int, sequence: int, body: bytes, subsystem: int = 0, family: int = _NFPROTO_INET
-) -> bytes:
-    """Encode a message. `subsystem` is given only for the messages that begin and end a batch."""
-    length = _MESSAGE_HEADER.size + _NETFILTER_HEADER.size + len(body)
-    header = _MESSAGE_HEADER.pack(length, kind, flags | _NLM_F_REQUEST, sequence, 0)
-    return header + _NETFILTER_HEADER.pack(socket.AF_UNSPEC if subsystem else family, 0, subsystem) + body
-
-
-def parse_messages(data: bytes) -> Iterator[tuple[int, int, int, bytes]]:
-    """Yield the type, flags, sequence number and body of each message in a datagram."""
-    offset = 0
-    while offset < len(data):
-        length, kind, flags, sequence, _ = _MESSAGE_HEADER.unpack_from(data, offset)
-        yield kind, flags, sequence, data[offset + _MESSAGE_HEADER.size : offset + length]
-        offset += _align(length)
-
-
-def _align(length: int) -> int:
-    """Round a length up to a multiple of four bytes, as NLMSG_ALIGN does."""
-    return (length + 3) & ~3
-
-
-def encode_attribute(kind: int, value: bytes | str, *, nested: bool = False) -> bytes:
-    """Encode an attribute. A string is terminated with a zero byte."""
-    data = value.encode() + b"\0" if isinstance(value, str) else value
-    flags = _NLA_F_NESTED if nested else 0
-    padding = bytes(_align(len(data)) - len(data))
-    return _ATTRIBUTE_HEADER.pack(_ATTRIBUTE_HEADER_BYTES + len(data), kind | flags) + data + padding
-
-
-def parse_attributes(data: bytes) -> dict[int, bytes]:
-    """Return the values of all attributes by type."""
-    attributes = {}
-    offset = 0
-    while offset + _ATTRIBUTE_HEADER_BYTES <= len(data):
-        length, kind = _ATTRIBUTE_HEADER.unpack_from(data, offset)
-        attributes[kind & _NLA_TYPE_MASK] = data[offset + _ATTRIBUTE_HEADER_BYTES : offset + length]
-        offset += _align(max(length, _ATTRIBUTE_HEADER_BYTES))
-    return attributes
-
-
-def find_attribute(data: bytes, kind: int) -> bytes:
-    """Return the value of the first attribute of a type, or empty bytes. Faster than `parse_attributes`."""
-    offset = 0
-    while offset + _ATTRIBUTE_HEADER_BYTES <= len(data):
-        length, attribute_type = _ATTRIBUTE_HEADER.unpack_from(data, offset)
-        if attribute_type & _NLA_TYPE_MASK == kind:
-            return data[offset + _ATTRIBUTE_HEADER_BYTES : offset + length]
-        offset += _align(max(length, _ATTRIBUTE_HEADER_BYTES))
-    return b""
-
-
-def filter_attributes(data: bytes, kinds: Sequence[int]) -> bytes:
-    """Return only the attributes of the given types, still encoded."""
-    selected = b""
-    offset = 0
-    while offset + _ATTRIBUTE_HEADER_BYTES <= len(data):
-        length, kind = _ATTRIBUTE_HEADER.unpack_from(data, offset)
-        end = offset + _align(max(length, _ATTRIBUTE_HEADER_BYTES))
-        if kind & _NLA_TYPE_MASK in kinds:
-            selected += data[offset:end]
-        offset = end
-    return selected
-
-
-def decode_string(data: bytes) -> str:
-    """Decode the value of a string attribute."""
-    return data.rstrip(b"\0").decode(errors="replace")

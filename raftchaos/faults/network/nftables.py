@@ -27,16 +27,16 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Final
 
-from raftchaos.faults.network import netlink, netns
-from raftchaos.faults.network.netlink import (
-    GenerationChangedError,
-    NetlinkMessage,
+from raftchaos.common.network.netlink_codec import (
+    NFPROTO_INET,
     decode_string,
     encode_attribute,
     filter_attributes,
     find_attribute,
     parse_attributes,
 )
+from raftchaos.faults.network import netlink, netns
+from raftchaos.faults.network.netlink import GenerationChangedError, NetlinkMessage
 from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, NetNamespace
 
 # The NFT_MSG_* message types of linux/netfilter/nf_tables.h, followed by two netlink flags.
@@ -84,7 +84,6 @@ _GENERATION_ID = 1
 _TABLE_FLAGS = 2
 _CHAIN_HOOK = 4
 
-_NFPROTO_INET: Final = 1
 _NFPROTO_NETDEV: Final = 5
 _NF_INET_LOCAL_OUT: Final = 3
 _NF_IP_PRI_RAW: Final = -300
@@ -272,7 +271,7 @@ def forward_classes(owner: socket.socket, table: str, interface: str, device_ind
 def untrack_mark(owner: socket.socket, table: str, mark: int) -> None:
     """Create a table with the output rule `meta mark MARK notrack`, which lasts until the socket `owner` is closed."""
     rule = _meta_equals(_NFT_META_MARK, mark) + _expression("notrack")
-    _create_owned_table(owner, _NFPROTO_INET, table, _numbered_attributes(_NF_INET_LOCAL_OUT, _NF_IP_PRI_RAW), [rule])
+    _create_owned_table(owner, NFPROTO_INET, table, _numbered_attributes(_NF_INET_LOCAL_OUT, _NF_IP_PRI_RAW), [rule])
 
 
 def _create_owned_table(owner: socket.socket, family: int, table: str, hook: bytes, rules: Sequence[bytes]) -> None:

@@ -18,6 +18,7 @@ import struct
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
+from raftchaos.common.network.netlink_codec import decode_string
 from raftchaos.faults.network import netlink, nftables
 from raftchaos.faults.network.delay_worker import DEVICE_QUEUE_PACKETS, LOOPBACK
 from raftchaos.faults.network.ruleset import DELAYED_MARK
@@ -96,7 +97,7 @@ def _create_device(device_fd: int) -> int:
         fcntl.ioctl(sock, _SIOCSIFMTU, _NUMBER_REQUEST.pack(name, _DEVICE_MTU))
         fcntl.ioctl(sock, _SIOCSIFTXQLEN, _NUMBER_REQUEST.pack(name, DEVICE_QUEUE_PACKETS))
         fcntl.ioctl(sock, _SIOCSIFFLAGS, _FLAGS_REQUEST.pack(name, _IFF_UP))
-    return socket.if_nametoindex(netlink.decode_string(name))
+    return socket.if_nametoindex(decode_string(name))
 
 
 def _open_sockets(stack: contextlib.ExitStack, interface: str) -> list[socket.socket]:
