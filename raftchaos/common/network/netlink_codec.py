@@ -65,6 +65,15 @@ def parse_attributes(data: bytes) -> dict[int, bytes]:
     return attributes
 
 
+def parse_attribute_list(data: bytes) -> Iterator[bytes]:
+    """Yield the value of each attribute in order. The elements of a list are attributes of the same type."""
+    offset = 0
+    while offset + _ATTRIBUTE_HEADER_BYTES <= len(data):
+        length, _ = _ATTRIBUTE_HEADER.unpack_from(data, offset)
+        yield data[offset + _ATTRIBUTE_HEADER_BYTES : offset + length]
+        offset += _align(max(length, _ATTRIBUTE_HEADER_BYTES))
+
+
 def find_attribute(data: bytes, kind: int) -> bytes:
     """Return the value of the first attribute of a type, or empty bytes. Faster than `parse_attributes`."""
     offset = 0

@@ -12,7 +12,7 @@ import ctypes
 import errno
 import os
 import sys
-from typing import Final
+from typing import Any, Final
 
 # System calls that were added since Linux 5.1 have the same number on x86, Arm, RISC-V, PowerPC and s390.
 _SYS_PIDFD_SEND_SIGNAL: Final = 424
@@ -22,6 +22,7 @@ _SYS_FSMOUNT: Final = 432
 _SYS_PIDFD_OPEN: Final = 434
 _SYS_PIDFD_GETFD: Final = 438
 _SYS_PERF_EVENT_OPEN_BY_MACHINE: Final = {"x86_64": 298, "aarch64": 241, "riscv64": 241}
+_SYS_BPF_BY_MACHINE: Final = {"x86_64": 321, "aarch64": 280, "riscv64": 280, "ppc64le": 361, "s390x": 351}
 _PERF_FLAG_FD_CLOEXEC: Final = 8
 _FSOPEN_CLOEXEC: Final = 1
 _FSMOUNT_CLOEXEC: Final = 1
@@ -90,6 +91,29 @@ def perf_event_open(attributes: bytes, processor: int) -> int:
     return _call("syscall", number, attributes, -1, processor, -1, ctypes.c_int64(_PERF_FLAG_FD_CLOEXEC))
 
 
+def bpf(command: int, attributes: ctypes.Array[ctypes.c_char]) -> int:
+    """Run a command of bpf(2), and return its result. Raises OSError.
+
+    Args:
+        attributes: A `union bpf_attr`, to which the kernel may write.
+    """
+    number = _SYS_BPF_BY_MACHINE.get(os.uname().machine)
+    if number is None:
+        raise OSError(errno.ENOSYS, os.strerror(errno.ENOSYS))
+    return _call("syscall", number, command, attributes, len(attributes))
+
+
+def getsockopt(fd: int, level: int, option: int, request: bytes) -> bytes:
+    """Return a socket option for which the kernel first reads a request from the buffer. Raises OSError.
+
+    The result is as long as `request`. `socket.getsockopt` passes no request, and returns at most 1,024 bytes.
+    """
+    buffer = ctypes.create_string_buffer(request, len(request))
+    size_bytes = (ctypes.c_uint32 * 1)(len(request))
+    _call("getsockopt", fd, level, option, buffer, size_bytes)
+    return buffer.raw
+
+
 def open_detached_mount(filesystem_type: str) -> int:
     """Return a descriptor for the root of a virtual file system, as fsmount(2) does. Raises OSError.
 
@@ -103,7 +127,7 @@ def open_detached_mount(filesystem_type: str) -> int:
         os.close(context)
 
 
-def _call(function_name: str, *arguments: int | ctypes.c_int64 | bytes | None) -> int:
+def _call(function_name: str, *arguments: int | ctypes.c_int64 | ctypes.Array[Any] | bytes | None) -> int:
     if sys.platform != "linux":  # The same numbers mean other calls elsewhere.
         raise OSError(errno.ENOSYS, os.strerror(errno.ENOSYS))
     result: int = getattr(_LIBC, function_name)(*arguments)

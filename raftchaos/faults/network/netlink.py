@@ -127,13 +127,18 @@ def dump(kind: int, body: bytes = b"") -> list[bytes]:
     return replies
 
 
+def dump_once(kind: int, family: int) -> tuple[bool, list[bytes]]:
+    """List the objects of an NFPROTO_* family like `dump`, and first return whether the ruleset stayed the same."""
+    return _request(kind, _NLM_F_DUMP, b"", family)
+
+
 def get(kind: int, body: bytes = b"") -> list[bytes]:
     """Request the one object that `body` identifies, and return the encoded attributes of each reply."""
     _, replies = _request(kind, _NLM_F_ACK, body)
     return replies
 
 
-def _request(kind: int, flags: int, body: bytes) -> tuple[bool, list[bytes]]:
+def _request(kind: int, flags: int, body: bytes, family: int = NFPROTO_INET) -> tuple[bool, list[bytes]]:
     """Send a request, and return a consistency flag and the encoded attributes of each reply.
 
     The flag is False if the ruleset changed during a dump.
@@ -143,7 +148,7 @@ def _request(kind: int, flags: int, body: bytes) -> tuple[bool, list[bytes]]:
     with open_socket() as sock:
         sock.settimeout(_TIMEOUT_SECONDS)
         try:
-            sock.send(encode_message(NFNL_SUBSYS_NFTABLES << 8 | kind, flags, 1, body))
+            sock.send(encode_message(NFNL_SUBSYS_NFTABLES << 8 | kind, flags, 1, body, family=family))
             while True:
                 for reply_type, reply_flags, _, reply in parse_messages(sock.recv(_MAX_DATAGRAM_BYTES)):
                     is_consistent = is_consistent and not reply_flags & _NLM_F_DUMP_INTR

@@ -1,0 +1,88 @@
+"""Refuses a redirect under which the host's firewall would change its meaning. All calls block.
+
+The proxy connects from the client's namespace and address, with its user and primary group. It has neither the client's
+cgroups nor its supplementary groups. A firewall that looks at those could admit a call that it refuses without the
+redirect, or refuse one that it admits. Rules are not evaluated: any rule with such a match counts.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final, assert_never
+
+from raftchaos.common.errors import Refused
+from raftchaos.faults.network import netns
+from raftchaos.faults.network.netns import CommandError
+from raftchaos.faults.redirect.cgroup_firewalls import CgroupFirewall, UnreadableCgroup, find_cgroup_firewalls
+from raftchaos.faults.redirect.firewall_rules import SocketProperty, SocketRule, find_legacy_rules, find_nftables_rules
+from raftchaos.faults.selection.model import Client
+
+_PROPERTY_NAMES: Final = {SocketProperty.CGROUP: "cgroup", SocketProperty.SUPPLEMENTARY_GROUPS: "supplementary groups"}
+_USE_PACKET_FAULT: Final = "use a packet fault such as network_delay, which needs no redirect"
+
+
+@dataclass(frozen=True, slots=True)
+class UnreadableFirewall:
+    """A firewall that could not be read, and may therefore have any rule."""
+
+    error: str
+
+
+Finding = SocketRule | CgroupFirewall | UnreadableCgroup | UnreadableFirewall
+
+
+def check_firewall(client: Client) -> None:
+    """Check that no firewall in the client's namespace could tell the proxy's connections from the client's.
+
+    Raises:
+        Refused: A firewall could, or its rules cannot be read.
+        NamespaceGoneError: The client's namespace no longer exists.
+    """
+    if findings := inspect_firewall(client):
+        raise _refusal(findings[0], client)
+
+
+def inspect_firewall(client: Client) -> list[Finding]:
+    """Return all reasons for which `check_firewall` refuses a client. Raises `NamespaceGoneError`."""
+    findings: list[Finding] = []
+    try:
+        findings += netns.call_in(client.namespace, find_nftables_rules)
+        findings += netns.call_in(client.namespace, find_legacy_rules)
+        findings += find_cgroup_firewalls(client)
+    except (CommandError, OSError) as error:
+        findings.append(UnreadableFirewall(str(error)))
+    return findings
+
+
+def _refusal(finding: Finding, client: Client) -> Refused:
+    callers = client.namespace.pod or client.name or "all programs"
+    hint = _USE_PACKET_FAULT
+    match finding:
+        case SocketRule():
+            problem = (
+                f"a rule in the chain {finding.chain!r} of the table {finding.table!r} ({finding.firewall}) matches "
+                f"the caller's {_PROPERTY_NAMES[finding.matches]}, which the proxy cannot keep"
+            )
+        case CgroupFirewall():
+            problem = (
+                f"a BPF program, such as that of systemd's IPAddressDeny=, filters the packets of the cgroup "
+                f"{finding.filtered_cgroup!r} but not those of {finding.other_cgroup!r}, so it would treat the proxy "
+                "and the caller differently"
+            )
+            if client.pids is None and not client.namespace.pod:
+                hint = f"select one program with `service`, or {_USE_PACKET_FAULT}"
+        case UnreadableCgroup():
+            problem = (
+                f"the BPF programs of the cgroup {finding.cgroup!r} cannot be compared with the proxy's "
+                f"({finding.error}), so a firewall might treat the proxy and the caller differently"
+            )
+            hint = f"start the peer as root and with the host's cgroups visible, or {_USE_PACKET_FAULT}"
+        case UnreadableFirewall():
+            problem = (
+                f"the firewall's rules cannot be read ({finding.error}), "
+                "so they might treat the proxy and the caller differently"
+            )
+            hint = f"start the peer as root if it lacks a permission, or {_USE_PACKET_FAULT}"
+        case _:
+            assert_never(finding)
+    return Refused(f"the calls of {callers} cannot be redirected: {problem}", hint=hint)
