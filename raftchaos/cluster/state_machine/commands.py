@@ -48,7 +48,7 @@ from raftchaos.probes.results.probe_failures import ProbeFailure
 from raftchaos.probes.results.response_shapes import TaskBaselines
 from raftchaos.proxy.results.scan_obstacles import ScanObstacle
 
-VERSION = 16
+VERSION = 17
 """The format version of commands; see `raftchaos.common.records.formats` for when to raise it."""
 FIRST_RELEASE = "0.1.0"
 """The first release of raftchaos. Every release supports the commands of this one."""

@@ -96,19 +96,37 @@ def _recording_from_2(recording: dict[str, Any]) -> dict[str, Any]:
     return {**recording, "version": 3, "fileSystems": [], "gaugeArchive": None}
 
 
+# ---- The changes after release 0.3.0, which only add to what can be stored
+
+
+def _command_from_16(command: list[Any]) -> list[Any]:
+    _version, *content = command
+    return [17, *content]
+
+
+def _snapshot_from_16(snapshot: list[Any]) -> list[Any]:
+    magic, _version, *content = snapshot
+    return [magic, 17, *content]
+
+
 MIGRATIONS: Final[dict[tuple[str, int], Migration]] = {
     ("backup", 14): _unchanged,
     ("backup", 15): _unchanged,
+    ("backup", 16): _unchanged,
     ("commands", 14): lambda data: _rewrite(data, _command_from_14),
     ("commands", 15): lambda data: _rewrite(data, _command_from_15),
+    ("commands", 16): lambda data: _rewrite(data, _command_from_16),
     ("data-directory", 13): _unchanged,
     ("data-directory", 14): _unchanged,
+    ("data-directory", 15): _unchanged,
     ("recording", 1): lambda data: _rewrite(data, _recording_from_1),
     ("recording", 2): lambda data: _rewrite(data, _recording_from_2),
     ("snapshot", 14): lambda data: _rewrite(data, _snapshot_from_14),
     ("snapshot", 15): lambda data: _rewrite(data, _snapshot_from_15),
+    ("snapshot", 16): lambda data: _rewrite(data, _snapshot_from_16),
     ("task-report", 15): lambda data: _rewrite(data, _task_report_from_15),
     ("task-report", 16): _unchanged,
+    ("task-report", 17): _unchanged,
 }
 """The migrations, by the name of the format and the version that they read. The oldest are those of release 0.1.0."""
 

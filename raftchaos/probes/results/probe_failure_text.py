@@ -190,6 +190,8 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
                 f"the query has a range of {failure.range_seconds:g} s, but samples are {failure.interval_seconds:g} s "
                 f"apart; use a range of at least {failure.min_range_seconds:g} s"
             )
+        case probe_failures.LimitUnreachable():
+            return f"{describe_unreachable_limit(failure)}; {remedy_for_unreachable_limit(failure)}"
         case probe_failures.AlertRuleMissing():
             return f"the monitoring system has no alert {' and no '.join(failure.names)}, expected the name of a rule"
         case probe_failures.AlertRuleBroken():
@@ -328,6 +330,30 @@ def _describe_secret(failure: probe_failures.SecretUnavailable) -> str:
             return f"this peer cannot read its secret {failure.host}/{failure.name}: {failure.error}"
         case "malformed":
             return f"the secret {failure.host}/{failure.name} is not a single line of visible ASCII characters"
+
+
+def describe_unreachable_limit(failure: probe_failures.LimitUnreachable) -> str:
+    """Return a phrase that says which limit a query cannot break, and why."""
+    value = f"{failure.nearest_value:g}"
+    bound = f"{failure.bound:g}"
+    if failure.comparison == "equals":
+        extent = f"is always {value}"
+    elif value == bound:  # A strict comparison in the query excludes the limit itself.
+        extent = f"is always {failure.comparison} {value}"
+    else:
+        extent = f"is never {'above' if failure.comparison == 'below' else 'below'} {value}"
+    cause = ", because a quantile cannot leave the finite buckets of its histogram" if failure.is_due_to_buckets else ""
+    return (
+        f"the query cannot break the limit `{failure.comparison}: {bound}`: "
+        f"its value{_label_suffix(failure.labels)} {extent}{cause}"
+    )
+
+
+def remedy_for_unreachable_limit(failure: probe_failures.LimitUnreachable) -> str:
+    """Return a phrase that says how to get a limit that the query can break."""
+    if failure.is_due_to_buckets:
+        return "choose a limit within the buckets, or add a bucket beyond the limit"
+    return "choose a limit that the query can reach, or change the query so that it shows a failure as a value"
 
 
 def _label_suffix(labels: str) -> str:

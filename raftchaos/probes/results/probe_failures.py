@@ -47,6 +47,9 @@ FailureTexts = Annotated[tuple[FailureText, ...], Meta(max_length=MAX_TEXT_BYTES
 The constructor of a failure keeps as many strings as fit into `MAX_TEXT_BYTES` together, and at least one.
 """
 
+Comparison = Literal["above", "below", "equals"]
+"""The kind of a limit on the values of a query."""
+
 PendingOperation = Literal["secret", "certificates", "dns", "monitoring", "kubernetes", "processes", "file", "cpu"]
 """What a probe can be waiting for when it times out, other than the service."""
 
@@ -324,7 +327,7 @@ class MetricOutOfRange(ServiceFailure, frozen=True, tag="metricOutOfRange"):
 
     actual: Finite | Literal["inf", "-inf"]
     """The value that the query returned. Infinities are strings, because JSON cannot represent them as numbers."""
-    comparison: Literal["above", "below", "equals"]
+    comparison: Comparison
     bound: Finite
     labels: FailureText = ""
     """The labels of the series in Prometheus notation, such as `{job="shop"}`; empty if it has none."""
@@ -554,6 +557,19 @@ class RangeTooShort(MeasurementFailure, frozen=True, tag="rangeTooShort"):
     range_seconds: Finite
     interval_seconds: Finite
     min_range_seconds: Finite
+
+
+class LimitUnreachable(MeasurementFailure, frozen=True, tag="limitUnreachable"):
+    """No value that a query can return breaks a limit, so a value within that limit proves nothing."""
+
+    comparison: Comparison
+    bound: Finite
+    nearest_value: Finite
+    """The value that is nearest to the limit, among those that the query can return."""
+    is_due_to_buckets: bool
+    """Whether the query could break the limit if its histograms had more buckets."""
+    labels: FailureText = ""
+    """The labels of the series that cannot break the limit; empty if none can."""
 
 
 class AlertRuleMissing(MeasurementFailure, frozen=True, tag="alertRuleMissing"):
@@ -829,6 +845,7 @@ ProbeFailure = (
     | ScrapeIntervalUnknown
     | SeriesNotScraped
     | RangeTooShort
+    | LimitUnreachable
     | AlertRuleMissing
     | AlertRuleBroken
     | AlertFlapping

@@ -197,6 +197,17 @@ SENTENCES: Final[list[tuple[ProbeFailure, str]]] = [
         "the query has no current samples; check that the server scrapes the target of errors_total",
     ),
     (
+        probe_failures.LimitUnreachable("below", 1.5, 1, is_due_to_buckets=True, labels='{page="cart"}'),
+        'the query cannot break the limit `below: 1.5`: its value for {page="cart"} is never above 1, because a '
+        "quantile cannot leave the finite buckets of its histogram; choose a limit within the buckets, or add a bucket "
+        "beyond the limit",
+    ),
+    (
+        probe_failures.LimitUnreachable("above", 5, 5.000000000000001, is_due_to_buckets=False),
+        "the query cannot break the limit `above: 5`: its value is always above 5; choose a limit that the query can "
+        "reach, or change the query so that it shows a failure as a value",
+    ),
+    (
         probe_failures.RangeTooShort(60, 60, 120),
         "the query has a range of 60 s, but samples are 60 s apart; use a range of at least 120 s",
     ),
