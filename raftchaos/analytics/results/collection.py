@@ -19,7 +19,7 @@ class CollectionStatus(StrEnum):
     UNREACHABLE = "unreachable"
     """Prometheus does not answer, or the node lacks a secret or may not connect to it."""
     INVALID = "invalid"
-    """Prometheus rejects the query, or it returns a raw counter or too many series."""
+    """Prometheus rejects the query, or it returns a raw counter or too many series, or cannot reach its limit."""
     SUSPENDED = "suspended"
     UNASSIGNED = "unassigned"
 

@@ -247,7 +247,7 @@ class DiscoveryServices(Protocol):
 class CollectorServices(Protocol):
     """The peer's collector, which fetches the readings of objectives."""
 
-    async def check(self, source: PrometheusSource) -> QueryCheck:
+    async def check(self, source: PrometheusSource, objective_limits: Mapping[str, float]) -> QueryCheck:
         """Try a query on a node that has access to its server, within `limits.QUERY_CHECK_TIMEOUT` seconds."""
         ...
 
@@ -546,7 +546,11 @@ class PeerServices(Protocol):
         ...
 
     async def preview_metrics(self, orchestration: ResolvedOrchestration) -> tuple[PlannedMetricProbe, ...]:
-        """Run each `prometheus` probe of an experiment once on this peer, and return how its results lag."""
+        """Run each `prometheus` probe of an experiment once on this peer, and return how its results lag.
+
+        Raises:
+            Refused: If a query cannot reach its limit.
+        """
         ...
 
     async def submit(self, task: str, orchestration: ResolvedOrchestration) -> ProposalResult:

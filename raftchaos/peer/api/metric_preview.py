@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
+from raftchaos.common.errors import Refused
 from raftchaos.experiments.evaluation.active_intervals import active_ms, common_pulse
 from raftchaos.experiments.evaluation.metric_resolution import (
     ONE_SHOT_AFTERMATH_MS,
@@ -17,8 +18,12 @@ from raftchaos.experiments.results.tasks import PlannedMetricProbe
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.faults.spec.resolved import ResolvedStep
 from raftchaos.probes.catalog import prometheus
-from raftchaos.probes.results.probe_failure_text import describe_failure
-from raftchaos.probes.results.probe_failures import MeasurementFailure
+from raftchaos.probes.results.probe_failure_text import (
+    describe_failure,
+    describe_unreachable_limit,
+    remedy_for_unreachable_limit,
+)
+from raftchaos.probes.results.probe_failures import LimitUnreachable, MeasurementFailure
 from raftchaos.probes.runtime.ipc import ProbeResult
 from raftchaos.probes.spec.resolved import ProbePhase, ResolvedProbe
 
@@ -26,9 +31,19 @@ from raftchaos.probes.spec.resolved import ProbePhase, ResolvedProbe
 async def preview_metric_probes(
     experiment: ResolvedOrchestration, node: str, check_once: Callable[[ResolvedProbe], Awaitable[ProbeResult]]
 ) -> tuple[PlannedMetricProbe, ...]:
-    """Run each `prometheus` probe once on this node, and return what follows from the timing of its query."""
+    """Run each `prometheus` probe once on this node, and return what follows from the timing of its query.
+
+    Raises:
+        Refused: A query cannot reach its limit.
+    """
     probes = [probe for probe in experiment.steady_state if probe.type == prometheus.PROBE.type]
     results = await asyncio.gather(*map(check_once, probes))
+    for probe, result in zip(probes, results, strict=True):
+        if isinstance(result.failure, LimitUnreachable):
+            raise Refused(
+                f"the probe {probe.name} would prove nothing, since {describe_unreachable_limit(result.failure)}",
+                hint=remedy_for_unreachable_limit(result.failure),
+            )
     return tuple(_describe(experiment, node, probe, result) for probe, result in zip(probes, results, strict=True))
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections.abc import Mapping
 from typing import Final
 
 from raftchaos.analytics.results.collection import QueryCheck, QueryProblem
@@ -31,6 +32,8 @@ class QueryCheckRequest(PeerMessage, frozen=True):
     requester: str
     to: str
     source: PrometheusSource
+    limits: Mapping[str, float]
+    """The limits of the objective, which the query must be able to reach."""
 
 
 class QueryCheckResponse(PeerMessage, frozen=True):
@@ -53,11 +56,11 @@ class ClusterQueryChecker:
         peer.bus.register(QueryCheckRequest, self._on_request)
         peer.bus.register(QueryCheckResponse, self._on_response)
 
-    async def check(self, source: PrometheusSource) -> QueryCheck:
+    async def check(self, source: PrometheusSource, objective_limits: Mapping[str, float]) -> QueryCheck:
         """Return the result of the first node that has access, or else this node's, within `QUERY_CHECK_TIMEOUT`."""
         own_name = self._peer.name
         others = [node.name for node in self._peer.state.nodes.values() if is_live(node) and node.name != own_name]
-        own_check = asyncio.create_task(self._check_here(source))
+        own_check = asyncio.create_task(self._check_here(source, objective_limits))
         checks = [own_check]
         try:
             with contextlib.suppress(TimeoutError):
@@ -65,7 +68,9 @@ class ClusterQueryChecker:
                     for nodes in (others[:_FIRST_OTHER_NODES], others[_FIRST_OTHER_NODES:]):
                         if result := await _first_with_access(checks, _HEDGE_DELAY_SECONDS):
                             return result
-                        checks += [asyncio.create_task(self._check_on(node, source)) for node in nodes]
+                        checks += [
+                            asyncio.create_task(self._check_on(node, source, objective_limits)) for node in nodes
+                        ]
                     if result := await _first_with_access(checks, limits.QUERY_CHECK_TIMEOUT):
                         return result
             if own_check.done():
@@ -82,14 +87,14 @@ class ClusterQueryChecker:
             for _ in range(MAX_OPEN_QUERIES_PER_SERVER):
                 group.create_task(self._serve_requests())
 
-    async def _check_here(self, source: PrometheusSource) -> QueryCheck:
-        result = await count_series(self._queries, source)
+    async def _check_here(self, source: PrometheusSource, objective_limits: Mapping[str, float]) -> QueryCheck:
+        result = await count_series(self._queries, source, objective_limits)
         if isinstance(result, QueryProblem):
             return QueryCheck(self._peer.name, problem=result)
         return QueryCheck(self._peer.name, series_count=result)
 
-    async def _check_on(self, node: str, source: PrometheusSource) -> QueryCheck:
-        request = QueryCheckRequest(self._peer.request_ids.next(), self._peer.name, node, source)
+    async def _check_on(self, node: str, source: PrometheusSource, objective_limits: Mapping[str, float]) -> QueryCheck:
+        request = QueryCheckRequest(self._peer.request_ids.next(), self._peer.name, node, source, objective_limits)
         self._responses[request.id] = asyncio.get_running_loop().create_future()
         try:
             while not self._peer.bus.send_or_relay(node, request):  # noqa: ASYNC110 - `check` bounds the wait.
@@ -103,7 +108,7 @@ class ClusterQueryChecker:
             deadline, request = await self._incoming.get()
             with contextlib.suppress(TimeoutError):  # The requester has reported the timeout.
                 async with asyncio.timeout_at(deadline):
-                    check = await self._check_here(request.source)
+                    check = await self._check_here(request.source, request.limits)
                 response = QueryCheckResponse(request.id, request.requester, check)
                 self._peer.bus.send_or_relay(request.requester, response)
 

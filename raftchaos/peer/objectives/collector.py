@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 from weakref import WeakValueDictionary
@@ -71,9 +71,9 @@ class Collector:
         self._collections: dict[str, _Collection] = {}
         self._history_slots: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
 
-    async def check(self, source: PrometheusSource) -> QueryCheck:
+    async def check(self, source: PrometheusSource, objective_limits: Mapping[str, float]) -> QueryCheck:
         """Try a query on a node that has access to its server, within `limits.QUERY_CHECK_TIMEOUT` seconds."""
-        return await self._checker.check(source)
+        return await self._checker.check(source, objective_limits)
 
     def states(self) -> dict[str, CollectionState]:
         """Return the states of this peer's objectives, and of those that no peer collects, by name."""
@@ -123,6 +123,7 @@ class Collector:
             self._queries,
             deliver=self._analyst_input.deliver,
             free_capacity=self._free_capacity,
+            current_limits=lambda: self._limits_of(stored.name),
         )
         collection.reader = reader
         collection.tasks = [
@@ -150,6 +151,10 @@ class Collector:
     def _series_count(self, stored: StoredObjective) -> int | None:
         collection = self._current_collection(stored)
         return collection.reader.series_count if collection and collection.reader else None
+
+    def _limits_of(self, name: str) -> Mapping[str, float]:
+        stored = self._peer.state.objectives.get(name)
+        return {} if stored is None else stored.objective.limits
 
     def _free_capacity(self) -> int:
         readers = [collection.reader for collection in self._collections.values() if collection.reader]

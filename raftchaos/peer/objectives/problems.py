@@ -8,6 +8,7 @@ from raftchaos.analytics.results.collection import QueryProblem, QueryProblemKin
 from raftchaos.common import limits
 from raftchaos.probes.metrics.queries import QueryFailure, TooManySeries, describe_query_failure
 from raftchaos.probes.results import probe_failures
+from raftchaos.probes.results.probe_failure_text import describe_unreachable_limit, remedy_for_unreachable_limit
 
 _FEWER_SERIES_HINT: Final = "select fewer by their labels, or combine them with sum by (...) or max by (...)"
 
@@ -65,6 +66,12 @@ def raw_counter(name: str) -> QueryProblem:
     """Return the problem of a query that uses a counter's total."""
     message = f"the query uses the raw counter {name:.200}, which only accumulates"
     return QueryProblem(QueryProblemKind.INVALID_QUERY, message, f"use its rate, such as rate({name:.200}[5m])")
+
+
+def unreachable_limit(failure: probe_failures.LimitUnreachable) -> QueryProblem:
+    """Return the problem of a limit that no value of the query breaks."""
+    message = describe_unreachable_limit(failure)
+    return QueryProblem(QueryProblemKind.INVALID_QUERY, message, remedy_for_unreachable_limit(failure))
 
 
 def node_full(series_count: int, room: int) -> QueryProblem:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Final
 
 import msgspec
@@ -13,8 +14,8 @@ from raftchaos.common import limits
 from raftchaos.common.schema.error_text import format_expectation
 from raftchaos.peer.objectives import problems
 from raftchaos.probes.catalog.base import is_url
-from raftchaos.probes.catalog.prometheus import PrometheusParameters
-from raftchaos.probes.metrics.queries import QueryFailure, RangeResult, RawCounter
+from raftchaos.probes.catalog.prometheus import PrometheusExpected, PrometheusParameters
+from raftchaos.probes.metrics.queries import LimitCheck, QueryFailure, RangeResult, RawCounter
 from raftchaos.probes.runtime.query_process import QueryProcess
 
 ACCESS_QUERY: Final = "vector(1)"
@@ -64,12 +65,28 @@ async def check_counters(queries: QueryProcess, parameters: PrometheusParameters
     return None if result.name is None else problems.raw_counter(result.name)
 
 
-async def count_series(queries: QueryProcess, source: PrometheusSource) -> int | QueryProblem:
-    """Try the query of a new objective, and return its number of series or its problem."""
+async def check_limits(
+    queries: QueryProcess, parameters: PrometheusParameters, objective_limits: Mapping[str, float]
+) -> QueryProblem | None:
+    """Return a problem if the query cannot reach one of `Objective.limits`, or if the server fails meanwhile."""
+    if not objective_limits:
+        return None
+    expected = PrometheusExpected(above=objective_limits.get("above"), below=objective_limits.get("below"))
+    result = await queries.check_limits(parameters, expected)
+    if not isinstance(result, LimitCheck):
+        return await diagnose(queries, parameters, result)
+    return None if result.unreachable is None else problems.unreachable_limit(result.unreachable)
+
+
+async def count_series(
+    queries: QueryProcess, source: PrometheusSource, objective_limits: Mapping[str, float]
+) -> int | QueryProblem:
+    """Try the query and the limits of a new objective, and return its number of series or its problem."""
     parameters = query_parameters(source)
     if isinstance(parameters, QueryProblem):
         return parameters
     present = await read_present(queries, parameters)
     if isinstance(present, QueryProblem):
         return present
-    return await check_counters(queries, parameters) or len(present.series)
+    problem = await check_counters(queries, parameters) or await check_limits(queries, parameters, objective_limits)
+    return problem or len(present.series)

@@ -8,14 +8,14 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Final
 
 from raftchaos.analytics.analyst.protocol import HISTORY_SECONDS, HISTORY_STEP, RECENT_STEPS, ObjectiveReadings
 from raftchaos.analytics.results.collection import CollectionState, CollectionStatus, QueryProblem, QueryProblemKind
 from raftchaos.common import limits
 from raftchaos.peer.objectives import problems
-from raftchaos.peer.objectives.query_check import check_counters, diagnose, read_present
+from raftchaos.peer.objectives.query_check import check_counters, check_limits, diagnose, read_present
 from raftchaos.probes.catalog.prometheus import PrometheusParameters
 from raftchaos.probes.metrics.queries import MAX_QUERY_READINGS, DataTiming, PackedSeries, RangeResult
 from raftchaos.probes.runtime.query_process import QueryProcess
@@ -64,8 +64,14 @@ class ObjectiveReader:
         *,
         deliver: Callable[[ObjectiveReadings], Awaitable[None]],
         free_capacity: Callable[[], int],
+        current_limits: Callable[[], Mapping[str, float]],
     ) -> None:
-        """Create the reader. `free_capacity` returns how many more series the peer can take."""
+        """Create the reader.
+
+        Args:
+            free_capacity: Returns how many more series the peer can take.
+            current_limits: Returns the objective's limits, which may change while its query stays the same.
+        """
         self.series_count: int | None = None
         """The number of series that the query has last returned."""
         self.needs_history = asyncio.Event()
@@ -74,6 +80,10 @@ class ObjectiveReader:
         self._queries = queries
         self._deliver = deliver
         self._free_capacity = free_capacity
+        self._current_limits = current_limits
+        self._reachable_limits: Mapping[str, float] = {}
+        """The limits that the query was found to reach, during `_limit_check_validity`."""
+        self._limit_check_validity = range(0)
         self._problem: QueryProblem | None = None
         self._history_problem: QueryProblem | None = None
         self._inspection_problem: QueryProblem | None = None
@@ -143,7 +153,18 @@ class ObjectiveReader:
         # The analyst sees only a gap, and would in time drop a series that is as far beyond its limit as it can be.
         if any(abs(series.readings()[0]) >= limits.MAX_READING_MAGNITUDE for series in present.series):
             return problems.INFINITE_VALUE
-        return None
+        # This comes after the readings, because another series or the other limit may still show a breach.
+        return await self._check_limits()
+
+    async def _check_limits(self) -> QueryProblem | None:
+        objective_limits = self._current_limits()
+        if objective_limits == self._reachable_limits and self._now in self._limit_check_validity:
+            return None
+        problem = await check_limits(self._queries, self._parameters, objective_limits)
+        if problem is None:
+            self._reachable_limits = objective_limits
+            self._limit_check_validity = range(self._now, self._now + _TIMING_LIFETIME_SECONDS)
+        return problem
 
     async def _inspect(self) -> QueryProblem | None:
         """Measure the timing of the samples, and look for problems that the query's values do not show."""

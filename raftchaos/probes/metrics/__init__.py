@@ -3,5 +3,7 @@
 `promql` finds the selectors in a query, and `inspector` asks the server about their samples and recording rules. The
 result is a `raftchaos.probes.results.metric_timing.MetricReading`. Nothing here knows about probes or experiments.
 
+`limit_check` finds a limit that a query cannot reach, from the tree of `expressions` and the rules of `value_range`.
+
 `queries` defines the requests for whole series and their results, and `query_client` answers them in the sandbox.
 """

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections import deque
+from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
 MIN_CHANGES_PER_RESET: Final = 10
@@ -19,9 +20,9 @@ _TOKEN: Final = re.compile(
     | (?P<string>{_STRING})
     | (?P<matchers>\{{(?:{_STRING}|\#[^\n]*+|[^}}"'`])*+\}})
     | (?P<range>\[[^\]]*+\])
-    | (?P<number>\.?\d[\w.]*)
+    | (?P<number>[\d.]++[eE][+-]\d+|\.?\d[\w.]*)
     | (?P<name>[A-Za-z_:][\w:.]*)
-    | (?P<symbol>.)
+    | (?P<symbol>[<>=!]=|.)
     """,
     re.VERBOSE,
 )
@@ -84,12 +85,40 @@ class Selector(NamedTuple):
         return "{" + ", ".join(matchers) + "}"
 
 
-class _Token(NamedTuple):
+class Token(NamedTuple):
+    """A word or a symbol of a query. The matchers of a selector form one token, and so does a range."""
+
     kind: str
     text: str
+    position: int = 0
+    """The index of its first character in the query."""
 
 
-_END: Final = _Token("end", "")
+END: Final = Token("end", "")
+
+
+def tokenize(query: str) -> Iterator[Token]:
+    """Yield the tokens of a query, without white space and comments."""
+    for match in _TOKEN.finditer(query):
+        if match.lastgroup != "ignored":
+            yield Token(str(match.lastgroup), match[0], match.start())
+
+
+def find_matchers(text: str) -> frozenset[tuple[str, str, str]]:
+    """Return the label, the operator and the value of each matcher in a selector.
+
+    Raises:
+        PromQlError: The selector contains anything else, such as a quoted name.
+    """
+    if rest := _MATCHER.sub("", text).strip("{}, \t\r\n"):
+        raise PromQlError(rest)
+    return frozenset((match["label"], match["operator"], match["value"][1:-1]) for match in _MATCHER.finditer(text))
+
+
+def format_labels(labels: Mapping[str, str]) -> str:
+    """Return labels in the notation of a selector, without the name of the metric or alert. It is empty without any."""
+    pairs = ", ".join(f'{name}="{value}"' for name, value in labels.items() if name not in ("__name__", "alertname"))
+    return f"{{{pairs}}}" if pairs else ""
 
 
 def find_selectors(query: str) -> list[Selector]:
@@ -135,8 +164,7 @@ class _SelectorFinder:
     """
 
     def __init__(self, query: str) -> None:
-        tokens = (_Token(str(match.lastgroup), match[0]) for match in _TOKEN.finditer(query))
-        self._tokens = deque(token for token in tokens if token.kind != "ignored")
+        self._tokens = deque(tokenize(query))
         self._selectors: list[Selector] = []
         self._operand_start = 0
         self._open_parentheses: list[tuple[str, int]] = []
@@ -164,15 +192,15 @@ class _SelectorFinder:
                 _, self._operand_start = self._open_parentheses.pop()
         return self._selectors
 
-    def _peek(self) -> _Token:
-        return self._tokens[0] if self._tokens else _END
+    def _peek(self) -> Token:
+        return self._tokens[0] if self._tokens else END
 
-    def _take(self) -> _Token:
-        return self._tokens.popleft() if self._tokens else _END
+    def _take(self) -> Token:
+        return self._tokens.popleft() if self._tokens else END
 
     def _skip_parentheses(self) -> None:
         if self._peek().text == "(":
-            while self._take().text not in (")", _END.text):
+            while self._take().text not in (")", END.text):
                 pass
 
     def _on_name(self, name: str) -> None:

@@ -10,9 +10,9 @@ from collections.abc import Mapping
 from typing import Final
 
 from raftchaos.common.records.record import Count, Record
-from raftchaos.probes.catalog.prometheus import PrometheusParameters
+from raftchaos.probes.catalog.prometheus import PrometheusExpected, PrometheusParameters
 from raftchaos.probes.results.probe_failure_text import describe_failure
-from raftchaos.probes.results.probe_failures import ProbeFailure
+from raftchaos.probes.results.probe_failures import LimitUnreachable, ProbeFailure
 
 MAX_QUERY_READINGS: Final = 200_000
 """The limit on the series of one result times the readings of each."""
@@ -64,7 +64,13 @@ class RawCounterQuery(_Query, frozen=True):
     """A request for the `RawCounter` of a query."""
 
 
-MetricQuery = RangeQuery | RawCounterQuery | InstantQuery | TimingQuery | CounterNamesQuery
+class LimitQuery(_Query, frozen=True):
+    """A request for the `LimitCheck` of a query."""
+
+    limits: PrometheusExpected
+
+
+MetricQuery = RangeQuery | RawCounterQuery | LimitQuery | InstantQuery | TimingQuery | CounterNamesQuery
 
 
 class _Outcome(Record, frozen=True, tag=True, tag_field="code"):
@@ -120,6 +126,12 @@ class RawCounter(_Outcome, frozen=True):
     name: str | None
 
 
+class LimitCheck(_Outcome, frozen=True):
+    """A limit that a query cannot reach, or None if it may reach all of them."""
+
+    unreachable: LimitUnreachable | None
+
+
 class TooManySeries(_Outcome, frozen=True, tag="tooManySeries"):
     """A query has returned more series than its caller, or the limit on readings, allows."""
 
@@ -128,7 +140,7 @@ class TooManySeries(_Outcome, frozen=True, tag="tooManySeries"):
 
 
 QueryFailure = ProbeFailure | TooManySeries
-QueryResult = RangeResult | DataTiming | CounterNames | RawCounter
+QueryResult = RangeResult | DataTiming | CounterNames | RawCounter | LimitCheck
 QueryOutcome = QueryResult | QueryFailure
 
 

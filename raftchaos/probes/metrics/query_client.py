@@ -12,6 +12,7 @@ from typing import Annotated, Final, Generic, Literal, TypeVar
 import msgspec
 
 from raftchaos.probes.metrics.inspector import QueryInspector
+from raftchaos.probes.metrics.limit_check import find_unreachable_limit
 from raftchaos.probes.metrics.promql import (
     MIN_CHANGES_PER_RESET,
     PromQlError,
@@ -27,6 +28,8 @@ from raftchaos.probes.metrics.queries import (
     CounterNamesQuery,
     DataTiming,
     InstantQuery,
+    LimitCheck,
+    LimitQuery,
     MetricQuery,
     PackedSeries,
     QueryOutcome,
@@ -118,6 +121,8 @@ class QueryClient(MonitoringClient):
                         return await self._read_timing()
                     case RawCounterQuery():
                         return await self._find_raw_counter()
+                    case LimitQuery():
+                        return await self._check_limits(self._query)
                     case CounterNamesQuery():
                         return await self._read_counter_names()
         except ProbeUnavailableError as error:
@@ -213,6 +218,9 @@ class QueryClient(MonitoringClient):
             if not selector.name or not await self._is_counter(selector):
                 return RawCounter(None)
         return RawCounter(selectors[0].name if selectors else None)
+
+    async def _check_limits(self, query: LimitQuery) -> LimitCheck:
+        return LimitCheck(await find_unreachable_limit(self._promql, query.limits, self, await self._server_time_ms()))
 
     async def _is_counter(self, selector: Selector) -> bool:
         """Return whether a metric is declared as a counter, or else is named and behaves like one."""

@@ -27,6 +27,8 @@ from raftchaos.probes.catalog.prometheus import PrometheusExpected, PrometheusPa
 from raftchaos.probes.http.response import HttpResponse, read_response
 from raftchaos.probes.http.service_client import ServiceClient, ServiceUnreachableError
 from raftchaos.probes.metrics.inspector import Inspection, QueryInspector, RecordingRule
+from raftchaos.probes.metrics.limit_check import find_unreachable_limit
+from raftchaos.probes.metrics.promql import format_labels
 from raftchaos.probes.probers.base import ProbeAccess, Prober, ProbeUnavailableError, call_with_cpu_limit
 from raftchaos.probes.results.metric_timing import MetricReading, QueryTiming
 from raftchaos.probes.results.probe_failures import (
@@ -37,6 +39,7 @@ from raftchaos.probes.results.probe_failures import (
     AlertRuleMissing,
     EmptyQueryResult,
     InvalidMonitoringResponse,
+    LimitUnreachable,
     MeasurementTimeout,
     MetricOutOfRange,
     MonitoringResponseTooLarge,
@@ -58,6 +61,8 @@ _MAX_TRACKED_ALERTS: Final = 1000  # This bounds the memory that the detection o
 _EMPTY_CAUSES: Final = (RangeTooShort, ScrapeIntervalUnknown)  # These explain an empty result.
 _DEFAULT_INTERVAL_MS: Final = 60_000
 """Prometheus's default interval of scrapes and of rules. It is assumed where the real one cannot be determined."""
+_LIMIT_CHECK_INTERVAL_SECONDS: Final = 5.0
+"""Whether a query can reach its limits is checked again after this time, because new series may have other buckets."""
 
 
 class MonitoringClient:
@@ -94,8 +99,12 @@ class MonitoringClient:
 
     async def values(self, query: str, at_ms: int) -> Mapping[str, float]:
         """Evaluate a query of the inspector (see `MetricsServer`)."""
+        return {labels.get("fact", ""): value for labels, value in await self.series(query, at_ms)}
+
+    async def series(self, query: str, at_ms: int) -> Sequence[tuple[Labels, float]]:
+        """Evaluate a query of the check of limits (see `SeriesServer`)."""
         response = await self._fetch_in_time("api/v1/query", [("query", query), _time_argument(at_ms)])
-        return call_with_cpu_limit(_parse_facts, response)
+        return call_with_cpu_limit(_parse_series, response)
 
     async def recording_rules(self, names: Sequence[str]) -> Sequence[RecordingRule]:
         """Return the server's recording rules (see `MetricsServer`). Older servers ignore the names."""
@@ -136,11 +145,14 @@ class PrometheusProber(MonitoringClient, Prober):
         self._inspection: Inspection | None = None
         self._inspection_failure: ProbeFailure | None = None
         self._inspected_at = 0.0
+        self._unreachable_limit: LimitUnreachable | None = None
+        self._limit_check_due_at = -math.inf
 
     async def prepare(self, timeout_seconds: float) -> None:
-        """Ask the server for its time, and for the age of the query's samples. The timeout applies to each request.
+        """Ask the server for its time, the age of the query's samples, and whether the query can reach its limits.
 
-        A failure is kept for `check`, because a value that is out of range counts even if its age is unknown.
+        The timeout applies to each request. A failure is kept for `check`, because a value that is out of range counts
+        even if its age is unknown.
         """
         self._timeout_seconds = timeout_seconds
         self._inspection = None
@@ -148,9 +160,15 @@ class PrometheusProber(MonitoringClient, Prober):
         self._inspected_at = time.monotonic()
         try:
             self._inspection = await self._inspect(self._inspector)
-            self._inspection_failure = self._inspection.problem
+            await self._check_limits(self._inspection.reading.now_ms)
+            self._inspection_failure = self._unreachable_limit or self._inspection.problem
         except ProbeUnavailableError as error:
             self._inspection_failure = error.failure
+
+    async def _check_limits(self, at_ms: int) -> None:
+        if time.monotonic() >= self._limit_check_due_at:
+            self._unreachable_limit = await find_unreachable_limit(self._query, self._expect, self, at_ms)
+            self._limit_check_due_at = time.monotonic() + _LIMIT_CHECK_INTERVAL_SECONDS
 
     async def check(self) -> ProbeFailure | None:
         """Run the query and check its values."""
@@ -167,6 +185,8 @@ class PrometheusProber(MonitoringClient, Prober):
                 raise ProbeUnavailableError(self._inspection_failure) from None
             raise
         _labels, self.measured_value = values[0]
+        if self._unreachable_limit is not None and all(math.isnan(value) for _, value in values):
+            raise ProbeUnavailableError(self._unreachable_limit)  # Unlike NaN, this does not end with more traffic.
         failure = check_values(self._expect, values)
         if failure is None and self._inspection_failure is not None:
             raise ProbeUnavailableError(self._inspection_failure)
@@ -277,7 +297,7 @@ def parse_query_values(response: HttpResponse) -> list[tuple[str, float]]:
     if result_type == "scalar":
         samples = [("", result)]
     elif result_type == "vector":
-        samples = [(_format_labels(series.get("metric", {})), series.get("value")) for series in result]
+        samples = [(format_labels(series.get("metric", {})), series.get("value")) for series in result]
     else:
         raise ProbeUnavailableError(UnsupportedResultType(str(result_type)))
     if not samples:
@@ -292,9 +312,11 @@ def _time_argument(at_ms: int) -> tuple[str, str]:
     return "time", f"{at_ms / 1000:.3f}"
 
 
-def _parse_facts(response: HttpResponse) -> dict[str, float]:
-    result = parse_prometheus_data(response)["result"]
-    return {series["metric"].get("fact", ""): float(series["value"][1]) for series in result}
+def _parse_series(response: HttpResponse) -> list[tuple[Labels, float]]:
+    data = parse_prometheus_data(response)
+    if data.get("resultType") != "vector":
+        return []
+    return [(series["metric"], float(series["value"][1])) for series in data["result"] if "value" in series]
 
 
 def _parse_recording_rules(response: HttpResponse) -> list[RecordingRule]:
@@ -440,12 +462,7 @@ def _is_selected(alert_labels: Labels, names: list[str], labels: Labels) -> bool
 
 def _alert_identity(alert_labels: Labels) -> tuple[str, str]:
     """Return the name of an alert and its other labels."""
-    return str(alert_labels.get("alertname")), _format_labels(alert_labels)
-
-
-def _format_labels(labels: Labels) -> str:
-    pairs = ", ".join(f'{name}="{value}"' for name, value in labels.items() if name not in ("__name__", "alertname"))
-    return f"{{{pairs}}}" if pairs else ""
+    return str(alert_labels.get("alertname")), format_labels(alert_labels)
 
 
 def _check_value(expected: PrometheusExpected, labels: str, value: float) -> MetricOutOfRange | None:

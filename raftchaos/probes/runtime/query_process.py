@@ -13,13 +13,15 @@ from raftchaos.common import limits
 from raftchaos.common.records.frames import frame_receiver
 from raftchaos.common.records.record import Record
 from raftchaos.common.system.clock import Clock
-from raftchaos.probes.catalog.prometheus import PrometheusParameters
+from raftchaos.probes.catalog.prometheus import PrometheusExpected, PrometheusParameters
 from raftchaos.probes.metrics.queries import (
     QUERY_TIMEOUT_SECONDS,
     CounterNames,
     CounterNamesQuery,
     DataTiming,
     InstantQuery,
+    LimitCheck,
+    LimitQuery,
     MetricQuery,
     QueryFailure,
     QueryOutcome,
@@ -89,6 +91,12 @@ class QueryProcess(OnDemandProcess):
     async def find_raw_counter(self, parameters: PrometheusParameters) -> RawCounter | QueryFailure:
         """Find out whether a query returns the totals of counters."""
         return await self._call(RawCounterQuery(parameters), RawCounter)
+
+    async def check_limits(
+        self, parameters: PrometheusParameters, expected: PrometheusExpected
+    ) -> LimitCheck | QueryFailure:
+        """Find out whether a query can reach its limits."""
+        return await self._call(LimitQuery(parameters, expected), LimitCheck)
 
     async def _call(self, query: MetricQuery, result_type: type[ResultT]) -> ResultT | QueryFailure:
         server = urlsplit(query.parameters.url).netloc

@@ -126,7 +126,7 @@ class FakeCollector:
         self._machine = machine
         self._node = node
 
-    async def check(self, source: PrometheusSource) -> QueryCheck:
+    async def check(self, source: PrometheusSource, objective_limits: Mapping[str, float]) -> QueryCheck:
         return QueryCheck(self._node, series_count=1)
 
     def states(self) -> dict[str, CollectionState]:

@@ -61,7 +61,15 @@ class RecordingReader(ObjectiveReader):
     def __init__(self, queries: QueryProcess, url: str, query: str, capacity: int = 1000) -> None:
         self.messages: list[ObjectiveReadings] = []
         parameters = PrometheusParameters(url=url, query=query)
-        super().__init__("test", parameters, queries, deliver=self._record, free_capacity=lambda: capacity)
+        self.limits: dict[str, float] = {}
+        super().__init__(
+            "test",
+            parameters,
+            queries,
+            deliver=self._record,
+            free_capacity=lambda: capacity,
+            current_limits=lambda: self.limits,
+        )
 
     async def _record(self, readings: ObjectiveReadings) -> None:
         self.messages.append(readings)
@@ -146,6 +154,18 @@ async def test_one_infinite_series_makes_its_objective_unknown(
         assert reader.times(HISTORY_STEP) or reader.times(15) or reader.times(60)
 
 
+async def test_a_limit_out_of_reach_makes_its_objective_unknown_until_it_is_changed(
+    server: PrometheusServer, queries: QueryProcess
+) -> None:
+    reader = RecordingReader(queries, server.url, "clamp_max(depth, 5)")
+    statuses = []
+    for limit in (5, 6, 4):
+        reader.limits = {"below": limit}
+        await reader.poll()
+        statuses.append(reader.state.status)
+    assert statuses == [CollectionStatus.LOADING, CollectionStatus.INVALID, CollectionStatus.LOADING]
+
+
 async def test_series_may_outgrow_the_bound_and_return_to_it(server: PrometheusServer, queries: QueryProcess) -> None:
     reader = RecordingReader(queries, server.url, 'many{id!="0"}')
     await reader.poll()
@@ -169,7 +189,7 @@ async def test_only_the_totals_of_counters_are_refused(server: PrometheusServer,
         ("disk_used", 1),
         ("disk_used / disk_total", 1),
     ):
-        assert await count_series(queries, PrometheusSource(server.url, query)) == expected, query
+        assert await count_series(queries, PrometheusSource(server.url, query), {}) == expected, query
 
 
 async def test_a_wrong_query_is_told_from_a_lack_of_access(server: PrometheusServer, queries: QueryProcess) -> None:
@@ -183,6 +203,6 @@ async def test_a_wrong_query_is_told_from_a_lack_of_access(server: PrometheusSer
         (PrometheusSource(f"{server.url}/elsewhere", "depth"), QueryProblemKind.NO_ACCESS),
         (PrometheusSource(server.url, "depth", {"Authorization": "token"}), QueryProblemKind.NO_ACCESS),
     ):
-        problem = await count_series(queries, source)
+        problem = await count_series(queries, source, {})
         assert isinstance(problem, QueryProblem)
         assert problem.kind is kind, source

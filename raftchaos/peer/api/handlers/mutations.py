@@ -9,7 +9,9 @@ task or a halt, this holds only if every attempt carries the same id.
 
 from __future__ import annotations
 
+import asyncio
 import base64
+import contextlib
 import secrets
 from typing import Final
 
@@ -69,6 +71,8 @@ from raftchaos.peer.api.views import node_view, proxy_view
 
 DOCUMENT_SOURCE: Final = "request"
 """The name by which validation errors refer to a submitted document."""
+_METRIC_CHECK_SECONDS: Final = 3.0
+"""The time for which a submission waits for Prometheus, which may be reachable only from other nodes."""
 
 
 async def submit(context: Context, request: web.Request) -> web.StreamResponse:
@@ -95,9 +99,17 @@ async def submit_and_respond(context: Context, task: str, orchestration: Resolve
     if not already_exists:
         orchestration = await look_up_objectives(context, orchestration)
         orchestration = await context.services.resolve_pods(orchestration)
+        await _refuse_unreachable_limits(context, orchestration)
     await context.services.check_targets(task, orchestration)
     await await_write(context, context.services.submit(task, orchestration))
     return await task_response(context, task, status=200 if already_exists else 201)
+
+
+async def _refuse_unreachable_limits(context: Context, orchestration: ResolvedOrchestration) -> None:
+    """Raise Refused as a dry run does. If this node cannot tell, the probes find such a limit when they run."""
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(_METRIC_CHECK_SECONDS):
+            await context.services.preview_metrics(orchestration)
 
 
 async def look_up_objectives(context: Context, orchestration: ResolvedOrchestration) -> ResolvedOrchestration:

@@ -71,23 +71,26 @@ async def remove_objective(context: Context, request: web.Request) -> web.Stream
 
 
 async def _check_new_queries(context: Context, body: ObjectivesBody) -> dict[str, int]:
-    """Try each query that is new or has changed, and return its number of series by the objective's name.
+    """Try each query that is new or has new limits, and return its number of series by the objective's name.
 
     Raises:
-        UsageError: A query is wrong, or returns no series, a raw counter or too many series.
+        UsageError: A query is wrong, or returns no series, a raw counter or too many series, or cannot reach a limit.
         Refused: No peer has access to the server of a query.
     """
     existing = context.services.state.objectives
-    new_sources = []
+    new_queries = []
     for objective in body.objectives:
-        is_known = objective.name in existing and existing[objective.name].source == objective.source
+        stored = existing.get(objective.name)
+        is_known = stored and (stored.source, stored.objective.limits) == (objective.source, objective.limits)
         if isinstance(objective.source, PrometheusSource) and not is_known:
-            new_sources.append((objective.name, objective.source))
+            new_queries.append((objective.name, objective.source, objective.limits))
     series_counts = {}
-    for start in range(0, len(new_sources), _CONCURRENT_CHECKS):
-        batch = dict(new_sources[start : start + _CONCURRENT_CHECKS])
-        checks = await asyncio.gather(*map(context.services.collector.check, batch.values()))
-        for name, check in zip(batch, checks, strict=True):
+    for start in range(0, len(new_queries), _CONCURRENT_CHECKS):
+        batch = new_queries[start : start + _CONCURRENT_CHECKS]
+        checks = await asyncio.gather(
+            *(context.services.collector.check(source, limits) for _, source, limits in batch)
+        )
+        for (name, _, _), check in zip(batch, checks, strict=True):
             _raise_for_problem(name, check)
             series_counts[name] = check.series_count or 0
     return series_counts
