@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 from raftchaos.common.runs import RunStatus
 from raftchaos.experiments.report import fixes
 from raftchaos.experiments.report import text as report_text
+from raftchaos.experiments.report.broken_requirements import BrokenRecovery, broken_requirements
 from raftchaos.experiments.results.report import TaskReport
 from raftchaos.experiments.results.unconfirmed import left_behind
 from raftchaos.experiments.state.resolved import AssertionKind
@@ -20,9 +21,7 @@ from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus, Ver
 _ADVICE_BY_FAILED_CLAIM: Final = {
     AssertionKind.MIN_SUCCESS_RATE: "Check the service's logs for the times when the probe failed.",
     AssertionKind.MAX_DETECTION_SECONDS: "Add an alert for this fault, or make it fire sooner.",
-    AssertionKind.MAX_RECOVERY_SECONDS: (
-        "Check what delays the recovery of the service: timeouts, backoff, or dead connections."
-    ),
+    AssertionKind.MAX_RECOVERY_SECONDS: fixes.recover_sooner(),
     AssertionKind.MAX_RETRY_AMPLIFICATION: fixes.limit_retries(),
     AssertionKind.MAX_BREAKER_TRIP_SECONDS: (
         "Add a circuit breaker, so that clients pause when most of their requests fail."
@@ -31,6 +30,13 @@ _ADVICE_BY_FAILED_CLAIM: Final = {
     AssertionKind.MAX_UNEXPECTED_ANOMALIES: "Check what else the fault affected.",
 }
 """The advice for a failed assertion, keyed by the assertion's kind."""
+_UNREACHED_CODES: Final = (
+    "faultAffectedNothing",
+    "dependencyNotUsed",
+    "dependencyUseNotShown",
+    "onlyOtherCallsMatched",
+)
+"""The reasons that more requests, or other ones, can remove."""
 
 
 class Advice(NamedTuple):
@@ -61,27 +67,17 @@ def _advice_for_outcome(report: TaskReport) -> list[Advice]:
         find_limit = Advice("Find the limit of the service: let a step search for the strength at which it breaks.")
         return [run_regularly] if _has_bisection(report) else [run_regularly, find_limit]
     if task.verdict is Verdict.OBSERVED:
-        add_steady_state = "Define a steady state, and the next report will show whether the service kept it."
-        return [Advice(add_steady_state, "raftchaos template steady-state")]
+        return [_advice_without_verdict(report)]
+    if task.verdict is Verdict.FAILED:
+        return [*map(Advice, _advice_for_failure(report)), rerun]
     if task.status in (TaskStatus.CANCELLED, TaskStatus.HALTED):
         return [Advice("The experiment was stopped before it could prove anything. Run it again.")]
     category = task.reason_category
-    if category is ReasonCategory.ASSERTION:
-        return [*map(Advice, _advice_for_assertions(report)), rerun]
     if category is ReasonCategory.UNDECIDED:
         return [
             Advice("See what was asserted, and what was missing to decide it."),
             Advice("Then run the experiment again."),
         ]
-    if category is ReasonCategory.STEADY_STATE:
-        failed_probe = next(
-            (probe for probe in report.probes if report_text.caused_verdict(report, probe) and probe.failures), None
-        )
-        time_phrase = ""
-        if failed_probe:
-            first_failure = failed_probe.failures[0]
-            time_phrase = f" from {report_text.format_timestamp(first_failure.at_ms)} on"
-        return [Advice(f"Check the service's logs{time_phrase}."), rerun]
     if category is ReasonCategory.UNHEALTHY_BASELINE:
         return [
             Advice("Make the service healthy first: no fault was injected."),
@@ -96,14 +92,45 @@ def _advice_for_outcome(report: TaskReport) -> list[Advice]:
         ]
     if category is ReasonCategory.NO_EVIDENCE:
         return [
-            Advice(
-                "Send requests through the proxies while the experiment runs, and check that the faults match them."
-            ),
+            *_advice_on_requests(report),
             Advice("See what each step would affect.", "raftchaos run FILE --dry-run"),
         ]
-    failed_node = next((run.node for _, run in report_text.all_runs(report) if run.status is RunStatus.FAILED), "")
-    node_phrase = f" on {failed_node}" if failed_node else ""
-    return [Advice(f"See what the peer{node_phrase} lacks for this fault.", "raftchaos fault types"), rerun]
+    failed_node = next((run.node for _, run in report_text.all_runs(report) if run.status is RunStatus.FAILED), None)
+    if failed_node is None or category in (ReasonCategory.DEADLINE, ReasonCategory.HOOK):
+        return [Advice("Remove the cause that the verdict names."), rerun]
+    return [Advice(f"See what the peer on {failed_node} lacks for this fault.", "raftchaos fault types"), rerun]
+
+
+def _advice_without_verdict(report: TaskReport) -> Advice:
+    probes = report.experiment.steady_state if report.experiment else ()
+    result = "and the next report will show whether the service kept"
+    if any(not probe.is_recovery_check for probe in probes):
+        return Advice(f"Add `chaos` or `after` to the `during` of a probe, {result} its steady state.")
+    return Advice(f"Define a steady state, {result} it.", "raftchaos template steady-state")
+
+
+def _advice_on_requests(report: TaskReport) -> list[Advice]:
+    """Return the advice for faults that reached no request. There is none if other evidence is missing."""
+    experiment = report.experiment
+    if experiment is None or not any(reason.original_code in _UNREACHED_CODES for reason in report.task.reasons):
+        return []
+    if experiment.load or any(probe.http_request_count for probe in experiment.steady_state):
+        return [Advice("Check that the requests of the probes and loads use what the faults affect.")]
+    return [Advice("Send requests while the experiment runs, and check that the faults match them.")]
+
+
+def _advice_for_failure(report: TaskReport) -> list[str]:
+    if report.task.reason_category is ReasonCategory.ASSERTION:
+        return _advice_for_assertions(report)
+    for requirement in broken_requirements(report):
+        if not isinstance(requirement, BrokenRecovery):
+            probes = [probe for probe in report.probes if probe.name in requirement.probes and probe.failures]
+            since = f" from {report_text.format_timestamp(probes[0].failures[0].at_ms)} on" if probes else ""
+            return [f"Check the service's logs{since}."]
+        if requirement.is_main_reason and report.faults_ended_ms:
+            ended_at = report_text.format_timestamp(report.faults_ended_ms)
+            return [f"Check the service's logs from {ended_at} on, when the faults ended."]
+    return ["Check the service's logs."]
 
 
 def _advice_for_assertions(report: TaskReport) -> list[str]:

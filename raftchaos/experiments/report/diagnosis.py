@@ -2,17 +2,25 @@
 
 The evidence is how each *client* (a probe, a load or observed traffic) failed, and what the proxies measured at the
 *dependencies*, the servers that the service calls. The type of the fault is never consulted: the same latency can end
-in a timeout, a 500 or a crash, and each needs another fix. Evidence that fits no rule yields no diagnosis.
+in a timeout, a 500 or a crash, and each needs another fix. Evidence that fits no rule yields no diagnosis, and
+neither do failures that the experiment allows.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from http import HTTPStatus
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from raftchaos.experiments.report.broken_requirements import (
+    BrokenRecovery,
+    BrokenRequirement,
+    BrokenUnderFaults,
+    broken_requirements,
+    probes_judged_in,
+)
 from raftchaos.experiments.results import diagnosis as diagnoses
 from raftchaos.experiments.results.diagnosis import Diagnosis
 from raftchaos.experiments.results.report import (
@@ -21,12 +29,14 @@ from raftchaos.experiments.results.report import (
     PeriodTotals,
     ReportedClient,
     ReportedDependency,
+    TaskPeriod,
     TaskReport,
 )
 from raftchaos.experiments.results.tasks import DependencyCalls
 from raftchaos.experiments.state.statuses import TaskStatus, Verdict
 from raftchaos.probes.results import probe_failures as failures
 from raftchaos.probes.results.probe_failures import ProbeFailure
+from raftchaos.probes.spec.resolved import ProbePhase
 from raftchaos.probes.traffic.call_units import CallUnit
 from raftchaos.proxy.results.effects import PROXY_TARGET_PREFIX
 
@@ -68,8 +78,7 @@ class _Evidence(NamedTuple):
     """The measurements at those of them that had traffic."""
     calls: tuple[DependencyCalls, ...]
     """The calls that one request of the client made to each dependency before the faults."""
-    is_still_failing: bool
-    """Whether the service had not recovered when the task ended, and most of this client's requests still failed."""
+    requirement: BrokenRequirement
     is_complete: bool
     """Whether all nodes contributed, so that a lack of recorded calls means that there were none."""
 
@@ -85,7 +94,10 @@ def diagnose(report: TaskReport) -> tuple[Diagnosis, ...]:
     if task.verdict is not Verdict.FAILED or task.status is TaskStatus.REVERT_FAILED or task.is_scan:
         return ()
     all_diagnoses = (
-        diagnosis for client in _failed_clients(report) for diagnosis in _diagnose(_gather_evidence(report, client))
+        diagnosis
+        for requirement in broken_requirements(report)
+        for client in _failed_clients(report, requirement)
+        for diagnosis in _diagnose(_gather_evidence(report, client, requirement))
     )
     # A probe and a load often send the same request, and fail in the same way.
     by_request_and_kind: dict[tuple[str, type[Diagnosis]], Diagnosis] = {}
@@ -94,40 +106,69 @@ def diagnose(report: TaskReport) -> tuple[Diagnosis, ...]:
     return tuple(by_request_and_kind.values())[:_MAX_DIAGNOSES]
 
 
-def _failed_clients(report: TaskReport) -> list[ReportedClient]:
-    """Return the clients that the verdict names, followed by other HTTP clients that failed only under the faults."""
-    probe_names = {name for reason in report.task.reasons for name in reason.probes}
+def _failed_clients(report: TaskReport, requirement: BrokenRequirement) -> list[ReportedClient]:
+    """Return the clients that the verdict names, followed by others that were bound by the same requirement."""
+    named = _clients_of(report, requirement.probes)
+    if requirement.is_assertion:
+        return named
+    period: TaskPeriod
+    if isinstance(requirement, BrokenRecovery):
+        period = "after"
+        candidates = _clients_of(report, probes_judged_in(report, ProbePhase.AFTER))
+    else:
+        period = "faults"
+        candidates = _clients_of(report, probes_judged_in(report, ProbePhase.CHAOS))
+        if not named:
+            candidates += _unjudged_loads(report)  # Their requests are what a probe of metrics has measured.
+    others = [
+        client
+        for client in candidates
+        if client not in named
+        and _mostly_failed(client.periods.get(period))
+        and not _mostly_failed(client.periods.get("before"))
+    ]
+    return named + others
+
+
+def _clients_of(report: TaskReport, probe_names: Sequence[str]) -> list[ReportedClient]:
+    """Return the clients that these probes judge."""
     probes = report.experiment.steady_state if report.experiment else ()
     load_names = {probe.parameters.get("load") for probe in probes if probe.name in probe_names}
-    named = []
-    others = []
-    for client in report.clients:
-        # The rules interpret requests to the service: not checks of files or metrics, nor the sum of all proxies.
-        if not (client.via_proxy if client.kind is ClientKind.TRAFFIC else client.request):
-            continue
-        if client.name in (load_names if client.kind is ClientKind.LOAD else probe_names):
-            named.append(client)
-        elif _mostly_failed(client.periods.get("faults")) and not _mostly_failed(client.periods.get("before")):
-            others.append(client)
-    return named + others
+    return [
+        client
+        for client in filter(_sends_requests, report.clients)
+        if client.name in (load_names if client.kind is ClientKind.LOAD else probe_names)
+    ]
+
+
+def _unjudged_loads(report: TaskReport) -> list[ReportedClient]:
+    """Return the loads of which the experiment does not say when they may fail."""
+    probes = report.experiment.steady_state if report.experiment else ()
+    judged = _clients_of(report, [probe.name for probe in probes if not probe.is_recovery_check])
+    loads = [client for client in report.clients if client.kind is ClientKind.LOAD]
+    return [load for load in loads if _sends_requests(load) and load not in judged]
+
+
+def _sends_requests(client: ReportedClient) -> bool:
+    """Return whether the rules apply. They do not to checks of files or metrics, nor to the sum of all proxies."""
+    return bool(client.via_proxy if client.kind is ClientKind.TRAFFIC else client.request)
 
 
 def _mostly_failed(totals: PeriodTotals | None) -> bool:
     return totals is not None and totals.failed > 0 and totals.failed >= _MIN_FAILED_SHARE * totals.requests
 
 
-def _gather_evidence(report: TaskReport, client: ReportedClient) -> _Evidence:
+def _gather_evidence(report: TaskReport, client: ReportedClient, requirement: BrokenRequirement) -> _Evidence:
     service = report.task.service
     faulted_names = _faulted_names(report)
     is_load = client.kind is ClientKind.LOAD
     all_calls = service.dependency_calls if service else ()
-    has_not_recovered = service is not None and bool(service.recovery_failure) and service.time_to_recovery_ms is None
     return _Evidence(
         client=client,
         faulted_names=faulted_names,
         faulted=tuple(dependency for dependency in report.dependencies if dependency.proxy in faulted_names),
         calls=tuple(calls for calls in all_calls if calls.source == client.name and calls.is_load == is_load),
-        is_still_failing=has_not_recovered and _mostly_failed(client.periods.get("after")),
+        requirement=requirement,
         is_complete=not report.missing_nodes,
     )
 
@@ -152,21 +193,47 @@ def _faulted_names(report: TaskReport) -> tuple[str, ...]:
 
 
 def _diagnose(evidence: _Evidence) -> Iterator[Diagnosis]:
-    """Yield the diagnoses of one client. What outlasted the faults comes first, because it is the more serious."""
+    if isinstance(evidence.requirement, BrokenRecovery):
+        return _diagnose_recovery(evidence, evidence.requirement)
+    return _diagnose_under_faults(evidence, evidence.requirement)
+
+
+def _diagnose_recovery(evidence: _Evidence, recovery: BrokenRecovery) -> Iterator[Diagnosis]:
+    """Yield the cause of a client's failures after the faults or, if they decided the verdict, at least their kind."""
+    afterward = evidence.client.periods.get("after", _NO_REQUESTS)
+    main_failures = _main_failures(afterward)
+    is_still_failing = not recovery.has_recovered and _mostly_failed(afterward)
+    causes: list[Diagnosis] = []
+    # Behind a proxy that had the fault, neither a refusal nor a lack of calls says anything about the service.
+    if evidence.client.via_proxy not in evidence.faulted_names:
+        if any(map(_is_refusal, main_failures)):
+            causes = [diagnoses.ProcessExited(*evidence.subject, came_back=not is_still_failing)]
+        elif is_still_failing:
+            causes = list(_dependencies_without_calls(evidence, afterward))
+    yield from causes
+    if not causes and afterward.failed and recovery.is_main_reason:
+        request, dependencies = evidence.subject
+        yield diagnoses.SlowRecovery(
+            request=request,
+            dependencies=dependencies,
+            failed_requests=afterward.failed,
+            failure=main_failures[0] if main_failures else None,
+            limit_seconds=recovery.limit_seconds,
+            is_assertion=recovery.is_assertion,
+        )
+
+
+def _diagnose_under_faults(evidence: _Evidence, requirement: BrokenUnderFaults) -> Iterator[Diagnosis]:
     client = evidence.client
     under_faults = client.periods.get("faults", _NO_REQUESTS)
     afterward = client.periods.get("after", _NO_REQUESTS)
+    if requirement.is_one_shot and afterward.failed > under_faults.failed:
+        under_faults = afterward
     if client.via_proxy in evidence.faulted_names:
-        if under_faults.failed and not evidence.is_still_failing:
+        if under_faults.failed:
             request, _ = evidence.subject
             yield diagnoses.FaultInFront(request, (), client.via_proxy)
         return
-
-    is_refused_afterward = any(map(_is_refusal, _main_failures(afterward)))
-    if is_refused_afterward:
-        yield diagnoses.ProcessExited(*evidence.subject, came_back=not evidence.is_still_failing)
-    elif evidence.is_still_failing:
-        yield from _dependencies_without_calls(evidence, afterward)
 
     main_failures = _main_failures(under_faults)
     yield from filter(None, (_diagnose_failure(evidence, failure, under_faults) for failure in main_failures))
@@ -241,7 +308,7 @@ def _diagnose_sequence(evidence: _Evidence, failure: failures.SequenceFailed) ->
 
 def _diagnose_status(evidence: _Evidence, status: int, redirect: str | None) -> Diagnosis:
     if status in _RETRY_LATER_STATUSES:
-        return diagnoses.NoFallback(*evidence.subject, status)
+        return diagnoses.NoFallback(*evidence.subject, status, evidence.requirement.is_assertion)
     if status >= HTTPStatus.INTERNAL_SERVER_ERROR:
         return diagnoses.UnhandledError(*evidence.subject, str(status))
     return diagnoses.WrongStatus(*evidence.subject, str(status), redirect)

@@ -43,13 +43,8 @@ def _text_and_advice(diagnosis: Diagnosis) -> tuple[str, str]:
                 f"This looks like an unhandled error: find it in the service's log. Catch {cause}, and use a fallback "
                 "or respond with 503.",
             )
-        case diagnoses.NoFallback(status=status):
-            meaning = "it had too many requests" if status == HTTPStatus.TOO_MANY_REQUESTS else "it was unavailable"
-            return (
-                f"{during}, {request} got status {status}: the service reported that {meaning}.",
-                "If this request must keep working, add a fallback such as a cache, a default or a queue. Otherwise, "
-                "test only that it recovers: add `during: [before, after]` to the probe.",
-            )
+        case diagnoses.NoFallback():
+            return _no_fallback(diagnosis, during)
         case diagnoses.WrongStatus():
             return _wrong_status(diagnosis, during, names)
         case diagnoses.IncompleteResponse(failure=failure):
@@ -70,10 +65,12 @@ def _text_and_advice(diagnosis: Diagnosis) -> tuple[str, str]:
                 f"to {names} was {calls}: the service did not reconnect.",
                 fixes.reconnect(names),
             )
+        case diagnoses.SlowRecovery():
+            return _slow_recovery(diagnosis, names)
         case diagnoses.FaultInFront(proxy=proxy):
             return (
                 f"The fault was at the proxy {proxy}, so it hit {request} directly.",
-                "To test how the service copes with a fault, inject it at a proxy in front of one of its dependencies.",
+                f"Keep the fault away from {proxy}. Only a fault at a dependency shows how the service copes with it.",
             )
         case _:
             assert_never(diagnosis)
@@ -104,6 +101,30 @@ def _amplification(diagnosis: diagnoses.LatencyAmplified, names: str) -> tuple[s
     return (
         f"{effect}, because one request makes {diagnosis.calls_per_request:.0f} {unit} in sequence.",
         fixes.make_fewer_calls(names, unit),
+    )
+
+
+def _no_fallback(diagnosis: diagnoses.NoFallback, during: str) -> tuple[str, str]:
+    meaning = "it had too many requests" if diagnosis.status == HTTPStatus.TOO_MANY_REQUESTS else "it was unavailable"
+    if diagnosis.is_assertion:
+        alternative = "lower or remove the assertion `minSuccessRate`"
+    else:
+        alternative = "test only that it recovers: set `during: [before, after]` in the probe"
+    return (
+        f"{during}, {diagnosis.request} got status {diagnosis.status}: the service reported that {meaning}.",
+        "If this request must keep working, add a fallback such as a cache, a default or a queue. "
+        f"Otherwise, {alternative}.",
+    )
+
+
+def _slow_recovery(diagnosis: diagnoses.SlowRecovery, names: str) -> tuple[str, str]:
+    fault = f"the fault at {names}" if names else "the fault"
+    example = f" ({describe_failure(diagnosis.failure)})" if diagnosis.failure else ""
+    limit = "maxRecoverySeconds" if diagnosis.is_assertion else "recoveryTimeoutSeconds"
+    return (
+        f"After {fault} had ended, {diagnosis.request} failed {diagnosis.failed_requests} more times{example}: "
+        f"the service did not recover within {diagnosis.limit_seconds:g} s.",
+        f"{fixes.recover_sooner()} If the service recovers by itself, and its delay is acceptable, raise `{limit}`.",
     )
 
 

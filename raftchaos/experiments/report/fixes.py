@@ -36,6 +36,14 @@ def reconnect(names: str) -> str:
     return f"Make the client for {names} discard broken connections and open new ones, and limit its backoff."
 
 
+def recover_sooner() -> str:
+    """Return the fix for a service that recovers late for an unknown reason."""
+    return (
+        "Find what delays the recovery: a long backoff, a circuit breaker that stays open, broken connections that "
+        "are kept, or a backlog of work."
+    )
+
+
 def keep_running(names: str) -> str:
     """Return the fix for a service that exits because of a fault."""
     return (

@@ -55,6 +55,8 @@ class NoFallback(_BaseDiagnosis, frozen=True, tag="no_fallback"):
     """The service declared itself unavailable, with a status that tells clients to try again."""
 
     status: int
+    is_assertion: bool = False
+    """Whether the assertion `minSuccessRate` requires the request to work, and not the steady state."""
 
 
 class WrongStatus(_BaseDiagnosis, frozen=True, tag="wrong_status"):
@@ -87,6 +89,17 @@ class NoReconnect(_BaseDiagnosis, frozen=True, tag="no_reconnect"):
     unit: CallUnit
 
 
+class SlowRecovery(_BaseDiagnosis, frozen=True, tag="slow_recovery"):
+    """The request kept failing after the faults for longer than the experiment allows, for an unknown reason."""
+
+    failed_requests: int
+    failure: ProbeFailure | None
+    """The most frequent failure after the faults, or null if it is unknown."""
+    limit_seconds: float
+    is_assertion: bool = False
+    """Whether the limit is the assertion `maxRecoverySeconds`, and not `recoveryTimeoutSeconds`."""
+
+
 class FaultInFront(_BaseDiagnosis, frozen=True, tag="fault_in_front"):
     """The request itself went through the proxy that had the fault, so its failure says little about the service."""
 
@@ -102,6 +115,7 @@ Diagnosis = (
     | IncompleteResponse
     | ProcessExited
     | NoReconnect
+    | SlowRecovery
     | FaultInFront
 )
 """Any diagnosis."""

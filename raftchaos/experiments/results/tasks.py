@@ -299,6 +299,11 @@ class ReasonView(ApiObject, frozen=True):
     probes: tuple[str, ...] = ()
     """The names of the probes that the reason concerns."""
 
+    @property
+    def original_code(self) -> str:
+        """The code, or for a reason that was too large to store, the code of that reason."""
+        return str(self.facts.get("originalCode", self.code))
+
 
 class AssertionOutcome(ApiObject, frozen=True):
     """The outcome of an assertion."""

@@ -25,11 +25,12 @@ from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
 from raftchaos.peer.api.handlers.reports import merge_report
 from raftchaos.peer.api.interface import FanoutResult
 from raftchaos.probes.results.probe_failures import ProbeFailure
-from raftchaos.probes.spec.resolved import ResolvedProbe
+from raftchaos.probes.spec.resolved import ProbePhase, ResolvedProbe
 from raftchaos.probes.traffic.call_units import CallUnit
 from tests.support.report.experiment_reports import START_MS, task
 
 CHECKS_PER_PHASE = 10
+RECOVERY_SECONDS = 5.0
 _PHASE_MS = 1000 * CHECKS_PER_PHASE
 _PROBE = ResolvedProbe("issues", "http", {"url": "http://127.0.0.1:3000/issues?token=secret"}, {"maxLatencyMs": 1000.0})
 
@@ -67,8 +68,12 @@ def database_report(
     use: DependencyUse = DependencyUse.USED,
     proxy_address: str = "127.0.0.1:15432",
     is_node_missing: bool = False,
+    outcome: Evaluation | None = None,
 ) -> TaskReport:
-    """Return the report of a failed task. The service has not recovered if `afterward` is a failure."""
+    """Return the report of a failed task. The service has not recovered if `afterward` is a failure.
+
+    With an `outcome`, the task runs to its end with that evaluation, and the probe may fail during the fault.
+    """
     step = ResolvedStep("slow", "latency", (ResolvedFault("latency", {"proxy": ["db"], "latencyMs": 200.0}),), 30.0)
     outage = OutageTooLong(FailedChecks(_PROBE.name, 6, 6, under_faults.failure), 6000)
     calls = StoredDependencyCalls(_PROBE.name, False, "db", use, calls_per_request, 2.0, True)
@@ -85,10 +90,16 @@ def database_report(
         explanation=Explanation.of(ReasonCategory.STEADY_STATE, outage),
         evaluation=evaluation,
     )
+    if outcome is not None:
+        evaluation = outcome
+        probe = replace(_PROBE, during=(ProbePhase.BEFORE, ProbePhase.AFTER))
+        experiment = replace(
+            failed_task.orchestration, steady_state=(probe,), recovery_timeout_seconds=RECOVERY_SECONDS
+        )
+        failed_task = replace(template, orchestration=experiment, evaluation=outcome)
+    status = RunStatus.INTERRUPTED if outcome is None else RunStatus.SUCCEEDED
     run_id = RunId(failed_task.id, 1, 0, "node-1", 1)
-    run = Run(
-        run_id, RunStatus.INTERRUPTED, "node-1", granted_ms=START_MS, active_ms=START_MS, ended_ms=START_MS + _PHASE_MS
-    )
+    run = Run(run_id, status, "node-1", granted_ms=START_MS, active_ms=START_MS, ended_ms=START_MS + _PHASE_MS)
     ended_ms = START_MS + 2 * _PHASE_MS
     samples = [
         TaskSample(failed_task.id, ProbeSource(0), _sample(at_ms, check))

@@ -11,7 +11,6 @@ from raftchaos.experiments.evaluation.recovery import CONFIRMATION_SECONDS
 from raftchaos.experiments.results.dependency_matrix import CellFinding, CellOutcome, CellPosition, MatrixCell
 from raftchaos.experiments.results.explanations import explain_verdict
 from raftchaos.experiments.results.report import ProbeState, ReportedProbe, TaskReport
-from raftchaos.experiments.results.tasks import ReasonView
 from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus, Verdict
 from raftchaos.probes.results.probe_failures import ConnectRefused, is_slowness
 from raftchaos.probes.spec.resolved import SourcePolicy
@@ -117,12 +116,12 @@ def _first_fault_ms(report: TaskReport) -> int:
 def _judge_failed(report: TaskReport) -> tuple[CellOutcome, CellFinding]:
     task = report.task
     # The time to recovery concerns only the faults, and the end of a redirect follows them.
-    if switch := next((reason for reason in task.reasons if _original_code(reason) == _BROKEN_BY_SWITCH_CODE), None):
+    if switch := next((reason for reason in task.reasons if reason.original_code == _BROKEN_BY_SWITCH_CODE), None):
         is_abridged = switch.code != _BROKEN_BY_SWITCH_CODE
         if is_abridged or switch.facts.get("evidence"):
             return CellOutcome.NOT_RECOVERED, CellFinding.STAYED_BROKEN
         return CellOutcome.DEGRADED, CellFinding.RECOVERED_LATE
-    codes = set(map(_original_code, task.reasons))
+    codes = {reason.original_code for reason in task.reasons}
     if task.service is None or task.service.time_to_recovery_ms is None:
         if _NOT_RECOVERED_CODE in codes:
             return CellOutcome.NOT_RECOVERED, CellFinding.STAYED_BROKEN
@@ -131,10 +130,6 @@ def _judge_failed(report: TaskReport) -> tuple[CellOutcome, CellFinding]:
     if codes & {_RECOVERED_LATE_CODE, _NOT_RECOVERED_CODE}:
         return CellOutcome.DEGRADED, CellFinding.RECOVERED_LATE
     return CellOutcome.DEGRADED, _finding_during_faults(report)
-
-
-def _original_code(reason: ReasonView) -> str:
-    return str(reason.facts.get("originalCode", reason.code))
 
 
 def _finding_during_faults(report: TaskReport) -> CellFinding:

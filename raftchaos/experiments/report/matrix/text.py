@@ -137,7 +137,7 @@ def _advice(cell: MatrixCell) -> str | None:
         case CellFinding.REQUESTS_FAILED:
             return (
                 f"Catch {fixes.errors_from(dependency)}, and use a fallback. If {service} cannot work without it, "
-                "respond with 503, and do not declare it optional."
+                f"respond with 503, which passes unless {dependency} is declared optional."
             )
         case _:
             assert_never(cell.finding)

@@ -10,19 +10,39 @@ from raftchaos.cli.views.output import render
 from raftchaos.cli.views.task import task_parts
 from raftchaos.cluster.state_machine.client_traffic import FaultPeriod, merge_clients, record_clients
 from raftchaos.experiments.evaluation.samples import ProbeSample
+from raftchaos.experiments.reasons.assertions import (
+    AssertionReason,
+    FaultDetected,
+    ProbeRecovered,
+    RetryAmplification,
+    SuccessRate,
+)
+from raftchaos.experiments.reasons.observations import FailedChecks, OutageTooLong
+from raftchaos.experiments.reasons.steady_state import (
+    AfterOneShotFault,
+    FaultsSurvived,
+    MultiStepExposure,
+    NotRecovered,
+    RecoveredLate,
+)
 from raftchaos.experiments.report import FORMATS, render_reports
+from raftchaos.experiments.report.advice import advice_for
 from raftchaos.experiments.report.diagnosis import diagnose
 from raftchaos.experiments.report.tables import clients_table, dependencies_table
+from raftchaos.experiments.report.text import format_timestamp
 from raftchaos.experiments.results import diagnosis as diagnoses
 from raftchaos.experiments.results.diagnosis import Diagnosis
 from raftchaos.experiments.results.report import TaskReport
 from raftchaos.experiments.state.dependency_calls import DependencyUse
+from raftchaos.experiments.state.evaluation import Evaluation, StoredAssertionResult
+from raftchaos.experiments.state.resolved import AssertionKind
+from raftchaos.experiments.state.statuses import Verdict
 from raftchaos.probes.results import probe_failures as failures
-from raftchaos.probes.spec.resolved import ResolvedProbe
+from raftchaos.probes.spec.resolved import ProbePhase, ResolvedProbe
 from raftchaos.probes.traffic.call_units import CallUnit
 from raftchaos.probes.traffic.traffic_bucket import StatusCounts
 from tests.support.report import experiment_reports
-from tests.support.report.dependency_reports import CHECKS_PER_PHASE, Check, Queries, database_report
+from tests.support.report.dependency_reports import CHECKS_PER_PHASE, RECOVERY_SECONDS, Check, Queries, database_report
 
 SUBJECT = ("GET /issues", ("db",))
 TIMEOUT = Check(failures.ResponseTimeout(3.0), 3000)
@@ -77,7 +97,7 @@ def test_observed_traffic_counts_a_changed_status_as_the_verdict_does() -> None:
     recorded = record_clients(experiment, FaultPeriod(60_000, 70_000), {"users": healthy + rejected}, {}, {})
     (client,) = merge_clients(experiment, [recorded])
     assert client.periods["faults"].failed > 900
-    report = replace(database_report(status(500)), clients=(client,))
+    report = replace(database_report(status(500)), experiment=experiment, clients=(client,))
     assert diagnose(report) == (diagnoses.WrongStatus("the traffic through web", ("db",), "4xx", None),)
 
 
@@ -143,6 +163,82 @@ def test_the_advice_for_a_clean_error_does_not_disable_the_check_of_recovery() -
     (diagnosis,) = database_report(status(503)).diagnoses
     assert "during: [before, after]" in diagnosis.advice
     assert "expect.status" not in diagnosis.advice
+
+
+def failed_assertion(kind: AssertionKind, reason: AssertionReason) -> Evaluation:
+    survived = FaultsSurvived(MultiStepExposure(1, 10_000), "issues", False, 10, 10, 0, 5.0)
+    return Evaluation(assertions=(StoredAssertionResult("claim", kind, reason, passed=False),), fault_summary=survived)
+
+
+NOT_RECOVERED = NotRecovered(RECOVERY_SECONDS, OutageTooLong(FailedChecks("issues", 10, 10), 10_000))
+RECOVERED_LATE = RecoveredLate(9000, RECOVERY_SECONDS)
+
+
+@pytest.mark.parametrize("reason", [NOT_RECOVERED, RECOVERED_LATE])
+@pytest.mark.parametrize("under_faults", [status(503), status(500), TIMEOUT, REFUSED])
+def test_a_late_recovery_is_explained_and_not_the_failures_that_the_probe_allows(
+    reason: NotRecovered | RecoveredLate, under_faults: Check
+) -> None:
+    report = database_report(under_faults, status(503), outcome=Evaluation(recovery_failure=reason))
+    expected = diagnoses.SlowRecovery(*SUBJECT, CHECKS_PER_PHASE, status(503).failure, RECOVERY_SECONDS)
+    assert diagnoses_of(report) == [expected]
+    assert "`recoveryTimeoutSeconds`" in report.diagnoses[0].advice
+    assert advice_for(report)[0].text.startswith(
+        f"Check the service's logs from {format_timestamp(report.faults_ended_ms)}"
+    )
+
+
+@pytest.mark.parametrize(("reason", "came_back"), [(NOT_RECOVERED, False), (RECOVERED_LATE, True)])
+def test_a_process_that_restarted_late_is_known_to_be_back(
+    reason: NotRecovered | RecoveredLate, came_back: bool
+) -> None:
+    report = database_report(status(503), REFUSED, outcome=Evaluation(recovery_failure=reason))
+    assert diagnoses_of(report) == [diagnoses.ProcessExited(*SUBJECT, came_back=came_back)]
+
+
+def test_an_assertion_about_the_recovery_is_explained_with_its_own_limit() -> None:
+    outcome = failed_assertion(AssertionKind.MAX_RECOVERY_SECONDS, ProbeRecovered("issues", 4.0, 2.0))
+    report = database_report(status(500), status(503), outcome=outcome)
+    assert diagnoses_of(report) == [diagnoses.SlowRecovery(*SUBJECT, CHECKS_PER_PHASE, status(503).failure, 2.0, True)]
+    assert "`maxRecoverySeconds`" in report.diagnoses[0].advice
+
+
+def test_a_missed_success_rate_is_not_blamed_on_the_phases_of_the_probe() -> None:
+    outcome = failed_assertion(AssertionKind.MIN_SUCCESS_RATE, SuccessRate("issues", 10, 0.0, 0.9))
+    (diagnosis,) = database_report(status(503), outcome=outcome).diagnoses
+    assert diagnosis.diagnosis == diagnoses.NoFallback(*SUBJECT, 503, is_assertion=True)
+    assert "during" not in diagnosis.advice
+
+
+@pytest.mark.parametrize(
+    ("kind", "reason"),
+    [
+        (AssertionKind.MAX_RETRY_AMPLIFICATION, RetryAmplification("db", 9.0, 1.0, 9.0, 2.0)),
+        (AssertionKind.MAX_DETECTION_SECONDS, FaultDetected("issues", 9.0, 2.0)),
+    ],
+)
+def test_allowed_failures_do_not_explain_another_assertion(kind: AssertionKind, reason: AssertionReason) -> None:
+    report = database_report(status(503), outcome=failed_assertion(kind, reason))
+    assert (report.task.verdict, report.diagnoses) == (Verdict.FAILED, ())
+
+
+def test_a_second_probe_is_explained_only_if_it_must_pass_under_the_faults() -> None:
+    report = database_report(TIMEOUT)
+    assert report.experiment is not None
+    (probe,) = report.experiment.steady_state
+    other_client = replace(database_report(status(503)).clients[0], name="other")
+    kinds = []
+    for during in (probe.during, (ProbePhase.BEFORE, ProbePhase.AFTER)):
+        experiment = replace(report.experiment, steady_state=(probe, replace(probe, name="other", during=during)))
+        variant = replace(report, experiment=experiment, clients=(*report.clients, other_client))
+        kinds.append([type(diagnosis) for diagnosis in diagnose(variant)])
+    assert kinds == [[diagnoses.NoTimeout, diagnoses.NoFallback], [diagnoses.NoTimeout]]
+
+
+def test_the_failures_after_a_one_shot_fault_are_explained() -> None:
+    outcome = Evaluation(recovery_failure=AfterOneShotFault("kill", NOT_RECOVERED.observation))
+    report = database_report(Check(), REFUSED, outcome=outcome)
+    assert diagnoses_of(report) == [diagnoses.ProcessExited(*SUBJECT, came_back=True)]
 
 
 def test_a_service_that_stopped_calling_its_dependency_did_not_reconnect() -> None:

@@ -14,8 +14,10 @@ from raftchaos.common.errors import UsageError
 from raftchaos.experiments.report import FORMATS, charts, format_for_path, render_reports
 from raftchaos.experiments.report.advice import advice_for
 from raftchaos.experiments.results.report import TaskReport
-from raftchaos.experiments.state.statuses import ReasonCategory
+from raftchaos.experiments.results.tasks import ReasonView
+from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus, Verdict
 from raftchaos.faults.spec.resolved import StepStage
+from raftchaos.probes.spec.resolved import ProbePhase
 from tests.support.html import HOSTILE_TEXT, ParsedHtml
 from tests.support.report import experiment_reports
 
@@ -150,6 +152,39 @@ def test_a_bisection_is_not_advised_after_one_has_run() -> None:
         True,
         False,
     ]
+
+
+def test_a_steady_state_is_not_advised_to_a_file_that_has_one() -> None:
+    probe = replace(experiment_reports.STEADY_STATE[1], during=(ProbePhase.BEFORE,))
+    report = experiment_reports.passed_report_with(probe)
+    assert report.task.verdict is Verdict.OBSERVED
+    assert advice_for(report)[0].text.startswith("Add `chaos` or `after`")
+
+
+@pytest.mark.parametrize(
+    ("verdict", "status", "category", "code", "beginning"),
+    [
+        (Verdict.FAILED, TaskStatus.COMPLETED, None, "breakingPoint", "Check the service's logs"),
+        (Verdict.FAILED, TaskStatus.CANCELLED, ReasonCategory.STEADY_STATE, "notRecovered", "Check the service's logs"),
+        (Verdict.INCONCLUSIVE, TaskStatus.FAILED, ReasonCategory.HOOK, "hookFailed", "Remove the cause"),
+        (
+            Verdict.INCONCLUSIVE,
+            TaskStatus.COMPLETED,
+            ReasonCategory.NO_EVIDENCE,
+            "faultFellShort",
+            "See what each step",
+        ),
+        (Verdict.INCONCLUSIVE, TaskStatus.COMPLETED, ReasonCategory.NO_EVIDENCE, "dependencyNotUsed", "Check that the"),
+    ],
+)
+def test_the_next_step_follows_the_reason_of_the_verdict(
+    verdict: Verdict, status: TaskStatus, category: ReasonCategory | None, code: str, beginning: str
+) -> None:
+    report = experiment_reports.passed_report()
+    task = replace(
+        report.task, verdict=verdict, status=status, reason_category=category, reasons=(ReasonView(code, ""),)
+    )
+    assert advice_for(replace(report, task=task))[0].text.startswith(beginning)
 
 
 def test_the_file_extension_selects_the_format() -> None:
