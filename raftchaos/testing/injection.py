@@ -26,6 +26,7 @@ from raftchaos.cluster.reverts.wording import unconfirmed_error
 from raftchaos.common.errors import Halted, InjectionFailed, InvalidDocument, RaftchaosError, Refused
 from raftchaos.common.network.address import UNIX_PREFIX, parse_address
 from raftchaos.common.schema.errors import closest_match
+from raftchaos.experiments.state.run_reasons import FIRST_ATTEMPT_LATE
 from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES
 from raftchaos.proxy.catalog import PROXY_FAULTS, proxy_fault_type
 from raftchaos.proxy.results.coverage import Coverage
@@ -262,7 +263,8 @@ class Fault:
         self.unaffected_connections = describe_misses(
             miss for effect in step.effects or () for miss in Coverage.from_effect(effect).could_not_be_affected
         )
-        stayed_active = view.reason == _BLOCK_ENDED_REASON and len(step.runs) == 1
+        runs_of_block = [run for run in step.runs if run.reason != FIRST_ATTEMPT_LATE]
+        stayed_active = view.reason == _BLOCK_ENDED_REASON and len(runs_of_block) == 1
         # A one-shot fault, such as killing a process, acts once and is not expected to stay active.
         if not (stayed_active or step.faults[0].one_shot):
             reason = _run_reason(view) if view.reason == _BLOCK_ENDED_REASON else view.reason
@@ -302,8 +304,8 @@ async def _inject(client: Client, document: Mapping[str, Any], task: str) -> Non
 
 
 def _run_reason(view: TaskView) -> str:
-    """Return the reason why the task's run is waiting or has failed."""
-    return next((run.reason for run in view.steps[0].runs if run.reason), "no reason is known")
+    """Return the reason why the task's latest run is waiting or has failed."""
+    return next((run.reason for run in reversed(view.steps[0].runs) if run.reason), "no reason is known")
 
 
 async def _withdraw(client: Client, document: dict[str, Any], task: str) -> None:

@@ -1236,6 +1236,13 @@ MUTANTS = (
         "unit/cluster/planning/test_retargeting.py",
         "RESUMABLE: Final = frozenset({PAUSED})",
     ),
+    Mutant(
+        "a late fault is not repeated if the service has suffered",
+        "experiments.evaluation.late_attempts:_unusual_errors",
+        "errors usual_share",
+        "unit/cluster/planning/test_late_attempts.py",
+        "True",
+    ),
     # ---- secrets
     Mutant(
         "plain HTTP carries secrets only to this machine",

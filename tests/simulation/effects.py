@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Annotated, Any
@@ -91,6 +92,9 @@ class BurnFault:
         await machine.wait(0.001, 0.04)
         machine.inject(key, target, "process")
         await machine.wait(0.001, 0.02)
+        if machine.hanging_injections:
+            machine.hanging_injections -= 1
+            await asyncio.Event().wait()
         if machine.inject_fails:
             raise InjectionFailed("the simulated machine declined")
 

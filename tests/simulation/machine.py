@@ -58,6 +58,8 @@ class Machine:
         self.reverting: set[str] = set()
         """The faults that the main process has begun to revert."""
         self.inject_fails = False
+        self.hanging_injections = 0
+        """The number of the next injections that take effect, but do not return."""
         self.undo_fails = False
         self.slowest_revert = 0.5
         self.slowest_undo = 0.0

@@ -59,6 +59,7 @@ class Nemesis:
         self._cluster.message_faults.probability = 0.0
         for machine in self._cluster.machines.values():
             machine.inject_fails = False
+            machine.hanging_injections = 0
             machine.set_undo_fails(False)
             machine.slowest_disk = 0.004
             machine.thaw()
@@ -263,6 +264,7 @@ class Nemesis:
     def _inject_fails(self) -> None:
         machine = self._machine()
         machine.inject_fails = not machine.inject_fails
+        machine.hanging_injections = int(machine.inject_fails)  # The first failure is a timeout.
         self._world.note(machine.name, f"injections fail: {machine.inject_fails}")
 
     def _undo_fails(self) -> None:

@@ -17,6 +17,7 @@ their current output.
     freeze-proxy n2 · thaw-proxy n2 · power-cut n2 · join n2 (after its removal, without its data)
     service ok|bad|unknown                   what the probe of watched tasks finds from now on
     fail-undo n2 · mend-undo n2 · fail-inject n2 · mend-inject n2
+    hang-inject n2                           one more injection there takes effect, but does not return
     trap n2 inject kill                      at the next injection there main is killed (or: freeze)
     advance 5s · until task t1 ended · until fault t1 · until leader [n2] · until node n2 failed
     until voter n4

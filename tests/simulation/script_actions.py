@@ -222,6 +222,9 @@ class Actions:
     def _fail_inject(self, rest: str) -> None:
         self.machine(rest).inject_fails = True
 
+    def _hang_inject(self, rest: str) -> None:
+        self.machine(rest).hanging_injections += 1
+
     def _mend_inject(self, rest: str) -> None:
         self.machine(rest).inject_fails = False
 

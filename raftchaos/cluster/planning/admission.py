@@ -238,8 +238,8 @@ def _run_bytes(task: Task, fault_count: int) -> int:
     return record_bytes + name_bytes + fault_count * limits.MAX_EFFECT_COUNTERS * (limits.MAX_EFFECT_NAME_LENGTH + 10)
 
 
-def extra_bytes_for_pause(task: Task, open_runs: Iterable[Run]) -> int:
-    """Return the additional bytes to reserve for the new runs that will continue `open_runs` after a pause."""
+def extra_bytes_to_repeat(task: Task, open_runs: Iterable[Run]) -> int:
+    """Return the additional bytes to reserve for the runs that follow `open_runs` after a pause or a late attempt."""
     return sum(max_run_bytes(task, run.id.step) for run in open_runs)
 
 

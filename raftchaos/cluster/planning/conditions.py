@@ -46,7 +46,7 @@ def _step_result(progress: Progress, index: int) -> EarlierStep:
     These are the step's name, its status, and the number of requests, processes or resources that its faults affected.
     """
     step = progress.task.orchestration.steps[index]
-    runs = [run for run in progress.runs if (run.id.iteration, run.id.step) == (progress.iteration, index)]
+    runs = [run for run in progress.counted_runs if (run.id.iteration, run.id.step) == (progress.iteration, index)]
     # A slot is the work that one node does for a step.
     slot_states = [progress.state(index, slot) for slot_step, slot in progress.started_slots if slot_step == index]
     total_effect_count = sum(effect_count(runs, fault_index) for fault_index in range(len(step.faults)))

@@ -26,6 +26,7 @@ from raftchaos.cluster.state_machine.commands import (
     FinishTask,
     OmitRuns,
     PlanRuns,
+    RecordStepEvaluation,
     SkipRun,
     WatchRecovery,
     WindDownTask,
@@ -36,14 +37,14 @@ from raftchaos.common.schema.errors import ExpressionError
 from raftchaos.experiments.evaluation import bisection
 from raftchaos.experiments.evaluation.evaluator import Evaluator
 from raftchaos.experiments.evaluation.recovery import CONFIRMATION_SECONDS
-from raftchaos.experiments.evaluation.verdict import first_failure, step_failure
+from raftchaos.experiments.evaluation.verdict import first_failure, late_attempt_harm, step_failure
 from raftchaos.experiments.reasons.execution import ConditionNotEvaluated
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.state import run_reasons
 from raftchaos.experiments.state.nodes import Node, NodeStatus
 from raftchaos.experiments.state.progress import FAILING_STATES, UNSETTLED_STATES, Progress, SlotState, slots
 from raftchaos.experiments.state.resolved import AssertionKind
-from raftchaos.experiments.state.runs import ANY_NODE, Run
+from raftchaos.experiments.state.runs import ANY_NODE, Run, Survival
 from raftchaos.experiments.state.statuses import CoordinationMode, ReasonCategory, TaskStatus
 from raftchaos.experiments.state.tasks import Task
 from raftchaos.faults.results import early_end_reasons
@@ -274,7 +275,9 @@ def _wind_down_if_failed(
     for slot, state in states.items():
         if state in fatal_states:
             failure = step_failure(progress, step, slot, state)
-            explanation = Explanation.of(ReasonCategory.STEP_FAILED, failure, progress.rollout_position)
+            explanation = Explanation.of(
+                ReasonCategory.STEP_FAILED, failure, late_attempt_harm(task, failure), progress.rollout_position
+            )
             return [WindDownTask(round_.state.term, task.id, str(TaskStatus.FAILED), explanation)]
     return []
 
@@ -359,6 +362,8 @@ def _plan_attempts(
     term = round_.state.term
     task = progress.task
     step_index, _, _ = due_attempts[0]
+    if (commands := _gate_on_late_attempt(round_, progress, step_index)) is not None:
+        return commands
     if _waits_for_health(round_, progress, step_index):
         return []
     if progress.needs_pod_lookup:
@@ -385,6 +390,35 @@ def _plan_attempts(
     if not should_run:
         return [OmitRuns(term, task.id, planned_runs)]
     return [PlanRuns(term, task.id, planned_runs), *skip_commands] if planned_runs else []
+
+
+def _gate_on_late_attempt(round_: PlanningRound, progress: Progress, step: int) -> list[Command] | None:
+    """Return the commands that take the place of a late step's second attempt, or None if the step may proceed.
+
+    The list is empty until all runs of the late attempt have ended, and it is known whether the service has suffered.
+    If it has, the command records that as the result of the step, which then fails.
+    """
+    task = progress.task
+    runs = progress.runs_to_repeat(step)
+    if not runs:
+        return None
+    outcome = round_.evaluator.late_attempt_outcome(task, runs) if progress.all_ended else None
+    if outcome is None:
+        return []
+    if outcome.harm is None:
+        return None
+    is_sequential = task.orchestration.mode is CoordinationMode.SEQUENTIAL
+    evaluation = RecordStepEvaluation(
+        term=round_.state.term,
+        id=task.id,
+        iteration=progress.iteration,
+        step=step,
+        survival=Survival.UNCLEAR,
+        node=runs[0].node if is_sequential else "",
+        inconclusive_reason=outcome.harm,
+        needs_recovery=True,
+    )
+    return [evaluation]
 
 
 def _waits_for_condition(round_: PlanningRound, progress: Progress, step: int) -> bool:

@@ -26,7 +26,12 @@ from raftchaos.cluster.state_machine.commands import (
 )
 from raftchaos.common.runs import RunId, RunStatus
 from raftchaos.experiments.evaluation.recovery import CONFIRMATION_SECONDS
-from raftchaos.experiments.evaluation.redirects import current_switch, explain_switch, first_failed_redirect
+from raftchaos.experiments.evaluation.redirects import (
+    current_switch,
+    explain_switch,
+    first_failed_redirect,
+    redirect_failure,
+)
 from raftchaos.experiments.reasons.execution import HaltRequested
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.state import run_reasons
@@ -44,7 +49,7 @@ _REPLACEMENT_REPORT_SECONDS: Final = 3.0
 
 
 def missing_redirects(progress: Progress) -> list[RunId]:
-    """Return the IDs of the next runs of the redirects that have not begun, or whose client was replaced."""
+    """Return the IDs of the next runs of the redirects that have not begun, were late, or have a new client."""
     task = progress.task
     run_ids = (
         progress.next_redirect(index, node)
@@ -69,6 +74,8 @@ def gate_on_start(round_: PlanningRound, progress: Progress, commands: list[Comm
             run.node in (redirect.node, ANY_NODE) and uses_redirect(step_of(run), step_of(redirect)) for run in due_runs
         )
 
+    if _late_redirects(progress):
+        return []  # `supervise` decides whether they get a second attempt.
     missing = [str(run_id) for run_id in missing_redirects(progress) if task.redirect is None or is_needed(run_id)]
     if missing:
         return [PlanRedirects(round_.state.term, task.id, missing)]
@@ -98,7 +105,8 @@ def supervise(round_: PlanningRound, progress: Progress, state: RedirectState) -
     """Return the commands that the redirects of a running task call for, or None if its steps may proceed."""
     task = progress.task
     term = round_.state.term
-    if failure := first_failed_redirect(progress.redirects):
+    late_runs = _late_redirects(progress)
+    if failure := first_failed_redirect([run for run in progress.redirects if run not in late_runs.values()]):
         return [
             WindDownTask(term, task.id, str(TaskStatus.FAILED), Explanation.of(ReasonCategory.STEP_FAILED, failure))
         ]
@@ -111,7 +119,29 @@ def supervise(round_: PlanningRound, progress: Progress, state: RedirectState) -
         waited_ms = round_.now_ms - max(holding_since_ms, run.planned_ms)
         if run.status is RunStatus.PLANNED and waited_ms > 1000 * GRANT_TIMEOUT_SECONDS:
             return [SkipRun(term, str(run.id), run.reason or run_reasons.NOT_REQUESTED)]
+    if late_runs:
+        # Faults that are active on other nodes must still be judged while this waits.
+        return _plan_second_attempts(round_, progress, late_runs) or ([] if state.is_starting else None)
     return _plan_switch_outcome(round_, progress, at_end=False) if state.is_starting else None
+
+
+def _late_redirects(progress: Progress) -> dict[RunId, Run]:
+    """Return the late runs that wait for their second attempt, by the ID of that attempt."""
+    last_runs = {run_id: progress.last_redirect(run_id.step, run_id.node) for run_id in missing_redirects(progress)}
+    return {run_id: run for run_id, run in last_runs.items() if run and run.reason == run_reasons.FIRST_ATTEMPT_LATE}
+
+
+def _plan_second_attempts(round_: PlanningRound, progress: Progress, late_runs: dict[RunId, Run]) -> list[Command]:
+    """Repeat the late redirects, or end the task if the service has suffered. The list is empty until that is known."""
+    task = progress.task
+    runs = list(late_runs.values())
+    outcome = round_.evaluator.late_attempt_outcome(task, runs)
+    if outcome is None:
+        return []
+    if outcome.harm is None:
+        return [PlanRedirects(round_.state.term, task.id, list(map(str, late_runs)))]
+    explanation = Explanation.of(ReasonCategory.STEP_FAILED, redirect_failure(runs[0]), outcome.harm)
+    return [WindDownTask(round_.state.term, task.id, str(TaskStatus.FAILED), explanation)]
 
 
 def gate_on_end(progress: Progress, commands: list[Command]) -> list[Command]:

@@ -259,7 +259,7 @@ def fingerprint(orchestration: ResolvedOrchestration) -> bytes:
 
 def _summarize_step(progress: Progress, index: int) -> FinishedStep:
     step = progress.task.orchestration.steps[index]
-    runs = [run for run in progress.runs if run.id.step == index]
+    runs = [run for run in progress.counted_runs if run.id.step == index]
     fault_indexes = range(len(step.faults))
     parameters = tuple(_truncate_parameters(fault.parameters) for fault in step.faults)
     return FinishedStep(

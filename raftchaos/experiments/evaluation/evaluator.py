@@ -38,6 +38,7 @@ from raftchaos.experiments.evaluation.causes.confounders import (
 )
 from raftchaos.experiments.evaluation.causes.overload import HostLoadHistory, explain_slowness, find_slowness
 from raftchaos.experiments.evaluation.exposure import exposures, first_unreplaced_target, summarize_faults
+from raftchaos.experiments.evaluation.late_attempts import LateAttemptOutcome, evaluate_late_attempt
 from raftchaos.experiments.evaluation.probe_series import ProbeSeries
 from raftchaos.experiments.evaluation.reach import ReachAnalysis, ReachResult
 from raftchaos.experiments.evaluation.recovery import (
@@ -141,6 +142,10 @@ class Evaluator:
     def switch_outcome(self, task: Task, switch: Switch) -> SwitchOutcome | None:
         """Return what the start or the end of a task's redirects did to the service, or None if that is undecided."""
         return SwitchOutcome()
+
+    def late_attempt_outcome(self, task: Task, runs: Sequence[Run]) -> LateAttemptOutcome | None:
+        """Return what the ended runs of a late attempt did to the service, or None if that is undecided."""
+        return LateAttemptOutcome()
 
     def has_samples_until(self, until_ms: int) -> bool:
         """Return whether the nodes have reported their clients' traffic up to this time, or the wait has timed out."""
@@ -307,6 +312,13 @@ class SteadyStateEvaluator(Evaluator):
             return outcome
         confounder = self._find_confounder(task, (), switch.began_ms)
         return replace(outcome, survival=Survival.UNCLEAR, evidence=confounder) if confounder else outcome
+
+    def late_attempt_outcome(self, task: Task, runs: Sequence[Run]) -> LateAttemptOutcome | None:
+        if not task.orchestration.steady_state:
+            return LateAttemptOutcome()
+        if not self.has_samples_until(max(run.ended_ms for run in runs)):
+            return None
+        return evaluate_late_attempt(self._now_ms, task, runs, self._monitor_for(task).probe_series)
 
     def _outcome_if_breached(
         self, task: Task, fault_window: FaultWindow, evidence: WindowEvidence

@@ -49,6 +49,7 @@ from raftchaos.experiments.reasons.execution import (
 )
 from raftchaos.experiments.state.dependency_calls import DependencyUse, StoredDependencyCalls
 from raftchaos.experiments.state.nodes import Node, NodeStatus
+from raftchaos.experiments.state.progress import Progress
 from raftchaos.experiments.state.resolved import AssertionKind, ResolvedOrchestration
 from raftchaos.experiments.state.runs import Run, Survival
 from raftchaos.experiments.state.tasks import Task
@@ -245,7 +246,8 @@ class ReachEvaluator:
         if not self._sources or (stored.dependency_calls and stored.reach is None):
             return stored
         active_runs = [run for run in runs if run.active_ms]
-        faults = list(_injected_faults(task, active_runs, nodes))
+        counted_runs = [run for run in Progress(task, runs).counted_runs if run.active_ms]
+        faults = list(_injected_faults(task, counted_runs, nodes))
         if not (self._periods and self._logs_by_node):
             return stored if stored.reach else ReachResult(reach=self._reach_without_data(task, faults))
         faulted_proxies = [proxy for injected in faults for proxy in injected.proxies]

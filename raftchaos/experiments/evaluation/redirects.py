@@ -90,14 +90,30 @@ def evaluate_switch(
 def first_failed_redirect(redirects: Sequence[Run]) -> RedirectFailed | None:
     """Return the first of these runs that has ended although its task still needed it, or None."""
     for run in redirects:
-        if run.ended and run.reason not in _INTENDED_ENDS:
-            return RedirectFailed(run.node, was_active=bool(run.active_ms), run_reason=run.reason or str(run.status))
+        if run.ended and run.reason not in _INTENDED_ENDS and not _is_superseded(run, redirects):
+            return redirect_failure(run)
     return None
+
+
+def first_repeated_redirect(redirects: Sequence[Run]) -> RedirectFailed | None:
+    """Return the first of these runs that was late and got a second attempt, or None."""
+    return next((redirect_failure(run) for run in redirects if _is_superseded(run, redirects)), None)
+
+
+def redirect_failure(run: Run) -> RedirectFailed:
+    """Return the reason that describes a redirect's failed run."""
+    return RedirectFailed(run.node, was_active=bool(run.active_ms), run_reason=run.reason or str(run.status))
+
+
+def _is_superseded(run: Run, redirects: Sequence[Run]) -> bool:
+    next_id = run.id._replace(attempt=run.id.attempt + 1)
+    return run.reason == run_reasons.FIRST_ATTEMPT_LATE and any(other.id == next_id for other in redirects)
 
 
 def were_intact_at(redirects: Sequence[Run], at_ms: int) -> bool:
     """Return whether none of these runs can have failed by this time. The time 0 stands for an unknown one."""
-    ended_by_then = [run for run in redirects if run.ended_ms <= at_ms + 1000 * _DETECTION_SECONDS]
+    counted_runs = [run for run in redirects if not _is_superseded(run, redirects)]
+    ended_by_then = [run for run in counted_runs if run.ended_ms <= at_ms + 1000 * _DETECTION_SECONDS]
     return at_ms > 0 and first_failed_redirect(ended_by_then) is None
 
 

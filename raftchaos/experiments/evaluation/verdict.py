@@ -22,7 +22,12 @@ from raftchaos.experiments.evaluation.exposure import (
     first_unreplaced_target,
 )
 from raftchaos.experiments.evaluation.fault_coverage import shortfall
-from raftchaos.experiments.evaluation.redirects import first_failed_redirect, verdict_with_switches, were_intact_at
+from raftchaos.experiments.evaluation.redirects import (
+    first_failed_redirect,
+    first_repeated_redirect,
+    verdict_with_switches,
+    were_intact_at,
+)
 from raftchaos.experiments.reasons import scan
 from raftchaos.experiments.reasons.execution import (
     AmountNotReached,
@@ -110,10 +115,12 @@ def _with_redirects(progress: Progress, conclusion: Conclusion) -> Conclusion:
         was_stopped = status in (TaskStatus.CANCELLED, TaskStatus.HALTED)
         explanation = conclusion.explanation if was_stopped else Explanation(ReasonCategory.STEP_FAILED)
         observations = conclusion.explanation.reasons if has_failed and not was_stopped else ()
+        if not was_stopped and failure in task.explanation.reasons:
+            # The failure has ended the task, and the planner may have added what the service suffered from it.
+            observations += tuple(reason for reason in task.explanation.reasons if reason != failure)
         return Conclusion(status, Verdict.INCONCLUSIVE, explanation.extended(failure, *observations))
-    return Conclusion(
-        conclusion.status, *verdict_with_switches(task, task.redirect, conclusion.verdict, conclusion.explanation)
-    )
+    verdict, explanation = verdict_with_switches(task, task.redirect, conclusion.verdict, conclusion.explanation)
+    return Conclusion(conclusion.status, verdict, explanation.extended(first_repeated_redirect(progress.redirects)))
 
 
 def _conclude(progress: Progress, evaluation: Evaluation) -> Conclusion:
@@ -126,7 +133,9 @@ def _conclude(progress: Progress, evaluation: Evaluation) -> Conclusion:
     if progress.task.orchestration.is_scan:
         return _conclude_scan(progress)
     if failure := first_failure(progress):
-        explanation = Explanation.of(None, failure, progress.rollout_position)
+        explanation = Explanation.of(
+            None, failure, late_attempt_harm(progress.task, failure), progress.rollout_position
+        )
         return Conclusion(TaskStatus.FAILED, Verdict.INCONCLUSIVE, explanation)
     return Conclusion(TaskStatus.COMPLETED, *_verdict(progress, evaluation))
 
@@ -281,6 +290,11 @@ def step_failure(progress: Progress, index: int, slot: str, state: SlotState) ->
     return StepFailed(step.name, node, outcome, run.reason or str(run.status), may_have_happened(step, run))
 
 
+def late_attempt_harm(task: Task, failure: StepFailed) -> AnyReason | None:
+    """Return the task's recorded evidence of harm if a late step got no second attempt, and otherwise None."""
+    return task.evaluation.inconclusive_reason if failure.run_reason == run_reasons.FIRST_ATTEMPT_LATE else None
+
+
 def not_reverted(run: Run) -> FaultNotReverted:
     """Return the description of a run's failure to revert its fault."""
     return FaultNotReverted(str(run.id), run.node, run.reason)
@@ -301,7 +315,7 @@ def missing_evidence(progress: Progress) -> MissingEvidence | TargetLost | None:
     if progress.runs and all(run.reason == run_reasons.CONDITION_FALSE for run in progress.runs):
         return NoConditionHeld()
     runs_by_step: dict[tuple[int, int], list[Run]] = {}
-    for run in progress.runs:
+    for run in progress.counted_runs:
         if run.reason != run_reasons.CONDITION_FALSE and not bisection.is_superseded_stage(progress, run.id.step):
             runs_by_step.setdefault((run.id.iteration, run.id.step), []).append(run)
     for (iteration, index), runs in runs_by_step.items():

@@ -63,8 +63,8 @@ class TaskScope(StrEnum):
     """The time in which at least one step was active."""
 
 
-WindowKey = tuple[StepScope | TaskScope, tuple[int, ...], int]
-"""Identifies a fault window by its scope, pulse timing and `one_shot_start_ms`."""
+WindowKey = tuple[StepScope | TaskScope, tuple[int, ...], int, bool]
+"""Identifies a fault window by its scope, pulse timing, `one_shot_start_ms` and `is_second_attempt`."""
 
 
 class FaultWindow(NamedTuple):
@@ -88,12 +88,14 @@ class FaultWindow(NamedTuple):
     """The pulse patterns of the individual faults. They are used if there is no shared pattern."""
     one_shot_start_ms: int = 0
     """The start of a `window_since_one_shot`, which tells such windows apart."""
+    is_second_attempt: bool = False
+    """Whether the step began again after a late attempt. The responses to that one then do not count."""
 
     @property
     def key(self) -> WindowKey:
         """The key that distinguishes this window from the others of its task."""
         pulse_timing = pulse_timing_ms(self.pulse) if self.pulse else ()
-        return self.scope, pulse_timing, self.one_shot_start_ms
+        return self.scope, pulse_timing, self.one_shot_start_ms, self.is_second_attempt
 
     @property
     def step_scope(self) -> StepScope:
@@ -234,7 +236,8 @@ def unevaluated_windows(progress: Progress) -> list[FaultWindow]:
             scope = StepScope(run.id.iteration, run.id.step, run.id.node if is_sequential else None)
             runs_by_window.setdefault(scope, []).append(run)
     windows = []
-    for scope, runs in runs_by_window.items():
+    for scope, all_runs in runs_by_window.items():
+        runs = [run for run in all_runs if not progress.is_superseded(run)]
         iteration, index, node = scope
         step = task.orchestration.steps[index]
         iteration_progress = progress.for_iteration(iteration)
@@ -252,6 +255,7 @@ def unevaluated_windows(progress: Progress) -> list[FaultWindow]:
                 intervals=intervals,
                 pulse=common_pulse(step),
                 pulses=tuple(pulses.values()),
+                is_second_attempt=len(runs) < len(all_runs),
             )
         )
     return windows

@@ -18,6 +18,7 @@ from raftchaos.common.schema.reason import Abridged, NameSample
 from raftchaos.experiments.reasons import assertions, execution, observations, redirect, scan, steady_state
 from raftchaos.experiments.reasons.explanation import AnyReason, Explanation
 from raftchaos.experiments.results.explanations import CATEGORY_HEADINGS, explain_run_reason
+from raftchaos.experiments.state import run_reasons
 from raftchaos.experiments.state.nodes import PROXY_PROCESS_LOST
 from raftchaos.experiments.state.statuses import (
     NODE_DRAINED,
@@ -553,6 +554,8 @@ def _defective_writes(defect: str, writes: assertions.DefectiveWrites) -> str:
 
 def _redirect(reason: redirect.RedirectReason, plain: bool) -> str:
     match reason:
+        case redirect.RedirectFailed(node, run_reason=run_reasons.FIRST_ATTEMPT_LATE):
+            return f"the redirect on {node} was not active in time at the first attempt"
         case redirect.RedirectFailed(node, was_active, run_reason):
             outcome = "ended before the verdict" if was_active else "could not begin"
             return f"the redirect on {node} {outcome}: {_run_reason(run_reason, plain)}"

@@ -10,7 +10,8 @@ depends on the task's coordination mode:
 
 The leader plans a run, and a node then *requests* permission to start it. A run is *lost* if its node fails or never
 requests it. A run is *cut short* if the task is paused or the targeted process or pod is replaced. The attempt that
-follows a cut-short run lasts for the remaining time.
+follows a cut-short run lasts for the remaining time. An attempt is *late* if its faults were not active in time. Its
+step is then tried once more, and the new runs *supersede* the earlier ones.
 
 A *one-shot* fault, such as killing a process, cannot be reverted.
 """
@@ -48,7 +49,7 @@ class SlotState(StrEnum):
     OPEN = "open"
     """The last attempt has not ended."""
     RETRY_PENDING = "again"
-    """Another attempt will follow, because the last one was cut short, or was lost or failed with retries left."""
+    """Another attempt will follow: the last one was cut short or late, or was lost or failed with retries left."""
     SUCCEEDED = "succeeded"
     FAILED = "failed"
     """The fault could not be injected or reverted, and no attempt will follow."""
@@ -194,11 +195,51 @@ class Progress:
         Failed attempts are retried with exponential backoff.
         """
         attempts = self.attempts(step, slot)
-        if not attempts or attempts[-1].status is not RunStatus.FAILED:
+        failures = [
+            run for run in attempts if run.status is RunStatus.FAILED and run.reason not in run_reasons.LATE_START
+        ]
+        if not attempts or attempts[-1] not in failures:
             return 0
-        failure_count = sum(1 for run in attempts if run.status is RunStatus.FAILED)
         backoff_seconds = self.task.orchestration.steps[step].backoff_seconds or 0.0
-        return attempts[-1].ended_ms + int(backoff_seconds * 1000 * 2 ** (failure_count - 1))
+        return attempts[-1].ended_ms + int(backoff_seconds * 1000 * 2 ** (len(failures) - 1))
+
+    def allows_second_attempt(self, run: Run) -> bool:
+        """Return whether a granted run whose faults were not active in time may be tried once more.
+
+        Faults that are meant to overlap must begin again together, or the service could pass without ever having met
+        them at once. That is possible only for the runs of one step, and only while none of them is over.
+        """
+        orchestration = self.task.orchestration
+        if run.id.is_redirect:
+            related_runs = [other for other in self.redirects if (other.id.step, other.node) == (run.id.step, run.node)]
+            return all(other.reason != run_reasons.FIRST_ATTEMPT_LATE for other in related_runs)
+        has_one_shot_fault = any(fault.one_shot for fault in orchestration.steps[run.id.step].faults)
+        has_overlapping_steps = orchestration.steps_in_parallel and len(orchestration.steps) > 1
+        if has_one_shot_fault or has_overlapping_steps or orchestration.is_scan or run.survival is not None:
+            return False
+        states = self.states(run.id.step)
+        if orchestration.mode is CoordinationMode.SEQUENTIAL:
+            states = {run.node: self.state(run.id.step, run.node)}
+        related_runs = [other for slot in states for other in self.attempts(run.id.step, slot)]
+        is_first = all(other.reason != run_reasons.FIRST_ATTEMPT_LATE for other in related_runs)
+        return is_first and UNSETTLED_STATES.issuperset(states.values())
+
+    def runs_to_repeat(self, step: int) -> list[Run]:
+        """Return the runs of a step that have ended because of a late attempt, and that wait for the second one."""
+        pending_slots = [slot for slot, state in self.states(step).items() if state is SlotState.RETRY_PENDING]
+        last_runs = [self.attempts(step, slot)[-1] for slot in pending_slots]
+        return [run for run in last_runs if run.reason in run_reasons.LATE_START]
+
+    def is_superseded(self, run: Run) -> bool:
+        """Return whether a run of a step has ended because of a late attempt, and a new run has taken its place."""
+        if run.reason not in run_reasons.LATE_START:
+            return False
+        return self._slots[run.id.iteration, run.id.step, slot_of(self.task, run.id)][-1].id != run.id
+
+    @property
+    def counted_runs(self) -> list[Run]:
+        """The runs of the steps that are not superseded. Only these show what the service was tested with."""
+        return [run for run in self.runs if not self.is_superseded(run)]
 
     def step_ended_ms(self, step: int) -> int:
         """Return when the last run of a step ended in any iteration, or 0 if none has."""
@@ -219,11 +260,14 @@ class Progress:
         return next((run for run in reversed(self.redirects) if (run.id.step, run.node) == (index, node)), None)
 
     def next_redirect(self, index: int, node: str) -> RunId | None:
-        """Return the ID of a redirect's next run on a node, or None. Only a replaced client is redirected again."""
+        """Return the ID of a redirect's next run on a node, or None if it has none.
+
+        A redirect gets another run only if its client was replaced, or if its first attempt was late.
+        """
         last_run = self.last_redirect(index, node)
         if last_run is None:
             return RunId(self.task.id, REDIRECT_ITERATION, index, node, 1)
-        if last_run.ended and last_run.reason == TARGET_REPLACED:
+        if last_run.ended and last_run.reason in (TARGET_REPLACED, run_reasons.FIRST_ATTEMPT_LATE):
             return last_run.id._replace(attempt=last_run.id.attempt + 1)
         return None
 
@@ -242,11 +286,15 @@ class Progress:
         """Return the pods that a step should target, given the pods that exist now.
 
         The number of pods never grows. On a node where the step is running or has ended, the step keeps its previous
-        pods, so that replacing a pod does not cause the step to be repeated.
+        pods, so that replacing a pod does not cause the step to be repeated. It also keeps them after a late attempt,
+        which has to be judged before the step continues anywhere.
         """
         previous_pods = self.task.orchestration.steps[step].pods
+        late_nodes = {run.node for run in self.runs_to_repeat(step)}
         retained_pods = [
-            pod for pod in previous_pods if self.state(step, pod.node) not in (SlotState.EMPTY, SlotState.RETRY_PENDING)
+            pod
+            for pod in previous_pods
+            if pod.node in late_nodes or self.state(step, pod.node) not in (SlotState.EMPTY, SlotState.RETRY_PENDING)
         ]
         retained_nodes = [pod.node for pod in retained_pods]
         candidates = sorted(
@@ -291,10 +339,19 @@ def slot_state(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotS
         return SlotState.SUCCEEDED
     if last_run.status is RunStatus.REVERT_FAILED:
         return SlotState.FAILED
+    if last_run.reason in run_reasons.LATE_START:
+        return _state_after_late_start(last_run)
     if last_run.status is RunStatus.FAILED:
         is_repeatable = step.backoff_seconds is not None and not any(fault.one_shot for fault in step.faults)
         return SlotState.RETRY_PENDING if is_repeatable and _has_retry_left(step, attempts) else SlotState.FAILED
     return _state_without_result(task, step, attempts)
+
+
+def _state_after_late_start(run: Run) -> SlotState:
+    """Return the state of a slot whose step was late. If the service suffers, the step is evaluated, and so is over."""
+    if run.survival is None:
+        return SlotState.RETRY_PENDING
+    return SlotState.FAILED if run.reason == run_reasons.FIRST_ATTEMPT_LATE else SlotState.SKIPPED
 
 
 def _state_without_result(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotState:
@@ -322,8 +379,8 @@ def _may_repeat_lost_run(task: Task, step: ResolvedStep, attempts: Sequence[Run]
 
 
 def _has_retry_left(step: ResolvedStep, attempts: Sequence[Run]) -> bool:
-    """Return whether `retries` allows another attempt. Those that were cut short or had no target do not count."""
-    uncounted_reasons = {*run_reasons.RESUMABLE, run_reasons.NO_TARGET}
+    """Return whether `retries` allows another attempt. Those that were cut short, late or without a target are free."""
+    uncounted_reasons = {*run_reasons.RESUMABLE, *run_reasons.LATE_START, run_reasons.NO_TARGET}
     return sum(run.reason not in uncounted_reasons for run in attempts) <= step.retries
 
 

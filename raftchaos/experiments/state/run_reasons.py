@@ -52,6 +52,10 @@ NO_TARGET: Final = "it found no target there"
 """The node has nothing that the step's faults could target."""
 CONDITION_FALSE: Final = "the step's condition does not hold"
 """The step's `when` condition does not hold. The condition may be shared with other steps."""
+FIRST_ATTEMPT_LATE: Final = "the faults were not active in time at the first attempt"
+"""The node has reported `NOT_ACTIVE_IN_TIME`, and the cluster allows a second attempt unless the service suffers."""
+OTHER_NODE_LATE: Final = "the faults of another node were not active in time"
+"""The run was stopped, so that all nodes of its step can begin the second attempt together."""
 ONE_SHOT_OUTCOME_UNKNOWN: Final = (
     "the fault may have happened, but the peer exited before recording it; it is not repeated"
 )
@@ -66,6 +70,9 @@ COUNTED_AS_LOST: Final = frozenset({NODE_FAILED, NODE_REMOVED, NOT_REQUESTED, NO
 
 RESUMABLE: Final = frozenset({PAUSED, TARGET_REPLACED})
 """If a run ends for one of these reasons, a new run continues the step for the remaining time."""
+
+LATE_START: Final = frozenset({FIRST_ATTEMPT_LATE, OTHER_NODE_LATE})
+"""If a run ends for one of these reasons, a new run may repeat it in full, whatever the step's `retries` says."""
 
 _BY_CATEGORY: Final[dict[ReasonCategory | None, str]] = {
     ReasonCategory.DEADLINE: DEADLINE_PASSED,

@@ -1,4 +1,4 @@
-"""The reasons for which a node ends a run early although it has not failed. They are stored, and shown to users."""
+"""The reasons for which a node ends a run early, and on which the cluster acts. They are stored, and shown to users."""
 
 from __future__ import annotations
 
@@ -8,3 +8,5 @@ TARGET_REPLACED: Final = "something has taken the place of its target"
 """The target process was restarted or the target pod was replaced. The run continues on the new target."""
 TARGET_RECOVERED: Final = "the target is serving again"
 """The target of a one-shot fault, such as a killed process, is serving again, which completes the run."""
+NOT_ACTIVE_IN_TIME: Final = "the faults were not active in time"
+"""The injection took too long, as on a busy host, and was reverted. The run has failed, but may be tried once more."""

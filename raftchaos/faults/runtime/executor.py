@@ -55,7 +55,7 @@ from raftchaos.faults.runtime.injection import (
     run_kind,
     total_effects,
 )
-from raftchaos.faults.runtime.interface import RevertResult
+from raftchaos.faults.runtime.interface import InjectionTimedOut, RevertResult
 from raftchaos.faults.runtime.monitor import FaultMonitor, wait_for_recovery
 from raftchaos.faults.runtime.pulse import beats
 from raftchaos.faults.runtime.targets import DecodedFault, TargetResolver
@@ -314,6 +314,8 @@ class FaultExecutor:
             raise
         if problem:
             await self.revert(run)
+            if problem == early_end_reasons.NOT_ACTIVE_IN_TIME:
+                raise InjectionTimedOut(problem)
             raise InjectionFailed(problem)
         self._monitor.begin(run, step, injections, step.pods_on(self._node))
         self._pod_watcher.begin(run, injections, step.pods_on(self._node))

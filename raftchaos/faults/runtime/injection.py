@@ -15,8 +15,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import hashlib
+import logging
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
+from subprocess import TimeoutExpired
 from typing import Any, Final
 
 from raftchaos.common import limits
@@ -25,6 +27,7 @@ from raftchaos.common.schema.fault_type import TIMING_PARAMETERS, Parameters
 from raftchaos.common.text import format_names, join_names
 from raftchaos.faults.base import CURRENT_PERMISSION_CHECK, Fault, PermissionCheck
 from raftchaos.faults.journal.records import Effects, UndoStep
+from raftchaos.faults.results.early_end_reasons import NOT_ACTIVE_IN_TIME
 from raftchaos.faults.runtime import counters
 from raftchaos.faults.runtime.error_guard import wrap_unexpected_errors
 from raftchaos.faults.runtime.pulse import IMMEDIATE_BEAT, Beat
@@ -36,6 +39,8 @@ from raftchaos.proxy.results.coverage_text import describe_misses
 
 _PERMIT_POLL_SECONDS: Final = 0.1
 """How often an injection in progress checks whether it is still permitted."""
+
+log = logging.getLogger(__name__)
 
 
 @dataclass(slots=True)
@@ -195,20 +200,32 @@ async def inject_all(
     """Inject concurrently, and return a description of the failure, or None if all are active.
 
     The injections are cancelled after `timeout` seconds or as soon as `permit` raises `Refused`, so an emergency stop
-    does not wait for a fault that hangs.
+    does not wait for a fault that hangs. The result is `NOT_ACTIVE_IN_TIME` after the timeout, and also if the only
+    problem is that a program, such as `nft`, has exceeded its own shorter one.
     """
     all_injected = asyncio.gather(*(injection.inject(lease_end) for injection in injections), return_exceptions=True)
     refusal_task = asyncio.ensure_future(_wait_until_forbidden(permit))
     futures: list[asyncio.Future[Any]] = [all_injected, refusal_task]
     try:
         await asyncio.wait(futures, timeout=timeout, return_when=asyncio.FIRST_COMPLETED)
-        if all_injected.done():
-            return describe_failures(injections, all_injected.result())
-        return refusal_task.result() if refusal_task.done() else f"the faults were not active within {timeout:.1f} s"
+        if not all_injected.done():
+            return refusal_task.result() if refusal_task.done() else NOT_ACTIVE_IN_TIME
+        problem = describe_failures(injections, all_injected.result())
+        errors = [error for error in all_injected.result() if error is not None]
+        if errors and all(map(_is_from_slow_program, errors)) and run_kind(injections) != "oneShot":
+            log.warning("a program was too slow: %s", problem)
+            return NOT_ACTIVE_IN_TIME
+        return problem
     finally:
         for future in futures:
             future.cancel()
         await asyncio.gather(*futures, return_exceptions=True)
+
+
+def _is_from_slow_program(error: BaseException) -> bool:
+    """Return whether an error stands for a program's timeout. Each fault wraps that in an error of its own."""
+    cause = error.__cause__ or error.__context__
+    return isinstance(error, TimeoutExpired) or (cause is not None and _is_from_slow_program(cause))
 
 
 async def revert_all(injections: Sequence[Injection]) -> str | None:

@@ -6,9 +6,14 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
+from raftchaos.common.errors import InjectionFailed
 from raftchaos.faults.results.relayed import RelayedConnections
 from raftchaos.faults.results.target_loss import TargetLoss
 from raftchaos.faults.spec.resolved import ResolvedStep
+
+
+class InjectionTimedOut(InjectionFailed):
+    """The faults of a run were not all active within the time that an injection may take."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,6 +87,7 @@ class RunExecutor(Protocol):
 
         Raises:
             Refused: If `permit` raised it, in which case nothing was injected.
+            InjectionTimedOut: If the injection took too long. The caller must call `revert`.
             RaftchaosError: On any other failure. A fault may then be active, so the caller must call `revert`.
         """
         ...

@@ -31,7 +31,7 @@ from raftchaos.common.text import shorten_message
 from raftchaos.experiments.state.statuses import InterruptReason
 from raftchaos.faults.results import early_end_reasons
 from raftchaos.faults.results.relayed import RelayedConnections
-from raftchaos.faults.runtime.interface import RevertResult, RunExecutor
+from raftchaos.faults.runtime.interface import InjectionTimedOut, RevertResult, RunExecutor
 from raftchaos.faults.spec.resolved import ResolvedStep
 from raftchaos.peer.agent import reconcile
 from raftchaos.peer.agent.context import PeerContext
@@ -362,6 +362,8 @@ class Agent:
             return RunStatus.INTERRUPTED, str(InterruptReason.RESTART)
         if replicated_run is not None and replicated_run.status is RunStatus.REVERTING:
             return RunStatus.INTERRUPTED, replicated_run.reason or str(InterruptReason.CANCEL)
+        if isinstance(error, InjectionTimedOut):
+            return RunStatus.FAILED, early_end_reasons.NOT_ACTIVE_IN_TIME
         return RunStatus.FAILED, error.message_with_remedy
 
     def _authorize_injection(self, local: LocalRun) -> float:

@@ -306,7 +306,8 @@ def _breach_point(evaluation: Evaluation) -> BreachPoint | None:
 
 def _unfinished_row(task: Task, runs: Sequence[Run], now_ms: int) -> TaskRow:
     """Return the row of an unfinished task."""
-    failed_step_indexes = {run.id.step for run in runs if run.status in FAILED_STATUSES}
+    counted_runs = Progress(task, runs).counted_runs
+    failed_step_indexes = {run.id.step for run in counted_runs if run.status in FAILED_STATUSES}
     return TaskRow(
         id=task.id,
         name=task.orchestration.name,

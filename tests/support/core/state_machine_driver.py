@@ -25,6 +25,7 @@ from raftchaos.experiments.state.probe_assignment import assigned_nodes
 from raftchaos.experiments.state.resolved import ResolvedOrchestration, SafetyLimits
 from raftchaos.experiments.state.runs import ANY_NODE, Run
 from raftchaos.experiments.state.statuses import CoordinationMode
+from raftchaos.faults.results.early_end_reasons import NOT_ACTIVE_IN_TIME
 from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
 from raftchaos.probes.results.metric_timing import MetricReading
 from raftchaos.probes.spec.resolved import ResolvedProbe
@@ -77,6 +78,8 @@ class SimulatedNode:
     """Whether the node finds none of the targets."""
     fails: set[int] = field(default_factory=set)
     """The steps whose faults cannot be injected on this node."""
+    late_injections: int = 0
+    """The number of the node's next injections that take too long."""
     stuck: bool = False
     """Whether the node fails to revert faults."""
     affected: int = 5
@@ -333,6 +336,9 @@ class StateMachineDriver:
             return bool(self.must(c.RunFinished(str(run.id), name, node.incarnation, status, reason, effect)))
 
         if run.status is RunStatus.GRANTED:
+            if node.late_injections:
+                node.late_injections -= 1
+                return report("revertFailed", "stuck") if node.stuck else report("failed", NOT_ACTIVE_IN_TIME)
             if run.id.step in node.fails:
                 return report("failed", "it cannot be injected")
             return bool(self.must(c.RunActive(str(run.id), name, node.incarnation)))

@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from raftchaos.common.network.blocking_http import BlockingConnection, HttpEndpoint
 from raftchaos.faults.network import netns
+from raftchaos.faults.results.early_end_reasons import NOT_ACTIVE_IN_TIME
 from tests.support.processes.cluster_driver import ApiError, wait_until
 from tests.support.real_kubernetes.images import RAFTCHAOS_IMAGE
 from tests.support.real_kubernetes.kubectl import Json
@@ -192,7 +193,7 @@ class PodShop:
             try:
                 self.wait_on(task)
             except AssertionError:
-                if "were not active within" not in self.task(task)["reason"]:
+                if NOT_ACTIVE_IN_TIME not in self.task(task)["reason"]:
                     raise
             else:
                 return task

@@ -93,6 +93,17 @@ def test_a_pool_that_never_reconnects_fails(system: RunningSystem) -> None:
     assert outcome_of(system.a, submit(system.a)) == ("failed", {"notRecoveredFromRedirect"})
 
 
+def test_a_redirect_is_tried_once_more_if_nft_was_too_slow(system: RunningSystem) -> None:
+    slow_once = '[ "$1" = -f ] && mkdir /run/system/was-slow && exec sleep 60'
+    (system.b.folder / "slow-nft").write_text(f'#!/bin/sh\n{slow_once}\nexec /usr/sbin/nft "$@"\n')
+    system.b.run("install slow-nft /usr/local/bin/nft")
+    write_experiment(system.a, "latency", latencyMs=20)
+    result = result_of(system.a, submit(system.a))
+    assert result["verdict"] == "passed"
+    assert "the redirect on b was not active in time at the first attempt" in result["reason"]
+    wait_for(system.b, "! nft list ruleset | grep -q table")
+
+
 def test_a_redirect_outlasts_the_leader(system: RunningSystem) -> None:
     # The leader is on the database's host, and only that peer can resolve the database's name.
     write_experiment(system.a, "latency", latencyMs=20, dependency="10.78.0.1:5432")

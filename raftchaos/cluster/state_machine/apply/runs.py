@@ -21,6 +21,7 @@ from msgspec.structs import replace
 from raftchaos.cluster.planning import admission, blast_radius, capability
 from raftchaos.cluster.state_machine import commands, results
 from raftchaos.cluster.state_machine.apply import reverts, transitions
+from raftchaos.cluster.state_machine.apply.tasks import stop_runs
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
 from raftchaos.cluster.state_machine.results import CommandResult
 from raftchaos.common import limits
@@ -34,6 +35,7 @@ from raftchaos.experiments.state.progress import ASSIGNED_MODES, Progress, slot_
 from raftchaos.experiments.state.runs import ANY_NODE, Effect, Run
 from raftchaos.experiments.state.statuses import CoordinationMode, TaskStatus
 from raftchaos.experiments.state.tasks import Task
+from raftchaos.faults.results.early_end_reasons import NOT_ACTIVE_IN_TIME
 from raftchaos.faults.results.target_loss import TargetLoss
 from raftchaos.proxy.results.coverage import MissCause, miss_cause
 from raftchaos.proxy.results.effects import AFFECTED_COUNTER, PROXY_TARGET_PREFIX
@@ -207,18 +209,19 @@ def run_finished(transaction: Transaction, command: commands.RunFinished) -> Com
     assert run is not None
     effects = _bounded_effects(transaction, run, command)
     if run.live:
-        reason = command.reason
-        was_stopped_by_cluster = run.status is RunStatus.REVERTING and run.reason
-        if was_stopped_by_cluster and status in (RunStatus.INTERRUPTED, RunStatus.DONE):
-            reason = run.reason
-        if status is RunStatus.INTERRUPTED and reason in _SUCCESSFUL_STOPS and run.active_ms:
-            status = RunStatus.SUCCEEDED
+        status, reason = _final_status(run, status, command.reason)
+        was_late = run.status is RunStatus.GRANTED and (status, reason) == (RunStatus.FAILED, NOT_ACTIVE_IN_TIME)
+        has_second_attempt = was_late and _reserve_second_attempt(transaction, run)
+        if has_second_attempt:
+            reason = run_reasons.FIRST_ATTEMPT_LATE
         target_loss = _bounded_loss(run, command.target_loss)
         ended_run = transaction.transition_run(
             run, command.kind, status, reason=reason, effects=effects, target_loss=target_loss
         )
         if status is RunStatus.REVERT_FAILED:
             reverts.record_failed_revert(transaction, ended_run)
+        if has_second_attempt and not run.id.is_redirect:
+            stop_runs(transaction, run.id.task, command.kind, run_reasons.OTHER_NODE_LATE)
         return results.ok()
     # The effects of a fault that is still active are not final.
     if run.ended and not run.effects and effects and status is not RunStatus.REVERT_FAILED:
@@ -227,6 +230,38 @@ def run_finished(transaction: Transaction, command: commands.RunFinished) -> Com
     if run.ended:
         return results.ok(existing=True)
     return results.refuse(results.REFUSED, f"the run is {run.status}")
+
+
+def _final_status(run: Run, status: RunStatus, reason: str) -> tuple[RunStatus, str]:
+    """Return the status and the reason with which a live run ends, given those that its node has reported."""
+    if run.status is RunStatus.REVERTING and run.reason:
+        # A node may report before it has seen the stop. It must take part in the second attempt all the same.
+        if run.reason == run_reasons.OTHER_NODE_LATE and (
+            status is RunStatus.SUCCEEDED or reason == NOT_ACTIVE_IN_TIME
+        ):
+            status = RunStatus.INTERRUPTED
+        if status in (RunStatus.INTERRUPTED, RunStatus.DONE):
+            reason = run.reason
+    if status is RunStatus.INTERRUPTED and reason in _SUCCESSFUL_STOPS and run.active_ms:
+        status = RunStatus.SUCCEEDED
+    return status, reason
+
+
+def _reserve_second_attempt(transaction: Transaction, run: Run) -> bool:
+    """Reserve the space for the runs that repeat a late one, and return whether there may be such runs.
+
+    Few runs are late, so reserving this space at admission would refuse large tasks for nothing.
+    """
+    task = transaction.tasks[run.id.task]
+    progress = Progress(task, transaction.runs_of(task.id))
+    if run.id.is_redirect:
+        extra_bytes = admission.max_redirect_bytes(task)
+    else:
+        extra_bytes = admission.extra_bytes_to_repeat(task, (other for other in progress.runs if not other.ended))
+    if not progress.allows_second_attempt(run) or extra_bytes > admission.free_bytes(transaction.base):
+        return False
+    transaction.tasks.put(task.id, replace(task, reserved_bytes=task.reserved_bytes + extra_bytes))
+    return True
 
 
 def _check_start_request(

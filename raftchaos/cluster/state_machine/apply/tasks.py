@@ -182,7 +182,7 @@ def pause_task(transaction: Transaction, command: commands.PauseTask) -> Command
             results.REFUSED,
             f"the task {task.id} was paused too often: {interrupted_run_count} of its runs were interrupted",
         )
-    extra_bytes = admission.extra_bytes_for_pause(task, (run for run in runs if not run.ended))
+    extra_bytes = admission.extra_bytes_to_repeat(task, (run for run in runs if not run.ended))
     if extra_bytes > admission.free_bytes(transaction.base):
         return results.refuse(
             results.REFUSED, f"the replicated state has no space for the resumed runs ({extra_bytes} more bytes)"

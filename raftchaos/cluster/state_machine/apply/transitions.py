@@ -39,7 +39,7 @@ FINISH_SCAN = commands.FinishScan.kind
 ABANDON_SCAN = commands.AbandonScan.kind
 END_REDIRECTS = commands.EndRedirects.kind
 
-STOPPING_CAUSES = (CANCEL, PAUSE, WIND_DOWN, HALT, EVALUATE_STEP, ABANDON_SCAN, END_REDIRECTS)
+STOPPING_CAUSES = (CANCEL, PAUSE, WIND_DOWN, HALT, EVALUATE_STEP, ABANDON_SCAN, END_REDIRECTS, FINISHED)
 """The commands that can stop a task's runs: they skip the planned runs and revert the live ones."""
 
 

@@ -15,6 +15,7 @@ from raftchaos.experiments.evaluation.evaluator import SteadyStateEvaluator
 from raftchaos.experiments.evaluation.recovery import CONFIRMATION_SECONDS
 from raftchaos.experiments.evaluation.samples import ClientTrafficSource, ProbeSample, ProbeSource, TaskSample
 from raftchaos.experiments.reasons.execution import FaultAffectedNothing
+from raftchaos.experiments.reasons.observations import TooManyErrors
 from raftchaos.experiments.reasons.redirect import (
     HealthyOnlyWithoutRedirect,
     NotRecoveredFromRedirect,
@@ -23,9 +24,10 @@ from raftchaos.experiments.reasons.redirect import (
 )
 from raftchaos.experiments.state.progress import Progress
 from raftchaos.experiments.state.resolved import ResolvedOrchestration, ResolvedRollout, SafetyLimits
+from raftchaos.experiments.state.run_reasons import FIRST_ATTEMPT_LATE
 from raftchaos.experiments.state.runs import Run
 from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus
-from raftchaos.faults.results.early_end_reasons import TARGET_REPLACED
+from raftchaos.faults.results.early_end_reasons import NOT_ACTIVE_IN_TIME, TARGET_REPLACED
 from raftchaos.faults.spec.resolved import Pod, PodRule, ResolvedFault, ResolvedStep
 from raftchaos.peer.objectives.cluster_faults import ClusterFaultHistory
 from raftchaos.proxy.catalog import REDIRECT
@@ -285,6 +287,55 @@ def test_a_replacement_is_redirected_before_it_gets_the_fault(driver: StateMachi
     driver.until(lambda: "t/1/0/n2/1" in activations(driver))
     assert driver.now_ms - driver.run("t/0/0/n2/1").active_ms >= 1000 * CONFIRMATION_SECONDS
     assert driver.finish("t").verdict == "passed"
+
+
+def test_a_late_redirect_is_tried_once_more_and_the_report_says_so(driver: StateMachineDriver) -> None:
+    driver.nodes["n2"].late_injections = 1
+    driver.accept("t", experiment(targets=BOTH))
+    result = driver.finish("t")
+    assert activations(driver) == ["t/0/0/n1/1", "t/0/0/n2/2", "t/1/0/n1/1", "t/1/0/n2/1"]
+    assert result.verdict == "passed"
+    assert_reason(result.explanation, RedirectFailed, node="n2", run_reason=FIRST_ATTEMPT_LATE)
+    assert "the redirect on n2 was not active in time at the first attempt" in result.reason
+
+
+def test_a_redirect_that_is_late_twice_fails_its_task(driver: StateMachineDriver) -> None:
+    driver.nodes["n1"].late_injections = 2
+    driver.accept("t", experiment())
+    result = driver.finish("t")
+    assert (result.verdict, activations(driver)) == ("inconclusive", [])
+    assert_reason(result.explanation, RedirectFailed, run_reason=NOT_ACTIVE_IN_TIME)
+
+
+def test_a_late_redirect_from_which_the_service_suffered_is_not_repeated(driver: StateMachineDriver) -> None:
+    driver.nodes["n1"].late_injections = 1
+    advance_to(driver, "end")
+    fail_for(driver, 1)
+    result = driver.finish("t")
+    assert (result.verdict, activations(driver)) == ("inconclusive", [])
+    assert [type(reason) for reason in result.explanation.reasons] == [RedirectFailed, TooManyErrors]
+
+
+@pytest.mark.parametrize("suffers", [False, True])
+def test_the_fault_of_a_replacement_waits_for_its_late_redirect(driver: StateMachineDriver, suffers: bool) -> None:
+    advance_to(driver, "fault", steps=(redirected(retarget=True),))
+    driver.nodes["n1"].late_injections = 1
+    for run in list(driver.state.runs):
+        driver.must(commands.RunFinished(str(run), "n1", 2, "interrupted", TARGET_REPLACED, [{"affected": 1}]))
+    driver.until(lambda: not driver.nodes["n1"].late_injections)
+    fail_for(driver, 0.5 if suffers else 0)
+    assert driver.finish("t").verdict == ("inconclusive" if suffers else "passed")
+    assert activations(driver)[2:] == ([] if suffers else ["t/0/0/n1/3", "t/1/0/n1/2"])
+
+
+def test_a_breach_stands_although_the_redirect_needed_a_second_attempt(driver: StateMachineDriver) -> None:
+    driver.nodes["n1"].late_injections = 1
+    advance_to(driver, "fault")
+    driver.answers["answers"] = PROBE_FAILED
+    advance_to(driver, "recovery")
+    driver.pass_time(7)
+    driver.fail("n1")
+    assert driver.finish("t").verdict == "failed"
 
 
 async def test_both_switches_are_kept_out_of_the_history_of_objectives(driver: StateMachineDriver) -> None:
