@@ -7,5 +7,6 @@ A node's *inventory* lists its services with their processes and addresses. Faul
 - `containers` asks Docker or Kubernetes for names and forwarded addresses. `workloads` interprets the latter's answers.
 - `inventory` reads the processes, and `sockets` the socket tables and addresses of their network namespaces.
 - `watch` adds the connections of some seconds. It learns of short ones from `tracepoint`.
+- `http_observer` tells `watch` on which connections HTTP responses arrive.
 - `join` builds the map.
 """

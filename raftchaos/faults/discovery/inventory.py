@@ -40,22 +40,6 @@ from raftchaos.faults.results.inventory import (
 )
 
 _NAME_AND_EFFECTIVE_USER: Final = re.compile(r"Name:\t([^\n]*).*?\nUid:\t\d+\t(\d+)", re.DOTALL)
-_WEB_SERVERS: Final = frozenset(
-    {
-        "apache2",
-        "caddy",
-        "daphne",
-        "flask",
-        "gunicorn",
-        "http.server",
-        "httpd",
-        "hypercorn",
-        "nginx",
-        "prometheus",
-        "puma",
-        "uvicorn",
-    }
-)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -152,7 +136,7 @@ class NodeReader:
             namespace=namespace,
             cgroups=cgroups,
             service=self.name(program, cgroups),
-            product=service_for_server([program.lower(), process_name.lower()], argv) or _web_server(program),
+            product=service_for_server([program.lower(), process_name.lower()], argv),
             is_peer=program == OWN_SERVICE and "peer" in argv,
         )
 
@@ -245,10 +229,6 @@ def _describe_service(processes: Sequence[ServiceProcess], listeners: Iterable[S
         pod_uid=first.cgroups.pod_uid,
         listeners=tuple(sorted(listeners, key=lambda listener: listener.address)),
     )
-
-
-def _web_server(program: str) -> str | None:
-    return "HTTP" if program in _WEB_SERVERS else None
 
 
 def _user_name(user_id: int) -> str:

@@ -35,9 +35,8 @@ from raftchaos.faults.results.service_map import (
 _PORT_FORWARDERS: Final = frozenset({"docker", "docker-proxy"})
 """The unit and the program that relay a published port. Their calls to containers repeat those of the real clients."""
 _HTTPS_PORTS: Final = frozenset({443, 6443, 8443})
-_HTTP_PORTS: Final = frozenset({80, 3000, 5000, 8000, 8080, 9090, 9093, 9100})
-_PROTOCOLS_BY_PRODUCT: Final = {"Elasticsearch": "http", "RabbitMQ": "amqp", "Redis Sentinel": "redis", "S3": "http"}
-"""The protocols that are not named after their server."""
+_PROTOCOLS_BY_PRODUCT: Final = {"Elasticsearch": None, "RabbitMQ": "amqp", "Redis Sentinel": "redis", "S3": None}
+"""The protocols that are not named after their server. None stands for HTTP, which is never guessed."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -107,13 +106,15 @@ def listening_addresses(service: LocalService, namespace: LocalNamespace) -> tup
 
 
 def likely_protocol(product: str | None, port: int) -> str | None:
-    """Guess a server's protocol from the well-known server that its program is, or else from its port."""
+    """Guess a server's protocol from the well-known server that its program is, or else from its port.
+
+    The guess is never `http`, because the connections of that protocol are closed without a consent.
+    """
     if port in _HTTPS_PORTS:
         return "https"
-    if product in (None, "HTTP"):  # A web server such as nginx also relays other protocols.
-        product = SERVICES_BY_PORT.get(port, product)
+    product = product or SERVICES_BY_PORT.get(port)
     if product is None:
-        return "http" if port in _HTTP_PORTS else None
+        return None
     return _PROTOCOLS_BY_PRODUCT.get(product, product.lower().replace(" ", ""))
 
 
@@ -243,6 +244,9 @@ def _describe_link(client: str | None, resolved_calls: Sequence[_ResolvedCall]) 
     # A call to a load balancer is listed once for each server behind it.
     calls = {(resolved.node, resolved.call) for resolved in resolved_calls}
     server = servers[0]
+    addresses = {call.destination for _, call in calls}
+    # A relay such as HAProxy can serve another protocol at each of its addresses.
+    speaks_http = addresses == {call.destination for _, call in calls if call.has_received_http}
     return ServiceLink(
         service=client,
         nodes=tuple(sorted({node for node, _ in calls})),
@@ -250,8 +254,8 @@ def _describe_link(client: str | None, resolved_calls: Sequence[_ResolvedCall]) 
         dependency_kind=server.kind,
         dependency_nodes=tuple(sorted({server.network.node for server in servers if server.network})),
         port=server.port,
-        addresses=tuple(sorted({call.destination for _, call in calls})),
-        protocol=likely_protocol(server.product, server.port),
+        addresses=tuple(sorted(addresses)),
+        protocol="http" if speaks_http else likely_protocol(server.product, server.port),
         open_connections=sum(call.open_connections for _, call in calls),
         new_connections=sum(call.new_connections for _, call in calls),
     )

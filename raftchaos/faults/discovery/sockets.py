@@ -31,11 +31,16 @@ class ClientSocket(NamedTuple):
     """The end of a connection that has dialed."""
 
     source: str
-    """The local address in the kernel's notation. It only serves to tell connections apart."""
+    """The local address in the kernel's notation."""
     destination: TcpAddress
     inode: int
     """The number by which /proc/PID/fd refers to the socket. The kernel shows 0 once the process has closed it."""
     is_open: bool
+
+    @property
+    def source_port(self) -> int:
+        """The local port."""
+        return int(self.source[-_PORT_DIGITS:], 16)
 
 
 @dataclass(frozen=True, slots=True)

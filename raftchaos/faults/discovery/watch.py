@@ -9,13 +9,14 @@ from __future__ import annotations
 import contextlib
 import threading
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from raftchaos.faults.discovery.containers import ContainerReader
+from raftchaos.faults.discovery.http_observer import CallConnections, HttpObserver, has_received_http
 from raftchaos.faults.discovery.inventory import NamespaceSnapshot, NodeReader, ServiceProcess, add_sockets
 from raftchaos.faults.discovery.naming import ServiceName, program_name
 from raftchaos.faults.discovery.sockets import ClientSocket, read_socket_table
@@ -27,6 +28,7 @@ from raftchaos.faults.discovery.tracepoint import (
     Forked,
     TraceEvent,
 )
+from raftchaos.faults.network.netns import NetNamespace
 from raftchaos.faults.results.inventory import (
     DiscoveryGap,
     DiscoveryGapKind,
@@ -89,15 +91,24 @@ class _Watch:
         self._is_truncated = False
 
     def run(self) -> NodeInventory:
-        trace = self._start_trace() if self._seconds else None
-        self._deadline = time.monotonic() + self._seconds
-        if trace is None:
-            namespaces = self._sample_tables()
-        else:
-            with contextlib.closing(trace):
-                self._follow(trace)
-            namespaces = self._snapshot()
-        return self._to_inventory(namespaces)
+        with contextlib.closing(HttpObserver(self._find_namespaces() if self._seconds else [])) as observer:
+            trace = self._start_trace() if self._seconds else None
+            self._deadline = time.monotonic() + self._seconds
+            if trace is None:
+                with observer.observing():
+                    namespaces = self._sample_tables()
+            else:
+                with contextlib.closing(trace), observer.observing():
+                    self._follow(trace)
+                namespaces = self._snapshot()
+        return self._to_inventory(namespaces, observer)
+
+    def _find_namespaces(self) -> list[NetNamespace]:
+        return [
+            NetNamespace(inode, f"/proc/{min(namespace.processes)}/ns/net")
+            for inode, namespace in self._reader.read_namespaces().items()
+            if namespace.processes
+        ]
 
     def _start_trace(self) -> ConnectionTrace | None:
         try:
@@ -160,17 +171,23 @@ class _Watch:
     def _pause(self, seconds: float) -> None:
         self._stop.wait(min(seconds, self._remaining_seconds()))
 
-    def _to_inventory(self, namespaces: Mapping[int, NamespaceSnapshot]) -> NodeInventory:
+    def _to_inventory(self, namespaces: Mapping[int, NamespaceSnapshot], observer: HttpObserver) -> NodeInventory:
         inventory = self._reader.to_inventory(namespaces)
         open_connections = Counter[_Call]()
+        open_ports: dict[_Call, set[int]] = defaultdict(set)
         for inode, namespace in namespaces.items():
             for client in _open_clients(namespace):
-                open_connections[_Call(inode, _owner(namespace, client.inode), client.destination)] += 1
+                call = _Call(inode, _owner(namespace, client.inode), client.destination)
+                open_connections[call] += 1
+                open_ports[call].add(client.source_port)
         # Any other namespace belongs to another node, or to a container that is gone.
         busiest_first = (open_connections + self._new_connections).most_common()
         own_calls = [call for call, _ in busiest_first if call.namespace in namespaces]
         if self._is_truncated or len(own_calls) > MAX_CALLS:
             self._gaps.append(DiscoveryGap(DiscoveryGapKind.TRUNCATED))
+        http_calls = _find_http_calls(
+            {call: CallConnections(open_ports[call], self._new_connections[call]) for call in own_calls}, observer
+        )
         services = {(service.namespace, service.name): service for service in inventory.services}
         calls = []
         for call in own_calls[:MAX_CALLS]:
@@ -185,6 +202,7 @@ class _Watch:
                     destination=call.destination,
                     open_connections=open_connections[call],
                     new_connections=self._new_connections[call],
+                    has_received_http=call in http_calls,
                 )
             )
         return replace(
@@ -239,6 +257,18 @@ class _ClientTracker:
         if pid not in self._processes:
             self._processes[pid] = self._reader.read_process(pid)
         return self._processes[pid]
+
+
+def _find_http_calls(connections: Mapping[_Call, CallConnections], observer: HttpObserver) -> set[_Call]:
+    clients_by_server = defaultdict(list)
+    for call, client in connections.items():
+        clients_by_server[call.namespace, call.destination].append(client)
+    http_calls = set()
+    for call, client in connections.items():
+        http_ports = observer.http_ports(call.namespace, call.destination)
+        if http_ports and has_received_http(client, clients_by_server[call.namespace, call.destination], http_ports):
+            http_calls.add(call)
+    return http_calls
 
 
 def _open_clients(namespace: NamespaceSnapshot) -> list[ClientSocket]:

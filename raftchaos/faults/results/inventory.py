@@ -119,6 +119,8 @@ class OutboundCall(ApiObject, frozen=True, kw_only=True):
     """The connections that were open when the watch ended."""
     new_connections: int = 0
     """The attempts to connect that were seen during the watch."""
+    has_received_http: bool = False
+    """Whether an HTTP/1 response was seen to arrive during the watch."""
 
 
 class DiscoveryGapKind(StrEnum):

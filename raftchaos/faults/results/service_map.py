@@ -66,7 +66,7 @@ class ServiceLink(ApiObject, frozen=True, kw_only=True):
     addresses: tuple[TcpAddress, ...]
     """The addresses that the clients dialed."""
     protocol: str | None
-    """The likely protocol, judged by the server's program or else its port, such as http, https, redis or amqp."""
+    """`http` if that was observed at every address. Otherwise a guess from the program or port, such as redis."""
     open_connections: int
     """The connections that were open when the watch ended."""
     new_connections: int

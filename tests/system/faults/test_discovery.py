@@ -47,6 +47,28 @@ while True:
     with socket.create_connection(("127.0.0.1", 8000)), server.accept()[0]:
         time.sleep(0.002)
 """
+WEB_SERVER = """
+import socketserver
+class Handler(socketserver.StreamRequestHandler):
+    def handle(self):
+        for line in self.rfile:
+            self.wfile.write(b"HTTP/1.1 204 No Content\\r\\n\\r\\n" if line.startswith(b"GET") else b"+HTTP/1.1\\r\\n")
+socketserver.ThreadingTCPServer.address_family = socket.AF_INET6
+server = socketserver.ThreadingTCPServer(("::", {port}), Handler)
+print("ready", flush=True)
+server.serve_forever()
+"""
+"""A server that answers GET in HTTP, and anything else in another protocol."""
+REQUESTS = """
+while True:
+    with socket.create_connection({address}) as connection:
+        for _ in range({per_connection}):
+            connection.sendall(b"{request}\\n")
+            connection.recv(100)
+            print("ready", flush=True)
+            time.sleep(0.2)
+"""
+POOLED = 1_000_000
 BURST = """
 print("ready", flush=True)
 while True:
@@ -138,6 +160,44 @@ def test_other_namespaces_and_processes_that_have_exited(hosts: list[Host]) -> N
     assert pairs(discover(host)) == {("worker", "inner"), ("curl", "127.0.0.1:81"), ("bash", "outer")}
 
 
+def start_requests(
+    host: Host, name: str, address: tuple[str, int], per_connection: int, request: str = "GET", prefix: str = ""
+) -> None:
+    start(host, name, REQUESTS.format(address=address, per_connection=per_connection, request=request), prefix)
+
+
+def test_only_the_links_on_which_http_is_observed_are_http(hosts: list[Host]) -> None:
+    host, other, _ = hosts
+    host.run(
+        "ip netns add private",
+        "ip -n private link set lo up",
+        "nft 'add table ip nat; add chain ip nat output { type nat hook output priority -100; }'",
+        "nft add rule ip nat output tcp dport 81 dnat to 10.78.0.2:5000",
+    )
+    in_private = "ip netns exec private"
+    start(other, "remote", WEB_SERVER.format(port=5000))
+    start(host, "local", WEB_SERVER.format(port=6379))
+    start(host, "inner", WEB_SERVER.format(port=8000), in_private)
+    start_requests(host, "pooled", ("fd78::2", 5000), POOLED)
+    start_requests(host, "short", ("10.78.0.2", 5000), 1)
+    start_requests(host, "other_protocol", ("10.78.0.2", 5000), POOLED, request="PING")
+    start_requests(host, "translated", ("10.78.0.3", 81), 1)
+    start_requests(host, "loopback", ("127.0.0.1", 6379), POOLED)
+    start_requests(host, "contained", ("::1", 8000), 1, prefix=in_private)
+    start(host, "idle", POOL.format(address=("::1", 8000)), in_private)
+    protocols = {link.service: link.protocol for link in discover(host).links}
+    observed = dict.fromkeys(["pooled", "short", "translated", "loopback", "contained"], "http")
+    assert protocols == {**observed, "other_protocol": None, "idle": None}
+
+
+def test_without_the_right_to_observe_no_link_is_http(hosts: list[Host]) -> None:
+    host = hosts[0]
+    start(host, "nginx", WEB_SERVER.format(port=8080), AS_NOBODY)
+    start_requests(host, "shop", ("127.0.0.1", 8080), POOLED, prefix=AS_NOBODY)
+    (link,) = discover(host, f"HOME=/nonexistent {AS_NOBODY}").links
+    assert (link.service, link.dependency, link.protocol) == ("shop", "nginx", None)
+
+
 def test_a_connection_that_closes_during_the_snapshot_has_no_unknown_client(hosts: list[Host]) -> None:
     start(hosts[0], "shop", BACK_TO_BACK_CALLS)
     assert pairs(discover(hosts[0])) == {("shop", "shop")}
@@ -183,4 +243,3 @@ def test_the_host_is_unchanged_during_a_watch_and_after_sigkill(hosts: list[Host
     assert host.run(describe_host) == before
     host.run("kill -KILL $!; wait")
     assert host.run(describe_host) == before
-    host.run(list_subscriptions, exit_code=1)

@@ -73,10 +73,11 @@ def test_the_name_of_a_service(cgroups: str, expected: str) -> None:
     [
         ("Redis", 5432, "redis"),
         (None, 5672, "amqp"),
-        ("HTTP", 443, "https"),
-        ("HTTP", 3306, "mysql"),
-        (None, 80, "http"),
-        (None, 81, None),
+        (None, 443, "https"),
+        (None, 80, None),
+        (None, 5000, None),
+        (None, 9000, None),
+        ("Elasticsearch", 9200, None),
     ],
 )
 def test_the_likely_protocol(product: str | None, port: int, expected: str | None) -> None:
@@ -108,6 +109,22 @@ def test_the_instances_of_a_dependency_share_one_link() -> None:
     balancer = node(1, calls=[call("nginx", "10.0.0.2"), call("nginx", "fd00::3")])
     inventories = {"a": balancer, "b": node(2, [server("shop")]), "c": node(3, [server("shop", "::")])}
     assert links(inventories) == [("nginx", "shop", ("b", "c"))]
+
+
+def test_observed_http_overrides_a_guess() -> None:
+    observed = replace(call("shop", "192.0.2.1", 6379), has_received_http=True)
+    service_map = join_inventories({"a": node(1, calls=[observed, call("worker", "192.0.2.1", 6379)])})
+    assert [(link.service, link.protocol) for link in service_map.links] == [("shop", "http"), ("worker", "redis")]
+
+
+@pytest.mark.parametrize(("idle_address", "expected"), [("10.0.0.3", "http"), ("fd00::3", None)])
+def test_http_must_be_observed_at_each_address_of_a_link(idle_address: str, expected: str | None) -> None:
+    inventories = {
+        "a": node(1, calls=[replace(call("shop", "10.0.0.3"), has_received_http=True)]),
+        "b": node(2, calls=[call("shop", idle_address)]),
+        "c": node(3, [server("haproxy", "::")]),
+    }
+    assert [link.protocol for link in join_inventories(inventories).links] == [expected]
 
 
 @pytest.mark.parametrize(("listens_at", "dialed"), [("127.0.0.1", "10.0.0.1"), ("0.0.0.0", "fd00::1")])
