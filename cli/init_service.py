@@ -70,7 +70,7 @@ class ServiceOptions(NamedTuple):
     optional: Sequence[str]
     """The dependencies without which the service must keep working."""
     http: Sequence[str]
-    """The dependencies that speak plain HTTP, whatever discovery has guessed."""
+    """The dependencies that speak plain HTTP, whatever discovery has found."""
     consents: Sequence[str]
     watch_seconds: int
 
@@ -209,7 +209,7 @@ def _declare(dependencies: Sequence[Dependency], service_map: ServiceMap, option
     for dependency in map(find, options.optional):
         by_name[dependency.name] = dependency._replace(is_optional=True)
     for dependency in map(find, options.http):
-        by_name[dependency.name] = dependency._replace(protocol="http")
+        by_name[dependency.name] = dependency._replace(protocol="http", speaks_http=True)
     return list(by_name.values())
 
 
@@ -288,16 +288,24 @@ def _plan_notes(plan: ServicePlan) -> list[str]:
     notes = []
     for dependency in plan.dependencies:
         subject = f"{dependency.name} gets no errors"
+        http_advice = f"add --force --http {dependency.name}"
+        consent_advice = f"To accept this, add --force --allow {Consent.CLOSE_DATABASE_CONNECTIONS}"
+        lacks_consent = Consent.CLOSE_DATABASE_CONNECTIONS in plan.missing_consents(dependency)
         if dependency.protocol is None:
             notes.append(
-                f"{subject}, because its protocol is unknown. If it is plain HTTP, add --force --http {dependency.name}"
+                f"{subject}, because its protocol is unknown: no HTTP response was seen. "
+                f"If it is plain HTTP, {http_advice}"
             )
         elif not dependency.has_error_fault:
             notes.append(f"{subject}, because those of {dependency.protocol} cannot be injected into a running service")
-        elif Consent.CLOSE_DATABASE_CONNECTIONS in plan.missing_consents(dependency):
+        elif lacks_consent and dependency.protocol == "http":
             notes.append(
-                f"{subject}, because that closes its open connections, which can lose a transaction. "
-                f"To accept this, add --force --allow {Consent.CLOSE_DATABASE_CONNECTIONS}"
+                f"{subject}, because HTTP was seen on only some of its ports. Errors close the open connections to "
+                f"all of them, which can lose a transaction. {consent_advice}. If all are plain HTTP, {http_advice}"
+            )
+        elif lacks_consent:
+            notes.append(
+                f"{subject}, because that closes its open connections, which can lose a transaction. {consent_advice}"
             )
     lacks_instance_probe = any(dependency.node not in plan.instance_parameters for dependency in plan.dependencies)
     if len(plan.service.instances) > 1 and lacks_instance_probe:

@@ -128,14 +128,17 @@ class _CommandWithProgram(click.Command):
     help="With --service: it must keep working without this dependency. Repeatable.",
 )
 @click.option(
-    "--http", metavar="DEPENDENCY", multiple=True, help="With --service: this dependency speaks plain HTTP. Repeatable."
+    "--http",
+    metavar="DEPENDENCY",
+    multiple=True,
+    help="With --service: all calls to this dependency are plain HTTP, so its connections may be closed. Repeatable.",
 )
 @click.option(
     "--allow",
     "consents",
     type=click.Choice([consent.value for consent in Consent]),
     multiple=True,
-    help="With --service: accept this side effect of injecting a database's errors. Repeatable.",
+    help="With --service: accept this side effect of injecting a dependency's errors. Repeatable.",
 )
 @click.option(
     "--seconds",

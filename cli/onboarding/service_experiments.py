@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 from raftchaos.cli.onboarding.experiments import APPLICATION_FILE_NAME
 from raftchaos.cli.onboarding.http_request import Json
 from raftchaos.common import limits
+from raftchaos.common.schema.fault_type import SPEAKS_HTTP_PARAMETER
 from raftchaos.experiments.results.dependency_matrix import CellPosition, FaultKind
 from raftchaos.experiments.spec.application import EVERY_REQUEST
 from raftchaos.experiments.spec.documents import API_VERSION
@@ -54,9 +55,12 @@ class Dependency(NamedTuple):
     name: str
     """The name of its service, or HOST:PORT."""
     protocol: str | None
+    """The protocol whose errors it gets. Its other ports may have other protocols."""
     node: str
     """The node on which the service gets the faults."""
     is_optional: bool = False
+    speaks_http: bool = False
+    """Whether all calls to it were observed to be HTTP, or the user has said so."""
 
     @property
     def has_error_fault(self) -> bool:
@@ -68,7 +72,7 @@ class Dependency(NamedTuple):
         """The consents that injecting these errors may need."""
         if self.protocol in _PROTOCOLS_WITH_OPTIONAL_TLS:
             return Consent.CLOSE_DATABASE_CONNECTIONS, Consent.DISABLE_TLS
-        return (Consent.CLOSE_DATABASE_CONNECTIONS,) if self.has_error_fault and self.protocol != "http" else ()
+        return (Consent.CLOSE_DATABASE_CONNECTIONS,) if self.has_error_fault and not self.speaks_http else ()
 
 
 class ServicePlan(NamedTuple):
@@ -115,12 +119,14 @@ def find_dependencies(service_map: ServiceMap, service: MappedService) -> list[D
     dependencies = []
     for name, links in sorted(links_by_name.items()):
         main_link = max(links, key=lambda link: (link.protocol in _ERROR_FAULTS, link.open_connections))
-        dependencies.append(Dependency(name, main_link.protocol, min(main_link.nodes)))
+        # A redirect covers all ports of a dependency.
+        speaks_http = all(link.protocol == "http" for link in links)
+        dependencies.append(Dependency(name, main_link.protocol, min(main_link.nodes), speaks_http=speaks_http))
     return dependencies
 
 
 def plan_experiments(plan: ServicePlan) -> Iterator[PlannedExperiment]:
-    """Yield the experiments of a service. A database gets errors only with the consent to close its connections."""
+    """Yield the experiments of a service. Unless a dependency speaks HTTP, its errors need a consent."""
     for dependency in plan.dependencies:
         yield _dependency_experiment(plan, dependency, FaultKind.SLOW)
         yield _dependency_experiment(plan, dependency, FaultKind.DOWN)
@@ -159,6 +165,8 @@ def _dependency_experiment(plan: ServicePlan, dependency: Dependency, fault: Fau
     else:
         situation = "answers with errors"
         fault_type, parameters = _ERROR_FAULTS[dependency.protocol]
+        if dependency.speaks_http:
+            parameters = {**parameters, SPEAKS_HTTP_PARAMETER: True}
         steps = [_step("errors", fault_type, plan.step_seconds, {**selection, **parameters})]
         if consents := [consent.value for consent in dependency.relevant_consents if consent in plan.consents]:
             extra_fields["safety"] = {"allow": consents}

@@ -243,3 +243,18 @@ def test_the_host_is_unchanged_during_a_watch_and_after_sigkill(hosts: list[Host
     assert host.run(describe_host) == before
     host.run("kill -KILL $!; wait")
     assert host.run(describe_host) == before
+    host.run(list_subscriptions, exit_code=1)
+
+
+def test_init_records_observed_http_in_the_experiment(hosts: list[Host]) -> None:
+    host = hosts[0]
+    start(host, "rates", WEB_SERVER.format(port=7000))
+    start(host, "database", SERVER.format(port=5000))
+    pool = 'database = socket.create_connection(("127.0.0.1", 5000))'
+    start(host, "shop", pool + REQUESTS.format(address=("127.0.0.1", 7000), per_connection=1, request="GET"), AS_NOBODY)
+    host.run("python -m http.server 8080 &> page.log &", "raftchaos peer &> peer.log &")
+    wait_for(host, "raftchaos status --wait && curl -f 127.0.0.1:8080")
+    host.run("raftchaos init --service shop --url http://127.0.0.1:8080/ --seconds 3 < /dev/null")
+    (errors,) = (host.folder / "chaos/experiments").glob("*-errors.yaml")
+    assert errors.name == "3-shop-rates-errors.yaml"
+    assert "speaksHttp: true" in errors.read_text()

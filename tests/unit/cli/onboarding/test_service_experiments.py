@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 import pytest
 
-from raftchaos.cli.init_service import _plan_notes
+from raftchaos.cli.init_service import ServiceOptions, _declare, _plan_notes
 from raftchaos.cli.onboarding.service_experiments import Dependency, ServicePlan, find_dependencies, plan_experiments
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.experiments.validation.loader import ApplicationFiles, load_files, resolve
@@ -33,6 +33,25 @@ def service(nodes: str = "bc", kind: ServiceKind = ServiceKind.UNIT, name: str =
     return MappedService(name=name, kind=kind, aliases=(), instances=instances)
 
 
+def link(name: str, protocol: str | None = None, kind: DependencyKind = DependencyKind.SERVICE) -> ServiceLink:
+    return ServiceLink(
+        service="shop",
+        nodes=("c",),
+        dependency=name,
+        dependency_kind=kind,
+        dependency_nodes=(),
+        port=1,
+        addresses=(),
+        protocol=protocol,
+        open_connections=1,
+        new_connections=0,
+    )
+
+
+def map_of(*links: ServiceLink) -> ServiceMap:
+    return ServiceMap(watched_seconds=5, services=(), links=links, nodes=(), missing_nodes=())
+
+
 def resolved(plan: ServicePlan) -> dict[str, ResolvedOrchestration]:
     """Validate the experiments, and return them by name, in the order in which their folder runs."""
     files = sorted((experiment.file_name, json.dumps(experiment.document)) for experiment in plan_experiments(plan))
@@ -49,12 +68,36 @@ def test_each_protocol_gets_its_errors_after_the_milder_faults(protocol: str) ->
     assert {experiment.targets.names for experiment in experiments.values()} == {("b",)}
 
 
-@pytest.mark.parametrize(
-    ("protocol", "has_errors"), [("http", True), ("redis", False), ("https", False), (None, False)]
-)
-def test_without_consents_only_http_gets_errors(protocol: str | None, has_errors: bool) -> None:
-    experiments = resolved(ServicePlan(service(), [DATABASE._replace(protocol=protocol)], True))
-    assert ("shop-db-errors" in experiments) == has_errors
+def plan_for_ports(*protocols: str | None, http: Sequence[str] = ()) -> ServicePlan:
+    """Return the plan for a dependency that has a link for each protocol."""
+    service_map = map_of(*(link("db", protocol) for protocol in protocols))
+    options = ServiceOptions(name="shop", objectives=(), optional=(), http=http, consents=(), watch_seconds=5)
+    return ServicePlan(service("c"), _declare(find_dependencies(service_map, service()), service_map, options), True)
+
+
+@pytest.mark.parametrize("protocols", [["redis"], ["https"], [None], ["http", None], ["http", "redis"]])
+def test_without_consents_only_http_gets_errors(protocols: list[str | None]) -> None:
+    assert list(resolved(plan_for_ports(*protocols))) == ["shop-db-slow", "shop-db-down"]
+
+
+@pytest.mark.parametrize(("protocols", "http"), [(["http", "http"], []), (["redis", None], ["db"])])
+def test_http_that_was_observed_or_named_is_recorded(protocols: list[str | None], http: list[str]) -> None:
+    plan = plan_for_ports(*protocols, http=http)
+    *_, errors = plan_experiments(plan)
+    assert errors.document["spec"]["steps"][0]["parameters"]["speaksHttp"] is True
+    assert resolved(plan)["shop-db-errors"].steps[0].faults[0].type == "http_error"
+    assert _plan_notes(plan) == []
+
+
+def test_http_on_only_some_ports_gets_errors_under_a_consent() -> None:
+    plan = plan_for_ports(None, "http")
+    (note,) = _plan_notes(plan)
+    assert "only some of its ports" in note
+    assert "--allow closeDatabaseConnections" in note
+    *_, errors = plan_experiments(plan._replace(consents=frozenset(Consent)))
+    (step,) = errors.document["spec"]["steps"]
+    assert (step["scenario"], "speaksHttp" in step["parameters"]) == ("http_error", False)
+    assert errors.document["spec"]["safety"] == {"allow": ["closeDatabaseConnections"]}
 
 
 @pytest.mark.parametrize(("protocol", "option"), [("redis", "--allow closeDatabaseConnections"), (None, "--http db")])
@@ -101,23 +144,8 @@ def test_similar_and_long_names_give_different_experiments() -> None:
 
 
 def test_each_other_server_that_listens_is_one_dependency() -> None:
-    def link(name: str, protocol: str | None = None, kind: DependencyKind = DependencyKind.SERVICE) -> ServiceLink:
-        return ServiceLink(
-            service="shop",
-            nodes=("c",),
-            dependency=name,
-            dependency_kind=kind,
-            dependency_nodes=(),
-            port=1,
-            addresses=(),
-            protocol=protocol,
-            open_connections=1,
-            new_connections=0,
-        )
-
     absent = link("10.0.0.1:1", kind=DependencyKind.NOT_LISTENING)
-    links = (link("shop"), link(OWN_SERVICE), absent, link("cache"), link("cache", "redis"))
-    service_map = ServiceMap(watched_seconds=5, services=(), links=links, nodes=(), missing_nodes=())
+    service_map = map_of(link("shop"), link(OWN_SERVICE), absent, link("cache"), link("cache", "redis"))
     assert find_dependencies(service_map, service()) == [Dependency("cache", "redis", "c")]
 
 
