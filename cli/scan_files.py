@@ -10,7 +10,7 @@ from typing import Final
 from raftchaos.cli.views.output import as_yaml
 from raftchaos.common.errors import UsageError
 from raftchaos.common.system.files import read_text
-from raftchaos.experiments.results.scan_report import AcceptedFinding
+from raftchaos.scan.model.accepted_entries import AcceptedEntry
 from raftchaos.scan.wording.accepted import accepted_document, parse_accepted
 
 _ACCEPTED_HEADER: Final = """\
@@ -41,7 +41,7 @@ def find_project_file(*preferred: Path | None) -> str | None:
     return None
 
 
-def read_accepted(file: Path) -> tuple[AcceptedFinding, ...]:
+def read_accepted(file: Path) -> tuple[AcceptedEntry, ...]:
     """Read an accepted-findings file.
 
     Raises:
@@ -53,7 +53,7 @@ def read_accepted(file: Path) -> tuple[AcceptedFinding, ...]:
     return parse_accepted(read_text(file), str(file))
 
 
-def write_accepted(file: Path, entries: Sequence[AcceptedFinding]) -> None:
+def write_accepted(file: Path, entries: Sequence[AcceptedEntry]) -> None:
     """Write an accepted-findings file with these entries, or raise `UsageError`."""
     document = accepted_document(entries)
     _write(file, _ACCEPTED_HEADER + as_yaml([document]))

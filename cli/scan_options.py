@@ -19,11 +19,11 @@ from raftchaos.cli.scan_run import DEFAULT_APPLICATION
 from raftchaos.common.errors import UsageError
 
 if TYPE_CHECKING:
-    from raftchaos.experiments.results.scan_report import AcceptedFinding
     from raftchaos.scan.compose.options import ComposeOptions
     from raftchaos.scan.inputs.openapi.document import OperationOptions
     from raftchaos.scan.inputs.openapi.security import Credentials
     from raftchaos.scan.inputs.plan import ApplicationFile, ScanPlan, WorkerPlan
+    from raftchaos.scan.model.accepted_entries import AcceptedEntry
     from raftchaos.scan.model.roles import TableOverrides
     from raftchaos.scan.planning.shards import Shard
 
@@ -184,7 +184,7 @@ def _split_command(option: str, text: str) -> tuple[str, ...]:
     return words
 
 
-def accepted_findings(options: ScanOptions) -> Sequence[AcceptedFinding]:
+def accepted_findings(options: ScanOptions) -> Sequence[AcceptedEntry]:
     """Return the entries of `--accepted` that apply to this scan.
 
     Raises:
@@ -270,7 +270,7 @@ def check_recording_file(file: Path, options: ScanOptions) -> None:
         raise UsageError(f"--record {file} would overwrite another file of this scan", hint="name another file")
 
 
-def build_plan(options: ScanOptions, accepted: Sequence[AcceptedFinding], password: str | None = None) -> ScanPlan:
+def build_plan(options: ScanOptions, accepted: Sequence[AcceptedEntry], password: str | None = None) -> ScanPlan:
     """Return the plan of the scan. It must be called in the command's click context.
 
     Args:

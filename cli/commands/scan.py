@@ -408,6 +408,10 @@ def _update_accepted(file: Path, result: ScanResult, plan: ScanPlan) -> None:
     if count := len(entries) - len({entry.fingerprint for entry in plan.accepted}):
         added = "1 entry" if count == 1 else f"{count} entries"
         print_note(sanitize(f"Added {added} to {file}. Note there why you accept each."))
+    updated_requests = {entry.fingerprint: set(entry.requests) for entry in entries}
+    for entry in plan.accepted:
+        if requests := sorted(updated_requests[entry.fingerprint].difference(entry.requests)):
+            print_note(sanitize(f"The entry {entry.fingerprint} in {file} now also covers {', '.join(requests)}."))
 
 
 def plan_from_arguments(arguments: Sequence[str], password: str | None = None) -> ScanPlan:

@@ -36,7 +36,8 @@ if TYPE_CHECKING:
     from rich.console import RenderableType
     from rich.live import Live
 
-    from raftchaos.experiments.results.scan_report import AcceptedFinding, ReportedFinding
+    from raftchaos.experiments.results.scan_report import ReportedFinding
+    from raftchaos.scan.model.accepted_entries import AcceptedEntry
     from raftchaos.scan.model.untouched import UntouchedDestination
     from raftchaos.scan.results.scan_result import Dependency, NeededRestart
 
@@ -72,7 +73,7 @@ class ScanDisplay:
         untouched: UntouchedSource = tuple,
         *,
         output: str = "table",
-        accepted: Sequence[AcceptedFinding] = (),
+        accepted: Sequence[AcceptedEntry] = (),
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._findings = findings

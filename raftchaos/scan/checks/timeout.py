@@ -2,6 +2,7 @@
 
 A call is held, and it is a weakness if the request still waits after `--timeout`. Standalone requests get that at each
 call. Flows and batch jobs get it once for each client and, if that has a timeout, at the other calls as time allows.
+If it has none, and the scan has `--accepted`, each step is tried for which that finding is not accepted yet.
 If each call has a timeout, but the attempts may add up to more than that, the whole dependency hangs too. That trial is
 slow, so it runs only then.
 
@@ -52,7 +53,8 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
     else:
         yield from faults.held_calls(profile, call)
         is_awaited = call.occurrence is Occurrence.ALWAYS and call.example.started_at <= profile.last_responded_at
-        if is_awaited and not profile.is_concurrent and knowledge.has_timeout(call.dependency):
+        is_client_tested = knowledge.has_timeout(call.dependency) or knowledge.lacks_timeout(call.dependency)
+        if is_awaited and not profile.is_concurrent and is_client_tested:
             yield replace(faults.held_call(profile, call), is_optional=True)  # Each call may set a deadline of its own.
         if profile.is_first_call(call) and _timeouts_may_add_up(profile, call.dependency, knowledge):
             yield faults.hang(profile, call.dependency)

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from raftchaos.scan.checks.framework.check import CheckErrors
 from raftchaos.scan.engine.finding_details import DetailCollector
 from raftchaos.scan.engine.progress import FindingAnnouncer
+from raftchaos.scan.model.accepted_entries import Acceptance
 from raftchaos.scan.model.cases import AnyHistory
 from raftchaos.scan.proxies.tracer import now
 from raftchaos.scan.recording.entries import Occasion
@@ -23,6 +24,7 @@ class ScanContext:
     """The state of a scan that belongs to no single workload."""
 
     budget_seconds: float
+    acceptance: Acceptance
     on_event: Callable[[ScanEvent], None]
     on_history: Callable[[AnyHistory, Occasion], None]
     collector: DetailCollector

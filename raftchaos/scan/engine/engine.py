@@ -24,6 +24,7 @@ from raftchaos.scan.engine.loop import TrialLoop
 from raftchaos.scan.engine.progress import FindingAnnouncer
 from raftchaos.scan.engine.suspects import trials_to_run_alone
 from raftchaos.scan.engine.trial_log import conclude
+from raftchaos.scan.model.accepted_entries import Acceptance
 from raftchaos.scan.model.cases import AnyHistory, Case, Gap, GapKind, ScanStopped
 from raftchaos.scan.proxies.tracer import now
 from raftchaos.scan.recording.entries import Occasion
@@ -59,6 +60,7 @@ class Engine:
         replay: The only trial to run. Its check must be among `checks`.
         collector: Gathers the logs and the source locations of findings.
         on_history: Receives each history before it is judged, in order to record it.
+        acceptance: The accepted findings, which save no trials of the requests that they do not cover.
     """
 
     def __init__(
@@ -70,10 +72,12 @@ class Engine:
         replay: Replay | None = None,
         collector: DetailCollector | None = None,
         on_history: Callable[[AnyHistory, Occasion], None] = lambda history, occasion: None,
+        acceptance: Acceptance | None = None,
     ) -> None:
         self._cancelled = asyncio.Event()
         self._context = ScanContext(
             budget_seconds=budget_seconds,
+            acceptance=acceptance or Acceptance(),
             on_event=on_event,
             on_history=on_history,
             collector=collector or DetailCollector(),

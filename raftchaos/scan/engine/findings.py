@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from raftchaos.experiments.results.finding_details import FindingDetails
 from raftchaos.scan.advice.catalog import with_advice
 from raftchaos.scan.checks.framework.check import CheckErrors
-from raftchaos.scan.engine.trial_log import Conclusion, Conclusions, Seen, Sighting
+from raftchaos.scan.engine.trial_log import Conclusion, Conclusions, Confirmed, Seen, Sighting
 from raftchaos.scan.model.cases import AnyTrial, Gap, NotTested, Site
 from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.results.replay_id import Replay
@@ -88,13 +88,13 @@ def _subject_of(trial: AnyTrial) -> str:
     return trial.site.request or trial.site.dependency or trial.site.event
 
 
-def _by_fingerprint(conclusions: Conclusions) -> dict[str, list[Sighting]]:
-    by_fingerprint: defaultdict[str, list[Sighting]] = defaultdict(list)
+def _by_fingerprint(conclusions: Conclusions) -> dict[str, list[Confirmed]]:
+    by_fingerprint: defaultdict[str, list[Confirmed]] = defaultdict(list)
     for conclusion in conclusions.values():
         for key, sighting in conclusion.confirmed.items():
             by_fingerprint[key].append(sighting)
     for same_cause in by_fingerprint.values():  # A finding shows its first trial, which must be its worst.
-        same_cause.sort(key=lambda sighting: sighting.rank)
+        same_cause.sort(key=lambda sighting: sighting.precedence)
     return by_fingerprint
 
 

@@ -81,7 +81,7 @@ class TrialLoop:
         else:
             self.agenda = ReplayAgenda(planner, checks, context.errors, replay, self.log)
         self.screening = Screening(
-            workload, self.agenda, self.log, context.errors, context.on_history, self._note_finding
+            workload, self.agenda, self.log, context.errors, context.acceptance, context.on_history, self._note_finding
         )
         self.progress = TrialProgress(
             planner, self.agenda, lambda trial: self._reason_to_skip(trial) is not None, context.on_event
@@ -245,7 +245,7 @@ class TrialLoop:
 
     def _reason_to_skip(self, trial: AnyTrial) -> Exemption | None:
         planners = self.agenda.planners_of(trial)
-        have_findings = bool(planners) and all(self.log.has_finding(name, trial.site.dependency) for name in planners)
+        have_findings = bool(planners) and all(self.log.has_finding(name, trial.site) for name in planners)
         return self.workload.planner.reason_to_skip(trial, has_similar_finding=have_findings)
 
     def should_end_batch(self) -> bool:

@@ -21,6 +21,7 @@ from raftchaos.scan.engine.trial_log import (
     fingerprint,
     is_suspicion,
 )
+from raftchaos.scan.model.accepted_entries import Acceptance, is_accepted_for
 from raftchaos.scan.model.cases import AnyHistory, AnyTrial, Exemption, Gap, NotTested
 from raftchaos.scan.procedures.events import Disturbance, NoticedLater, Ran
 from raftchaos.scan.recording.entries import Occasion
@@ -32,7 +33,7 @@ class Screening:
 
     Args:
         on_history: Receives each history before it is judged, in order to record it.
-        on_finding: Receives each confirmed weakness that is new or worse than the known one, and its history.
+        on_finding: Receives each confirmed weakness that its finding is to show from now on, and its history.
     """
 
     def __init__(
@@ -41,6 +42,7 @@ class Screening:
         agenda: Agenda,
         log: TrialLog,
         errors: CheckErrors,
+        acceptance: Acceptance,
         on_history: Callable[[AnyHistory, Occasion], None],
         on_finding: Callable[[Confirmed, AnyHistory], None],
     ) -> None:
@@ -48,6 +50,7 @@ class Screening:
         self._agenda = agenda
         self._log = log
         self._errors = errors
+        self._acceptance = acceptance
         self._on_history = on_history
         self._on_finding = on_finding
         self.attempts: Counter[bytes] = Counter()
@@ -172,9 +175,18 @@ class Screening:
 
     def confirm(self, check: BaseCheck, history: AnyHistory, weakness: Weakness) -> None:
         """Log a weakness as a finding."""
-        entry = Confirmed(check, history.trial, weakness, explains_damage=check.judges_aftermath and history.has_damage)
-        is_new = not self._log.is_known(entry)
+        trial = history.trial
+        name = fingerprint(check, trial, weakness)
+        entry = Confirmed(
+            check,
+            trial,
+            weakness,
+            explains_damage=check.judges_aftermath and history.has_damage,
+            scope=self._acceptance.scope_of(name, trial.site.request),
+            is_accepted=is_accepted_for(name, trial.site.request, self._acceptance.entries),
+        )
+        is_new = self._log.takes_precedence(entry)
         self._log.append(entry)
-        self._workload.note_finding(check, history)
+        self._workload.note_finding(check, history, entry.scope)
         if is_new:
             self._on_finding(entry, history)

@@ -18,7 +18,8 @@ from enum import Enum, auto
 from typing import assert_never
 
 from raftchaos.scan.checks.framework.check import BaseCheck, Weakness
-from raftchaos.scan.model.cases import AnyHistory, AnyTrial, Exemption, GapKind, NotTested
+from raftchaos.scan.model.accepted_entries import FindingScope
+from raftchaos.scan.model.cases import AnyHistory, AnyTrial, Exemption, GapKind, NotTested, Site
 from raftchaos.scan.procedures.events import Disturbance
 from raftchaos.scan.results.scan_result import harm_rank
 
@@ -83,6 +84,14 @@ class Confirmed(Sighting):
 
     explains_damage: bool = False
     """Whether the finding is about damage that only a restart ends."""
+    scope: FindingScope = field(default_factory=FindingScope)
+    is_accepted: bool = False
+    """Whether an entry accepts the weakness in the request of this trial."""
+
+    @property
+    def precedence(self) -> tuple[tuple[int, int], bool]:
+        """A key that sorts the trial first that a finding shows: the worst one, and among equal ones a new one."""
+        return (self.rank, self.is_accepted)
 
 
 class Refutation(Enum):
@@ -144,7 +153,8 @@ class TrialLog:
         """The leads, in order. Their number grows with the problems of the target, and not with its trials."""
         # The engine asks about weaknesses for every trial, so these are indexes.
         self._confirmed: defaultdict[str, list[Confirmed]] = defaultdict(list)
-        self._checks_with_findings: set[tuple[str, str]] = set()
+        self._scopes: defaultdict[tuple[str, str], set[FindingScope]] = defaultdict(set)
+        """The scopes of the findings, by their check and their dependency."""
         self._weak_trials: set[bytes] = set()
         self._seen: set[tuple[bytes, str]] = set()
 
@@ -156,7 +166,7 @@ class TrialLog:
             self.leads.append(entry)
         if isinstance(entry, Confirmed):
             self._confirmed[entry.fingerprint].append(entry)
-            self._checks_with_findings.add((entry.check.name, entry.trial.site.dependency))
+            self._scopes[entry.check.name, entry.trial.site.dependency].add(entry.scope)
         if isinstance(entry, Suspected):
             self._seen.add((entry.trial.key, entry.reason.code))
         if isinstance(entry, Sighting):
@@ -167,8 +177,12 @@ class TrialLog:
         return iter(self._entries)
 
     def is_known(self, sighting: Sighting) -> bool:
-        """Return whether a weakness with the same fingerprint has been confirmed, and is at least as bad."""
+        """Return whether a confirmed weakness stands for a sighting."""
         return includes(self._confirmed.get(sighting.fingerprint, ()), sighting)
+
+    def takes_precedence(self, entry: Confirmed) -> bool:
+        """Return whether a finding would show the trial of a further entry, and none of those so far."""
+        return all(entry.precedence < other.precedence for other in self._confirmed.get(entry.fingerprint, ()))
 
     def has_seen(self, sighting: Sighting) -> bool:
         """Return whether the same trial has shown a weakness with the same fingerprint before."""
@@ -187,15 +201,16 @@ class TrialLog:
         entries = itertools.chain.from_iterable(self._confirmed.values())
         return {entry.fingerprint for entry in entries if entry.check is check and entry.trial.key == trial.key}
 
-    def has_finding(self, check: str, dependency: str) -> bool:
-        """Return whether a check has confirmed any weakness at a dependency."""
-        return (check, dependency) in self._checks_with_findings
+    def has_finding(self, check: str, site: Site) -> bool:
+        """Return whether a check has confirmed any weakness at a site's dependency that stands for its request."""
+        return any(scope.includes(site.request) for scope in self._scopes.get((check, site.dependency), ()))
 
 
 def includes(confirmed: Iterable[Confirmed], sighting: Sighting) -> bool:
-    """Return whether one of some confirmed weaknesses has the same fingerprint as another, and is at least as bad."""
+    """Return whether a confirmed weakness has a sighting's fingerprint, is as bad, and stands for its request."""
     name = sighting.fingerprint
-    return any(entry.fingerprint == name and entry.rank <= sighting.rank for entry in confirmed)
+    similar = (entry for entry in confirmed if entry.fingerprint == name and entry.rank <= sighting.rank)
+    return any(entry.scope.includes(sighting.trial.site.request) for entry in similar)
 
 
 @dataclass

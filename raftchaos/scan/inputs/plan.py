@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from raftchaos.common.errors import ErrorSpec, RaftchaosError
-from raftchaos.experiments.results.scan_report import AcceptedFinding, Severity
+from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.experiments.spec.application import ApplicationSpec
 from raftchaos.proxy.results.calls import DatabaseLogin
 from raftchaos.scan.checks.framework.check import BaseCheck
@@ -18,6 +18,7 @@ from raftchaos.scan.inputs.declared_requests import DeclaredRequest
 from raftchaos.scan.inputs.known_test_runners import refuse_test_runner
 from raftchaos.scan.inputs.openapi.document import OperationOptions
 from raftchaos.scan.inputs.openapi.security import Credentials
+from raftchaos.scan.model.accepted_entries import AcceptedEntry
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.rows import UnreadReason
 from raftchaos.scan.model.settings import MIN_COVERAGE_PERCENT, ScanSettings, WorkerSettings
@@ -105,7 +106,7 @@ class ScanPlan:
     """The `replay` of a finding, whose trial is then the only one."""
     shard: Shard | None = None
     """The part of the trials to run. It does not apply to a worker or a replay."""
-    accepted: Sequence[AcceptedFinding] = ()
+    accepted: Sequence[AcceptedEntry] = ()
     """The known findings, which do not fail the scan."""
     accepts_all: bool = False
     """Whether all other findings are accepted too."""

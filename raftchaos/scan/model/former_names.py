@@ -14,10 +14,12 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 from fnmatch import fnmatchcase
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeVar
 
 from raftchaos.common.errors import UsageError
 from raftchaos.experiments.results.scan_report import AcceptedFinding
+
+_Entry = TypeVar("_Entry", bound=AcceptedFinding)
 
 _REMOTE_CALL: Final = re.compile(r" \(([A-Za-z_$][^ ()]*)\)")
 API_VERSION: Final = re.compile(r"[0-9]{1,2}\.[0-9]{1,2}")
@@ -105,7 +107,7 @@ def matches_request(pattern: str, name: str) -> bool:
     return any(fnmatchcase(spelling, pattern) for spelling in request_spellings(name))
 
 
-def accepting_entry(fingerprint: str, accepted: Iterable[AcceptedFinding]) -> AcceptedFinding | None:
-    """Return the entry that accepts the finding with a fingerprint, if there is one."""
+def accepting_entry(fingerprint: str, accepted: Iterable[_Entry]) -> _Entry | None:
+    """Return the entry for a fingerprint, if there is one. It need not cover each request that has the weakness."""
     entries = {entry.fingerprint: entry for entry in accepted}
     return next((entries[name] for name in accepting_fingerprints(fingerprint) if name in entries), None)

@@ -279,6 +279,11 @@ class Knowledge:
         held = (past for past in self.held_call_trials if past.trial.dependency == dependency)
         return any(past.outcome.kind is not OutcomeKind.NO_RESPONSE for past in held)
 
+    def lacks_timeout(self, dependency: str) -> bool:
+        """Return whether any request has kept waiting while a call to a dependency got no reply."""
+        held = (past for past in self.held_call_trials if past.trial.dependency == dependency)
+        return any(past.outcome.kind is OutcomeKind.NO_RESPONSE for past in held)
+
     def background_work(self, dependency: str) -> list[BackgroundCall]:
         """Return the background calls to a dependency that a trial can wait for."""
         calls = self.background_calls.values()

@@ -26,6 +26,7 @@ from raftchaos.scan.history.aftermath import CallOrigin, Deviations, MissingCall
 from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.requests import Recovery
 from raftchaos.scan.history.writes import resource_of
+from raftchaos.scan.model.accepted_entries import FindingScope
 from raftchaos.scan.model.cases import Gap, ScanStopped
 from raftchaos.scan.model.content import Content
 from raftchaos.scan.model.outcomes import Outcome
@@ -107,8 +108,8 @@ class Health:
         self.failing_request: FailingRequest | None = None
         self.has_stored_damage = False
         """Whether a request has stayed broken through a restart, so that another one is of no use."""
-        self.fatal_dependencies: set[str] = set()
-        """The dependencies from whose faults the service is known not to recover."""
+        self.fatal_dependencies: dict[str, set[FindingScope]] = {}
+        """The dependencies from whose faults the service is known not to recover, with the scopes of those findings."""
 
     @property
     def _is_batch_job(self) -> bool:
@@ -331,7 +332,9 @@ class Health:
 
     def _recovery_seconds(self, name: str) -> float:
         seconds = self._knowledge.settings.recovery_seconds
-        expects_damage = self.fatal_dependencies & self._disturbances.get(name, set())
+        disturbed = self._disturbances.get(name, set())
+        scopes = [scope for dependency in disturbed for scope in self.fatal_dependencies.get(dependency, ())]
+        expects_damage = any(scope.includes(name) for scope in scopes)
         if self._service is not None and expects_damage:
             return _KNOWN_DAMAGE_FACTOR * seconds
         return CIRCUIT_BREAKER_FACTOR * seconds if self._may_have_opened_breaker else seconds

@@ -1,30 +1,59 @@
-"""Decides whether an entry of the accepted-findings file covers a finding."""
+"""Decides whether the entries of the accepted-findings file cover a finding, in each request that has it."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
-from raftchaos.experiments.results.scan_report import AcceptedFinding
+from raftchaos.scan.model.accepted_entries import AcceptedEntry, entries_for
 from raftchaos.scan.model.former_names import accepting_entry, without_damage
 from raftchaos.scan.results.scan_result import Finding, Variant
 
 
-def acceptance_of(finding: Finding, accepted: Sequence[AcceptedFinding]) -> AcceptedFinding | None:
-    """Return the entry that accepts a finding, or None if the finding is new or includes a new one."""
-    return None if new_variants(finding, accepted) else accepting_entry(finding.fingerprint, accepted)
+def acceptance_of(finding: Finding, accepted: Sequence[AcceptedEntry]) -> AcceptedEntry | None:
+    """Return the entry that accepts a finding, or None if the finding is new, in whole or in part."""
+    if new_variants(finding, accepted) or new_requests(finding, accepted):
+        return None
+    return accepting_entry(finding.fingerprint, accepted)
 
 
-def new_variants(finding: Finding, accepted: Sequence[AcceptedFinding]) -> list[Variant]:
+def new_variants(finding: Finding, accepted: Sequence[AcceptedEntry]) -> list[Variant]:
     """Return the variants that an accepted finding must not hide.
 
     An entry covers whatever else the same race damages, but not the race of another request for the same data.
     """
     if accepting_entry(finding.fingerprint, accepted) is None:
         return []
-    known_races = set()
-    for variant in (finding.as_variant(), *finding.variants):
-        if accepting_entry(variant.fingerprint, accepted) is not None:
-            known_races.add(without_damage(finding.check, variant.fingerprint))
     return [
-        variant for variant in finding.variants if without_damage(finding.check, variant.fingerprint) not in known_races
+        variant
+        for variant in finding.variants
+        if all(accepting_entry(name, accepted) is None for name in _equivalent_fingerprints(variant, finding))
     ]
+
+
+def new_requests(finding: Finding, accepted: Sequence[AcceptedEntry]) -> list[str]:
+    """Return the requests for which an accepted finding, or a variant or a symptom of it, is not accepted.
+
+    A symptom needs no entry of its own in a request for which its cause is accepted.
+    """
+    if accepting_entry(finding.fingerprint, accepted) is None:
+        return []
+    causes = (finding.as_variant(), *finding.variants)
+    requests = []
+    for cause in causes:
+        requests += _unaccepted_requests(cause, _equivalent_fingerprints(cause, finding), accepted)
+    for symptom in finding.symptom_variants:
+        requests += _unaccepted_requests(symptom, [part.fingerprint for part in (symptom, *causes)], accepted)
+    return list(dict.fromkeys(requests))
+
+
+def _unaccepted_requests(variant: Variant, fingerprints: Sequence[str], accepted: Sequence[AcceptedEntry]) -> list[str]:
+    """Return the requests of a variant for which none of some fingerprints is accepted."""
+    entries = [entry for fingerprint in fingerprints for entry in entries_for(fingerprint, accepted)]
+    return [request for request in variant.requests if not any(entry.covers(request) for entry in entries)]
+
+
+def _equivalent_fingerprints(variant: Variant, finding: Finding) -> list[str]:
+    """Return the fingerprint of a variant, and those in its finding that name other damage of the same race."""
+    race = without_damage(finding.check, variant.fingerprint)
+    fingerprints = (finding.fingerprint, *(other.fingerprint for other in finding.variants))
+    return [fingerprint for fingerprint in fingerprints if without_damage(finding.check, fingerprint) == race]

@@ -21,6 +21,7 @@ from raftchaos.scan.results.scan_result import (
     Finding,
     ScannedShard,
     ScanResult,
+    Variant,
     main_ending,
     severity_rank,
 )
@@ -104,7 +105,7 @@ def _options_of(result: ScanResult) -> dict[str, object]:
     return {
         "the number of shards": shard.total,
         "their checks": (shard.checks, result.skipped_checks),
-        "--accepted": {entry.fingerprint for entry in shard.accepted},
+        "--accepted": {(entry.fingerprint, frozenset(entry.requests)) for entry in shard.accepted},
         "--fail-on": shard.fail_on,
         "--min-coverage": shard.min_coverage,
         "--timeout": shard.settings.timeout_seconds,
@@ -171,11 +172,18 @@ def _merge_findings(findings: Iterable[Finding]) -> tuple[Finding, ...]:
                 sites=(*first.sites, *finding.sites),
                 further_evidence=(*first.further_evidence, finding.evidence, *finding.further_evidence),
                 symptoms=_distinct([first.symptoms, finding.symptoms], lambda symptom: symptom.title),
-                symptom_variants=_distinct(
-                    [first.symptom_variants, finding.symptom_variants], lambda symptom: symptom.fingerprint
-                ),
-                variants=_distinct([first.variants, finding.variants], lambda variant: variant.fingerprint),
+                symptom_variants=_merge_variants([*first.symptom_variants, *finding.symptom_variants]),
+                variants=_merge_variants([*first.variants, *finding.variants]),
             )
+    return tuple(merged.values())
+
+
+def _merge_variants(variants: Iterable[Variant]) -> tuple[Variant, ...]:
+    """Return the first variant of each fingerprint, with the sites of all."""
+    merged: dict[str, Variant] = {}
+    for variant in variants:
+        first = merged.get(variant.fingerprint)
+        merged[variant.fingerprint] = variant if first is None else replace(first, sites=(*first.sites, *variant.sites))
     return tuple(merged.values())
 
 

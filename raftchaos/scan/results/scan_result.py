@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+from collections import Counter
+from collections.abc import Iterable
 from enum import StrEnum
 from typing import Any
 
 from raftchaos.common.records.record import Count, Finite, Integer, Record, Text, Texts
 from raftchaos.experiments.results.finding_details import FindingDetails
-from raftchaos.experiments.results.scan_report import AcceptedFinding, CaseStatus, Criticality, ScanReport, Severity
+from raftchaos.experiments.results.scan_report import CaseStatus, Criticality, ScanReport, Severity
 from raftchaos.proxy.results.calls import CallKind
 from raftchaos.scan.history.aftermath import Deviations
 from raftchaos.scan.history.faulted_calls import CallPosition
 from raftchaos.scan.history.jobs import ScannedWorker
 from raftchaos.scan.history.serializability.anomalies import RowEvidence
+from raftchaos.scan.model.accepted_entries import AcceptedEntry
 from raftchaos.scan.model.cases import SCAN_FAILURES, Case, Gap, Site
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.rows import DatabaseAccess
@@ -111,6 +114,17 @@ class Variant(Record, frozen=True):
     replay: Text = ""
     request: Text = ""
     """The request of its first trial."""
+    sites: tuple[Site, ...] = ()
+    """The site of each of its trials."""
+
+    @property
+    def requests(self) -> tuple[str, ...]:
+        """The names of the affected requests."""
+        return _requests_at(self.sites)
+
+
+def _requests_at(sites: Iterable[Site]) -> tuple[str, ...]:
+    return tuple(dict.fromkeys(site.request for site in sites if site.request))
 
 
 class Finding(Record, frozen=True, kw_only=True):
@@ -155,8 +169,18 @@ class Finding(Record, frozen=True, kw_only=True):
         return (*self.variants, *self.symptom_variants)
 
     def as_variant(self) -> Variant:
-        """Return what is kept of this finding when it joins another."""
-        return Variant(self.fingerprint, self.cause, self.description.title, self.replay, self.site.request)
+        """Return what is kept of this finding when it joins another. That has none of the sites of its variants."""
+        own_sites = Counter(self.sites)
+        for variant in self.variants:
+            own_sites.subtract(variant.sites)
+        return Variant(
+            fingerprint=self.fingerprint,
+            cause=self.cause,
+            title=self.description.title,
+            replay=self.replay,
+            request=self.site.request,
+            sites=tuple(own_sites.elements()),
+        )
 
     @property
     def site(self) -> Site:
@@ -171,7 +195,7 @@ class Finding(Record, frozen=True, kw_only=True):
     @property
     def requests(self) -> tuple[str, ...]:
         """The names of the affected requests."""
-        return tuple(dict.fromkeys(site.request for site in self.sites if site.request))
+        return _requests_at(self.sites)
 
     @property
     def calls(self) -> tuple[str, ...]:
@@ -345,7 +369,7 @@ class ScannedShard(Record, frozen=True, kw_only=True):
     groups: tuple[CaseGroup, ...]
     """The groups of cases of all shards, as this one has listed them."""
     checks: Texts
-    accepted: tuple[AcceptedFinding, ...]
+    accepted: tuple[AcceptedEntry, ...]
     fail_on: Severity
     min_coverage: Count
     settings: ScanSettings

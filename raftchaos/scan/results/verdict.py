@@ -21,10 +21,10 @@ from enum import StrEnum
 from typing import Final
 
 from raftchaos.experiments.evaluation.scan_verdict import ScanCounts
-from raftchaos.experiments.results.scan_report import AcceptedFinding, CaseStatus, ReasonKind, ReasonStatus, Severity
+from raftchaos.experiments.results.scan_report import CaseStatus, ReasonKind, ReasonStatus, Severity
 from raftchaos.experiments.state.statuses import Verdict
+from raftchaos.scan.model.accepted_entries import AcceptedEntry, entries_for
 from raftchaos.scan.model.cases import SCAN_FAILURES, Gap, GapKind, Site, kind_of_gap
-from raftchaos.scan.model.former_names import accepting_entry
 from raftchaos.scan.model.settings import MIN_COVERAGE_PERCENT
 from raftchaos.scan.model.untouched import OVERRIDABLE_REASONS
 from raftchaos.scan.results.acceptance import acceptance_of
@@ -42,7 +42,7 @@ _NEVER_ACCEPTED: Final = frozenset({Gap.OUT_OF_TIME, *SCAN_FAILURES})
 class Policy:
     """What the user tolerates."""
 
-    accepted: Sequence[AcceptedFinding] = ()
+    accepted: Sequence[AcceptedEntry] = ()
     fail_on: Severity = Severity.LOW
     """The lowest severity that fails a scan."""
     min_coverage: int = MIN_COVERAGE_PERCENT
@@ -95,6 +95,8 @@ class Reason:
     site: Site | None = None
     replay: str | None = None
     """The ID that selects the trial of a weakness in another scan."""
+    weak_request: str | None = None
+    """The request in which a weakness has shown, which an entry must name. Other reasons have it in their `name`."""
 
 
 @dataclass(frozen=True)
@@ -126,9 +128,8 @@ def decide(result: ScanResult, policy: Policy) -> Decision:
     reasons += [*_incomplete_parts(result), *_untested_parts(result), *_parts_out_of_scope(result)]
     reasons += _lack_of_results(result, reasons)
 
-    accepted_names = {entry.fingerprint for entry in policy.accepted}
     for index, reason in enumerate(reasons):
-        if reason.name in accepted_names:
+        if any(_accepts(entry, reason) for entry in policy.accepted):
             reasons[index] = replace(reason, status=ReasonStatus.ACCEPTED)
     shortfalls = _shortfalls(result, reasons, policy.min_coverage)
     for index, reason in enumerate(reasons):
@@ -151,6 +152,10 @@ def decide(result: ScanResult, policy: Policy) -> Decision:
     return Decision(tuple(reasons), counts, shortfalls)
 
 
+def _accepts(entry: AcceptedEntry, reason: Reason) -> bool:
+    return entry.fingerprint == reason.name and (reason.weak_request is None or entry.covers(reason.weak_request))
+
+
 def _count_passed_cases(result: ScanResult) -> int:
     if not result.is_replay:
         return len(result.passed)
@@ -166,10 +171,13 @@ def _suspicion(suspicion: Suspicion, policy: Policy) -> Reason:
     may_be_accepted = suspicion.code not in _NEVER_ACCEPTED
     name = f"{ReasonKind.SUSPICIOUS}:{suspicion.code}:{suspicion.subject}" if may_be_accepted else None
     status = ReasonStatus.PREVENTS_PASS
+    weak_request = None
     if suspicion.severity is not None:
+        weak_request = suspicion.site.request or None
         name = FLAKY_PREFIX + suspicion.subject if may_be_accepted else None
-        if (entry := accepting_entry(suspicion.subject, policy.accepted)) is not None:
-            name = entry.fingerprint
+        entries = entries_for(suspicion.subject, policy.accepted)
+        if names := [entry.fingerprint for entry in entries if entry.covers(suspicion.site.request)]:
+            name = names[0]
         elif policy.tolerates(suspicion.severity):
             status = ReasonStatus.TOLERATED
     return Reason(
@@ -183,6 +191,7 @@ def _suspicion(suspicion: Suspicion, policy: Policy) -> Reason:
         title=suspicion.title,
         site=suspicion.site,
         replay=suspicion.replay,
+        weak_request=weak_request,
     )
 
 

@@ -1,13 +1,13 @@
 """The accepted-findings file, which lists the known weaknesses of a service so that a scan fails only on new ones.
 
-Linters call such a file a baseline. It is YAML, meant to be committed and reviewed. Only the fingerprints are compared.
-An entry may also name a suspicion or a gap (`results.verdict`).
+Linters call such a file a baseline. It is YAML, meant to be committed and reviewed. Only the fingerprints and the
+requests are compared. An entry may also name a suspicion or a gap (`results.verdict`).
 """
 
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 import msgspec
@@ -16,7 +16,8 @@ from msgspec.structs import asdict, replace
 from raftchaos.common.errors import UsageError
 from raftchaos.common.schema.errors import Problems
 from raftchaos.common.schema.yaml_loader import read_yaml
-from raftchaos.experiments.results.scan_report import AcceptedFinding, CaseStatus
+from raftchaos.experiments.results.scan_report import CaseStatus
+from raftchaos.scan.model.accepted_entries import AcceptedEntry
 from raftchaos.scan.model.former_names import accepting_fingerprints, refuse_former_fingerprints
 from raftchaos.scan.results.replay_id import Replay
 from raftchaos.scan.results.scan_result import Finding, ScanResult
@@ -27,11 +28,11 @@ _REPAIR_HINT: Final = "correct the file, or delete it and create it again with -
 
 
 class _AcceptedFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    accepted: tuple[AcceptedFinding, ...] | None
+    accepted: tuple[AcceptedEntry, ...] | None
     """None if the last entry has been deleted by hand."""
 
 
-def parse_accepted(text: str, file: str) -> tuple[AcceptedFinding, ...]:
+def parse_accepted(text: str, file: str) -> tuple[AcceptedEntry, ...]:
     """Return the entries of an accepted-findings file. An empty file has none.
 
     Raises:
@@ -53,21 +54,30 @@ def parse_accepted(text: str, file: str) -> tuple[AcceptedFinding, ...]:
     return entries
 
 
-def with_findings(accepted: Sequence[AcceptedFinding], findings: Sequence[Finding]) -> list[AcceptedFinding]:
+def with_findings(accepted: Sequence[AcceptedEntry], findings: Sequence[Finding]) -> list[AcceptedEntry]:
     """Return entries that also accept the findings, and all that has joined them.
 
-    No entry is dropped, because this scan may not have reached it. One whose finding has occurred gets its replay ID.
+    No entry is dropped, because this scan may not have reached it. One whose finding has occurred gets its replay ID,
+    and the requests that it lacks.
     """
-    entries = {entry.fingerprint: entry for entry in accepted}
+    entries: dict[str, AcceptedEntry] = {}
+    for entry in accepted:
+        entries[entry.fingerprint] = _with_requests(entries.get(entry.fingerprint, entry), entry.requests)
     for finding in findings:
         texts = {finding.fingerprint: " ".join(finding.description.text.split())}
         for variant in (finding.as_variant(), *finding.joined):
-            new_entry = AcceptedFinding(variant.fingerprint, texts.get(variant.fingerprint, variant.title))
-            entries[variant.fingerprint] = replace(entries.get(variant.fingerprint, new_entry), replay=variant.replay)
+            new_entry = AcceptedEntry(variant.fingerprint, texts.get(variant.fingerprint, variant.title))
+            entry = _with_requests(entries.get(variant.fingerprint, new_entry), variant.requests)
+            entries[variant.fingerprint] = replace(entry, replay=variant.replay)
     return list(entries.values())
 
 
-def updated_entries(result: ScanResult, policy: Policy) -> list[AcceptedFinding]:
+def _with_requests(entry: AcceptedEntry, requests: Iterable[str]) -> AcceptedEntry:
+    further_requests = [request for request in requests if not entry.covers(request)]
+    return replace(entry, requests=tuple(sorted({*entry.requests, *further_requests})))
+
+
+def updated_entries(result: ScanResult, policy: Policy) -> list[AcceptedEntry]:
     """Return the entries of a policy, with new ones for the findings and for each reason that prevents a pass.
 
     A reason without a name gets none, such as a gap that more time would close.
@@ -75,12 +85,13 @@ def updated_entries(result: ScanResult, policy: Policy) -> list[AcceptedFinding]
     entries = {entry.fingerprint: entry for entry in with_findings(policy.accepted, result.findings)}
     for reason in decide(result, dataclasses.replace(policy, accepted=list(entries.values()))).obstacles:
         if reason.name is not None:
-            entry = AcceptedFinding(reason.name, describe_reason(reason, result), replay=reason.replay or "")
-            entries.setdefault(reason.name, entry)
+            entry = AcceptedEntry(reason.name, describe_reason(reason, result), replay=reason.replay or "")
+            requests = [] if reason.weak_request is None else [reason.weak_request]
+            entries[reason.name] = _with_requests(entries.get(reason.name, entry), requests)
     return list(entries.values())
 
 
-def unseen_entries(result: ScanResult, accepted: Sequence[AcceptedFinding]) -> list[AcceptedFinding]:
+def unseen_entries(result: ScanResult, accepted: Sequence[AcceptedEntry]) -> list[AcceptedEntry]:
     """Return the entries of findings whose weakness no trial has shown."""
     seen = [finding.fingerprint for finding in result.findings]
     for finding in result.findings:
@@ -91,7 +102,7 @@ def unseen_entries(result: ScanResult, accepted: Sequence[AcceptedFinding]) -> l
     return [entry for entry in of_findings if entry.fingerprint not in names]
 
 
-def has_run_trial(result: ScanResult, entry: AcceptedFinding) -> bool:
+def has_run_trial(result: ScanResult, entry: AcceptedEntry) -> bool:
     """Return whether the check of an entry has judged its trial. Without a valid replay ID, that is not known."""
     try:
         replay = Replay.parse(entry.replay)
@@ -102,7 +113,12 @@ def has_run_trial(result: ScanResult, entry: AcceptedFinding) -> bool:
     return bool(cases) and not is_undecided and replay.trial_id in result.decided_trials
 
 
-def accepted_document(accepted: Sequence[AcceptedFinding]) -> dict[str, Any]:
+def accepted_document(accepted: Sequence[AcceptedEntry]) -> dict[str, Any]:
     """Return the contents of a file with these entries. They are sorted, so that a diff shows only what was added."""
-    # An empty reason is written too, so that the user sees where it belongs.
-    return {"accepted": [asdict(entry) for entry in sorted(accepted, key=lambda entry: entry.fingerprint)]}
+    items = []
+    for entry in sorted(accepted, key=lambda entry: entry.fingerprint):
+        item = asdict(entry.as_reported())  # An empty reason is written too, so that the user sees where it belongs.
+        if entry.requests:
+            item["requests"] = list(entry.requests)
+        items.append(item)
+    return {"accepted": items}

@@ -13,18 +13,18 @@ from raftchaos.experiments.report.text import as_sentence, count_of, format_coun
 from raftchaos.experiments.results.finding_details import DetailedFinding
 from raftchaos.experiments.results.scan_report import (
     FORMAT_VERSION,
-    AcceptedFinding,
     ReportedFinding,
     ScanReport,
     Severity,
 )
 from raftchaos.experiments.state.statuses import Verdict
 from raftchaos.proxy.results.calls import CallProtocol
+from raftchaos.scan.model.accepted_entries import AcceptedEntry
 from raftchaos.scan.model.cases import Gap, GapKind, kind_of_gap
 from raftchaos.scan.model.former_names import accepting_entry
 from raftchaos.scan.model.settings import MIN_COVERAGE_PERCENT
 from raftchaos.scan.model.untouched import OVERRIDABLE_REASONS
-from raftchaos.scan.results.acceptance import acceptance_of, new_variants
+from raftchaos.scan.results.acceptance import acceptance_of, new_requests, new_variants
 from raftchaos.scan.results.merge import merge_results
 from raftchaos.scan.results.scan_result import (
     DocumentedOperation,
@@ -65,7 +65,7 @@ _TIME_MARGIN: Final = 1.2
 def build_scan_report(
     result: ScanResult,
     task_id: str = "",
-    accepted: Sequence[AcceptedFinding] = (),
+    accepted: Sequence[AcceptedEntry] = (),
     fail_on: Severity = Severity.LOW,
     min_coverage: int = MIN_COVERAGE_PERCENT,
     *,
@@ -110,8 +110,8 @@ def build_scan_report(
         not_tested=(*describe_gaps(result), *describe_limits(result)),
         untouched_destinations=describe_destinations(result.untouched_destinations),
         left_behind=describe_left_behind(result.changed_records, result.left_records, result.row_comparison),
-        absent_findings=tuple(absent),
-        untested_findings=tuple(entry for entry in unseen if entry not in absent),
+        absent_findings=tuple(entry.as_reported() for entry in absent),
+        untested_findings=tuple(entry.as_reported() for entry in unseen if entry not in absent),
         counts=decision.counts,
         duration_seconds=result.duration_seconds,
         facts=_facts(result),
@@ -142,14 +142,15 @@ def with_result(report: ScanReport, result: ScanResult) -> ReportWithResult:
     return ReportWithResult(**fields, coverage=tuple(result.coverage.values()), result=result)
 
 
-def describe_new_finding(finding: Finding, number: int, accepted: Sequence[AcceptedFinding]) -> DetailedFinding:
+def describe_new_finding(finding: Finding, number: int, accepted: Sequence[AcceptedEntry]) -> DetailedFinding:
     """Return a finding as the report would have it if the scan ended now."""
     return DetailedFinding(**msgspec.structs.asdict(_describe(finding, number, accepted)), details=finding.details)
 
 
-def _accept(finding: ReportedFinding, accepted: Sequence[AcceptedFinding]) -> ReportedFinding:
+def _accept(finding: ReportedFinding, accepted: Sequence[AcceptedEntry]) -> ReportedFinding:
     entry = accepting_entry(finding.fingerprint, accepted)
-    return msgspec.structs.replace(finding, accepted=entry, is_newly_accepted=finding.accepted is None)
+    assert entry is not None, "the updated entries accept each finding"
+    return msgspec.structs.replace(finding, accepted=entry.as_reported(), is_newly_accepted=finding.accepted is None)
 
 
 def _former_findings(result: ScanResult, numbers: Mapping[str, int]) -> tuple[str, ...]:
@@ -169,7 +170,7 @@ def _former_findings(result: ScanResult, numbers: Mapping[str, int]) -> tuple[st
     return tuple(sentences)
 
 
-def _describe(finding: Finding, number: int, accepted: Sequence[AcceptedFinding]) -> ReportedFinding:
+def _describe(finding: Finding, number: int, accepted: Sequence[AcceptedEntry]) -> ReportedFinding:
     descriptions = (finding.description, *finding.symptoms)
     caveats = dict.fromkeys(description.caveat for description in descriptions)
     text = paragraph(*(description.text for description in descriptions), *caveats)
@@ -178,18 +179,30 @@ def _describe(finding: Finding, number: int, accepted: Sequence[AcceptedFinding]
     named_requests = {*finding.details.pair, *(variant.request for variant in finding.variants)}
     if other_requests := [request_label(name) for name in finding.requests[1:] if name not in named_requests]:
         text += f" This also affects {format_names(other_requests)}."
-    if new_titles := [f'"{variant.title}"' for variant in new_variants(finding, accepted)]:
-        text += f" Only a part of this was accepted before, and not {format_names(new_titles)}."
+    entry = acceptance_of(finding, accepted)
     return ReportedFinding(
         number=number,
         fingerprint=finding.fingerprint,
         check=finding.check,
         severity=finding.severity,
         title=finding.description.title,
-        text=text,
+        text=paragraph(text, _describe_new_part(finding, accepted)),
         fix=finding.description.fix,
         replay=finding.replay,
-        accepted=acceptance_of(finding, accepted),
+        accepted=None if entry is None else entry.as_reported(),
+    )
+
+
+def _describe_new_part(finding: Finding, accepted: Sequence[AcceptedEntry]) -> str:
+    """Return why a finding is new although it has an entry, or an empty string."""
+    if titles := [f'"{variant.title}"' for variant in new_variants(finding, accepted)]:
+        return f"Only a part of this was accepted before, and not {format_names(titles)}."
+    labels = [request_label(name) for name in new_requests(finding, accepted)]
+    if not labels:
+        return ""
+    return (
+        f"This is not accepted for {format_names(labels)}, because an entry covers only the requests that it names. "
+        "To accept it there too, add --update-accepted."
     )
 
 

@@ -36,6 +36,7 @@ from raftchaos.scan.inputs.plan import (
     ScanNotice,
     ScanPlan,
 )
+from raftchaos.scan.model.accepted_entries import Acceptance
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.model.former_names import refuse_former_fingerprints
 from raftchaos.scan.model.profiles import RequestKind
@@ -326,7 +327,16 @@ class Scan:
         if self._startup.batch_job is not None and self._replay is None:  # A batch job is not deployed.
             checks = tuple(check for check in checks if isinstance(check, Check))
         collector = DetailCollector(environment.inspector, environment.secrets())
-        return Engine(workload, checks, budget_seconds, environment.on_event, self._replay, collector, self._record)
+        return Engine(
+            workload,
+            checks,
+            budget_seconds,
+            on_event=environment.on_event,
+            replay=self._replay,
+            collector=collector,
+            on_history=self._record,
+            acceptance=Acceptance(environment.plan.accepted, accepts_all=environment.plan.accepts_all),
+        )
 
     async def _run_engine(
         self, session: ScanSession, engine: Engine, flows: ServiceFlows, target: Target | None = None

@@ -16,6 +16,7 @@ from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.checks.framework.check import BaseCheck, Judgment, Weakness
 from raftchaos.scan.evidence.shared_code import SharedCode
 from raftchaos.scan.evidence.stacks import Stack
+from raftchaos.scan.model.accepted_entries import FindingScope
 from raftchaos.scan.model.cases import AnyHistory, AnyTrial, Exemption, Site
 from raftchaos.scan.planning.pace import Cost
 from raftchaos.scan.procedures.events import BatchListener, Control, Disturbance
@@ -194,7 +195,7 @@ class Workload(ABC, Generic[CheckT, TrialT, HistoryT]):
         """Return whether the work that the first run has lacked came late in a repetition, which has passed."""
         return False
 
-    def note_finding(self, check: CheckT, history: HistoryT) -> None:
+    def note_finding(self, check: CheckT, history: HistoryT, scope: FindingScope) -> None:
         """Take into account that a trial shows a confirmed weakness."""
 
     def complete(self, result: ScanResult) -> ScanResult:

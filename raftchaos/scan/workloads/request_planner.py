@@ -207,6 +207,9 @@ class RequestPlanner(Planner[Check, Trial]):
             return TimeLimit((trial.preparation, trial.dependency), _COLD_TRIALS_SECONDS, Gap.COLD_CALL)
         if (limit := self._procedures[trial.procedure].time_limit(trial)) is not None:
             return limit
+        # An accepted timeout must name all requests that lack one. With a limit, each scan would find further ones.
+        if trial.procedure is ProcedureName.HOLD and self._knowledge.lacks_timeout(trial.dependency):
+            return None
         if trial.is_optional:
             remaining_seconds = self._started_at + self._knowledge.settings.budget_seconds - now()
             return TimeLimit(Gap.ENOUGH_HOLDS, _OPTIONAL_TRIALS_SHARE * remaining_seconds, Gap.ENOUGH_HOLDS)

@@ -12,6 +12,7 @@ from raftchaos.experiments.results.scan_report import CaseStatus
 from raftchaos.scan.checks.framework.check import Check, Judgment
 from raftchaos.scan.databases.reader import RowReader
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.model.accepted_entries import FindingScope
 from raftchaos.scan.model.cases import Case, Gap, Site
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.model.trials import Impact, Trial
@@ -190,7 +191,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
     def shows_delay(self, check: Check, first: History, repetition: History) -> bool:
         return shows_delay(check, first, repetition, self._knowledge)
 
-    def note_finding(self, check: Check, history: History) -> None:
+    def note_finding(self, check: Check, history: History, scope: FindingScope) -> None:
         trial = history.trial
         recovery = history.recovery
         if trial.only_for == check.name:
@@ -202,7 +203,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
         if check.judges_aftermath and (not recovery.is_complete or has_stopped_work(history)):
             self.planner.postpone_similar(trial)
             if recovery.exit_code is None and not recovery.is_complete:
-                self._health.fatal_dependencies.add(trial.dependency)
+                self._health.fatal_dependencies.setdefault(trial.dependency, set()).add(scope)
 
     def complete(self, result: ScanResult) -> ScanResult:
         if self._has_unexplained_damage():

@@ -607,6 +607,20 @@ async def report(request: Request) -> int:
     return 201
 
 
+@handler()
+async def tally(request: Request) -> int:
+    """Have no timeout in either version."""
+    await request.database.execute("SELECT name FROM entries", None)
+    return 200
+
+
+@handler()
+async def recount(request: Request) -> int:
+    """Make the call of `tally`, with a timeout if repaired."""
+    await request.database.execute("SELECT name FROM entries", CALL_TIMEOUT_SECONDS if request.is_repaired else None)
+    return 200
+
+
 # ---- State that the calls do not show, which matters if many trials share a run
 
 

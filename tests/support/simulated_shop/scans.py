@@ -17,6 +17,7 @@ from raftchaos.scan.checks.framework.registry import select_checks
 from raftchaos.scan.engine.engine import Engine
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.inputs.declared_requests import DeclaredRequest
+from raftchaos.scan.model.accepted_entries import Acceptance
 from raftchaos.scan.model.cases import AnyHistory
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning.shards import WHOLE_SCAN, Shard
@@ -76,6 +77,7 @@ class SimulatedShop:
         budget_seconds: float = _SETTINGS.budget_seconds,
         start_seconds: float = 0.0,
         shard: Shard = WHOLE_SCAN,
+        acceptance: Acceptance | None = None,
     ) -> ScanResult:
         """Scan a flow with some checks, or replay a finding. If it `verifies`, `damaged_names` serves as `--verify`.
 
@@ -114,6 +116,7 @@ class SimulatedShop:
                 budget_seconds,
                 replay=None if replay is None else Replay.parse(replay.replay),
                 on_history=note_history,
+                acceptance=acceptance,
             )
             result = await engine.run()
         await runner.clean_up()

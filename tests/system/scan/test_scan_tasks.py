@@ -16,13 +16,14 @@ from raftchaos.cluster.client.scans import ScanSession
 from raftchaos.common.errors import Forbidden, Halted, Refused, ScanEndCause, ScanEnded, Unauthenticated, UsageError
 from raftchaos.common.identity.roles import Role
 from raftchaos.experiments.report import FORMATS, render_reports
-from raftchaos.experiments.results.scan_report import AcceptedFinding, CaseStatus
+from raftchaos.experiments.results.scan_report import CaseStatus
 from raftchaos.experiments.state.statuses import TaskStatus, Verdict
 from raftchaos.peer.local_peer import PeerProcess
 from raftchaos.proxy.results.effects import AFFECTED_COUNTER, TRIAL_FAULTS_COUNTER
 from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.model.cases import Case
 from raftchaos.scan.results.scan_result import ScanResult
+from raftchaos.scan.wording.accepted import with_findings
 from raftchaos.scan.wording.summary import build_scan_report
 from tests.support.report.scan_results import RESULT, TIMEOUT
 from tests.support.services.ok_service import get_status, ok_service
@@ -125,7 +126,7 @@ async def test_a_temporary_proxy_joins_the_scan_of_its_owner(client: Client) -> 
         assert [call.name for call in trace.calls] == ["connect", "GET /cart"]
         assert await get_status(proxy.listen) == 503
         result = ScanResult(findings=(TIMEOUT,), cases=(FAILED_CASE,))
-        task = await session.finish(build_scan_report(result, accepted=[AcceptedFinding(TIMEOUT.fingerprint)]))
+        task = await session.finish(build_scan_report(result, accepted=with_findings([], [TIMEOUT])))
     assert task.verdict is Verdict.PASSED
 
 

@@ -9,17 +9,17 @@ from msgspec.structs import replace
 
 from raftchaos.cli.scan_files import find_project_file, read_accepted, write_accepted
 from raftchaos.common.errors import InvalidDocument, UsageError
-from raftchaos.experiments.results.scan_report import AcceptedFinding
+from raftchaos.scan.model.accepted_entries import AcceptedEntry
 from raftchaos.scan.wording.accepted import with_findings
 from tests.support.report.scan_results import DUPLICATE_WRITE, TIMEOUT
 
 
 def test_updating_the_accepted_findings_keeps_the_earlier_entries_and_their_reasons(tmp_path: Path) -> None:
     file = tmp_path / "accepted.yaml"
-    earlier = [AcceptedFinding("isolation:old", "Gone.", "no"), AcceptedFinding(TIMEOUT.fingerprint, reason="1e3")]
+    earlier = [AcceptedEntry("isolation:old", "Gone.", "no"), AcceptedEntry(TIMEOUT.fingerprint, reason="1e3")]
     write_accepted(file, with_findings(earlier, (TIMEOUT, DUPLICATE_WRITE)))
     added, *earlier_entries = read_accepted(file)
-    assert earlier_entries == [earlier[0], replace(earlier[1], replay=TIMEOUT.replay)]
+    assert earlier_entries == [earlier[0], replace(earlier[1], replay=TIMEOUT.replay, requests=TIMEOUT.requests)]
     assert added.fingerprint == DUPLICATE_WRITE.fingerprint
     assert "POST /charges" in added.description
 

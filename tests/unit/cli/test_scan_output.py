@@ -18,11 +18,12 @@ from raftchaos.cli.views.scan_progress import SILENCE_SECONDS, ScanDisplay
 from raftchaos.experiments.report import render_reports
 from raftchaos.experiments.report.scan.excerpts import excerpt
 from raftchaos.experiments.results.finding_details import EventKind, FindingDetails, SourceLine, TimelineEvent
-from raftchaos.experiments.results.scan_report import AcceptedFinding, Severity
+from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.model.cases import Gap, Site
 from raftchaos.scan.results import progress
 from raftchaos.scan.results.left_behind import ChangedRecord, LeftRecords
 from raftchaos.scan.results.scan_result import ScanResult
+from raftchaos.scan.wording.accepted import with_findings
 from raftchaos.scan.wording.summary import build_scan_report, with_result
 from tests.support.report.scan_results import DUPLICATE_WRITE, RESULT, TIMEOUT, untested
 
@@ -161,7 +162,7 @@ def test_a_finding_that_includes_a_printed_one_is_not_printed_again(capsys: Capt
 
 
 def test_findings_stay_out_of_json_and_an_accepted_one_takes_one_line(capsys: Capture) -> None:
-    display = ScanDisplay(FindingsView(), output="json", accepted=[AcceptedFinding(TIMEOUT.fingerprint)])
+    display = ScanDisplay(FindingsView(), output="json", accepted=with_findings([], [TIMEOUT]))
     for version in (TIMEOUT, replace(TIMEOUT, replay="timeout-worse")):
         display.update(progress.FindingConfirmed(version, 1))
     assert capsys.readouterr().err.count("\n") == 1

@@ -14,18 +14,20 @@ from raftchaos.cli.views.scan import scan_parts
 from raftchaos.cli.views.scan_text import TEXT_WIDTH
 from raftchaos.experiments.report import render_reports
 from raftchaos.experiments.results.finding_details import FindingDetails, SourceLine
-from raftchaos.experiments.results.scan_report import AcceptedFinding, CaseStatus, ScanReport, Severity
+from raftchaos.experiments.results.scan_report import CaseStatus, ScanReport, Severity
 from raftchaos.experiments.state.statuses import Verdict
 from raftchaos.scan.checks.background import TOO_RARE
 from raftchaos.scan.checks.duplicate_write import WriteRepeated
 from raftchaos.scan.checks.timeout import StillWaiting
 from raftchaos.scan.checks.wrong_status import MisleadingStatus
 from raftchaos.scan.history.jobs import ScannedWorker
+from raftchaos.scan.model.accepted_entries import AcceptedEntry
 from raftchaos.scan.model.cases import Case, Gap, GapKind, Site, kind_of_gap
 from raftchaos.scan.model.untouched import UntouchedDestination, UntouchedReason
 from raftchaos.scan.results import scan_result as results
 from raftchaos.scan.results.scan_result import Dependency, DocumentedOperation, ScanResult
 from raftchaos.scan.results.sites import CountedSite, SiteGap, SiteKind
+from raftchaos.scan.wording.accepted import with_findings
 from raftchaos.scan.wording.coverage import explain_gap
 from raftchaos.scan.wording.summary import build_scan_report, with_result
 from tests.support.report.scan_results import DUPLICATE_WRITE, FINDINGS, RESULT, TIMEOUT, finding, flaky, untested
@@ -92,7 +94,7 @@ def test_every_reason_for_not_reaching_something_is_worded(reason: Gap) -> None:
     ],
 )
 def test_only_new_findings_fail_a_scan(result: ScanResult, accepted: list[results.Finding], verdict: Verdict) -> None:
-    report = build_scan_report(result, accepted=[AcceptedFinding(example.fingerprint) for example in accepted])
+    report = build_scan_report(result, accepted=with_findings([], accepted))
     assert report.verdict is verdict
     absent = [example.fingerprint for example in accepted if example not in result.findings]
     assert [entry.fingerprint for entry in report.untested_findings] == absent
@@ -101,7 +103,7 @@ def test_only_new_findings_fail_a_scan(result: ScanResult, accepted: list[result
 
 
 def test_junit_never_passes_what_was_accepted_or_only_partly_reached() -> None:
-    assert junit_results(build_scan_report(TWO_FINDINGS, accepted=[AcceptedFinding(TIMEOUT.fingerprint)])) == {
+    assert junit_results(build_scan_report(TWO_FINDINGS, accepted=with_findings([], [TIMEOUT]))) == {
         "verdict": "Failure",
         "GET /cart at postgresql: timeout": "Passed",
         "GET /cart at redis: timeout": "Skipped",
@@ -172,7 +174,7 @@ def test_only_a_newly_accepted_finding_is_shown_with_its_evidence() -> None:
         for each, file in ((TIMEOUT, "old.py"), (DUPLICATE_WRITE, "new.py"))
     ]
     result = replace(TWO_FINDINGS, findings=tuple(located))
-    report = build_scan_report(result, accepted=[AcceptedFinding(TIMEOUT.fingerprint)], accepts_all=True)
+    report = build_scan_report(result, accepted=with_findings([], [TIMEOUT]), accepts_all=True)
     report = with_result(report, result)
     assert report.verdict is Verdict.PASSED
     assert "Failure" not in junit_results(report).values()
@@ -349,7 +351,7 @@ def test_the_summary_accounts_for_a_dependency_that_the_coverage_does_not_count(
         (replace(ONE_OF_THREE, findings=(TIMEOUT,)), {}, Verdict.FAILED),
         (
             replace(ONE_OF_THREE, findings=(TIMEOUT,)),
-            {"accepted": [AcceptedFinding(TIMEOUT.fingerprint)]},
+            {"accepted": with_findings([], [TIMEOUT])},
             Verdict.INCONCLUSIVE,
         ),
     ],
@@ -374,7 +376,7 @@ def test_no_option_excuses_a_commit_point_a_dependency_or_a_pair(kind: SiteKind)
         ({}, Verdict.INCONCLUSIVE),
         ({"fail_on": Severity.MEDIUM}, Verdict.INCONCLUSIVE),
         ({"fail_on": Severity.HIGH}, Verdict.PASSED),
-        ({"accepted": [AcceptedFinding("timeout:db")]}, Verdict.PASSED),
+        ({"accepted": [AcceptedEntry("timeout:db", requests=("GET /cart",))]}, Verdict.PASSED),
     ],
 )
 def test_an_unconfirmed_weakness_prevents_a_pass_if_it_would_fail_the_scan(

@@ -76,7 +76,7 @@ def test_a_former_fingerprint_is_an_error_that_gives_the_new_one(former):
         "wrong_status:postgresql:POST /graphql (Pay)",  # That did not name the operation either.
     ],
 )
-def test_a_finding_that_was_accepted_with_the_previous_release_stays_accepted(fingerprint):
+def test_a_finding_that_was_accepted_with_the_previous_release_keeps_its_entry(fingerprint):
     entries = parse_accepted(ACCEPTED_WITH_0_2_0.read_text(), "accepted.yaml")
     assert accepting_entry(fingerprint, entries) is not None
     assert accepting_entry(f"other_{fingerprint}", entries) is None

@@ -9,7 +9,7 @@ import pytest
 from msgspec import structs
 
 from raftchaos.cli.scan_files import read_accepted, write_accepted
-from raftchaos.experiments.results.scan_report import AcceptedFinding, Severity
+from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import (
     Assignment,
     Call,
@@ -26,6 +26,7 @@ from raftchaos.proxy.results.calls import (
 from raftchaos.scan.checks import race_condition
 from raftchaos.scan.checks.framework.check import Judgment, Weakness
 from raftchaos.scan.history.classifier import Classifier
+from raftchaos.scan.model.accepted_entries import AcceptedEntry
 from raftchaos.scan.model.profiles import Background
 from raftchaos.scan.model.roles import NO_OVERRIDES
 from raftchaos.scan.model.trials import Trial
@@ -145,12 +146,12 @@ def test_a_lost_update_may_join_those_of_other_requests_only_if_its_table_is_kno
 
 def test_the_entry_and_the_replay_of_an_earlier_version_stand_for_all_races_of_their_request() -> None:
     findings = findings_of(race_at([READ, ORDER, CLOSE], ORDER), race_at([READ, SHIPMENT, CLOSE], SHIPMENT))
-    entry, other = (AcceptedFinding(f"race_condition:POST /{path}") for path in ("checkout", "check"))
+    entry, other = (AcceptedEntry(f"race_condition:POST /{path}") for path in ("checkout", "check"))
 
     report = build_scan_report(ScanResult(findings=findings), accepted=[entry, other])
 
-    assert [finding.accepted for finding in report.findings] == [entry, entry]
-    assert report.untested_findings == (other,)
+    assert [finding.accepted for finding in report.findings] == [entry.as_reported()] * 2
+    assert report.untested_findings == (other.as_reported(),)
     assert all(map(Replay.of("race_condition", TRIALS[0], "POST /checkout").selects_finding, findings))
 
 

@@ -10,12 +10,13 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.common.errors import UsageError
-from raftchaos.experiments.results.scan_report import AcceptedFinding, CaseStatus, Severity
+from raftchaos.experiments.results.scan_report import CaseStatus, Severity
 from raftchaos.experiments.state.statuses import Verdict
 from raftchaos.scan.checks.framework.check import Check
 from raftchaos.scan.checks.framework.registry import select_checks
 from raftchaos.scan.engine.engine import Engine
 from raftchaos.scan.history.deployments import DeploymentEvent
+from raftchaos.scan.model.accepted_entries import AcceptedEntry
 from raftchaos.scan.model.cases import Case, Gap, Site
 from raftchaos.scan.model.roles import TableOverrides
 from raftchaos.scan.model.settings import ScanSettings
@@ -80,7 +81,7 @@ async def test_shards_find_what_the_whole_scan_finds_and_share_no_trial(dependen
     first_trials, second_trials = ({name for case in shard.cases for name in case.trials} for shard in shards)
     assert first_trials.isdisjoint(second_trials)
     assert verdict_of(shards[:1]) is Verdict.FAILED
-    accepted = (AcceptedFinding(finding.fingerprint),)
+    accepted = (AcceptedEntry(finding.fingerprint, requests=finding.requests),)
     assert (
         verdict_of([replace(each, shard=replace(each.shard, accepted=accepted)) for each in shards]) is Verdict.PASSED
     )

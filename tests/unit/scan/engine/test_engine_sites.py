@@ -7,7 +7,7 @@ import itertools
 
 import pytest
 
-from raftchaos.experiments.results.scan_report import AcceptedFinding, Severity
+from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.experiments.state.statuses import Verdict
 from raftchaos.scan.checks import wrong_status
 from raftchaos.scan.checks.duplicate_write import MAY_BE_REPEATABLE
@@ -15,6 +15,7 @@ from raftchaos.scan.checks.framework.check import Check
 from raftchaos.scan.checks.framework.registry import select_checks
 from raftchaos.scan.engine.engine import Engine
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.model.accepted_entries import AcceptedEntry
 from raftchaos.scan.model.cases import Gap, Site
 from raftchaos.scan.procedures.events import Control
 from raftchaos.scan.results.scan_result import SkippedRequest
@@ -34,7 +35,8 @@ async def test_a_sound_flow_passes_with_all_checks(shop: SimulatedShop) -> None:
     assert list(result.coverage) == [SiteKind.COMMIT_POINT, SiteKind.DEPENDENCY, SiteKind.CALL, SiteKind.EVENT]
     assert not [counted for counted in result.sites if counted.reason]
     # Even the repaired shop keeps its connection to a demoted database.
-    report = build_scan_report(result, accepted=[AcceptedFinding("failover:database")], min_coverage=100)
+    entry = AcceptedEntry("failover:database", requests=("POST /open_order",))
+    report = build_scan_report(result, accepted=[entry], min_coverage=100)
     assert report.verdict is Verdict.PASSED
     assert report.not_tested[-1].startswith("Limits")
 
@@ -133,7 +135,8 @@ async def test_a_weakness_at_a_call_that_does_not_show_again_prevents_a_pass(dep
     report = build_scan_report(result, min_coverage=0)
     assert report.verdict is Verdict.INCONCLUSIVE
     assert "Wrong status 404" in report.summary
-    accepting = build_scan_report(result, accepted=[AcceptedFinding("wrong_status:a:404")], min_coverage=100)
+    entry = AcceptedEntry("wrong_status:a:404", requests=("GET /cart",))
+    accepting = build_scan_report(result, accepted=[entry], min_coverage=100)
     assert accepting.verdict is Verdict.PASSED
 
 

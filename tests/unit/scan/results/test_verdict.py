@@ -7,8 +7,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.experiments.results.scan_report import AcceptedFinding, CaseStatus, ReasonKind, Severity
+from raftchaos.experiments.results.scan_report import CaseStatus, ReasonKind, Severity
 from raftchaos.experiments.state.statuses import Verdict
+from raftchaos.scan.model.accepted_entries import AcceptedEntry
 from raftchaos.scan.model.cases import SCAN_FAILURES, Case, Gap, Site
 from raftchaos.scan.results.scan_result import DocumentedOperation, ScanResult, Suspicion, main_ending
 from raftchaos.scan.results.sites import CountedSite, SiteGap, SiteKind
@@ -129,8 +130,17 @@ def test_a_pass_needs_a_share_of_the_reading_operations_if_a_check_tests_reads()
     assert decide(replace(result, sites=SOUND.sites[:1]), Policy()).verdict is Verdict.PASSED
 
 
+@pytest.mark.parametrize("name", ["timeout:db", "flaky:timeout:db"])
+def test_an_entry_does_not_cover_a_flaky_weakness_of_another_request(name: str) -> None:
+    result = replace(SOUND, suspicions=(flaky("timeout:db"), replace(flaky("timeout:db"), site=ORDER)))
+    policy = Policy([AcceptedEntry(name, requests=("GET /cart",))])
+
+    assert [reason.site for reason in decide(result, policy).obstacles] == [ORDER]
+    assert decide(result, Policy(updated_entries(result, policy))).verdict is Verdict.PASSED
+
+
 def test_the_threshold_of_severity_applies_to_flaky_weaknesses_but_not_to_other_suspicions() -> None:
-    policy = Policy([AcceptedFinding("wrong_status:db:404")], fail_on=Severity.HIGH)
+    policy = Policy([AcceptedEntry("wrong_status:db:404", requests=("GET /cart",))], fail_on=Severity.HIGH)
     weaknesses = (flaky("timeout:db"), flaky("wrong_status:db:404", Severity.HIGH))
 
     assert decide(replace(SOUND, suspicions=weaknesses), policy).verdict is Verdict.PASSED
