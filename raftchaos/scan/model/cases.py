@@ -126,7 +126,7 @@ class Gap(StrEnum):
     NO_UNIQUE_VALUE = "no_unique_value"
     """An operation needs a field that may identify an existing record, and the scan has no value of its own for it."""
     MAY_CASCADE = "may_cascade"
-    """An operation would delete a record that was given an existing one."""
+    """An operation would delete a record that may be tied to an existing one."""
     CHANGED_EXISTING_RECORD = "changed_existing_record"
     """A creation has changed a record that existed before its run."""
     OWN_ACCOUNT = "own_account"

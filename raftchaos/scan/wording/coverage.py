@@ -133,7 +133,7 @@ _GAPS: Final = {
     Gap.NO_RECORD: "the scan can neither create nor find a record for its path",
     Gap.NOT_OWN_RECORD: "the scan has no record of its own to send it for, so it might change existing data",
     Gap.NO_UNIQUE_VALUE: "one of its fields may identify an existing record, and the scan has no new value for it",
-    Gap.MAY_CASCADE: "the record was given an existing one, which its deletion might remove too",
+    Gap.MAY_CASCADE: "the record may be tied to an existing one, which its deletion might remove too",
     Gap.CHANGED_EXISTING_RECORD: "it wrote to a record that the scan has not created",
     Gap.OWN_ACCOUNT: "it might change the account or the login that the scan uses",
     Gap.NO_LATER_WRITE: "the scan saw no work after the response that a restart could interrupt. If a worker does "

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import json
 import re
 import shlex
@@ -160,7 +161,7 @@ HIDDEN_CHANGES = """
     CREATE FUNCTION drop_notes() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN DELETE FROM notes; RETURN NEW; END $$;
     CREATE TRIGGER expire AFTER INSERT ON notes FOR EACH ROW EXECUTE FUNCTION drop_notes();
 """
-"""A new box takes the free labels, which its deletion then removes. A new note is gone at once."""
+"""A new box takes the free labels, which its deletion would remove. A new note is gone at once."""
 BOXES_AND_NOTES = "--allow-writes --include /boxes* --include /notes --no-locations"
 
 
@@ -178,7 +179,7 @@ def archive(tmp_path: Path) -> Iterator[Project]:
         remove_stale_socket(terminal.peer_address)
 
 
-def test_the_rows_show_what_a_trigger_and_a_cascade_have_changed(archive: Project) -> None:
+def test_the_rows_show_what_a_trigger_has_changed_and_prevent_a_cascade(archive: Project) -> None:
     reports = " ".join(f"--report {name}" for name in REPORTS)
     options = f"{archive.openapi} {BOXES_AND_NOTES} --url {archive.origin}/users --check wrong_status {reports}"
 
@@ -187,7 +188,7 @@ def test_the_rows_show_what_a_trigger_and_a_cascade_have_changed(archive: Projec
     result = json.loads(archive.read("scan.json"))["result"]
     changes = [change for change in result["rowComparison"]["changes"] if change["operation"] != "insert"]
     assert {change["table"]: (change["operation"], change["origin"], change["rows"]) for change in changes} == {
-        "labels": ("delete", "scan", [{"key": "1", "columns": []}, {"key": "2", "columns": []}]),
+        "labels": ("update", "scan", [{"key": "1", "columns": ["box_id"]}, {"key": "2", "columns": ["box_id"]}]),
         "quotas": ("update", "scan", [{"key": "7", "columns": ["used"]}]),
         "users": ("update", "scan", [{"key": "1001", "columns": ["noted_at"]}]),
         "members": ("update", "bookkeeping", [{"key": None, "columns": ["last_seen"]}]),
@@ -213,7 +214,35 @@ def test_an_interrupted_scan_lists_the_changed_rows_and_says_what_it_has_missed(
     output = " ".join(archive.read(log.name).split())
     assert "quotas: 1 existing row (ID 7) changed in used." in output
     assert "only after it had begun to write" in output
+    assert "labels: 2 existing rows" not in output, "the first box has taken its labels along"
     assert "boxes: 1 existing row" not in output, "the scan has taken its own first box for an existing one"
+
+
+@pytest.mark.parametrize(("shelf", "is_deleted"), [("cellar", False), ("attic", True)])
+def test_the_rows_decide_whether_a_value_of_an_enumeration_names_an_existing_record(
+    tmp_path: Path, shelf: str, is_deleted: bool
+) -> None:
+    with postgres() as port:
+        with psycopg.connect(host="127.0.0.1", port=port, user="shop", dbname="postgres") as database:
+            database.execute(archive_service.SCHEMA)
+            database.execute("CREATE TABLE shelves (name text PRIMARY KEY); INSERT INTO shelves VALUES ('cellar')")
+        document = copy.deepcopy(archive_service.DOCUMENT)
+        parameter = {"in": "header", "name": "Shelf", "required": True, "schema": {"enum": [shelf]}}
+        document["paths"]["/boxes"]["post"]["parameters"] = [parameter]
+        (tmp_path / "openapi.json").write_text(json.dumps(document))
+        shutil.copy(archive_service.__file__, tmp_path)
+        project = Project(tmp_path, port)
+        options = f"--openapi openapi.json {BOXES_AND_NOTES} --url {project.origin}/users --check wrong_status"
+        try:
+            service = project.service.replace("club_service", "archive_service")
+            project.scan(f"{options} --report scan.json -- {service}", code=1)
+        finally:
+            project.close()
+            remove_stale_socket(project.peer_address)
+
+    operations = json.loads(project.read("scan.json"))["result"]["operations"]
+    gaps = {operation["name"]: operation["gap"] for operation in operations}
+    assert gaps["DELETE /boxes/{id}"] == (None if is_deleted else "may_cascade")
 
 
 def test_a_document_with_only_a_public_server_gets_the_port_of_the_command(project: Project) -> None:

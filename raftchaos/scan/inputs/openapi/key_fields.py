@@ -4,21 +4,25 @@ Such a field gets only a value that is unique to the run, or the ID of one of th
 the request might overwrite an existing record, or attach it to a new one whose deletion then takes it along. The name
 of a foreign key need not show what it is, so a number counts as one unless something says otherwise. It makes
 no difference whether the document offers an ID as an example, as a default or in an enumeration.
+
+No name shows whether the words of an enumeration are states or records. So they are sent, but `offered_values` lists
+them, and the record that has got them is deleted only if the rows show that they name no existing one.
 """
 
 from __future__ import annotations
 
+import contextlib
 import re
-from collections.abc import Iterator
-from typing import Final
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
 from urllib.parse import parse_qsl
 
 from raftchaos.probes.spec.http_requests import PLACEHOLDER, SequenceRequest
 from raftchaos.scan.inputs.declared_requests import body_fields
-from raftchaos.scan.inputs.openapi import values
+from raftchaos.scan.inputs.openapi import safeguards, values
 from raftchaos.scan.inputs.openapi.catalog import Catalog
-from raftchaos.scan.inputs.openapi.document import Operation
-from raftchaos.scan.inputs.openapi.drafts import Draft, FixedField, Pointer, Reference
+from raftchaos.scan.inputs.openapi.document import Document, Operation, UnusableDefinitionError, as_mapping, branches_of
+from raftchaos.scan.inputs.openapi.drafts import Draft, FixedField, Pointer, Reference, body_description
 from raftchaos.scan.inputs.openapi.nouns import names_identifier
 from raftchaos.scan.inputs.openapi.records import is_unguessable, split_attribute
 
@@ -92,10 +96,69 @@ def _names_other_record(catalog: Catalog, field_name: str) -> bool:
     return names_identifier(field_name) or catalog.has_collection(split_attribute(field_name)[0])
 
 
+def offered_values(
+    document: Document, catalog: Catalog, operation: Operation, fields: Mapping[str, Mapping[str, Any]]
+) -> frozenset[str]:
+    """Return the values from enumerations and defaults that a request gives, apart from flags, amounts and times.
+
+    The default of a field that is not sent counts too, since the service fills it in.
+
+    Args:
+        fields: The fields of the request, as in a `Draft`.
+    """
+    offered: list[FixedField] = []
+    for (location, name), parameter in operation.parameters.items():
+        if location in ("query", "header"):
+            offered += _offered_in(document, name, parameter.get("schema", parameter), fields[location].get(name))
+    with contextlib.suppress(UnusableDefinitionError):  # Only a request of the user can have such a body.
+        _, description = body_description(document, operation)
+        offered += _offered_in(document, "", description.get("schema"), fields["body"].get(""))
+    return frozenset(str(field.value) for field in offered if _may_be_name(catalog, field))
+
+
+def suggested_values(catalog: Catalog, draft: Draft) -> frozenset[str]:
+    """Return the values that the service has offered in a refusal, as in "must be one of laser, plotter"."""
+    complaints = draft.choices.complaints
+    fields = (field for pointer, field in draft.fixed_fields.items() if str(field.value) in complaints.get(pointer, ""))
+    return frozenset(str(field.value) for field in fields if _may_be_name(catalog, field))
+
+
+def fields_of(request: SequenceRequest) -> dict[str, dict[str, Any]]:
+    """Return the fields of a request of the user, as in a `Draft`."""
+    query = dict(parse_qsl(request.path.partition("?")[2]))
+    return {"query": query, "header": dict(request.headers or {}), "body": {"": body_fields(request)}}
+
+
+def _offered_in(document: Document, name: str, node: object, sent: object) -> Iterator[FixedField]:
+    """Yield the offered values within a field. `sent` is None if the request lacks it."""
+    for branch in range(len(branches_of(document.resolve_or_ignore(node))) or 1):
+        try:
+            schema = document.flatten(node, branch)
+        except UnusableDefinitionError:
+            continue
+        if isinstance(sent, dict):
+            for member, member_node in as_mapping(schema.get("properties")).items():
+                yield from _offered_in(document, member, member_node, sent.get(member))
+        elif isinstance(sent, list):
+            for element in sent:
+                yield from _offered_in(document, name, schema.get("items"), element)
+        listed = [*values.listed_values(schema), schema.get("default")] if sent is not None else schema.get("default")
+        sent_texts = {str(value) for _, value in _named_scalars(sent)}
+        for _, value in _named_scalars(listed):
+            if isinstance(value, str | int | float) and (sent is None or str(value) in sent_texts):
+                yield FixedField(name, schema, value)
+
+
+def _may_be_name(catalog: Catalog, field: FixedField) -> bool:
+    is_flag = safeguards.are_flag_values([field.value]) and not str(field.value).isdecimal()
+    is_fraction = isinstance(field.value, float) and not field.value.is_integer()
+    return bool(field.value) and not (is_flag or is_fraction) and not _is_amount_or_time(catalog, field)
+
+
 def names_existing_record(catalog: Catalog, request: SequenceRequest) -> bool:
     """Return whether a request of the user has a fixed value in a field that refers to a record."""
-    query = dict(parse_qsl(request.path.partition("?")[2]))
-    for name, value in _named_scalars([query, body_fields(request)]):
+    fields = fields_of(request)
+    for name, value in _named_scalars([fields["query"], fields["body"]]):
         if value and not PLACEHOLDER.search(str(value)) and _names_other_record(catalog, name):
             return True
     return False

@@ -19,6 +19,7 @@ Each run, also in a trial, may change only the records that it has itself create
 - `ledger` sees each request, and withholds it unless `ownership` finds the evidence for that.
 - `shared_trace` gives it the calls of the service, which `row_changes` sums up for one request.
 - `overwrites` notices a creation that has changed an existing record all the same.
+- `cascades` decides from the rows whether a deletion might take an existing record along, and so is withheld too.
 - `leftovers` lists the records that a run has not deleted.
 
 `row_audit` reads the rows before and after the scan, and so shows what has really changed.

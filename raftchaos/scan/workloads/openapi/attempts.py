@@ -35,7 +35,15 @@ from raftchaos.scan.inputs.openapi.values import Generated
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.model.outcomes import OutcomeKind
 from raftchaos.scan.workloads.http.login import REFUSALS
-from raftchaos.scan.workloads.openapi.steps import Refusal, Reply, RunPair, Step, Value, new_placeholder_name
+from raftchaos.scan.workloads.openapi.steps import (
+    WITHHELD_DELETION,
+    Refusal,
+    Reply,
+    RunPair,
+    Step,
+    Value,
+    new_placeholder_name,
+)
 
 _MAX_REQUESTS: Final = 8
 """The number of different requests for one operation. Each refusal usually settles all the fields that it names."""
@@ -65,6 +73,13 @@ class Failure(NamedTuple):
     cause: Operation | None = None
     """The operation that it needs, if it has failed only because that one has."""
 
+    @classmethod
+    def of_repetition(cls, reply: Reply | None) -> Failure:
+        """Return the failure of a step that has worked before."""
+        if reply is not None and reply.outcome == WITHHELD_DELETION:
+            return cls(Gap.MAY_CASCADE)
+        return cls(Gap.FAILS_WHEN_REPEATED, reply)
+
     @property
     def status(self) -> int | None:
         """The status of the response, if there was one."""
@@ -78,7 +93,8 @@ class Failure(NamedTuple):
     @property
     def may_depend_on_state(self) -> bool:
         """Whether the operation may work on a record in another state."""
-        return self.status in (*_REVISABLE_STATUSES, HTTPStatus.FORBIDDEN, HTTPStatus.LOCKED)
+        is_refused = self.status in (*_REVISABLE_STATUSES, HTTPStatus.FORBIDDEN, HTTPStatus.LOCKED)
+        return is_refused or self.gap is Gap.MAY_CASCADE
 
 
 @dataclass(frozen=True)
@@ -140,6 +156,7 @@ class Attempts:
         if (request := self._given_requests.get(goal.operation.name)) is not None:
             has_existing = key_fields.names_existing_record(self._catalog, request)
             step = Step(goal.operation, request, purpose=goal.purpose, is_given=True, has_existing_record=has_existing)
+            step.offered_values = self._offered_values(goal, key_fields.fields_of(request))
             refusal = await runs.send(step)
             return step if refusal is None else _failure_of(goal, refusal)
         for choices in self._larger_choices(goal):
@@ -208,6 +225,14 @@ class Attempts:
         has_own_path = goal.has_own_subject or any(value.is_own for value in goal.path_values.values())
         return key_fields.unsafe_fields(self._catalog, goal.operation, draft, has_own_path=has_own_path)
 
+    def _offered_values(self, goal: Goal, fields: Mapping[str, Mapping[str, Any]]) -> frozenset[str]:
+        """Return the values from enumerations and defaults in a request that writes, including those in its path."""
+        operation = goal.operation
+        if not operation.writes:
+            return frozenset()
+        offered = key_fields.offered_values(self._document, self._catalog, operation, fields)
+        return offered.union(operation.constants.values())
+
     def _step_for(self, goal: Goal, draft: Draft, values: Mapping[Reference, Value]) -> Step:
         names: dict[Generated, str] = {}
 
@@ -226,6 +251,7 @@ class Attempts:
         if goal.operation.writes:
             claims = (value.claim for _, value in own_records if value.claim is not None)
             needs += [claim.step.readers.get(claim.name) for claim in claims]
+        offered_values = self._offered_values(goal, draft.fields) | key_fields.suggested_values(self._catalog, draft)
         return Step(
             operation=goal.operation,
             request=with_default_headers(
@@ -237,6 +263,7 @@ class Attempts:
             has_extras=bool(draft.extras),
             subject=None if goal.subject is None else goal.subject.step,
             own_records=tuple(own_records),
+            offered_values=offered_values,
             generators={name: generated for generated, name in names.items()},
             inputs={**filled.fields["query"], **record_fields(filled.fields["body"].get(""))},
         )
@@ -278,6 +305,8 @@ def _failure_of(goal: Goal, refusal: Refusal) -> Failure:
         return Failure(Gap.NO_RECORD, cause=refusal.step.operation)
     if refusal.reply is None:
         return Failure(Gap.NO_RECORD)
+    if refusal.reply.outcome == WITHHELD_DELETION:
+        return Failure(Gap.MAY_CASCADE)
     if refusal.reply.outcome.kind is OutcomeKind.NOT_REACHED:
         return Failure(Gap.NOT_OWN_RECORD)
     if refusal.is_repetition:

@@ -117,7 +117,7 @@ class FlowGenerator:
             elif step in flow.scanned and not step.is_second_edit:
                 self._unscanned.add(step.operation)
                 if step is refused:
-                    self._failures[step.operation] = Failure(Gap.FAILS_WHEN_REPEATED, reply)
+                    self._failures[step.operation] = Failure.of_repetition(reply)
                 else:
                     self._failures[step.operation] = Failure(Gap.NO_RECORD, cause=refused.operation)
         scanned = [step for step in flow.scanned if step in steps]
@@ -247,7 +247,7 @@ class FlowGenerator:
         runs = RunPair(self._sender)
         for step in set_up:
             if (refusal := await runs.send(step)) is not None:
-                self._failures[refusal.step.operation] = Failure(Gap.FAILS_WHEN_REPEATED, refusal.reply)
+                self._failures[refusal.step.operation] = Failure.of_repetition(refusal.reply)
         set_up = [step for step in set_up if step in runs.steps]
         steps = await self._pursue(goals, runs)
         await self._resources.clean_up()  # A field of a goal may have called for a further kind of record.
@@ -259,7 +259,12 @@ class FlowGenerator:
                 step: deletion for step, deletion in deleters.items() if set_up[0] not in step.with_needs()[:-1]
             }
         for step, deleter in deleters.items():
-            if deleter is not None and await runs.send(deleter) is None and step in needed:
+            if deleter is None:
+                continue
+            if (refusal := await runs.send(deleter)) is not None:
+                if (failure := Failure.of_repetition(refusal.reply)).gap is Gap.MAY_CASCADE:
+                    self._failures[deleter.operation] = failure
+            elif step in needed:
                 needed.update(deleter.with_needs())
         own_deleters = filter(None, map(deleters.get, set_up[:1]))
         flow = [step for step in runs.steps if step in needed]

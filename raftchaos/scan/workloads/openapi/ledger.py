@@ -2,7 +2,7 @@
 
 The same rules apply while the flows are made, in trials, in races and retries, and in the clean-up, because all of
 these send a `GeneratedRequest`. The ledger pairs each write with the calls that the proxies saw during it. It asks for
-the trace only before a step that needs it, so it does not delay a response that a trial measures.
+the trace and the rows only before a step that needs them, so it does not delay a response that a trial measures.
 
 A creation that changes an existing record only during the trials ends the scan, because the flows that lack it would
 look like damage.
@@ -23,19 +23,20 @@ from raftchaos.proxy.spec.trials import Trace
 from raftchaos.scan.inputs.declared_requests import DeclaredRequest
 from raftchaos.scan.inputs.openapi import intents
 from raftchaos.scan.inputs.openapi.drafts import Purpose
-from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.proxies.tracer import now
 from raftchaos.scan.results.left_behind import ChangedRecord, LeftRecords, add_up
 from raftchaos.scan.workloads.http.requests import HttpScanRequest, OriginSession
+from raftchaos.scan.workloads.openapi.cascades import Deletion, ExistingRows
 from raftchaos.scan.workloads.openapi.leftovers import leftovers_of
 from raftchaos.scan.workloads.openapi.overwrites import OverwriteDetector
 from raftchaos.scan.workloads.openapi.ownership import Exchange, Run
+from raftchaos.scan.workloads.openapi.row_audit import RowAudit
 from raftchaos.scan.workloads.openapi.row_changes import RowChanges
 from raftchaos.scan.workloads.openapi.shared_trace import SharedTrace
-from raftchaos.scan.workloads.openapi.steps import Claim, Reply, Step
+from raftchaos.scan.workloads.openapi.steps import WITHHELD, WITHHELD_DELETION, Claim, Reply, Step, render
 
-WITHHELD: Final = Outcome(OutcomeKind.NOT_REACHED, detail="it might change a record that this run has not created")
 _MAX_RUNS: Final = 2_000
 """The number of runs whose exchanges are kept. The one that was used longest ago is then counted as finished."""
 
@@ -43,7 +44,8 @@ _MAX_RUNS: Final = 2_000
 class Ledger:
     """The exchanges of all runs. Without a trace, only the responses give evidence."""
 
-    def __init__(self, detector: OverwriteDetector, trace: SharedTrace | None) -> None:
+    def __init__(self, detector: OverwriteDetector, trace: SharedTrace | None, audit: RowAudit | None) -> None:
+        self._audit = audit
         self._detector = detector
         self._trace = trace
         self.changed_records: dict[str, ChangedRecord] = {}
@@ -60,7 +62,7 @@ class Ledger:
         self._calls: dict[int, Call] = {}
         """The calls to databases since the first of those was sent."""
         self._first_writes: dict[Step, Exchange] = {}
-        """The first good send of each step that is inspected for changes to existing records."""
+        """The first good send of each step that writes."""
         if trace is not None:
             trace.listen(self._note_trace)
 
@@ -91,19 +93,40 @@ class Ledger:
         """Return whether a run has created the record that a value names. Call `catch_up` first."""
         return self.run_of(values).has_created(claim, value)
 
-    async def may_send(self, step: Step, values: Mapping[str, CapturedValue]) -> bool:
-        """Return whether a run may send a step with these values."""
+    async def reason_to_withhold(self, step: Step, values: Mapping[str, CapturedValue]) -> Outcome | None:
+        """Return the outcome of a step that a run must not send with these values, or None if it may."""
         if not step.operation.writes:
-            return True
+            return None
         earlier_writes = [need for need in step.with_needs()[:-1] if need.operation.writes]
         if any(exchange.step in earlier_writes and exchange.ended_at is not None for exchange in self._unjudged):
             await self.catch_up()
         # The deletion of a new record might cascade to the one that its creation has changed.
         if any(need.operation.name in self.changed_records for need in step.with_needs()):
+            return WITHHELD
+        if not all(self.has_created(claim, values.get(claim.name), values) for claim in step.claims):
+            return WITHHELD
+        is_deletion = intents.deletes_record(step.operation) or intents.is_destructive(step.operation, step.request)
+        return WITHHELD_DELETION if is_deletion and await self._may_cascade(step, values) else None
+
+    async def _may_cascade(self, step: Step, values: Mapping[str, CapturedValue]) -> bool:
+        """Return whether a deletion might take an existing record along. Only a further write changes the answer."""
+        run = self.run_of(values)
+        writes = run.writes_related_to(step)
+        if not writes:
             return False
-        if any(write.has_existing_record for write in earlier_writes) and intents.is_destructive(step.operation):
-            return False
-        return all(self.has_created(claim, values.get(claim.name), values) for claim in step.claims)
+        key = (step, sum(write.ended_at is not None for write in writes))
+        if key not in run.cascade_checks:
+            await self.catch_up()
+            deletion = _deletion_of(step, values, writes)
+            if any(
+                write.step.has_existing_record or write.step.operation.name in self.changed_records for write in writes
+            ):
+                run.cascade_checks[key] = True
+            elif self._audit is None:
+                run.cascade_checks[key] = ExistingRows().may_be_deleted_by(deletion, {})
+            else:
+                run.cascade_checks[key] = await self._audit.may_cascade(deletion)
+        return run.cascade_checks[key]
 
     async def catch_up(self) -> None:
         """Judge the writes that have ended."""
@@ -143,8 +166,7 @@ class Ledger:
             self._unjudged.remove(exchange)
             if has_all_calls:
                 exchange.rows = self._row_changes(exchange)
-            if exchange.step.purpose is Purpose.CREATE or exchange.step.has_extras:
-                self._inspect(exchange)
+            self._inspect(exchange)
         horizon = min((exchange.sent_at for exchange in self._unjudged), default=time)
         self._recent_writes = [write for write in self._recent_writes if (write.ended_at or horizon) >= horizon]
         self._calls = {call.id: call for call in self._calls.values() if call.started_at >= horizon}
@@ -162,7 +184,9 @@ class Ledger:
         step = write.step
         # Only the first two runs are compared. Later ones overlap, and may get the ID of a deleted record.
         earlier = None if step.samples else self._first_writes.get(step)
-        change = self._detector.inspect(write, earlier)
+        step.overwritten_tables |= self._detector.overwritten_tables(write, earlier)
+        is_inspected = step.purpose is Purpose.CREATE or step.has_extras
+        change = self._detector.inspect(write, earlier) if is_inspected else None
         if write.is_accepted:
             self._first_writes.setdefault(step, write)
         if change is None:
@@ -172,6 +196,21 @@ class Ledger:
         elif change.operation not in self.changed_records:
             self.changed_records[change.operation] = change
             self.on_change(change.operation)
+
+
+def _deletion_of(step: Step, values: Mapping[str, CapturedValue], writes: Sequence[Exchange]) -> Deletion:
+    """Return what a step deletes, given the writes of its run that are related to it."""
+    identifiers = {str(render(value.template, values)) for _, value in step.own_records}
+    identifiers.update(write.identifier for write in writes if write.identifier is not None)
+    # A request that the service has refused as invalid has given its record nothing.
+    effective_steps = [write.step for write in writes if not write.is_refused]
+    return Deletion(
+        run_name=writes[0].run_name,
+        identifiers=frozenset(identifiers),
+        offered_values=frozenset(value for each in effective_steps for value in each.offered_values),
+        overwritten_tables=frozenset(table for write in writes for table in write.step.overwritten_tables),
+        first_write_at=writes[0].sent_at,
+    )
 
 
 def _is_during(exchange: Exchange, time: float) -> bool:
@@ -213,7 +252,7 @@ class GeneratedRequest(HttpScanRequest):
         for candidate, step in enumerate(self._steps[position:], start=position):
             run = self._ledger.run_of(values)
             is_wanted = not run.has_skipped_step or intents.deletes_record(step.operation)
-            if is_wanted and await self._ledger.may_send(step, values):
+            if is_wanted and await self._ledger.reason_to_withhold(step, values) is None:
                 return candidate
             run.has_skipped_step = True
         return len(self._steps)
@@ -221,8 +260,8 @@ class GeneratedRequest(HttpScanRequest):
     async def exchange(self, iteration: Iteration, position: int, timeout: float) -> Outcome:
         step = self._steps[position]
         values = _values_of(iteration)
-        if not await self._ledger.may_send(step, values):
-            return WITHHELD
+        if (outcome := await self._ledger.reason_to_withhold(step, values)) is not None:
+            return outcome
         if self.session.failure is not None:  # Nothing is sent then.
             return await super().exchange(iteration, position, timeout)
         exchange = self._ledger.begin(step, values)

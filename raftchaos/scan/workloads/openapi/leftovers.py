@@ -56,10 +56,9 @@ def _creations(run: Run) -> list[Exchange]:
         if exchange.step.purpose is not Purpose.CREATE and exchange.status != HTTPStatus.CREATED:
             continue
         has_failed = exchange.status is not None and not exchange.is_accepted
-        is_refused = has_failed and (exchange.status or 0) < HTTPStatus.INTERNAL_SERVER_ERROR
         has_stored_nothing = (
             exchange.has_inserted is False
-            or (is_refused and not exchange.has_inserted)
+            or (exchange.is_refused and not exchange.has_inserted)
             or (has_failed and exchange.rows.has_added_nothing)
         )
         if not (has_stored_nothing or exchange.returns_existing_record):

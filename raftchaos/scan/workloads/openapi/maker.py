@@ -24,10 +24,10 @@ from raftchaos.scan.workloads.http.requests import HttpScanRequest, OriginSessio
 from raftchaos.scan.workloads.openapi.accounts import create_account
 from raftchaos.scan.workloads.openapi.attempts import Attempts, Failure
 from raftchaos.scan.workloads.openapi.flows import Flow, FlowGenerator
-from raftchaos.scan.workloads.openapi.ledger import WITHHELD, GeneratedRequest, Ledger
+from raftchaos.scan.workloads.openapi.ledger import GeneratedRequest, Ledger
 from raftchaos.scan.workloads.openapi.resources import Resources
 from raftchaos.scan.workloads.openapi.senders import DryRunSender, LiveSender
-from raftchaos.scan.workloads.openapi.steps import Reply, Step
+from raftchaos.scan.workloads.openapi.steps import WITHHELD, Reply, Step
 
 log = logging.getLogger(__name__)
 

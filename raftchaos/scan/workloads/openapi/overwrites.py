@@ -95,6 +95,19 @@ class OverwriteDetector:
             return ChangedRecord(operation=name, identifier=creation.identifier if is_printable else None)
         return None
 
+    def overwritten_tables(self, write: Exchange, earlier: Exchange | None) -> set[str]:
+        """Return the tables in which a write may have given an existing row a key, whatever their names are."""
+        tables = set()
+        for overwrite in write.rows.overwrites:
+            change = overwrite.change
+            if (
+                _may_set_key(change)
+                and self._changes_content(change)
+                and self._meets_existing_row(overwrite, write, earlier)
+            ):
+                tables.add(change.table)
+        return tables
+
     def _inspect_response(self, creation: Exchange, earlier: Exchange | None) -> bool:
         """Return whether a response shows an existing record with new values."""
         path = _path_of(creation)
@@ -116,13 +129,15 @@ class OverwriteDetector:
 
     def _changes_record(self, change: Change) -> bool:
         """Return whether a write changes the content of a record of the API."""
+        return self._changes_content(change) and self._catalog.has_collection(words_of(change.table))
+
+    def _changes_content(self, change: Change) -> bool:
+        """Return whether a write is neither bookkeeping, nor one that the service also makes by itself."""
         is_log = (role := self._overrides.role_of(change.table)) is not None and role.is_incidental
         if is_log or (change.table, change.updated_columns) in self._background_writes:
             return False
         roles = [self._classifier.classify_column(change.table, column).role for column in change.updated_columns]
-        if roles and all(role.is_incidental for role in roles):
-            return False
-        return self._catalog.has_collection(words_of(change.table))
+        return not (roles and all(role.is_incidental for role in roles))
 
     def _meets_existing_row(self, overwrite: RowChange, creation: Exchange, earlier: Exchange | None) -> bool:
         change, row_count, call_id = overwrite
@@ -142,6 +157,14 @@ class OverwriteDetector:
         if change.operation is WriteOperation.UPSERT:
             return earlier is not None and not step.has_unique_value  # Both runs have sent the same key.
         return creation.has_inserted is False
+
+
+def _may_set_key(change: Change) -> bool:
+    """Return whether a write sets anything but times and counters."""
+    if change.operation is WriteOperation.DELETE:
+        return False
+    contents = _content_of(change)
+    return not change.assignments or any(not assignment.is_step_of_one for assignment in contents)
 
 
 def _same_writes(change: Change, earlier: Exchange | None) -> list[Change]:

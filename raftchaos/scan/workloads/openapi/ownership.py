@@ -20,7 +20,7 @@ from raftchaos.probes.http.captures import CapturedValue, capture_value
 from raftchaos.probes.http.cookies import CookieStore
 from raftchaos.probes.http.response import HttpResponse
 from raftchaos.probes.spec.http_requests import UNIQUE_NAME, UUID_NAME, Capture
-from raftchaos.scan.inputs.openapi import records
+from raftchaos.scan.inputs.openapi import intents, records
 from raftchaos.scan.inputs.openapi.catalog import is_same_noun, record_noun
 from raftchaos.scan.inputs.openapi.document import Json, Operation, as_mapping
 from raftchaos.scan.inputs.openapi.nouns import Words, is_same_word, shared_ending, words_of
@@ -58,6 +58,11 @@ class Exchange:
     def is_accepted(self) -> bool:
         """Whether the service has answered as on success."""
         return self.status is not None and self.status < HTTPStatus.BAD_REQUEST
+
+    @property
+    def is_refused(self) -> bool:
+        """Whether the service has answered that the request is wrong."""
+        return self.status is not None and HTTPStatus.BAD_REQUEST <= self.status < HTTPStatus.INTERNAL_SERVER_ERROR
 
     @property
     def record(self) -> Json:
@@ -114,10 +119,23 @@ class Run:
 
     exchanges: list[Exchange] = field(default_factory=list)
     has_skipped_step: bool = False
+    cascade_checks: dict[tuple[Step, int], bool] = field(default_factory=dict)
+    """Whether a deletion might cascade, by its step and the number of the related writes that had ended by then."""
 
     def exchanges_of(self, step: Step) -> list[Exchange]:
         """Return the sends of a step. There are several in a race, and after a failure."""
         return [exchange for exchange in self.exchanges if exchange.step is step]
+
+    def writes_related_to(self, deletion: Step) -> list[Exchange]:
+        """Return the writes to the record that a step deletes, to those that name it, and to all that these name."""
+        subjects = {deletion.subject} if deletion.subject else {value.step for _, value in deletion.own_records}
+        related = set(deletion.with_needs())
+        for exchange in self.exchanges:
+            needs = exchange.step.with_needs()
+            if not subjects.isdisjoint(needs) and not intents.deletes_record(exchange.step.operation):
+                related.update(needs)
+        related.discard(deletion)
+        return [exchange for exchange in self.exchanges if exchange.step in related and exchange.step.operation.writes]
 
     def has_created(self, claim: Claim, value: CapturedValue | None) -> bool:
         """Return whether the value that this run has captured for a claim names a record that it has created."""

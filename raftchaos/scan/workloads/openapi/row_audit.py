@@ -24,6 +24,7 @@ from raftchaos.scan.history.classifier import words_of
 from raftchaos.scan.model.roles import Basis, Role
 from raftchaos.scan.model.rows import LimitedTable, TableKey, TableLimit, UnreadReason
 from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.proxies.tracer import now
 from raftchaos.scan.results.left_behind import (
     ChangeOrigin,
     LeftRecords,
@@ -33,6 +34,7 @@ from raftchaos.scan.results.left_behind import (
     add_up_changes,
     is_same_table,
 )
+from raftchaos.scan.workloads.openapi.cascades import Deletion, ExistingRows
 
 _MAY_BE_READ: Final = (None, UnreadReason.NOT_NEEDED, UnreadReason.UNKNOWN_LOGIN)
 """The states of a database that the reader has not given up on."""
@@ -51,7 +53,9 @@ class RowAudit:
         self._databases = databases
         self._refresh_trace = refresh_trace
         self._baseline: dict[TableKey, TableSnapshot] = {}
-        self._late_databases: list[str] = []
+        self._late_databases: dict[str, float] = {}
+        """The time of the first reading of each database that the scan had written to by then."""
+        self._existing_rows = ExistingRows()
         self._has_written = False
 
     async def before_request(self, *, writes: bool, own_records: Callable[[], Sequence[LeftRecords]]) -> None:
@@ -70,10 +74,22 @@ class RowAudit:
             snapshot = await self._databases.snapshot()
             tables = {key: table for key, table in snapshot.items() if key[0] in new_databases}
             if tables and self._has_written:
-                self._late_databases += sorted(_databases_in(tables))
+                self._late_databases |= dict.fromkeys(sorted(_databases_in(tables)), now())
                 tables = _without_records(tables, own_records())
             self._baseline |= tables
         self._has_written |= writes
+
+    async def may_cascade(self, deletion: Deletion) -> bool:
+        """Read the rows again, and return whether a deletion might remove one that existed before the scan."""
+        tables = self._databases.rows_before_first_write | self._baseline
+        current = await self._databases.snapshot() if tables else {}
+        read_databases = _databases_in(tables)
+        accesses = self._databases.accesses()
+        has_all = all(access.unread_reason is None and access.dependency in read_databases for access in accesses)
+        rows = ExistingRows(tables, has_all_databases=has_all, late_readings=dict(self._late_databases))
+        if rows != self._existing_rows:  # It has an index, which takes time to build.
+            self._existing_rows = rows
+        return self._existing_rows.may_be_deleted_by(deletion, current)
 
     async def compare(self, knowledge: Knowledge) -> RowComparison | None:
         """Read the rows again, and return their changes. Return None if nothing was written and nothing has changed."""

@@ -26,8 +26,8 @@ from raftchaos.scan.proxies.rate_limit import RateLimit
 from raftchaos.scan.secrets.redaction import Redactor
 from raftchaos.scan.workloads.http.readiness import GATEWAY_STATUSES
 from raftchaos.scan.workloads.http.requests import OriginSession
-from raftchaos.scan.workloads.openapi.ledger import WITHHELD, GeneratedRequest, Ledger
-from raftchaos.scan.workloads.openapi.steps import Claim, Reply, Step
+from raftchaos.scan.workloads.openapi.ledger import GeneratedRequest, Ledger
+from raftchaos.scan.workloads.openapi.steps import WITHHELD, Claim, Reply, Step
 
 _MAX_DETAIL_LENGTH: Final = 140
 _START_POLL_SECONDS: Final = 0.2

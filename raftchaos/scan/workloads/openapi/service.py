@@ -176,7 +176,7 @@ class DocumentedService:
         """
         plan = self._plan
         catalog = Catalog(self.document, self._permitted_operations())
-        ledger = Ledger(OverwriteDetector(catalog, plan.settings.tables), self._trace)
+        ledger = Ledger(OverwriteDetector(catalog, plan.settings.tables), self._trace, self._audit)
         self._ledger = ledger
         timeout = plan.settings.timeout_seconds
         sender = LiveSender(self.session, timeout, plan.start_error_seconds, rate_limit, secrets, before_send, ledger)

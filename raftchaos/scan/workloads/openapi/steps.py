@@ -24,8 +24,10 @@ from raftchaos.scan.inputs.openapi.document import Operation
 from raftchaos.scan.inputs.openapi.drafts import Purpose
 from raftchaos.scan.inputs.openapi.nouns import Words
 from raftchaos.scan.inputs.openapi.values import Generated, is_unique
-from raftchaos.scan.model.outcomes import Outcome
+from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 
+WITHHELD: Final = Outcome(OutcomeKind.NOT_REACHED, detail="it might change a record that this run has not created")
+WITHHELD_DELETION: Final = Outcome(OutcomeKind.NOT_REACHED, detail="it might delete an existing record too")
 _ANY_ANSWER: Final = ResponseExpected(status=["2xx", "4xx"])
 """A service may refuse to delete a record that is still in use, and the flow has done its work by then."""
 _placeholder_numbers = itertools.count(1)
@@ -89,6 +91,10 @@ class Step:
     """Whether the user has written its request."""
     has_existing_record: bool = False
     """Whether the record that it creates was given an existing one, to which a deletion might cascade."""
+    offered_values: frozenset[str] = frozenset()
+    """The values from enumerations and defaults that it gives its record. Each may name an existing one."""
+    overwritten_tables: set[str] = field(default_factory=set)
+    """The tables in which any of its sends was seen to update an existing row."""
     generators: Mapping[str, Generated] = field(default_factory=dict)
     """The generated values by the names of their placeholders."""
     inputs: Mapping[str, Any] = field(default_factory=dict)

@@ -14,6 +14,8 @@ from tests.support.services.documented_api import NUMBER, TEXT, Call, Documented
 FLAG = {"type": "boolean"}
 TEXTS = {"type": "array", "items": TEXT}
 EDIT = "PATCH /cards/{card_id}"
+KEPT_CARD = {"DELETE /cards/{card_id}": Gap.MAY_CASCADE}
+"""No rows are read here, so any value of an enumeration may name an existing record."""
 
 
 @pytest.fixture
@@ -109,7 +111,7 @@ async def test_a_refused_request_becomes_smaller(
     api.add_collection("/tags")
     api.add_collection("/cards", check=lambda card: refused_field in card and refusal)
     describe_body(api, "POST /cards", {"labels": TEXTS, "size": choice("s", "m"), "tag_id": NUMBER}, {"tag_id": 1})
-    assert not (await api.generate()).left_out
+    assert (await api.generate()).left_out == (KEPT_CARD if "size" in expected else {})
     assert api.bodies_of("POST /cards")[-1].keys() == expected
 
 
@@ -225,7 +227,7 @@ async def test_such_a_flag_is_not_sent_if_only_its_example_shows_that_it_is_one(
 async def test_an_optional_choice_neither_deletes_nor_changes_other_records(api: DocumentedApi) -> None:
     api.add_collection("/cards")
     describe_body(api, "POST /cards", {"others": choice("delete", "keep"), "on_conflict": choice("update", "fail")})
-    assert not (await api.generate()).left_out
+    assert (await api.generate()).left_out == KEPT_CARD
     assert {(card["others"], "on_conflict" in card) for card in api.bodies_of("POST /cards")} == {("keep", False)}
 
 
@@ -327,10 +329,10 @@ async def test_an_existing_identifier_in_the_document_is_not_sent(
 @pytest.mark.parametrize("refusal", [{"state": "is not a valid choice"}, {"detail": "Bad request"}])
 async def test_a_numbered_choice_is_sent_if_the_service_looks_for_no_record(api: DocumentedApi, refusal: Json) -> None:
     api.add_collection("/cards", check=lambda card: card["state"] not in (1, 2) and refusal, state=choice(1, 2))
-    assert not (await api.generate()).left_out
+    assert (await api.generate()).left_out == KEPT_CARD
 
 
 async def test_a_word_from_a_fixed_list_is_sent_although_the_list_has_a_path(api: DocumentedApi) -> None:
     api.add("GET /currencies")
     api.add_collection("/cards", currency=choice("EUR", "USD"))
-    assert not (await api.generate()).left_out
+    assert (await api.generate()).left_out == KEPT_CARD

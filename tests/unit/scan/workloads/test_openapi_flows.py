@@ -465,7 +465,8 @@ async def test_a_refusal_tells_the_value_that_the_document_does_not(
         return None if re.fullmatch(pattern, str(body.get("contact"))) else refusal
 
     api.add_collection("/clients", check=check, contact=TEXT)
-    assert not (await api.generate()).left_out
+    is_from_list = pattern == "phone"  # Without the rows, such a value may name an existing record.
+    assert (await api.generate()).left_out == ({"DELETE /clients/{client_id}": Gap.MAY_CASCADE} if is_from_list else {})
 
 
 async def test_a_field_that_only_the_refusal_names_is_added(api: DocumentedApi) -> None:

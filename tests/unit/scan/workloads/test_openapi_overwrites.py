@@ -25,6 +25,7 @@ from raftchaos.scan.workloads.openapi.row_changes import RowChanges
 from raftchaos.scan.workloads.openapi.steps import Step
 
 DOCUMENT = Document({"openapi": "3.1.0", "paths": {f"/{name}": {"post": {}} for name in ("pages", "sites", "users")}})
+COUNT_UP = Assignment("uses", ValueKind.INCREMENT, "one", is_step_of_one=True)
 
 
 def write(change: Change, rows: int = 1) -> Call:
@@ -94,3 +95,22 @@ def test_a_write_that_the_service_also_makes_by_itself_does_not_count() -> None:
 @pytest.mark.parametrize(("second_value", "expected"), [("a", None), ("b", "users")])
 def test_a_user_counts_as_changed_once_two_runs_write_different_values(second_value: str, expected: str | None) -> None:
     assert changed_table(*([update("users", row="me", value=value)] for value in ("a", second_value))) == expected
+
+
+@pytest.mark.parametrize(
+    ("call", "expected"),
+    [
+        (update("printers", "room"), {"printers"}),
+        (update("printers", "last_seen"), set()),
+        (update("pages", "room"), set()),
+        (write(Change(WriteOperation.UPDATE, "printers", assignments=(COUNT_UP,))), set()),
+    ],
+)
+def test_an_existing_row_of_any_table_may_get_the_key_of_a_new_record(call: Call, expected: set[str]) -> None:
+    detector = OverwriteDetector(Catalog(DOCUMENT, DOCUMENT.operations), TableOverrides())
+    step = Step(DOCUMENT.operations[0], SequenceRequest(path="/pages", method="POST"), purpose=Purpose.CREATE)
+    calls = [insert("pages"), call]
+    detector.note_calls(calls, has_missed_calls=False)
+    exchange = Exchange(step=step, values={}, sent_at=0.0, rows=RowChanges.of(calls, other_runs=0))
+
+    assert detector.overwritten_tables(exchange, None) == expected

@@ -288,6 +288,49 @@ async def test_a_record_that_the_user_has_given_an_existing_one_is_not_deleted(a
     assert "DELETE" not in {method for method, _, _ in api.received}
 
 
+PRINTER = {"type": "string", "enum": ["laser", "plotter"]}
+
+
+@pytest.mark.parametrize(
+    ("required", "optional", "urls"),
+    [
+        ({"printer": PRINTER}, {}, []),
+        ({"printers": {"type": "array", "items": PRINTER}}, {}, []),
+        ({"setup": {"type": "object", "properties": {"printer": PRINTER}, "required": ["printer"]}}, {}, []),
+        ({"printer": {"type": "string", "default": "laser"}}, {}, []),
+        ({}, {"printer": {"type": "string", "default": "laser"}}, []),
+        ({"printer": PRINTER}, {}, ['POST /rooms {"name": "${unique}", "printer": "plotter"}']),
+    ],
+)
+async def test_a_record_with_a_value_that_the_document_offers_is_not_deleted_without_the_rows(
+    api: DocumentedApi, required: Json, optional: Json, urls: list[str]
+) -> None:
+    rooms = api.add_collection("/rooms")
+    api.add("POST /rooms", lambda call: (201, rooms.add(call.body)), **body_of({"name": TEXT, **required}, optional))
+    generation = await api.generate(*urls)
+    assert generation.left_out == {"DELETE /rooms/{room_id}": Gap.MAY_CASCADE}
+    assert "DELETE" not in {method for method, _, _ in api.received}
+
+
+@pytest.mark.parametrize("name", ["PUT /rooms/{room_id}", "POST /rooms/{room_id}/devices"])
+async def test_only_the_records_that_get_such_a_value_later_are_not_deleted(api: DocumentedApi, name: str) -> None:
+    rooms = api.add_collection("/rooms")
+    equipped_rooms = set()
+
+    def equip(call: Call) -> tuple[int, Any]:
+        equipped_rooms.add(call.variables[0])
+        return 200, {}
+
+    api.add(name, equip, **body_of({"printer": PRINTER}))
+    assert not (await api.generate()).left_out
+    assert set() < equipped_rooms <= rooms.rows.keys()
+
+
+async def test_the_default_of_an_amount_or_a_flag_names_no_record(api: DocumentedApi) -> None:
+    api.add_collection("/orders", quantity={**NUMBER, "default": 1}, is_gift={"type": "boolean", "default": True})
+    assert not (await api.generate()).left_out
+
+
 # ---- Creations that change an existing record
 
 
