@@ -14,7 +14,7 @@ from raftchaos.cli.onboarding.login import FormCredentials
 from raftchaos.cli.onboarding.service import parse_service_location
 from raftchaos.cli.views.output import sanitize
 from raftchaos.common.errors import UsageError
-from raftchaos.faults.spec.consents import Consent
+from raftchaos.faults.spec.traffic_access import Consent
 
 if TYPE_CHECKING:
     from raftchaos.cli.onboarding.service import Service

@@ -50,7 +50,7 @@ from raftchaos.experiments.evaluation.metric_resolution import MAX_WINDOW_PER_FA
 from raftchaos.experiments.results.tasks import PreviewResponse
 from raftchaos.experiments.validation.loader import ApplicationFiles, load_files
 from raftchaos.faults.results.service_map import DependencyKind, MappedService, ServiceMap
-from raftchaos.faults.spec.consents import Consent
+from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.peer.config import default_data_dir, sanitize_name
 
 _EXPERIMENT_COMMENT: Final = """\

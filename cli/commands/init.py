@@ -23,7 +23,7 @@ from raftchaos.common.errors import HostEnvironmentError, RaftchaosError, UsageE
 from raftchaos.common.hints import RunCommand
 from raftchaos.common.system.files import absolute_path, read_text
 from raftchaos.faults.results.service_map import DEFAULT_WATCH_SECONDS, MAX_WATCH_SECONDS
-from raftchaos.faults.spec.consents import Consent
+from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.peer.config import load_settings, sanitize_name
 from raftchaos.scan.compose.options import ComposeOptions, has_compose_file
 

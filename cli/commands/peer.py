@@ -56,7 +56,7 @@ from raftchaos.peer.config import DEFAULT_RAFT_LISTEN, LOG_FORMATS, LOG_LEVELS, 
     "--probe-link-local",
     is_flag=True,
     default=None,
-    help="Let probes and generated load reach link-local addresses, including cloud metadata services.",
+    help="Let probes, loads and proxy faults reach link-local addresses, including cloud metadata services.",
 )
 @click.option("--label", metavar="KEY=VALUE", multiple=True, help="A label that experiments can select; repeatable.")
 @click.option(

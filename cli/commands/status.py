@@ -19,7 +19,7 @@ from raftchaos.cli.options import client_options
 from raftchaos.cli.views.nodes import nodes_summary
 from raftchaos.cli.views.objective_insights import objectives_text, unknown_lines
 from raftchaos.cli.views.output import escape, show, table, to_builtins
-from raftchaos.cli.views.reverts import relayed_parts, unconfirmed_parts
+from raftchaos.cli.views.reverts import unconfirmed_parts
 from raftchaos.cli.views.warnings import group_warnings, next_limit_text, unchecked_lines
 from raftchaos.common.errors import Unreachable
 from raftchaos.common.text import format_names
@@ -152,7 +152,7 @@ def status_notes(status: ClusterStatus) -> list[Any]:
         + (f", [red]could not be reverted yet[/]: {escape(fault.problem)}" if fault.problem else "")
         for fault in status.active_faults
     ]
-    return [*parts, *relayed_parts(status.relayed_connections), *unconfirmed_parts(status.unconfirmed_faults)]
+    return [*parts, *unconfirmed_parts(status.unconfirmed_faults)]
 
 
 def _staleness_suffix(status: ClusterStatus) -> str:

@@ -23,7 +23,7 @@ from raftchaos.experiments.spec.application import EVERY_REQUEST
 from raftchaos.experiments.spec.documents import API_VERSION
 from raftchaos.faults.results.inventory import OWN_SERVICE, ServiceKind
 from raftchaos.faults.results.service_map import DependencyKind, MappedService, ServiceLink, ServiceMap
-from raftchaos.faults.spec.consents import Consent
+from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.peer.config import sanitize_name
 
 STEP_SECONDS: Final = 15

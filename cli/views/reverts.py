@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from raftchaos.cli.views.output import escape
@@ -11,7 +11,6 @@ from raftchaos.experiments.results.unconfirmed import UnconfirmedFault, advise_o
 
 if TYPE_CHECKING:
     from raftchaos.cluster.messages.reverts import RevertConfirmation
-    from raftchaos.faults.results.relayed import RelayedConnections
 
 
 def revert_parts(situation: str, confirmation: RevertConfirmation | None, success: str) -> list[str]:
@@ -22,24 +21,6 @@ def revert_parts(situation: str, confirmation: RevertConfirmation | None, succes
         confirmation: None if the peer stopped responding before it had asked the nodes.
         success: The clause to show if all nodes have confirmed.
     """
-    relayed = {} if confirmation is None else confirmation.relayed_connections
-    return [*_confirmation_parts(situation, confirmation, success), *relayed_parts(relayed)]
-
-
-def relayed_parts(relayed_by_node: Mapping[str, Sequence[RelayedConnections]]) -> list[str]:
-    """Return the lines that list the connections which have outlasted their redirect."""
-    lines = []
-    for node, groups in sorted(relayed_by_node.items()):
-        for group in groups:
-            connections = "1 connection" if group.count == 1 else f"{group.count} connections"
-            lines.append(escape(f"still relayed on {node}: {connections} from {group.client} to {group.destination}"))
-    if lines:
-        lines.append("Relayed connections have no fault, and are closed when they are idle outside a transaction.")
-        lines.append("If TLS or an unknown protocol hides its transactions, a connection stays until a side closes it.")
-    return lines
-
-
-def _confirmation_parts(situation: str, confirmation: RevertConfirmation | None, success: str) -> list[str]:
     from raftchaos.cluster.reverts.wording import advise, describe_unconfirmed
 
     if confirmation is not None and confirmation.reverted:

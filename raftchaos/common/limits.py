@@ -29,6 +29,8 @@ CLOCK_DRIFT_FACTOR: Final = 1.03
 """The allowance for two clocks that each drift by 1%, with a small margin."""
 NODE_FAILURE_TIMEOUT: Final = (LEASE_SECONDS + REVERT_BUDGET) * CLOCK_DRIFT_FACTOR
 """A silent node is declared failed after this time. By then, its lease has expired and its faults are reverted."""
+REDIRECT_DRAIN_SECONDS: Final = 3.0
+"""How long the connections of a task's redirect get to become idle at its regular end, before the rest is closed."""
 REVERT_CONFIRMATION_TIMEOUT: Final = 5
 """The time for all nodes to confirm their reverts. A halt has taken effect everywhere by then (guarantee G6)."""
 REVERT_FAILURE_TIMEOUT: Final = 60.0

@@ -31,6 +31,7 @@ from raftchaos.faults.redirect.shared import SharedRedirect
 from raftchaos.faults.runtime import capabilities
 from raftchaos.faults.selection.resolver import ServiceResolver
 from raftchaos.faults.spec.resolved import Pod
+from raftchaos.faults.spec.traffic_access import TrafficAccess
 from raftchaos.faults.spec.verdict_traffic import VerdictTraffic
 from raftchaos.proxy.control.interface import ProxyControl
 
@@ -92,6 +93,10 @@ class Host:
     """Returns a mapping from each proxy whose upstream is a cluster to the proxies for that cluster's servers."""
     proxy_route: Callable[[str], tuple[str, str] | None] = lambda name: None
     """Returns the listen address and the upstream of a proxy, or None unless the proxy was configured with both."""
+    proxy_upstreams: Callable[[], Mapping[str, str]] = dict
+    """Returns the upstream of each proxy by its name. The proxies of a cluster's servers have that of the cluster."""
+    allows_link_local: bool = False
+    """Whether faults may read or change the traffic to link-local addresses, which include cloud metadata services."""
     services: ServiceResolver = field(default_factory=lambda: ServiceResolver(read_inventory))
     """Resolves the parameters `service`, `dependency` and `externalHost`. By default, it knows only this node."""
     meter: Meter = field(default_factory=Meter)
@@ -205,6 +210,13 @@ class Fault(Protocol):
         """
         ...
 
+    def traffic_access(self, parameters: Any, target: str) -> TrafficAccess:
+        """Return what the fault would do to the traffic of a target that `resolve` has just returned.
+
+        The caller applies the safeguards to the result. This runs in the same thread as `resolve`, and may block.
+        """
+        ...
+
     def dry_run(self, parameters: Any, target: str) -> str | None:
         """Describe what the fault would do to a target, in a phrase that starts with a verb and gives amounts.
 
@@ -227,6 +239,20 @@ class Fault(Protocol):
 
         Raises:
             RaftchaosError: If the injection fails. The fault may nevertheless be active.
+        """
+        ...
+
+    def needs_draining(self, key: str, target: str) -> bool:
+        """Return whether reverting an active injection closes connections, so that `drain` should come first."""
+        ...
+
+    async def drain(self, key: str, target: str) -> None:
+        """Stop affecting traffic, and close connections as they become idle, for a few seconds at most.
+
+        Only `revert` follows. It may do so at any time, after this method was cancelled.
+
+        Raises:
+            RaftchaosError: If the connections could not be drained.
         """
         ...
 
@@ -349,9 +375,20 @@ class CatalogFault(Generic[P]):
                 hint="this node may run a different release than the one that accepted the task",
             ) from None
 
+    def traffic_access(self, parameters: P, target: str) -> TrafficAccess:
+        """Return no access: by default, a fault neither reads traffic nor moves connections."""
+        return TrafficAccess()
+
     def dry_run(self, parameters: P, target: str) -> str | None:
         """Return None: by default, the type and parameters say everything."""
         return None
+
+    def needs_draining(self, key: str, target: str) -> bool:
+        """Return False: by default, a revert closes no connections."""
+        return False
+
+    async def drain(self, key: str, target: str) -> None:
+        """Do nothing: by default, a fault has no connections."""
 
     async def forget(self, key: str, target: str) -> None:
         """Do nothing: by default, a fault keeps no state."""

@@ -111,7 +111,7 @@ class PeerSettings:
     secrets: Path | None = None
     """The directory of secrets for probes and loads, if it is not the default one. See `secret_dir`."""
     probe_link_local: bool = False
-    """Whether probes may connect to link-local addresses, which include cloud metadata services."""
+    """Whether probes and proxy faults may reach link-local addresses, which include cloud metadata services."""
     log_format: str = "console"
     notifiers: tuple[NotifierSettings, ...] = ()
     """The receivers, such as webhooks, to which this peer sends notifications while it is the Raft leader."""

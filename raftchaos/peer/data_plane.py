@@ -84,6 +84,8 @@ class DataPlane:
             proxies_with_own_certificate=lambda: self.proxies.names_with_own_certificate(),
             upstream_cluster_proxies=lambda: self.proxies.clusters(),
             proxy_route=lambda name: self.proxies.route(name),
+            proxy_upstreams=lambda: self.proxies.upstreams(),
+            allows_link_local=settings.probe_link_local,
             services=services,
             meter=meter,
             kubernetes_node=settings.label.get(NODE_LABEL, ""),

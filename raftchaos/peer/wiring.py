@@ -200,7 +200,6 @@ class Peer:
             revert_checker=RevertChecker(
                 peer_context,
                 unreverted_faults=self.agent.unreverted_faults,
-                relayed_connections=self.agent.relayed_connections,
                 is_halted=lambda: self.halts.halted,
             ),
             proxy_manager=self.proxies,

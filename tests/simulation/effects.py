@@ -9,11 +9,13 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 from msgspec import convert
 
+from raftchaos.common import limits
 from raftchaos.common.errors import InjectionFailed
 from raftchaos.common.schema.fault_type import FaultParameters
 from raftchaos.faults.base import EndedInjections, NodeContext
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.spec.resolved import ResolvedFault
+from raftchaos.faults.spec.traffic_access import TrafficAccess
 from raftchaos.proxy.catalog import REDIRECT
 
 if TYPE_CHECKING:
@@ -78,6 +80,14 @@ class BurnFault:
         """Return the part of the machine that the parameters name."""
         return (f"burn:{parameters.part}",)
 
+    def traffic_access(self, parameters: BurnParameters, target: str) -> TrafficAccess:
+        """Return no access, since a simulated machine has no traffic."""
+        return TrafficAccess()
+
+    def needs_draining(self, key: str, target: str) -> bool:
+        """Return False, since only a redirect has connections."""
+        return False
+
     def dry_run(self, parameters: BurnParameters, target: str) -> str | None:
         """Return None. The simulation makes no dry runs."""
         return None
@@ -136,6 +146,14 @@ class RedirectFault(BurnFault):
     def decode(self, parameters: Mapping[str, Any]) -> BurnParameters:
         """Ignore the parameters, since a simulated machine has only one dependency."""
         return BurnParameters(part=REDIRECT)
+
+    def needs_draining(self, key: str, target: str) -> bool:
+        """Return True."""
+        return True
+
+    async def drain(self, key: str, target: str) -> None:
+        """Wait for as long as a connection that never becomes idle would take."""
+        await asyncio.sleep(limits.REDIRECT_DRAIN_SECONDS)
 
 
 class StrikeFault(BurnFault):

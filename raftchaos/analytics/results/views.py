@@ -14,7 +14,6 @@ from raftchaos.analytics.results.collection import CollectionState
 from raftchaos.analytics.results.metric_descriptor import Resource
 from raftchaos.analytics.spec.objective import ObjectiveKind
 from raftchaos.common.schema.api_body import ApiObject, ApiResponse
-from raftchaos.faults.results.relayed import RelayedConnections
 
 MONTH_SECONDS: Final = 2_629_746
 """The average length of a month, which is the step of monthly readings."""
@@ -567,8 +566,6 @@ class NodeWarnings(AnalyticsResponse, frozen=True, kw_only=True):
     """Whether the readings arrive, for each objective of the node and each one that no node collects."""
     objectives: tuple[ObjectiveSummary, ...] = ()
     """The objectives that the node analyzes."""
-    relayed_connections: tuple[RelayedConnections, ...] = ()
-    """The connections that still pass through the node's proxy after a redirect."""
 
 
 class Insights(AnalyticsResponse, frozen=True, kw_only=True):

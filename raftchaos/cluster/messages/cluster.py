@@ -30,7 +30,6 @@ from raftchaos.common.schema.api_body import (
 )
 from raftchaos.experiments.results.unconfirmed import UnconfirmedFault
 from raftchaos.experiments.state.nodes import NodeStatus
-from raftchaos.faults.results.relayed import RelayedConnections
 
 
 class Quorum(ApiObject, frozen=True, omit_defaults=True):
@@ -142,8 +141,6 @@ class ClusterStatus(ApiResponse, frozen=True):
     """The next crossing of a limit that each node expects, apart from its warnings. The earliest comes first."""
     unconfirmed_faults: tuple[UnconfirmedFault, ...] = ()
     """The faults that may be active on any node, including removed ones. The field is omitted if there are none."""
-    relayed_connections: dict[str, tuple[RelayedConnections, ...]] = field(default_factory=dict)
-    """For each node, the connections that still pass through its proxy, without a fault, after a redirect."""
     incompatible_voters: tuple[str, ...] = ()
     """The voters whose release has another protocol, if the peer can reach no majority because of them."""
 

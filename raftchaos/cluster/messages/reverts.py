@@ -5,12 +5,11 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import Annotated
 
-from msgspec import Meta, field
+from msgspec import Meta
 
 from raftchaos.common import limits
 from raftchaos.common.schema.api_body import ApiObject, ApiRequestBody, ApiResponse, Reason
 from raftchaos.experiments.results.unconfirmed import UnconfirmedFault
-from raftchaos.faults.results.relayed import RelayedConnections
 
 
 class UnrevertedFault(ApiObject, frozen=True):
@@ -63,8 +62,6 @@ class RevertConfirmation(ApiResponse, frozen=True):
     """False if the responding peer's state may be out of date, so that nodes may be missing from both lists."""
     unchecked_faults: tuple[UnconfirmedFault, ...] = ()
     """The faults about which no node was asked, because they are dismissed or their node was removed."""
-    relayed_connections: dict[str, tuple[RelayedConnections, ...]] = field(default_factory=dict)
-    """For each node, the connections that still pass through its proxy, without a fault, after a redirect."""
 
 
 class DismissalBody(ApiRequestBody, frozen=True):

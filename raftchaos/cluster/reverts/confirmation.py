@@ -11,13 +11,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from raftchaos.cluster.messages.reverts import RevertConfirmation, RevertObstacle, UnconfirmedNode, UnrevertedFault
 from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
 from raftchaos.experiments.results.unconfirmed import UnconfirmedFault, UnconfirmedStatus, left_behind, of_ended_runs
-from raftchaos.faults.results.relayed import RelayedConnections
 
 MAX_LISTED_FAULTS: Final = 20
 """The number of faults that are listed for each node. It keeps the messages between peers small."""
@@ -30,8 +28,6 @@ class NodeReport(Struct, frozen=True, rename="camel"):
     """Whether the node knows of the halt, or that the task may inject no faults."""
     faults: tuple[UnrevertedFault, ...] = ()
     faults_omitted: int = 0
-    relayed_connections: tuple[RelayedConnections, ...] = ()
-    """What remains of ended redirects. These connections have no fault, so they do not prevent a confirmation."""
 
     @classmethod
     def of(cls, faults: Iterable[UnrevertedFault], *, is_stopped: bool) -> NodeReport:
@@ -101,9 +97,7 @@ def decide(
             confirmed.append(name)
         else:
             unconfirmed.append(UnconfirmedNode(name, report.obstacle, report.faults, report.faults_omitted))
-    confirmation = _confirmation(confirmed, unconfirmed, unchecked, knows_all_nodes=knows_all_nodes)
-    relayed = {name: report.relayed_connections for name, report in reports.items() if report.relayed_connections}
-    return replace(confirmation, relayed_connections=relayed)
+    return _confirmation(confirmed, unconfirmed, unchecked, knows_all_nodes=knows_all_nodes)
 
 
 def merge(confirmations: Sequence[RevertConfirmation]) -> RevertConfirmation:
@@ -122,8 +116,7 @@ def merge(confirmations: Sequence[RevertConfirmation]) -> RevertConfirmation:
         for confirmation in sorted(confirmations, key=lambda confirmation: confirmation.knows_all_nodes)
         for fault in confirmation.unchecked_faults
     }
-    merged = _confirmation(confirmed, unconfirmed.values(), list(unchecked.values()), knows_all_nodes=knows_all_nodes)
-    return _with_relayed_connections(merged, confirmations)
+    return _confirmation(confirmed, unconfirmed.values(), list(unchecked.values()), knows_all_nodes=knows_all_nodes)
 
 
 def combine_tasks(confirmations: Sequence[RevertConfirmation]) -> RevertConfirmation:
@@ -141,15 +134,7 @@ def combine_tasks(confirmations: Sequence[RevertConfirmation]) -> RevertConfirma
     confirmed = {name for confirmation in confirmations for name in confirmation.confirmed_nodes} - unconfirmed.keys()
     knows_all_nodes = all(confirmation.knows_all_nodes for confirmation in confirmations)
     unchecked = [fault for confirmation in confirmations for fault in confirmation.unchecked_faults]
-    combined = _confirmation(confirmed, unconfirmed.values(), unchecked, knows_all_nodes=knows_all_nodes)
-    return _with_relayed_connections(combined, confirmations)
-
-
-def _with_relayed_connections(result: RevertConfirmation, parts: Sequence[RevertConfirmation]) -> RevertConfirmation:
-    relayed: dict[str, tuple[RelayedConnections, ...]] = {}
-    for part in parts:
-        relayed |= part.relayed_connections
-    return replace(result, relayed_connections=relayed)
+    return _confirmation(confirmed, unconfirmed.values(), unchecked, knows_all_nodes=knows_all_nodes)
 
 
 def with_undo_journal(confirmation: RevertConfirmation, node: str, open_runs: Sequence[str]) -> RevertConfirmation:

@@ -61,8 +61,8 @@ class Safety(SpecModel):
     allow: Annotated[
         list[Literal["closeDatabaseConnections", "disableTls"]],
         UNIQUE_ITEMS,
-        "Side effects that the redirect for a proxy fault with `dependency` or `externalHost` may have. "
-        "closeDatabaseConnections: closes the open connections to a database, which can lose a transaction; "
+        "Side effects that a proxy fault on pods, or with `dependency` or `externalHost`, may have. "
+        "closeDatabaseConnections: closes connections that are not known to be HTTP, which can lose a transaction; "
         "disableTls: makes a database's clients connect without TLS, so that their statements can be read.",
     ] = []
 

@@ -160,7 +160,7 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
     namespace: BoundedName = ""
     """The Kubernetes namespace of the experiment's document, or "" if it has none."""
     consents: tuple[BoundedName, ...] = ()
-    """The side effects that the experiment's redirects may have, as values of `Consent`."""
+    """The side effects that the experiment allows, as values of `Consent`."""
     service_nodes: Annotated[tuple[str, ...], Meta(max_length=limits.MAX_NODES)] | None = None
     """The nodes that ran all `services` at submission, among which the targets are chosen. None if it names none."""
 
@@ -174,6 +174,8 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
         steps = self.steps
         if self.impersonation:
             steps = tuple(replace(step, impersonation=self.impersonation) for step in steps)
+        if self.consents:
+            steps = tuple(step.with_consents(self.consents) for step in steps)
         if any(step.has_packet_fault for step in steps):
             traffic = find_verdict_traffic(self.steady_state, self.load)
             steps = tuple(step.with_verdict_traffic(traffic) if step.has_packet_fault else step for step in steps)
@@ -182,7 +184,7 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
     @cached_property
     def redirects(self) -> tuple[ResolvedStep, ...]:
         """The redirects that the steps need, each as the step that a node receives."""
-        return redirect_steps(self.steps_for_nodes, self.consents)
+        return redirect_steps(self.steps_for_nodes)
 
     def step_of(self, run: RunId) -> ResolvedStep:
         """Return the step or the redirect that a run executes. Raises `IndexError` unless `has_step_of(run)`."""

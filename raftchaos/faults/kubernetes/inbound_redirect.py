@@ -3,13 +3,14 @@
 While a fault is active, an nftables TPROXY rule delivers new connections for a port of the pod to a proxy that listens
 in the pod's network namespace. The rule applies only until the *lease* (the node's time-limited permission to keep
 faults active) expires, and only while the proxy listens. Otherwise connections reach the application directly.
-Established connections are never moved.
+Established connections are never moved. Those that the proxy has accepted are closed when its last fault ends.
 
 An *injection* is one fault on one target. It is identified by the fault's *key* and the target's name.
 """
 
 from __future__ import annotations
 
+import contextlib
 import socket
 import time
 from collections.abc import Sequence
@@ -30,15 +31,20 @@ from raftchaos.faults.network import nftables, ruleset, target_resolver, undo
 from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, NetNamespace
 from raftchaos.faults.network.nftables import install_rules
 from raftchaos.faults.network.rule_names import NftScriptBuilder, base_chain_spec
+from raftchaos.faults.redirect.draining import drain_connections
 from raftchaos.faults.runtime.target_cache import TargetCache
 from raftchaos.faults.spec.resolved import Pod
+from raftchaos.faults.spec.traffic_access import TrafficAccess
 from raftchaos.proxy.results.effects import PROXY_TARGET_PREFIX
 from raftchaos.proxy.spec.kubelet_probes import KubeletProbe
-from raftchaos.proxy.spec.proxy_spec import ProxySpec, to_proxy_name
+from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec, to_proxy_name
+from raftchaos.proxy.spec.redirects import RedirectSpec
 
 _MANGLE_PRIORITY: Final = -150
 """The priority of the TPROXY rule, which must run before the pod's own NAT."""
 _RULES_LOST_REASON: Final = "its nftables rules have expired or were deleted"
+_DRAIN_SECONDS: Final = 1.0
+"""How long connections get to become idle at the end. It is short, because this time counts as part of the step."""
 _IP_TRANSPARENT: Final = 19
 """From linux/in.h. TPROXY delivers connections only to sockets with this option."""
 _IPV6_TRANSPARENT: Final = 75
@@ -63,8 +69,8 @@ class _RedirectRule:
 class PodRedirector:
     """Manages the pod proxies and redirect rules of one fault type.
 
-    Faults of all types share a target's proxy through `Host.pod_ports`. To inject a fault, call `acquire_proxy` and
-    `start_redirect`. To revert it, call `stop_redirect`, `count_unredirected` and `release_proxy`.
+    Faults of all types share a target's proxy through `Host.pod_ports`. To inject a fault, call `attach` and
+    `start_redirect`. To revert it, call `stop_redirect` and `detach`.
     """
 
     def __init__(self, host: Host, fault: str) -> None:
@@ -94,7 +100,11 @@ class PodRedirector:
                 probes = [probe for probe in pod.probes if exempt_kubelet and probe.port == port]
                 plaintext_probes = tuple(probe for probe in probes if not probe.tls)
                 self._resolved[targets[-1]] = PodPort(
-                    netns, port, exempt_probes=plaintext_probes, has_tls_probes=len(plaintext_probes) < len(probes)
+                    netns=netns,
+                    port=port,
+                    is_known_http=port in pod.http_ports,
+                    exempt_probes=plaintext_probes,
+                    has_tls_probes=len(plaintext_probes) < len(probes),
                 )
         return tuple(sorted(targets))
 
@@ -105,6 +115,14 @@ class PodRedirector:
     def exempt_probes(self, target: str) -> tuple[KubeletProbe, ...]:
         """Return the kubelet's probes that are exempt from the faults on a target."""
         return self._resolved[target].exempt_probes if self.is_pod_target(target) else ()
+
+    def traffic_access(self, target: str) -> TrafficAccess:
+        """Return what redirecting a target does to its traffic."""
+        return TrafficAccess(
+            connections=f"the connections to {target.removeprefix(PROXY_TARGET_PREFIX)}",
+            closes_connections=True,
+            is_known_http=self._resolved[target].is_known_http,
+        )
 
     def dry_run(self, target: str) -> str | None:
         """Describe the side effects of a fault on a target, or return None if there are none."""
@@ -120,44 +138,36 @@ class PodRedirector:
         self._rules[key, target] = _RedirectRule(netns, step)
         return [step]
 
-    async def acquire_proxy(self, target: str) -> None:
-        """Start the target's proxy in the pod, or share the one that is running. Raises `RaftchaosError`."""
+    async def attach(self, target: str, fault: FaultSpec) -> None:
+        """Inject a fault, and start the proxy if it is the first. Call `detach` even after a `RaftchaosError`."""
         pod_port = self._host.pod_ports.setdefault(target, self._resolved[target])
-        pod_port.reference_count += 1
-        try:
-            async with pod_port.lock:
-                if pod_port.listener is None:
-                    pod_port.unredirected = await UnredirectedConnections.find(pod_port.netns, pod_port.port)
-                    pod_port.listener = await self._start_proxy(target, pod_port)
-        except BaseException:
-            await self.release_proxy(target)
-            raise
+        pod_port.attached_keys.add(fault.key)
+        async with pod_port.lock:
+            if not pod_port.injected_keys:
+                pod_port.unredirected = await UnredirectedConnections.find(pod_port.netns, pod_port.port)
+                pod_port.proxy_port = await self._start_proxy(fault.proxy, pod_port)
+            await self._host.proxy.inject(fault)
+            pod_port.injected_keys.add(fault.key)
 
-    async def _start_proxy(self, target: str, port: PodPort) -> socket.socket:
-        listeners: list[socket.socket] = []
-        try:
-            # The thread stores the socket in the list, so that the socket can be closed even if this task is cancelled.
-            await run_blocking(lambda: listeners.append(_listen_in_pod(port.netns)))
-            name = target.removeprefix(PROXY_TARGET_PREFIX)
-            address = format_address(*listeners[0].getsockname()[:2])
-            spec = ProxySpec(name, address, f"localhost:{port.port}", is_transparent=True)
-            await self._host.proxy.add_proxy(spec, listeners[0])
-        except BaseException:
-            for listener in listeners:
-                listener.close()
-            raise
-        return listeners[0]
+    async def _start_proxy(self, name: str, pod_port: PodPort) -> int:
+        """Start a proxy in the pod, and return its port. Only the proxy process keeps the socket open."""
+        with contextlib.ExitStack() as stack:
+            # The thread registers the socket, so that it is closed even if this task is cancelled.
+            listener = await run_blocking(lambda: stack.enter_context(_listen_in_pod(pod_port.netns)))
+            host, port = listener.getsockname()[:2]
+            spec = ProxySpec(name, format_address(host, port), f"localhost:{pod_port.port}", is_transparent=True)
+            await self._host.proxy.add_redirect(RedirectSpec(spec), listener)
+        return int(port)
 
     async def start_redirect(self, key: str, target: str, lease_end: float) -> None:
         """Redirect new connections to the proxy until the lease expires. Raises `InjectionFailed`."""
         pod_port = self._host.pod_ports[target]
         rule = self._rules[key, target]
-        assert pod_port.listener is not None
         builder = NftScriptBuilder(self._table, str(rule.undo_step["name"]))
         builder.add_live_set(
             ruleset.format_comment(key, self._fault_type), lease_end - time.clock_gettime(time.CLOCK_BOOTTIME)
         )
-        proxy_port = pod_port.listener.getsockname()[1]
+        proxy_port = pod_port.proxy_port
         live_set = builder.qualified_name("live")
         statement = f'meta nfproto @{live_set} iifname != "lo" tcp dport {pod_port.port} tproxy to :{proxy_port}'
         # The chain `turn` holds the redirect rule. It matches only until the elements of `live_set` expire.
@@ -173,27 +183,23 @@ class PodRedirector:
         rule.expires_at = 0.0
         await run_blocking(undo.delete_injection, rule.undo_step)
 
-    async def count_unredirected(self, target: str) -> dict[str, int]:
-        """Return the effect counter of the older connections that clients have kept using, if there are any."""
-        unredirected = self._host.pod_ports[target].unredirected
-        return await unredirected.count_used() if unredirected else {}
+    async def drain(self, key: str, target: str, fault_key: str) -> None:
+        """Stop redirecting, and close the connections as they become idle. Raises `RaftchaosError`."""
+        await self.stop_redirect(key, target)
+        await drain_connections(self._host.proxy, fault_key, _DRAIN_SECONDS)
 
-    async def release_proxy(self, target: str) -> None:
-        """Stop the target's proxy unless another fault uses it. Established connections stay open.
-
-        Raises `RaftchaosError`.
-        """
-        pod_port = self._host.pod_ports.get(target)
-        if pod_port is None:
-            return
-        pod_port.reference_count -= 1
+    async def detach(self, target: str, fault_key: str) -> dict[str, int]:
+        """Revert a fault, and return its counters. The proxy ends if it was the last. Raises `RaftchaosError`."""
+        pod_port = self._host.pod_ports[target]
         async with pod_port.lock:
-            if pod_port.reference_count == 0 and pod_port.listener is not None:
-                await self._host.proxy.remove_proxy(target.removeprefix(PROXY_TARGET_PREFIX))
-                pod_port.listener.close()
-                pod_port.listener = None
-            if pod_port.reference_count == 0:  # Another fault may have acquired the proxy in the meantime.
-                self._host.pod_ports.pop(target, None)
+            counters = await self._host.proxy.revert(fault_key)
+            pod_port.injected_keys.discard(fault_key)
+            if pod_port.unredirected is not None:
+                counters = {**counters, **await pod_port.unredirected.count_used()}
+        pod_port.attached_keys.discard(fault_key)
+        if not pod_port.attached_keys:
+            del self._host.pod_ports[target]
+        return counters
 
     async def renew(self, lease_end: float) -> None:
         """Extend the rules that still exist to the new end of the lease.

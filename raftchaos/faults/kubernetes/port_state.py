@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import socket
 from dataclasses import dataclass, field
 
 from raftchaos.faults.kubernetes.unredirected import UnredirectedConnections
@@ -18,12 +17,16 @@ class PodPort:
     netns: NetNamespace
     """The network namespace of the pod."""
     port: int
-    listener: socket.socket | None = None
-    """The proxy's listening socket, or None while the proxy is not running."""
-    reference_count: int = 0
-    """The number of faults on the port, including those that are waiting to begin."""
+    proxy_port: int | None = None
+    """The port on which the proxy listens in the pod, or None if it has not been started."""
+    attached_keys: set[str] = field(default_factory=set)
+    """The keys of the faults on the port, including those that are waiting to begin."""
+    injected_keys: set[str] = field(default_factory=set)
+    """The keys of the faults that the proxy has. It ends with the last of them."""
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
-    """Held while the proxy is being started or stopped."""
+    """Keeps the last fault from ending the proxy while another one is injected."""
+    is_known_http: bool = False
+    """Whether the kubelet's probes show that the port speaks HTTP."""
     exempt_probes: tuple[KubeletProbe, ...] = ()
     """The kubelet's plaintext health probes of this port, which faults must not affect.
 

@@ -72,17 +72,23 @@ def resolve_endpoints_blocking(
     endpoints: Sequence[tuple[str, int]],
 ) -> list[tuple[ipaddress.IPv4Address | ipaddress.IPv6Address, int]]:
     """Do what `resolve_endpoints` does, blocking the calling thread for at most `HOST_LOOKUP_TIMEOUT`."""
-    names = {name for name, _ in endpoints}
-    lookups = {name: _RESOLVER_POOL.submit(socket.getaddrinfo, name, None, type=socket.SOCK_STREAM) for name in names}
+    addresses_by_name = resolve_each_blocking(name for name, _ in endpoints)
+    return [(address, port) for name, port in endpoints for address in addresses_by_name.get(name, ())]
+
+
+def resolve_each_blocking(names: Iterable[str]) -> dict[str, list[ipaddress.IPv4Address | ipaddress.IPv6Address]]:
+    """Return the addresses of each host that can be resolved, blocking for at most `HOST_LOOKUP_TIMEOUT` in all."""
+    lookups = {
+        name: _RESOLVER_POOL.submit(socket.getaddrinfo, name, None, type=socket.SOCK_STREAM) for name in set(names)
+    }
     finished, unfinished = wait(lookups.values(), HOST_LOOKUP_TIMEOUT)
     for lookup in unfinished:
         lookup.cancel()
-    resolved = []
-    for name, port in endpoints:
-        lookup = lookups[name]
+    addresses_by_name = {}
+    for name, lookup in lookups.items():
         if lookup in finished and lookup.exception() is None:
-            resolved += [(network.network_address, port) for network in _to_networks(lookup.result())]
-    return resolved
+            addresses_by_name[name] = [network.network_address for network in _to_networks(lookup.result())]
+    return addresses_by_name
 
 
 def _to_networks(address_infos: Iterable[tuple[Any, ...]]) -> list[Network]:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
+import fcntl
 import os
 import subprocess
 import threading
@@ -31,6 +32,8 @@ _OWN_NAMESPACE_PATH: Final = "/proc/self/ns/net"
 COMMAND_TIMEOUT_SECONDS: Final = 1.0
 """The timeout of one command. Commands normally take a few milliseconds."""
 _CLONE_NEWNET: Final = 0x4000_0000
+_NS_GET_USERNS: Final = 0xB701
+"""The ioctl that opens the user namespace which owns a namespace (ioctl_ns(2))."""
 _NOT_FOUND_MESSAGES: Final = ("No such file or directory", "Cannot find device", "No such device")
 
 
@@ -85,6 +88,19 @@ def namespace_of_process(pid: int) -> NetNamespace:
     """Return the namespace of a process. Raises `NamespaceGoneError` or `PermissionError`."""
     path = f"/proc/{pid}/ns/net"
     return NetNamespace(_stat_namespace(path).st_ino, path)
+
+
+def shares_user_namespace(namespace: NetNamespace) -> bool:
+    """Return whether user IDs mean the same in a namespace's firewall as in this process.
+
+    Raises `NamespaceGoneError`, `CommandError` or `OSError`.
+    """
+    with contextlib.ExitStack() as stack:
+        fd = open_namespace(namespace)
+        stack.callback(os.close, fd)
+        owner_fd = fcntl.ioctl(fd, _NS_GET_USERNS)
+        stack.callback(os.close, owner_fd)
+        return os.fstat(owner_fd).st_ino == _inode("/proc/self/ns/user")
 
 
 def run(namespace: NetNamespace, command: Sequence[str], text: str = "", fds: Sequence[int] = ()) -> str:

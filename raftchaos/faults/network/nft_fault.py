@@ -332,11 +332,7 @@ class NftFault(CatalogFault[P], Generic[P]):
             if not location.allows_self_harm:
                 self_isolation_check.check_traffic(traffic, cluster)
             if packet_match.includes_relayed and (problem := self._relayed_neighbor_problem(traffic)):
-                raise Refused(
-                    problem,
-                    hint="run this fault in a task of its own, once that redirect has ended and `raftchaos status` "
-                    "lists none of its connections",
-                )
+                raise Refused(problem, hint="run this fault in a task of its own, once that redirect has ended")
             return replace(packet_match, traffic=traffic)
         # The check is skipped for pods, because isolating a pod completely is allowed.
         if not location.allows_self_harm and not location.namespace.pod:
@@ -348,14 +344,11 @@ class NftFault(CatalogFault[P], Generic[P]):
         client = traffic.client
         if client.owner is None:
             return None
-        destinations = {(str(address), port) for address, port in traffic.destinations or ()}
-        for redirect in self._host.proxy.redirects:
-            calls = redirect.calls
-            if calls is None or (redirect.has_ended and not redirect.connections):
-                continue
-            is_neighbor = calls.namespace == client.namespace.inode and calls.service != client.name
-            if is_neighbor and destinations.intersection(calls.destinations):
-                return f"{client.name} cannot be told apart from {redirect.client}, whose calls are relayed"
+        for redirect in list(self._host.redirects.values()):  # This also runs in the threads that resolve targets.
+            plan = redirect.plan
+            is_neighbor = plan.namespace.inode == client.namespace.inode and plan.traffic.client.name != client.name
+            if is_neighbor and plan.destinations.intersection(traffic.destinations or ()):
+                return f"{client.name} cannot be told apart from {plan.client_label}, whose calls are relayed"
         return None
 
     async def revert(self, key: str, target: str) -> dict[str, int]:

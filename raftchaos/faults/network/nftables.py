@@ -93,6 +93,16 @@ _NFT_TABLE_F_OWNER: Final = 2
 _NFT_META_PRIORITY: Final = 2
 _NFT_CMP_EQ: Final = 0
 _NFT_REG_1: Final = 1
+_NFT_REG32_00: Final = 8
+_REGISTER_BYTES: Final = 4
+_NFT_META_SKUID: Final = 10
+_NFT_META_SKGID: Final = 11
+_NFT_PAYLOAD_NETWORK_HEADER: Final = 1
+_NFT_PAYLOAD_TRANSPORT_HEADER: Final = 2
+_NFT_DYNSET_OP_ADD: Final = 0
+_NFT_DYNSET_OP_DELETE: Final = 2
+_SOURCE_ADDRESS_BY_IP_VERSION: Final = {4: (12, 4), 6: (8, 16)}
+"""The offset and the length of the source address in an IP header, in bytes."""
 _NFT_OBJECT_COUNTER: Final = 1
 _PROTOCOLS: Final = (2, 10)
 """NFPROTO_IPV4 and NFPROTO_IPV6, the elements of an injection's `live` set."""
@@ -274,15 +284,40 @@ def untrack_mark(owner: socket.socket, table: str, mark: int) -> None:
     _create_owned_table(owner, NFPROTO_INET, table, _numbered_attributes(_NF_INET_LOCAL_OUT, _NF_IP_PRI_RAW), [rule])
 
 
+def record_user_rule(table: str, chain: str, map_name: str, ip_version: int) -> NetlinkMessage:
+    """Return the rule that stores the user and the group of a TCP packet under its two ports and its source address.
+
+    `nft` 1.0.6 cannot compile it: it loads the value into registers that hold a part of a key longer than 16 bytes.
+    """
+    address_offset, address_bytes = _SOURCE_ADDRESS_BY_IP_VERSION[ip_version]
+    key_register = _NFT_REG32_00
+    value_register = key_register + 2 + address_bytes // _REGISTER_BYTES
+    expressions = [
+        _expression("payload", key_register, _NFT_PAYLOAD_TRANSPORT_HEADER, 0, 2),
+        _expression("payload", key_register + 1, _NFT_PAYLOAD_TRANSPORT_HEADER, 2, 2),
+        _expression("payload", key_register + 2, _NFT_PAYLOAD_NETWORK_HEADER, address_offset, address_bytes),
+        _expression("meta", value_register, _NFT_META_SKUID),
+        _expression("meta", value_register + 1, _NFT_META_SKGID),
+        # Another user may have had this port before, and adding an element does not change an existing one.
+        _expression("dynset", map_name, 0, _NFT_DYNSET_OP_DELETE, key_register, value_register),
+        _expression("dynset", map_name, 0, _NFT_DYNSET_OP_ADD, key_register, value_register),
+    ]
+    return _new_rule(table, chain, b"".join(expressions))
+
+
+def _new_rule(table: str, chain: str, expressions: bytes) -> NetlinkMessage:
+    names = encode_attribute(_TABLE_NAME, table) + encode_attribute(_RULE_CHAIN, chain)
+    body = names + encode_attribute(_RULE_EXPRESSIONS, expressions, nested=True)
+    return _NEW_RULE, _NLM_F_CREATE | _NLM_F_APPEND, body
+
+
 def _create_owned_table(owner: socket.socket, family: int, table: str, hook: bytes, rules: Sequence[bytes]) -> None:
     """Create a table with one base chain. `hook` holds the attributes of its hook, and each rule its expressions."""
     table_name = encode_attribute(_TABLE_NAME, table)
     flags = encode_attribute(_TABLE_FLAGS, struct.pack(">I", _NFT_TABLE_F_OWNER))
     chain = encode_attribute(_CHAIN_NAME, "packets") + encode_attribute(_CHAIN_HOOK, hook, nested=True)
     messages = [(_NEW_TABLE, _NLM_F_CREATE, table_name + flags), (_NEW_CHAIN, _NLM_F_CREATE, table_name + chain)]
-    for expressions in rules:
-        rule = encode_attribute(_RULE_CHAIN, "packets") + encode_attribute(_RULE_EXPRESSIONS, expressions, nested=True)
-        messages.append((_NEW_RULE, _NLM_F_CREATE | _NLM_F_APPEND, table_name + rule))
+    messages += [_new_rule(table, "packets", expressions) for expressions in rules]
     for error_number in netlink.transact([messages], family=family, owner=owner).values():
         raise netlink.kernel_error(error_number)
 
@@ -291,7 +326,7 @@ def _meta_equals(key: int, value: int) -> bytes:
     return _expression("meta", _NFT_REG_1, key) + _expression("cmp", _NFT_REG_1, _NFT_CMP_EQ, _register_value(value))
 
 
-def _expression(name: str, *arguments: int | bytes) -> bytes:
+def _expression(name: str, *arguments: int | str | bytes) -> bytes:
     return encode_attribute(_LIST_ITEM, _numbered_attributes(name, _numbered_attributes(*arguments)), nested=True)
 
 
@@ -453,8 +488,8 @@ def _install_script(namespace: NetNamespace, script: str, fds: Sequence[int]) ->
     netns.run(namespace, ["nft", "-f", "-"], script, fds)
 
 
-def install_owned_table(namespace: NetNamespace, script: str) -> socket.socket:
-    """Install the one table of a script, and return the netlink socket that owns it.
+def install_owned_table(namespace: NetNamespace, script: str, rules: Sequence[NetlinkMessage] = ()) -> socket.socket:
+    """Install the one table of a script with further encoded rules, and return the netlink socket that owns it.
 
     Only that socket can change the table, and the kernel deletes the table when the socket is closed. Raises
     `NamespaceGoneError` or `CommandError`.
@@ -464,7 +499,7 @@ def install_owned_table(namespace: NetNamespace, script: str) -> socket.socket:
     creation = (_NEW_TABLE, flags, filter_attributes(table, (_TABLE_NAME,)) + owner_flag)
     with contextlib.ExitStack() as stack:
         owner = stack.enter_context(netns.call_in(namespace, netlink.open_socket))
-        errors = netlink.transact([[creation], contents], owner=owner)
+        errors = netlink.transact([[creation], [*contents, *rules]], owner=owner)
         if 0 in errors:
             raise CommandError(f"a table that ends with its process needs Linux 5.13: {os.strerror(errors[0])}")
         if errors:

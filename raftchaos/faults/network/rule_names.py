@@ -37,6 +37,11 @@ class NftScriptBuilder:
             self._declarations[f"add element inet {self._table} {full_name} {{ {', '.join(elements)} }}"] = None
         return f"@{full_name}"
 
+    def add_map(self, name: str, definition: str) -> str:
+        """Add an empty map, and return its full name."""
+        self._declare("map", self.qualified_name(name), definition)
+        return self.qualified_name(name)
+
     def add_counter(self, name: str) -> None:
         """Add a named counter."""
         self._declarations[f"add counter inet {self._table} {self.qualified_name(name)}"] = None

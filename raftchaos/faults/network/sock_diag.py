@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import socket
 import struct
+import sys
 import time
 from collections.abc import Iterable
 from ipaddress import IPv4Address, IPv6Address
@@ -55,7 +56,8 @@ class TcpSocket(NamedTuple):
     """The address family and the kernel's socket ID. A later connection between the same ports has a different ID."""
     local: Endpoint
     remote: Endpoint
-    is_proxy_socket: bool
+    mark: int
+    """The firewall mark that the socket's program has set, or 0."""
     idle_seconds: float
     """The seconds since data was last received, or a negative number if a request seems to be in progress.
 
@@ -66,6 +68,11 @@ class TcpSocket(NamedTuple):
     """The seconds since data was last received, or since the connection was opened if none was."""
     inode: int
     """The number by which /proc/PID/fd refers to the socket."""
+
+    @property
+    def is_proxy_socket(self) -> bool:
+        """Whether the socket belongs to the proxy of a redirect."""
+        return self.mark == PROXY_SOCKET_MARK
 
 
 def list_established() -> list[TcpSocket]:
@@ -84,7 +91,7 @@ def list_established() -> list[TcpSocket]:
                     handle=(family, socket_id),
                     local=_parse_endpoint(family, local_address, local_port),
                     remote=_parse_endpoint(family, remote_address, remote_port),
-                    is_proxy_socket=attributes.get(_INET_DIAG_MARK) == struct.pack("=I", PROXY_SOCKET_MARK),
+                    mark=int.from_bytes(attributes.get(_INET_DIAG_MARK, b""), sys.byteorder),
                     idle_seconds=-1.0 if is_busy else received_ms_ago / 1000,
                     received_seconds_ago=received_ms_ago / 1000,
                     inode=inode,

@@ -18,6 +18,7 @@ from typing import Final
 
 from raftchaos.common.errors import Refused
 from raftchaos.common.system import syscalls
+from raftchaos.common.system.users import User
 from raftchaos.faults.process.scan_cache import SharedScan
 from raftchaos.faults.reaper.pid_watch import read_stat
 
@@ -190,6 +191,17 @@ def read_command_line(pid: int) -> tuple[str, ...]:
         text = file.read(_MAX_COMMAND_LINE_BYTES).decode(errors="replace").rstrip("\0")
         return tuple(text.split("\0")) if text else ()
     return ()
+
+
+def read_user(pid: int) -> User | None:
+    """Return the user and the group to whom a process's new sockets and files belong, or None if it has exited."""
+    try:
+        lines = Path(f"/proc/{pid}/status").read_text(errors="replace").splitlines()
+    except OSError:
+        return None
+    # Each of these lines has the real, effective, saved and file system ID.
+    uid, gid = (int(line.split()[-1]) for line in lines if line.startswith(("Uid:", "Gid:")))
+    return User(uid, gid)
 
 
 class ProcessHandle:

@@ -10,11 +10,12 @@ names the proxy.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from raftchaos.common.errors import InjectionFailed, NotFound, RaftchaosError, Refused
 from raftchaos.common.hints import RunCommand
+from raftchaos.common.network.address import parse_service, unix_socket_name
 from raftchaos.common.schema.fault_type import FaultType
 from raftchaos.common.system import portability
 from raftchaos.faults.base import CatalogFault, EndedInjections, Fault, Host, NodeContext, TargetGone
@@ -23,6 +24,7 @@ from raftchaos.faults.kubernetes.inbound_redirect import PodRedirector
 from raftchaos.faults.network import host_resolver, self_isolation_check
 from raftchaos.faults.proxy_adapter.bypass import BypassDetector
 from raftchaos.faults.redirect import plan as redirect_plan
+from raftchaos.faults.redirect.firewall import check_firewall
 from raftchaos.faults.redirect.plan import RedirectPlan
 from raftchaos.faults.redirect.shared import SharedRedirect, key_directory
 from raftchaos.faults.runtime import capabilities
@@ -30,9 +32,11 @@ from raftchaos.faults.runtime.target_cache import TargetCache
 from raftchaos.faults.selection.model import Selection
 from raftchaos.faults.spec.catalog_text import explain_protocol_mismatch
 from raftchaos.faults.spec.safeguards import SELF_HARM
+from raftchaos.faults.spec.traffic_access import NOT_HTTP_HINT, TrafficAccess
 from raftchaos.proxy.catalog import REDIRECT, SCAN, proxy_fault_type
 from raftchaos.proxy.catalog.redirect import RedirectParameters
 from raftchaos.proxy.control.interface import ProxyControl
+from raftchaos.proxy.results.coverage import MissCause
 from raftchaos.proxy.results.effects import PROXY_TARGET_PREFIX
 from raftchaos.proxy.spec.fault_parameters import ConnectionOrRequestParameters, ProxyParameters
 from raftchaos.proxy.spec.kubelet_probes import KUBELET_PROBES_SAFEGUARD
@@ -58,6 +62,7 @@ class ProxyFault(CatalogFault[ProxyParameters]):
         self._pod_redirector = PodRedirector(host, catalog.type)
         self._injections_with_pod_proxy: set[tuple[str, str]] = set()
         self._redirect_plans: TargetCache[RedirectPlan] = TargetCache()
+        self._upstream_addresses: TargetCache[frozenset[str]] = TargetCache()
         self._redirects: dict[tuple[str, str], SharedRedirect] = {}
         self._bypass_detectors: dict[tuple[str, str], BypassDetector] = {}
 
@@ -118,6 +123,8 @@ class ProxyFault(CatalogFault[ProxyParameters]):
                     "add a proxy, and point your service at it", "raftchaos proxy add NAME LISTEN UPSTREAM"
                 ),
             )
+        for name, addresses in _resolve_upstreams(names, self._host.proxy_upstreams()).items():
+            self._upstream_addresses[PROXY_TARGET_PREFIX + name] = addresses
         return tuple(PROXY_TARGET_PREFIX + name for name in sorted(names))
 
     def _resolve_redirects(
@@ -142,12 +149,33 @@ class ProxyFault(CatalogFault[ProxyParameters]):
         if parameters.needs_issued_certificate or self._requires_http(parameters):
             for plan in plans:
                 redirect_plan.check_readable(plan, self.type, needs_certificate=parameters.needs_issued_certificate)
+        for plan in plans:
+            if plan.name not in self._host.redirects:
+                check_firewall(plan.traffic.client, plan.direct_connections(self._host.own_pids()).find_closable())
         return plans
 
     def _requires_http(self, parameters: ProxyParameters) -> bool:
         return self._catalog.protocol == "http" or (
             isinstance(parameters, ConnectionOrRequestParameters) and parameters.needs_http()
         )
+
+    def traffic_access(self, parameters: ProxyParameters, target: str) -> TrafficAccess:
+        """Return what the fault would do to a target's traffic, which depends on how that reaches the proxy."""
+        if Selection.of(parameters):
+            plan = self._plan_for(self._redirect_plans[target], parameters)
+            access = replace(plan.access, disables_tls=self._disables_tls(plan))
+        elif self._pod_redirector.is_pod_target(target):
+            access = self._pod_redirector.traffic_access(target)
+        else:
+            access = TrafficAccess(
+                connections=f"the connections of the proxy {target.removeprefix(self.target_prefix)}",
+                readable_addresses=self._upstream_addresses[target],
+            )
+        return replace(access, is_known_http=True) if parameters.speaks_http else access
+
+    def _disables_tls(self, plan: RedirectPlan) -> bool:
+        """Return False, because only the task's own fault `redirect` turns TLS off."""
+        return False
 
     def dry_run(self, parameters: ProxyParameters, target: str) -> str | None:
         """Describe the side effects on a pod, such as kubelet probes that cannot be exempted from the fault."""
@@ -157,6 +185,7 @@ class ProxyFault(CatalogFault[ProxyParameters]):
         """Return the steps that revert the fault. They run in reverse order, so a pod's redirect is removed first."""
         revert: UndoStep = {"do": "proxy.revert", "socket": self._proxy.socket_path, "key": data_plane_key(key, target)}
         if self._pod_redirector.is_pod_target(target):
+            revert["is_redirected"] = True
             return [revert, *self._pod_redirector.undo_steps(key, target)]
         if plan := self._redirect_plans.get(target):
             revert["is_redirected"] = True
@@ -167,13 +196,9 @@ class ProxyFault(CatalogFault[ProxyParameters]):
     async def inject(self, key: str, target: str, parameters: ProxyParameters, seed: int, lease_end: float) -> None:
         """Start the fault in the data plane, which enforces the end of the lease by itself."""
         proxy_name = target.removeprefix(self.target_prefix)
-        is_in_pod = self._pod_redirector.is_pod_target(target)
-        if is_in_pod:
-            await self._pod_redirector.acquire_proxy(target)
-            self._injections_with_pod_proxy.add((key, target))
         # A scan judges only the calls that it has seen, so it need not spend time on looking for other clients.
         # Only Linux tells when a connection was last used.
-        elif self.type != SCAN and portability.IS_LINUX and (route := self._host.proxy_route(proxy_name)):
+        if self.type != SCAN and portability.IS_LINUX and (route := self._host.proxy_route(proxy_name)):
             # Identify the clients first, because the fault may close their connections.
             detector = BypassDetector(*route, self._host.own_pids)
             await detector.start()
@@ -188,14 +213,18 @@ class ProxyFault(CatalogFault[ProxyParameters]):
             seed=seed,
             lease_end=lease_end,
             exempt_probes=exempt_probes,
+            must_be_http=bool(parameters.speaks_http),
         )
         if plan := self._redirect_plans.get(target):
             self._redirects[key, target] = self._share_redirect(self._plan_for(plan, parameters))
             await self._redirects[key, target].attach(spec)
+        elif self._pod_redirector.is_pod_target(target):
+            self._injections_with_pod_proxy.add((key, target))
+            await self._pod_redirector.attach(target, spec)
+            # Redirect last, so that no connection reaches a proxy that is not ready.
+            await self._pod_redirector.start_redirect(key, target, lease_end)
         else:
             await self._proxy.inject(spec)
-        if is_in_pod:  # Redirect last, so that no connection reaches a proxy that is not ready.
-            await self._pod_redirector.start_redirect(key, target, lease_end)
         self._active.add((key, target))
 
     def _plan_for(self, plan: RedirectPlan, parameters: ProxyParameters) -> RedirectPlan:
@@ -212,8 +241,18 @@ class ProxyFault(CatalogFault[ProxyParameters]):
                         f"some of these calls are already redirected to the proxy {name}",
                         hint="select them in the same way in both faults, or run one task after the other",
                     )
-            host.redirects[plan.name] = SharedRedirect(plan, host.proxy, host.services, host.data_dir, host.own_pids)
+            host.redirects[plan.name] = SharedRedirect(
+                plan, host.proxy, host.services, host.data_dir, host.own_pids, allows_link_local=host.allows_link_local
+            )
         return host.redirects[plan.name]
+
+    def needs_draining(self, key: str, target: str) -> bool:
+        """Return whether the fault redirects a pod's inbound connections. Outbound ones stay until the task ends."""
+        return (key, target) in self._injections_with_pod_proxy
+
+    async def drain(self, key: str, target: str) -> None:
+        """Stop affecting a pod's inbound connections, and close them as they become idle."""
+        await self._pod_redirector.drain(key, target, data_plane_key(key, target))
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
         """End the fault in the data plane, and return its counters."""
@@ -224,14 +263,12 @@ class ProxyFault(CatalogFault[ProxyParameters]):
             if not redirect.counters:
                 self._host.redirects.pop(redirect.plan.name, None)
             return counters
-        has_pod_proxy = (key, target) in self._injections_with_pod_proxy
-        if has_pod_proxy:
+        if (key, target) in self._injections_with_pod_proxy:
             await self._pod_redirector.stop_redirect(key, target)
-        counters = await self._proxy.revert(data_plane_key(key, target))
-        if has_pod_proxy:
-            counters = {**counters, **await self._pod_redirector.count_unredirected(target)}
+            counters = await self._pod_redirector.detach(target, data_plane_key(key, target))
             self._injections_with_pod_proxy.discard((key, target))
-            await self._pod_redirector.release_proxy(target)
+            return counters
+        counters = await self._proxy.revert(data_plane_key(key, target))
         if detector := self._bypass_detectors.get((key, target)):
             counters = {**counters, **await detector.finish()}
         return counters
@@ -254,11 +291,13 @@ class ProxyFault(CatalogFault[ProxyParameters]):
         if not expected_injections or not self._proxy.ready:
             return self._pod_redirector.ended_early()
         active_faults = await self._proxy.types_and_proxies()
-        ended = {
-            injection_id: "the proxy process has ended the fault"
-            for injection_id in expected_injections
-            if data_plane_key(*injection_id) not in active_faults
-        }
+        ended = {}
+        for injection_id in expected_injections:
+            redirect = self._redirects.get(injection_id)
+            if redirect is not None and redirect.is_other_protocol:
+                ended[injection_id] = f"the server does not answer as HTTP, so nothing was closed; {NOT_HTTP_HINT}"
+            elif data_plane_key(*injection_id) not in active_faults:
+                ended[injection_id] = _explain_end(await self.effects(*injection_id))
         losses = {
             injection_id: TargetGone(loss)
             for injection_id, redirect in list(self._redirects.items())
@@ -294,7 +333,7 @@ class ProxyFault(CatalogFault[ProxyParameters]):
 
 
 class RedirectFault(ProxyFault):
-    """The internal fault that holds a task's redirect, and carries the task's consents."""
+    """The internal fault that holds a task's redirect, and knows all faults that will use it."""
 
     # Two runs cannot share a target, and the task's other faults have the proxy as theirs.
     target_prefix = f"{REDIRECT}:"
@@ -303,13 +342,16 @@ class RedirectFault(ProxyFault):
         """Describe what this machine lacks for a redirect, or return None."""
         return _redirects_unsupported_reason()
 
-    def _plan_redirects(
-        self, selection: Selection, parameters: ProxyParameters, node: NodeContext
-    ) -> list[RedirectPlan]:
-        plans = super()._plan_redirects(selection, parameters, node)
-        for plan in plans:
-            redirect_plan.check_consents(self._plan_for(plan, parameters), self._host.own_pids())
-        return plans
+    def _disables_tls(self, plan: RedirectPlan) -> bool:
+        return redirect_plan.needs_plain_sql(plan, self._host.own_pids())
+
+    def needs_draining(self, key: str, target: str) -> bool:
+        """Return whether the redirect is in place, since it ends with this fault."""
+        return (key, target) in self._redirects
+
+    async def drain(self, key: str, target: str) -> None:
+        """Stop redirecting, and close the connections as they become idle."""
+        await self._redirects[key, target].drain(data_plane_key(key, target))
 
     def _plan_for(self, plan: RedirectPlan, parameters: ProxyParameters) -> RedirectPlan:
         assert isinstance(parameters, RedirectParameters)
@@ -321,9 +363,28 @@ class RedirectFault(ProxyFault):
         return redirect_plan.describe_side_effects(plan, self._host.own_pids())
 
 
+def _explain_end(effect: Mapping[str, int]) -> str:
+    """Say why the proxy process has ended a fault that has these counters."""
+    if MissCause.NOT_HTTP_AS_STATED in effect:
+        return f"a connection began neither as HTTP nor as TLS that offers HTTP; {NOT_HTTP_HINT}"
+    return "the proxy process has ended the fault"
+
+
+def _resolve_upstreams(names: Collection[str], upstreams: Mapping[str, str]) -> dict[str, frozenset[str]]:
+    """Return the IP addresses of each proxy's upstream. A group, a Unix socket and an unknown host name have none."""
+    hosts = {}
+    for name in names:
+        if name in upstreams and unix_socket_name(upstreams[name]) is None:
+            hosts[name], _, _ = parse_service(upstreams[name])
+    addresses_by_host = host_resolver.resolve_each_blocking(hosts.values())
+    return {name: frozenset(map(str, addresses_by_host.get(hosts.get(name, ""), ()))) for name in names}
+
+
 def _redirects_unsupported_reason() -> str | None:
     if not portability.IS_LINUX:
         return "it needs Linux"
+    if not all(map(capabilities.has_capability, ("CAP_SETUID", "CAP_SETGID"))):
+        return "the peer lacks CAP_SETUID and CAP_SETGID, with which it calls servers as their clients' users"
     # The rules are compiled in an empty network namespace, and creating one needs CAP_SYS_ADMIN.
     return capabilities.unsupported_reason(("netAdmin", "nftables", "sysAdmin"))
 

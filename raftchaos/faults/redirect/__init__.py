@@ -3,9 +3,13 @@
 Hosts, containers and pods share this mechanism. A redirect lasts as long as its proxy has a fault, and the proxy
 process owns its rules (`raftchaos.proxy.runtime.redirects`).
 
-- `plan` decides what is redirected, and refuses what lacks a consent.
+- `plan` decides what is redirected, and describes the access that this needs.
+- `firewall` refuses clients whose firewall could tell the proxy from them. `firewall_rules` reads the rules for that,
+  and `cgroup_firewalls` the programs of cgroups.
+- `trial_connections` tries the ways to the proxy and to the server, and asks the server for its protocol.
 - `tables` creates the listening sockets and the nftables tables.
 - `direct_connections` finds and closes the connections that predate the rules.
 - `shared` starts a redirect for its first fault, and follows both ends while it lasts.
+- `draining` closes the idle connections before a regular end.
 - `undo` deletes the copies of a pod's keys.
 """

@@ -19,12 +19,10 @@ from raftchaos.faults.network.sock_diag import TcpSocket
 from raftchaos.faults.process import procfs
 from raftchaos.faults.selection.model import Traffic
 
-_CLOSE_TIMEOUT_SECONDS: Final = 1.0
-"""How long to wait for busy connections to become idle."""
-_EAGER_CLOSE_SECONDS: Final = 0.25
-"""In this final part of the wait, a connection is closed as soon as it has received a response.
+_QUIET_SECONDS: Final = 0.75
+"""The silence after which a connection is idle at first, so that a short pause in a stream is not mistaken for that.
 
-Before it, a period of silence is required, so that a short pause in a stream is not mistaken for idleness.
+The requirement shrinks while waiting, until a connection is closed as soon as it has received a response.
 """
 _POLL_SECONDS: Final = 0.02
 
@@ -52,20 +50,24 @@ class DirectConnections:
         # A listing is not atomic, so the first one may lack the proxy's end of a connection that was just redirected.
         return self._refresh([connection for connection in candidates if connection.inode in inodes])
 
-    async def close_when_idle(self) -> int:
-        """Close the connections to the selected addresses that become idle within a second. Return their number."""
-        connections = await run_blocking(self.find)
-        pending = [connection for connection in connections if connection.remote in (self.traffic.destinations or ())]
-        deadline = time.monotonic() + _CLOSE_TIMEOUT_SECONDS
+    def find_closable(self) -> list[TcpSocket]:
+        """Return those of the open connections that certainly lead to a selected address. The call blocks."""
+        return [connection for connection in self.find() if connection.remote in (self.traffic.destinations or ())]
+
+    async def close(self, connections: list[TcpSocket], timeout: float) -> int:
+        """Close each connection once it is idle, and the rest after `timeout` seconds. Return their number.
+
+        A client that has spoken last may be waiting for a response, but it may as well have published a message that
+        gets none. So its connection counts as busy only until the timeout.
+        """
+        started_at = time.monotonic()
+        pending = connections
         closed_count = 0
-        while pending:
-            remaining_seconds = deadline - time.monotonic()
-            count, pending = await run_blocking(self._close_idle, pending, remaining_seconds - _EAGER_CLOSE_SECONDS)
+        while pending and (waited_seconds := time.monotonic() - started_at) < timeout:
+            count, pending = await run_blocking(self._close_idle, pending, _QUIET_SECONDS - waited_seconds)
             closed_count += count
-            if remaining_seconds <= 0:
-                break
             await asyncio.sleep(_POLL_SECONDS)
-        return closed_count
+        return closed_count + await run_blocking(self._close, pending)
 
     def _close_idle(self, connections: list[TcpSocket], min_idle_seconds: float) -> tuple[int, list[TcpSocket]]:
         """Return how many connections were closed, and those that were busy."""
@@ -76,7 +78,10 @@ class DirectConnections:
                 idle.append(connection)
             else:
                 busy.append(connection)
-        return netns.call_in(self.traffic.client.namespace, partial(sock_diag.close, idle)), busy
+        return self._close(idle), busy
+
+    def _close(self, connections: list[TcpSocket]) -> int:
+        return netns.call_in(self.traffic.client.namespace, partial(sock_diag.close, connections))
 
     def _refresh(self, connections: list[TcpSocket]) -> list[TcpSocket]:
         handles = {connection.handle for connection in connections}

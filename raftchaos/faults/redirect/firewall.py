@@ -1,23 +1,29 @@
 """Refuses a redirect under which the host's firewall would change its meaning. All calls block.
 
 The proxy connects from the client's namespace and address, with its user and primary group. It has neither the client's
-cgroups nor its supplementary groups. A firewall that looks at those could admit a call that it refuses without the
-redirect, or refuse one that it admits. Rules are not evaluated: any rule with such a match counts.
+cgroups, nor its supplementary groups, nor a mark that it sets. A firewall that looks at those could admit a call that
+it refuses without the redirect, or refuse one that it admits. Rules are not evaluated: any such match counts.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final, assert_never
 
 from raftchaos.common.errors import Refused
 from raftchaos.faults.network import netns
 from raftchaos.faults.network.netns import CommandError
+from raftchaos.faults.network.sock_diag import TcpSocket
 from raftchaos.faults.redirect.cgroup_firewalls import CgroupFirewall, UnreadableCgroup, find_cgroup_firewalls
 from raftchaos.faults.redirect.firewall_rules import SocketProperty, SocketRule, find_legacy_rules, find_nftables_rules
 from raftchaos.faults.selection.model import Client
 
-_PROPERTY_NAMES: Final = {SocketProperty.CGROUP: "cgroup", SocketProperty.SUPPLEMENTARY_GROUPS: "supplementary groups"}
+_PROPERTY_NAMES: Final = {
+    SocketProperty.CGROUP: "cgroup",
+    SocketProperty.SUPPLEMENTARY_GROUPS: "supplementary groups",
+    SocketProperty.USER: "user, in a user namespace of its own",
+}
 _USE_PACKET_FAULT: Final = "use a packet fault such as network_delay, which needs no redirect"
 
 
@@ -28,26 +34,38 @@ class UnreadableFirewall:
     error: str
 
 
-Finding = SocketRule | CgroupFirewall | UnreadableCgroup | UnreadableFirewall
+@dataclass(frozen=True, slots=True)
+class MarkedSocket:
+    """A connection on which the client has set a firewall mark, which rules and routes may depend on."""
+
+    mark: int
 
 
-def check_firewall(client: Client) -> None:
+Finding = SocketRule | MarkedSocket | CgroupFirewall | UnreadableCgroup | UnreadableFirewall
+
+
+def check_firewall(client: Client, connections: Sequence[TcpSocket] = ()) -> None:
     """Check that no firewall in the client's namespace could tell the proxy's connections from the client's.
+
+    Args:
+        connections: The client's open connections to the selected servers.
 
     Raises:
         Refused: A firewall could, or its rules cannot be read.
         NamespaceGoneError: The client's namespace no longer exists.
     """
-    if findings := inspect_firewall(client):
+    if findings := inspect_firewall(client, connections):
         raise _refusal(findings[0], client)
 
 
-def inspect_firewall(client: Client) -> list[Finding]:
+def inspect_firewall(client: Client, connections: Sequence[TcpSocket] = ()) -> list[Finding]:
     """Return all reasons for which `check_firewall` refuses a client. Raises `NamespaceGoneError`."""
-    findings: list[Finding] = []
+    findings: list[Finding] = [MarkedSocket(connection.mark) for connection in connections if connection.mark]
     try:
-        findings += netns.call_in(client.namespace, find_nftables_rules)
-        findings += netns.call_in(client.namespace, find_legacy_rules)
+        rules = netns.call_in(client.namespace, find_nftables_rules)
+        rules += netns.call_in(client.namespace, find_legacy_rules)
+        keeps_user = netns.shares_user_namespace(client.namespace)
+        findings += [rule for rule in rules if not (keeps_user and rule.matches is SocketProperty.USER)]
         findings += find_cgroup_firewalls(client)
     except (CommandError, OSError) as error:
         findings.append(UnreadableFirewall(str(error)))
@@ -63,6 +81,8 @@ def _refusal(finding: Finding, client: Client) -> Refused:
                 f"a rule in the chain {finding.chain!r} of the table {finding.table!r} ({finding.firewall}) matches "
                 f"the caller's {_PROPERTY_NAMES[finding.matches]}, which the proxy cannot keep"
             )
+        case MarkedSocket():
+            problem = f"they have the firewall mark {finding.mark:#x}, which the proxy cannot keep"
         case CgroupFirewall():
             problem = (
                 f"a BPF program, such as that of systemd's IPAddressDeny=, filters the packets of the cgroup "

@@ -1,4 +1,4 @@
-"""Finds the rules of nftables and legacy iptables that match a socket by its cgroup or its supplementary groups.
+"""Finds the rules of nftables and legacy iptables that match a socket by its cgroup, its user or its groups.
 
 The rules are read from the kernel, so no program is needed, and no table is created. A host can have tens of thousands
 of rules. Only those that contain certain bytes are parsed.
@@ -34,15 +34,17 @@ _MAX_READ_ATTEMPTS: Final = 5
 
 
 class SocketProperty(enum.Enum):
-    """A property of a client's socket that the proxy's socket does not share."""
+    """A property of a client's socket that the proxy's socket may not share."""
 
     CGROUP = enum.auto()
     SUPPLEMENTARY_GROUPS = enum.auto()
+    USER = enum.auto()
+    """The user or the primary group, which the proxy keeps only within its own user namespace."""
 
 
 @dataclass(frozen=True, slots=True)
 class SocketRule:
-    """A rule that matches a property which the proxy cannot keep."""
+    """A rule that matches a property of the caller's socket."""
 
     firewall: str
     """The program that lists the rule: `nft`, `iptables-legacy` or `ip6tables-legacy`."""
@@ -63,8 +65,9 @@ _XT_OWNER_SUPPL_GROUPS: Final = 1 << 3
 def _property_of_match(name: bytes, options: bytes) -> SocketProperty | None:
     if name.startswith(_CGROUP_MATCH):
         return SocketProperty.CGROUP
-    if name.startswith(_OWNER_MATCH) and options[_OWNER_FLAGS_OFFSET] & _XT_OWNER_SUPPL_GROUPS:
-        return SocketProperty.SUPPLEMENTARY_GROUPS
+    if name.startswith(_OWNER_MATCH):
+        matches_groups = options[_OWNER_FLAGS_OFFSET] & _XT_OWNER_SUPPL_GROUPS
+        return SocketProperty.SUPPLEMENTARY_GROUPS if matches_groups else SocketProperty.USER
     return None
 
 
@@ -82,9 +85,18 @@ _NFTA_MATCH_NAME: Final = 1
 _NFTA_MATCH_INFO: Final = 3
 _NFTA_META_KEY: Final = 2
 _NFTA_SOCKET_KEY: Final = 1
-_NFT_META_CGROUP: Final = (23).to_bytes(4)
+_PROPERTY_BY_META_KEY: Final = {
+    (10).to_bytes(4): SocketProperty.USER,  # NFT_META_SKUID
+    (11).to_bytes(4): SocketProperty.USER,  # NFT_META_SKGID
+    (23).to_bytes(4): SocketProperty.CGROUP,  # NFT_META_CGROUP
+}
 _NFT_SOCKET_CGROUPV2: Final = (3).to_bytes(4)
-_SEARCHED_BYTES: Final = (_CGROUP_MATCH, _OWNER_MATCH, b"socket\0", encode_attribute(_NFTA_META_KEY, _NFT_META_CGROUP))
+_SEARCHED_BYTES: Final = (
+    _CGROUP_MATCH,
+    _OWNER_MATCH,
+    b"socket\0",
+    *(encode_attribute(_NFTA_META_KEY, key) for key in _PROPERTY_BY_META_KEY),
+)
 """Every rule for which `_property_of_expression` finds a property contains one of these."""
 
 
@@ -135,8 +147,8 @@ def _property_of_expression(expression: bytes) -> SocketProperty | None:
     arguments = parse_attributes(find_attribute(expression, _NFTA_EXPR_DATA))
     if name == "match":
         return _property_of_match(arguments[_NFTA_MATCH_NAME], arguments[_NFTA_MATCH_INFO])
-    if name == "meta" and arguments[_NFTA_META_KEY] == _NFT_META_CGROUP:
-        return SocketProperty.CGROUP
+    if name == "meta":
+        return _PROPERTY_BY_META_KEY.get(arguments[_NFTA_META_KEY])
     if name == "socket" and arguments[_NFTA_SOCKET_KEY] == _NFT_SOCKET_CGROUPV2:
         return SocketProperty.CGROUP
     return None

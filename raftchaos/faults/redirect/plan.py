@@ -1,27 +1,29 @@
-"""Decides which redirects a selection needs on this node, and refuses those that lack a consent. All calls block."""
+"""Decides which redirects a selection needs on this node, and what they would do to its traffic.
+
+All calls block."""
 
 from __future__ import annotations
 
 import contextlib
-import socket
-import struct
+import os
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field, replace
-from functools import partial
 from pathlib import Path
 from typing import Final
 
 from raftchaos.common.errors import NotFound, Refused
-from raftchaos.common.network.well_known_services import SERVICES_BY_PORT
-from raftchaos.faults.network import host_resolver, netns, target_resolver
+from raftchaos.common.network.address import is_ip_address
+from raftchaos.common.system.users import User
+from raftchaos.faults.network import host_resolver, target_resolver
 from raftchaos.faults.network.netns import NetNamespace
 from raftchaos.faults.network.sock_diag import Endpoint
+from raftchaos.faults.process import procfs
+from raftchaos.faults.redirect import trial_connections
 from raftchaos.faults.redirect.direct_connections import DirectConnections
 from raftchaos.faults.selection.model import Client, Selection, Traffic
 from raftchaos.faults.selection.resolver import ServiceResolver
-from raftchaos.faults.spec.consents import Consent, missing_consent
 from raftchaos.faults.spec.resolved import Pod
-from raftchaos.proxy.catalog import proxy_fault_type
+from raftchaos.faults.spec.traffic_access import Consent, TrafficAccess
 from raftchaos.proxy.spec.proxy_spec import to_proxy_name
 from raftchaos.proxy.tls import pod_certificates
 
@@ -30,15 +32,10 @@ KUBELET_PODS_DIRECTORY = Path("/var/lib/kubelet/pods")
 _CERTIFICATE_VOLUME: Final = "volumes/kubernetes.io~empty-dir/raftchaos"
 _ALL_PROGRAMS: Final = "all-programs"
 _HTTPS_PORT: Final = 443
-_HTTP_PORTS: Final = frozenset({80, _HTTPS_PORT})
-_HTTP_SERVICES: Final = frozenset({"ClickHouse", "Elasticsearch", "HTTP", "S3", "etcd"})
-"""The well-known services whose default port serves HTTP."""
 _POSTGRESQL_FAULT: Final = "postgresql_error"
 _SQL_FAULTS: Final = frozenset({_POSTGRESQL_FAULT, "mysql_error"})
-_DATABASE_FAULTS: Final = _SQL_FAULTS | {"amqp_error", "kafka_error", "mongodb_error", "redis_error"}
-_POSTGRESQL_SSL_REQUEST: Final = struct.pack("!II", 8, 80877103)
-_MYSQL_CLIENT_SSL: Final = 0x800
-_GREETING_TIMEOUT_SECONDS: Final = 0.5
+_MAX_TRIED_USERS: Final = 3
+"""Each user costs trial connections, for which the injection has little time."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,6 +80,17 @@ class RedirectPlan:
         return str(self.selection.called).removesuffix(f":{_HTTPS_PORT}")
 
     @property
+    def connections_label(self) -> str:
+        """The redirected connections, as messages name them."""
+        return f"the connections from {self.client_label} to {self.destination_label}"
+
+    @property
+    def host_name(self) -> str | None:
+        """The host name that the clients dial, or None if they are selected by an address or a service."""
+        host, _ = self.selection.called_address or ("", 0)
+        return None if not host or is_ip_address(host) else host
+
+    @property
     def name(self) -> str:
         """The name of the proxy. It has a colon, which the name of a user's proxy cannot have."""
         if self.namespace.pod:
@@ -92,21 +100,6 @@ class RedirectPlan:
         else:
             client = f"{self.selection.service}.{self.namespace.inode}"
         return to_proxy_name(f"{client}:{self.destination_label}")
-
-    @property
-    def is_http(self) -> bool:
-        """Whether the calls are taken to be HTTP. All others may be those of a database."""
-        ports = {self.tls_host.port} if self.tls_host else {endpoint.port for endpoint in self.destinations}
-        known_services = {SERVICES_BY_PORT[port] for port in ports if port in SERVICES_BY_PORT} | self.traffic.products
-        if known_services - _HTTP_SERVICES or self.fault_types & _DATABASE_FAULTS:
-            return False
-        has_http_fault = any(proxy_fault_type(name).protocol == "http" for name in self.fault_types)
-        return has_http_fault or self.tls_host is not None or ports <= _HTTP_PORTS
-
-    @property
-    def closes_connections(self) -> bool:
-        """Whether the connections that predate the redirect may be closed."""
-        return self.is_http or Consent.CLOSE_DATABASE_CONNECTIONS in self.consents
 
     @property
     def disables_tls(self) -> bool:
@@ -124,9 +117,26 @@ class RedirectPlan:
         """Return the means to find and close the selected connections that do not lead to `proxy_ports`."""
         return DirectConnections(self.traffic, own_pids, proxy_ports, self.tls_host.port if self.tls_host else None)
 
-    def count_open_connections(self, own_pids: Collection[int]) -> int:
-        """Return the number of connections that the redirect would have to close now."""
-        return sum(connection.remote in self.destinations for connection in self.direct_connections(own_pids).find())
+    def client_users(self, own_pids: Collection[int]) -> list[User]:
+        """Return some of the users who make the calls, or this process's user if none is known.
+
+        These are the users of the open connections. Without any, they are those of the service's processes.
+        """
+        connections = self.direct_connections(own_pids).find_closable()
+        pids = self.traffic.client.pids
+        owners = procfs.find_socket_owners([connection.inode for connection in connections], pids)
+        users = {user for pid in set(owners.values()) or pids or () if (user := procfs.read_user(pid))}
+        # A root process usually only starts the workers that make the calls, so it comes last.
+        return sorted(users, reverse=True)[:_MAX_TRIED_USERS] or [User(os.geteuid(), os.getegid())]
+
+    @property
+    def access(self) -> TrafficAccess:
+        """What the redirect does to its traffic, whichever faults it has."""
+        return TrafficAccess(
+            connections=self.connections_label,
+            readable_addresses=frozenset(str(endpoint.address) for endpoint in self.destinations),
+            closes_connections=True,
+        )
 
 
 def certificate_volume(pod: Pod) -> Path:
@@ -188,42 +198,25 @@ def check_readable(plan: RedirectPlan, fault_type: str, *, needs_certificate: bo
         )
 
 
-def check_consents(plan: RedirectPlan, own_pids: Collection[int]) -> None:
-    """Raise `Refused` if the faults could reach the calls only by a side effect that the experiment does not allow."""
-    if not plan.closes_connections and (count := plan.count_open_connections(own_pids)):
-        raise missing_consent(
-            Consent.CLOSE_DATABASE_CONNECTIONS, f"the redirect must close {_describe_connections(plan, count)}"
-        )
-    if plan.fault_types & _SQL_FAULTS and not plan.disables_tls:
-        ask_server = partial(_offers_tls, plan.destinations, is_postgresql=_POSTGRESQL_FAULT in plan.fault_types)
-        if netns.call_in(plan.namespace, ask_server):
-            raise missing_consent(
-                Consent.DISABLE_TLS, f"{plan.destination_label} offers TLS, which hides statements from the proxy"
-            )
+def needs_plain_sql(plan: RedirectPlan, own_pids: Collection[int]) -> bool:
+    """Return whether the plan has a fault for an SQL database whose server offers TLS, or would turn TLS off anyway.
 
-
-def _offers_tls(destinations: Collection[Endpoint], *, is_postgresql: bool) -> bool:
-    """Ask the first server that answers, without logging in. If none does, the proxy counts TLS as a miss later."""
-    for address, port in sorted(destinations, key=str):
-        with (
-            contextlib.suppress(OSError),
-            socket.create_connection((str(address), port), _GREETING_TIMEOUT_SECONDS) as server,
-        ):
-            if is_postgresql:
-                server.sendall(_POSTGRESQL_SSL_REQUEST)
-                return server.recv(1) == b"S"
-            # MySQL's greeting has a header (5 bytes), a version text, 13 more bytes, and then the capabilities.
-            _, _, after_version = server.recv(1024)[5:].partition(b"\0")
-            return bool(int.from_bytes(after_version[13:15], "little") & _MYSQL_CLIENT_SSL)
+    The first server that answers decides. If none does, the proxy counts TLS as a miss later.
+    """
+    if plan.disables_tls or not plan.fault_types & _SQL_FAULTS:
+        return plan.disables_tls
+    user, *_ = plan.client_users(own_pids)
+    is_postgresql = _POSTGRESQL_FAULT in plan.fault_types
+    for destination in sorted(plan.destinations, key=str):
+        offers_tls = trial_connections.offers_tls(plan.namespace, user, destination, is_postgresql=is_postgresql)
+        if offers_tls is not None:
+            return offers_tls
     return False
 
 
 def describe_side_effects(plan: RedirectPlan, own_pids: Collection[int]) -> str:
     """Return the phrase for a dry run, with the number of connections that are open now."""
-    closing = f"closes {_describe_connections(plan, plan.count_open_connections(own_pids))}"
-    return f"{closing}, and turns off TLS on new ones" if plan.disables_tls else closing
-
-
-def _describe_connections(plan: RedirectPlan, count: int) -> str:
+    count = len(plan.direct_connections(own_pids).find_closable())
     noun = "connection" if count == 1 else "connections"
-    return f"{count} open {noun} from {plan.client_label} to {plan.destination_label}"
+    closing = f"closes {count} open {noun} from {plan.client_label} to {plan.destination_label}"
+    return f"{closing}, and turns off TLS on new ones" if plan.disables_tls else closing

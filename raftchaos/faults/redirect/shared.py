@@ -9,29 +9,38 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from raftchaos.common import limits
 from raftchaos.common.errors import InjectionFailed
 from raftchaos.common.network.address import HTTPS_PREFIX, format_address
 from raftchaos.common.system.threads import run_blocking
 from raftchaos.faults.network import netns
 from raftchaos.faults.network.netns import CommandError, NamespaceGoneError
-from raftchaos.faults.redirect import tables, undo
+from raftchaos.faults.network.sock_diag import Endpoint
+from raftchaos.faults.redirect import tables, trial_connections, undo
+from raftchaos.faults.redirect.direct_connections import DirectConnections
+from raftchaos.faults.redirect.draining import drain_connections
 from raftchaos.faults.redirect.plan import RedirectPlan
 from raftchaos.faults.selection.follower import Follower
 from raftchaos.faults.selection.model import Traffic
 from raftchaos.faults.selection.resolver import ServiceResolver
+from raftchaos.faults.spec.traffic_access import check_addresses
 from raftchaos.proxy.control.interface import ProxyControl
 from raftchaos.proxy.results.coverage import MissCause
 from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec
-from raftchaos.proxy.spec.redirects import RedirectedCalls, RedirectRules, RedirectSpec
+from raftchaos.proxy.spec.redirects import RedirectRules, RedirectSpec
 from raftchaos.proxy.tls import pod_certificates
 
 _MAX_ATTACH_SECONDS: Final = 1.3
 """An injection waits no longer for older connections to be closed, so that it stays well within its own timeout."""
+_HTTP_CLOSE_TIMEOUT_SECONDS: Final = limits.REDIRECT_DRAIN_SECONDS
+"""How long an older connection gets to become idle if it is HTTP, in which every request is answered."""
+_CLOSE_TIMEOUT_SECONDS: Final = 1.0
+"""How long it gets in other protocols. A publisher or a blocked consumer never seems idle, and delays the fault."""
 _ESCAPED_COUNTER: Final = MissCause.OUTBOUND_NOT_REDIRECTED.value
 _CLOSED_COUNTER: Final = "closed_before"
 
@@ -51,8 +60,15 @@ class SharedRedirect:
         resolver: ServiceResolver,
         data_dir: Path,
         own_pids: Callable[[], frozenset[int]],
+        *,
+        allows_link_local: bool,
     ) -> None:
         self.plan = plan
+        self._allows_link_local = allows_link_local
+        self._must_be_http = False
+        self._has_asked_server = False
+        self.is_other_protocol = False
+        """Whether the calls were stated to be HTTP, but their server has answered in another protocol."""
         self._proxy = proxy
         self._resolver = resolver
         self._key_directory = key_directory(data_dir, plan)
@@ -75,6 +91,7 @@ class SharedRedirect:
         async with self._lock:
             is_first = not self._injected_keys
             if is_first:
+                self._must_be_http = fault.must_be_http
                 await self._start_proxy()
             await self._proxy.inject(fault)
             if is_first:  # The rules come last, so that no connection reaches a proxy that is not ready.
@@ -84,6 +101,11 @@ class SharedRedirect:
             self._injected_keys.add(fault.key)
             inspection = self._start_inspection(may_close=is_first)
         await asyncio.wait([inspection], timeout=max(0.0, deadline - loop.time()))
+
+    async def drain(self, key: str) -> None:
+        """Stop redirecting, and close the connections as they become idle. Raises `RaftchaosError`."""
+        await self._stop_following()
+        await drain_connections(self._proxy, key, limits.REDIRECT_DRAIN_SECONDS)
 
     async def detach(self, key: str) -> dict[str, int]:
         """Revert a fault, and return its counters. The redirect ends if it was the last. Raises `RaftchaosError`."""
@@ -111,15 +133,11 @@ class SharedRedirect:
     async def _start_proxy(self) -> None:
         plan = self.plan
         with self._explain_failure():
-            sockets = await run_blocking(tables.open_proxy_sockets, plan)
+            users = await run_blocking(plan.client_users, self._own_pids())
+            sockets = await run_blocking(tables.open_proxy_sockets, plan, users)
             with contextlib.closing(sockets):
                 self._ports = tables.ports_of(sockets.listeners)
-                spec = RedirectSpec(
-                    proxy=await run_blocking(self._proxy_spec),
-                    client=plan.client_label,
-                    destination=plan.destination_label,
-                    is_http=plan.is_http,
-                )
+                spec = RedirectSpec(await run_blocking(self._proxy_spec), sockets.callers)
                 await self._proxy.add_redirect(spec, sockets.nat_table, *sockets.listeners.values())
 
     def _proxy_spec(self) -> ProxySpec:
@@ -145,14 +163,14 @@ class SharedRedirect:
         """Replace the rules as a whole, because only the proxy process could change those that it owns."""
         with self._explain_failure():
             owner, renewal = await run_blocking(tables.install_rules, plan, self._ports)
-        destinations = tuple((str(address), port) for address, port in plan.destinations)
-        calls = RedirectedCalls(plan.namespace.inode, plan.traffic.client.name, destinations)
         with owner:
-            await self._proxy.set_redirect_rules(RedirectRules(plan.name, renewal, calls), owner)
+            await self._proxy.set_redirect_rules(RedirectRules(plan.name, renewal), owner)
         self.plan = plan
 
     async def _on_change(self, traffic: Traffic) -> None:
-        await self._set_rules(replace(self.plan, traffic=traffic))
+        plan = replace(self.plan, traffic=traffic)
+        check_addresses(plan.access, allows_link_local=self._allows_link_local)
+        await self._set_rules(plan)
         # A restarted service may have filled its pool before the new rules were in place.
         self._start_inspection(may_close=True)
 
@@ -163,13 +181,13 @@ class SharedRedirect:
         return task
 
     async def _inspect_direct_connections(self, *, may_close: bool) -> None:
-        """Close the connections that bypass the proxy if that is allowed, and count the rest as missed."""
+        """Close the connections that bypass the proxy if `may_close` is set, and count the rest as missed."""
         async with self._inspection_lock:
             # The follower also knows the service's current processes, which change no rule.
             plan = replace(self.plan, traffic=self._follower.traffic) if self._follower else self.plan
             direct = plan.direct_connections(self._own_pids(), set(self._ports.values()))
             try:
-                closed_count = await direct.close_when_idle() if may_close and plan.closes_connections else 0
+                closed_count = await self._close_direct_connections(plan, direct) if may_close else 0
                 escaped_count = len(await run_blocking(direct.find))
             except (CommandError, NamespaceGoneError) as error:
                 self._inspection_failure = f"the connections of {plan.client_label} could not be listed: {error}"
@@ -180,12 +198,36 @@ class SharedRedirect:
             if escaped_count > counters.get(_ESCAPED_COUNTER, 0):
                 counters[_ESCAPED_COUNTER] = escaped_count
 
-    async def _stop(self) -> None:
+    async def _close_direct_connections(self, plan: RedirectPlan, direct: DirectConnections) -> int:
+        connections = await run_blocking(direct.find_closable)
+        # The proxy checks the first bytes of new connections, but a wrong statement must not cost these transactions.
+        if connections and self._must_be_http and not self._has_asked_server:
+            self._has_asked_server = True
+            servers = {connection.remote for connection in connections}
+            self.is_other_protocol = await run_blocking(self._has_other_protocol, plan, servers)
+        if self.is_other_protocol:
+            return 0
+        timeout = _HTTP_CLOSE_TIMEOUT_SECONDS if self._must_be_http else _CLOSE_TIMEOUT_SECONDS
+        return await direct.close(connections, timeout)
+
+    def _has_other_protocol(self, plan: RedirectPlan, servers: Collection[Endpoint]) -> bool:
+        """Ask one server for each port, and return whether any answers with something else than HTTP."""
+        user, *_ = plan.client_users(self._own_pids())
+        server_by_port = {server.port: server for server in servers}
+        return any(
+            trial_connections.answers_http(plan.namespace, user, server, plan.host_name) is False
+            for server in server_by_port.values()
+        )
+
+    async def _stop_following(self) -> None:
         if self._follower is not None:
             await self._follower.stop()
             self._follower = None
         for inspection in self._inspections:
             inspection.cancel()
+
+    async def _stop(self) -> None:
+        await self._stop_following()
         if self.plan.tls_host is not None:
             await run_blocking(undo.delete_keys, {"folder": self._key_directory})
 

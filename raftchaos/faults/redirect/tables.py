@@ -9,29 +9,32 @@ from __future__ import annotations
 import contextlib
 import errno
 import secrets
-import select
 import socket
-import struct
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
 from raftchaos.common import limits
-from raftchaos.common.errors import InjectionFailed
 from raftchaos.common.network import redirect as rule_parts
 from raftchaos.common.network.redirect import PROXY_SOCKET_MARK, REDIRECT_PRIORITY
+from raftchaos.common.system.users import User
 from raftchaos.faults.network import netns, nftables, ruleset
+from raftchaos.faults.network.netlink import NetlinkMessage
 from raftchaos.faults.network.rule_names import NftScriptBuilder, base_chain_spec
 from raftchaos.faults.network.sock_diag import Endpoint
+from raftchaos.faults.redirect import trial_connections
 from raftchaos.faults.redirect.plan import RedirectPlan
 from raftchaos.faults.selection.rules import outgoing_conditions, sparing_rules
+from raftchaos.proxy.spec.redirects import CallerMaps
 
 _OBJECT_PREFIX: Final = "redirect"
 _PRIORITY_BEFORE_NAT: Final = -150
 """A chain with this priority sees a ClusterIP or a published port before the host's own rules translate it."""
 _LOOPBACK_BY_IP_VERSION: Final = {4: (socket.AF_INET, "127.0.0.1"), 6: (socket.AF_INET6, "::1")}
 _TEST_MARK_SUFFIX: Final = 0x72
-_TEST_TIMEOUT_MS: Final = 300
+_PRIORITY_AFTER_NAT: Final = 200
+"""A chain with this priority sees the source port that the proxy sees, which NAT changes if it is taken."""
+_CALLER_MAP_OPTIONS: Final = "flags dynamic,timeout; timeout 10m; size 262144"
 
 
 class ProxySockets(NamedTuple):
@@ -40,6 +43,7 @@ class ProxySockets(NamedTuple):
     nat_table: socket.socket
     listeners: dict[int, socket.socket]
     """The listening sockets on loopback, by IP version."""
+    callers: CallerMaps
 
     def close(self) -> None:
         """Close this process's copies."""
@@ -47,17 +51,33 @@ class ProxySockets(NamedTuple):
             sock.close()
 
 
-def open_proxy_sockets(plan: RedirectPlan) -> ProxySockets:
-    """Listen in the clients' namespace, and turn on NAT. Raises `InjectionFailed` if a firewall is in the way."""
+def open_proxy_sockets(plan: RedirectPlan, users: Sequence[User]) -> ProxySockets:
+    """Listen in the clients' namespace, and turn on NAT.
+
+    Raises:
+        InjectionFailed: The firewall would treat a call of one of the users differently if it were redirected.
+    """
     with contextlib.ExitStack() as stack:
         listeners = netns.call_in(plan.namespace, partial(_listen_on_loopback, stack))
-        script = _nat_table_script(plan, ports_of(listeners))
-        nat_table = stack.enter_context(nftables.install_owned_table(plan.namespace, script))
-        for destination in {endpoint.address.version: endpoint for endpoint in plan.destinations}.values():
-            if listener := listeners.get(destination.address.version):
-                netns.call_in(plan.namespace, partial(_test_firewall, destination, listener))
+        table = _new_table_name()
+        builder = NftScriptBuilder(table, _OBJECT_PREFIX)
+        _add_nat_chain(builder, plan, ports_of(listeners))
+        callers, recording_rules = _add_caller_maps(builder, table)
+        nat_table = stack.enter_context(nftables.install_owned_table(plan.namespace, builder.render(), recording_rules))
+        destination_by_version = {endpoint.address.version: endpoint for endpoint in plan.destinations}
+        for version in destination_by_version.keys() & listeners.keys():
+            for user in users:
+                _try_both_ways(plan, user, destination_by_version[version], listeners[version])
         stack.pop_all()
-    return ProxySockets(nat_table, listeners)
+    return ProxySockets(nat_table, listeners, callers)
+
+
+def _try_both_ways(plan: RedirectPlan, user: User, destination: Endpoint, listener: socket.socket) -> None:
+    mark = _test_mark(listener.getsockname()[1])
+    trial_connections.check_way_to_proxy(plan.namespace, user, destination, listener, mark)
+    # A call that is selected by its name has passed a mesh or another redirect, which the proxy skips on purpose.
+    if plan.tls_host is None:
+        trial_connections.check_way_to_server(plan.namespace, user, destination)
 
 
 def ports_of(listeners: Mapping[int, socket.socket]) -> dict[int, int]:
@@ -92,8 +112,7 @@ def _new_table_name() -> str:
     return f"{ruleset.TABLE_PREFIX}redirect_{secrets.token_hex(4)}"
 
 
-def _nat_table_script(plan: RedirectPlan, ports: Mapping[int, int]) -> str:
-    builder = NftScriptBuilder(_new_table_name(), _OBJECT_PREFIX)
+def _add_nat_chain(builder: NftScriptBuilder, plan: RedirectPlan, ports: Mapping[int, int]) -> None:
     rules = [f"meta mark {_test_mark(port)} meta l4proto tcp redirect to :{port}" for port in ports.values()]
     if plan.tls_host is not None:
         # These calls have already passed a mesh's sidecar. Translating the proxy's own connections to their unchanged
@@ -101,7 +120,25 @@ def _nat_table_script(plan: RedirectPlan, ports: Mapping[int, int]) -> str:
         own_calls = rule_parts.own_connections() + rule_parts.to_port(plan.tls_host.port)
         rules += [f"{own_calls.text} dnat {family} to {family} daddr" for family in ("ip", "ip6")]
     builder.add_chain("keep_nat", rules, base_chain_spec("nat", "output", _PRIORITY_BEFORE_NAT - 1))
-    return builder.render()
+
+
+def _add_caller_maps(builder: NftScriptBuilder, table: str) -> tuple[CallerMaps, list[NetlinkMessage]]:
+    """Add the maps with the user of each redirected connection, and return them with the rules that fill them.
+
+    The connections of other redirects are included, because the proxies of one port of a pod pass them to each other.
+    """
+    is_redirected = 'oifname "lo" ct status dnat tcp flags & (syn | ack) == syn'
+    map_names = {}
+    selecting_rules = []
+    recording_rules = []
+    for version in _LOOPBACK_BY_IP_VERSION:
+        map_type = f"inet_service . inet_service . ipv{version}_addr : uid . gid"
+        map_names[version] = builder.add_map(f"callers{version}", f"type {map_type}; {_CALLER_MAP_OPTIONS}")
+        chain = builder.add_chain(f"record{version}", [])
+        selecting_rules.append(f"meta nfproto ipv{version} {is_redirected} goto {chain}")
+        recording_rules.append(nftables.record_user_rule(table, chain, map_names[version], version))
+    builder.add_chain("callers", selecting_rules, base_chain_spec("filter", "postrouting", _PRIORITY_AFTER_NAT))
+    return CallerMaps(table, map_names), recording_rules
 
 
 def _listen_on_loopback(stack: contextlib.ExitStack) -> dict[int, socket.socket]:
@@ -125,22 +162,3 @@ def _listen_on_loopback(stack: contextlib.ExitStack) -> dict[int, socket.socket]
 def _test_mark(port: int) -> int:
     """Return the mark of the test connection for a listener. It avoids the bits on which kube-proxy acts."""
     return port << 16 | _TEST_MARK_SUFFIX
-
-
-def _test_firewall(destination: Endpoint, listener: socket.socket) -> None:
-    """Redirect one connection of our own, since a firewall that allows only certain destinations would drop all."""
-    address, port = listener.getsockname()[:2]
-    with socket.socket(listener.family) as client:
-        client.setblocking(False)
-        client.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, struct.pack("=I", _test_mark(port)))
-        if client.connect_ex((str(destination.address), destination.port)) not in (0, errno.EINPROGRESS):
-            return  # There is no route, so no program can call this address.
-        poller = select.poll()
-        poller.register(listener, select.POLLIN)
-        if not poller.poll(_TEST_TIMEOUT_MS):
-            raise InjectionFailed(
-                f"a firewall or a packet fault drops connections that are redirected to {address}",
-                hint="accept them in the input and output chains (nftables: `ct status dnat accept`)",
-            )
-        accepted, _ = listener.accept()
-        accepted.close()

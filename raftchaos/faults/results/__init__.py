@@ -2,7 +2,6 @@
 
 - `observed_faults` describes the faults found on a machine, compared with its undo journal.
 - `early_end_reasons` lists why a node ends a run early although it has not failed.
-- `relayed` describes the connections that outlast their redirect.
 - `target_loss` describes when a run lost a target.
 - `inventory` describes the services of one node, and `service_map` those of all nodes with their dependencies.
 """

@@ -21,7 +21,14 @@ from raftchaos.common.subprocesses import spawn
 from raftchaos.faults.network import netns, tun
 
 CHECK_TIMEOUT_SECONDS: Final = 5.0
-_CAPABILITY_BITS: Final = {"CAP_KILL": 5, "CAP_NET_ADMIN": 12, "CAP_NET_RAW": 13, "CAP_SYS_ADMIN": 21}
+_CAPABILITY_BITS: Final = {
+    "CAP_KILL": 5,
+    "CAP_SETGID": 6,
+    "CAP_SETUID": 7,
+    "CAP_NET_ADMIN": 12,
+    "CAP_NET_RAW": 13,
+    "CAP_SYS_ADMIN": 21,
+}
 """The capability numbers from linux/capability.h."""
 
 

@@ -38,7 +38,6 @@ from raftchaos.faults.kubernetes.authorization import build_authorizer
 from raftchaos.faults.kubernetes.pod_watcher import PodWatcher
 from raftchaos.faults.results import early_end_reasons
 from raftchaos.faults.results.observed_faults import ObservedFault
-from raftchaos.faults.results.relayed import RelayedConnections
 from raftchaos.faults.results.target_loss import TargetLoss
 from raftchaos.faults.runtime import counters
 from raftchaos.faults.runtime.drift import take_inventory
@@ -47,6 +46,7 @@ from raftchaos.faults.runtime.injection import (
     Injection,
     build_undo_plan,
     describe_missing_effect,
+    drain_all,
     fault_seed,
     inject_all,
     report_dry_run,
@@ -122,7 +122,9 @@ class FaultExecutor:
         # Subprocesses that inject a fault inherit this descriptor, so the journal stays locked until they exit.
         host.inherited_fds[:] = [self._journal.lock_fd]
         self._leftover_runs = self._journal.leftover_runs
-        self._resolver = TargetResolver(node, host.proxy, proxies, build_authorizer(host.kubernetes_node))
+        self._resolver = TargetResolver(
+            node, host.proxy, proxies, build_authorizer(host.kubernetes_node), allows_link_local=host.allows_link_local
+        )
         self._injections: dict[str, tuple[Injection, ...]] = {}
         self._effects: dict[str, Effects] = {}
         self._forgotten_runs: set[str] = set()
@@ -132,11 +134,13 @@ class FaultExecutor:
         self._pod_watcher = PodWatcher(clock, self._monitor.on_pod_deleted)
         self._run_tasks: dict[str, list[asyncio.Task[None]]] = {}
         self._early_ends: dict[str, str] = {}
+        self._undrained_runs: set[str] = set()
+        self._drain_tasks: dict[str, asyncio.Task[None]] = {}
         self._task_group: asyncio.TaskGroup | None = None
         self._lease_renewed = asyncio.Event()
         self._has_injections = asyncio.Event()  # The monitors sleep while this is clear.
         self.on_run_state_changed: Callable[[], None] = lambda: None
-        """Called when a run has ended early or lost a target, or another process has written to the undo journal."""
+        """Called when a run has ended early, lost a target or drained, or when another process wrote the journal."""
         self._journal.on_change = lambda: self.on_run_state_changed()
 
     # ---- queries
@@ -208,13 +212,9 @@ class FaultExecutor:
         """Return the active runs that may be injected again into the replacements of their targets."""
         return self._monitor.retargetable_runs()
 
-    def relayed_connections(self) -> Sequence[RelayedConnections]:
-        """Return the connections that still pass through a proxy although their redirect has ended."""
-        return [
-            RelayedConnections(client=status.client, destination=status.destination, count=status.connections)
-            for status in self._proxy.redirects
-            if status.has_ended and status.connections
-        ]
+    def undrained_runs(self) -> frozenset[str]:
+        """Return the active runs whose revert would close connections, and for which `drain` has not finished."""
+        return frozenset(self._undrained_runs)
 
     def unfinished_runs(self) -> frozenset[str]:
         """Return the runs whose undo record is open."""
@@ -317,6 +317,8 @@ class FaultExecutor:
             if problem == early_end_reasons.NOT_ACTIVE_IN_TIME:
                 raise InjectionTimedOut(problem)
             raise InjectionFailed(problem)
+        if any(injection.needs_draining for injection in injections):
+            self._undrained_runs.add(run)
         self._monitor.begin(run, step, injections, step.pods_on(self._node))
         self._pod_watcher.begin(run, injections, step.pods_on(self._node))
         self._start_run_tasks(run, injections, permit)
@@ -456,12 +458,23 @@ class FaultExecutor:
             await asyncio.sleep(min(remaining, _CLOCK_POLL_SECONDS))
 
     async def _cancel_run_tasks(self, run: str) -> None:
-        tasks = self._run_tasks.pop(run, [])
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await _cancel(self._run_tasks.pop(run, []))
 
     # ---- reverting
+
+    def drain(self, run: str) -> None:
+        """Begin to drain a run, unless that has begun already. See `RunExecutor.drain`."""
+        if run in self._undrained_runs and run not in self._drain_tasks:
+            assert self._task_group is not None, "`run` must be running before a run is started"
+            self._drain_tasks[run] = self._task_group.create_task(self._drain(run))
+
+    async def _drain(self, run: str) -> None:
+        self._monitor.end(run)
+        await self._cancel_run_tasks(run)
+        if problem := await drain_all(self._injections[run]):
+            log.warning("could not drain run=%s, which is therefore reverted now: %s", run, problem)
+        self._undrained_runs.discard(run)
+        self.on_run_state_changed()
 
     async def revert(self, run: str) -> RevertResult:
         """Revert the faults of a run and mark its undo record done. See `RunExecutor.revert`."""
@@ -469,6 +482,9 @@ class FaultExecutor:
         if injections is None:
             return self._revert_result_from_journal(run)
         self._monitor.end(run)
+        self._undrained_runs.discard(run)
+        if drain_task := self._drain_tasks.pop(run, None):
+            await _cancel([drain_task])
         await self._cancel_run_tasks(run)
         problem = await revert_all(injections)
         for fault_type in {injection.fault.type for injection in injections if injection.maybe_active}:
@@ -522,3 +538,9 @@ class FaultExecutor:
             reason = self.unsupported.get(name) or f"supported faults: {', '.join(self.types)}"
             raise NotFound(f"this node cannot inject the fault {name}: {reason}")
         return fault
+
+
+async def _cancel(tasks: Sequence[asyncio.Task[None]]) -> None:
+    for task in tasks:
+        task.cancel()
+    await asyncio.gather(*tasks, return_exceptions=True)

@@ -89,6 +89,16 @@ class Injection:
             await self.fault.inject(self.key, self.target, self.parameters, self.seed, lease_end)
         self.confirmed_active = True
 
+    @property
+    def needs_draining(self) -> bool:
+        """Whether a revert would close connections now."""
+        return self.fault.needs_draining(self.key, self.target)
+
+    async def drain(self) -> None:
+        """Stop affecting the target, and close its idle connections for a short time. Raises `RaftchaosError`."""
+        with wrap_unexpected_errors(RevertFailed, self.fault.type):
+            await self.fault.drain(self.key, self.target)
+
     async def revert(self) -> None:
         """Revert the fault if it may be active. Raises `RaftchaosError` if it remains active."""
         self.confirmed_active = False
@@ -238,6 +248,20 @@ async def revert_all(injections: Sequence[Injection]) -> str | None:
             )
     except TimeoutError:
         return f"the faults were not reverted within {limits.REVERT_BUDGET:g} s"
+
+
+async def drain_all(injections: Sequence[Injection]) -> str | None:
+    """Drain the injections that need it, and revert the others, which must not last longer on their account.
+
+    Returns a description of the failure, or None. In either case, `revert_all` has to follow.
+    """
+    endings = [injection.drain() if injection.needs_draining else injection.revert() for injection in injections]
+    timeout = limits.REDIRECT_DRAIN_SECONDS + limits.REVERT_BUDGET
+    try:
+        async with asyncio.timeout(timeout):
+            return describe_failures(injections, await asyncio.gather(*endings, return_exceptions=True))
+    except TimeoutError:
+        return f"the faults were not drained within {timeout:g} s"
 
 
 def describe_failures(injections: Sequence[Injection], results: Sequence[Any]) -> str | None:

@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from raftchaos.common.errors import InjectionFailed
-from raftchaos.faults.results.relayed import RelayedConnections
 from raftchaos.faults.results.target_loss import TargetLoss
 from raftchaos.faults.spec.resolved import ResolvedStep
 
@@ -92,6 +91,17 @@ class RunExecutor(Protocol):
         """
         ...
 
+    def undrained_runs(self) -> frozenset[str]:
+        """Return the active runs whose revert would close connections, and for which `drain` has not finished."""
+        ...
+
+    def drain(self, run: str) -> None:
+        """Begin to end a run's faults, and to close its connections as they become idle. The call is idempotent.
+
+        After a few seconds at most, the run leaves `undrained_runs`. `revert` has to follow, and may do so at any time.
+        """
+        ...
+
     async def revert(self, run: str) -> RevertResult:
         """Revert all faults of a run. The call is idempotent, and reports failures in its result."""
         ...
@@ -134,10 +144,6 @@ class RunExecutor(Protocol):
 
         This includes the runs that the reaper reverted.
         """
-        ...
-
-    def relayed_connections(self) -> Sequence[RelayedConnections]:
-        """Return the connections that still pass through a proxy although their redirect has ended."""
         ...
 
     def unfinished_runs(self) -> frozenset[str]:

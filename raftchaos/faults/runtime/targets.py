@@ -2,7 +2,7 @@
 
 To *resolve* a step is to find the *targets* of its faults, such as processes or proxies. A step is resolved on three
 occasions: during a dry run, before the cluster's leader lets the step start, and when its faults are injected. This
-module is the only caller of `Fault.resolve`, so no fault can bypass the permission check.
+module is the only caller of `Fault.resolve`, so no fault can bypass the permission check or the safeguards for traffic.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from raftchaos.faults.proxy_adapter.managed import find_tls_passthrough_proxies
 from raftchaos.faults.runtime.error_guard import wrap_unexpected_errors
 from raftchaos.faults.runtime.injection import TargetReporter
 from raftchaos.faults.spec.resolved import ResolvedStep
+from raftchaos.faults.spec.traffic_access import check_access
 from raftchaos.proxy.control.interface import ProxyControl
 
 TARGET_LOOKUP_TIMEOUT: Final = 10.0
@@ -44,14 +45,22 @@ class TargetResolver:
     """Resolves targets on one node. It has a dedicated thread pool, so a hung lookup cannot delay reverting a fault."""
 
     def __init__(
-        self, node: str, proxy: ProxyControl, proxies: Callable[[], Iterable[str]], permission: Authorizer | None
+        self,
+        node: str,
+        proxy: ProxyControl,
+        proxies: Callable[[], Iterable[str]],
+        permission: Authorizer | None,
+        *,
+        allows_link_local: bool,
     ) -> None:
         """Create a resolver.
 
         Args:
             proxies: Returns the current names of the node's proxies.
             permission: Checks each target. If it is None, every target is allowed.
+            allows_link_local: Whether faults may read or change the traffic to link-local addresses.
         """
+        self._allows_link_local = allows_link_local
         self._node = node
         self._proxy = proxy
         self._proxy_names = proxies
@@ -99,6 +108,8 @@ class TargetResolver:
             targets = fault.resolve(parameters, node)
             for target in targets:
                 self._authorize(target, parameters, node, step)
+                access = fault.traffic_access(parameters, target)
+                check_access(access, step.consents, allows_link_local=self._allows_link_local)
             return report(fault, parameters, targets)
 
     async def check(self, step: ResolvedStep, target: str, parameters: Parameters) -> None:

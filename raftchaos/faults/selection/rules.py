@@ -13,7 +13,7 @@ import os
 from collections.abc import Iterable
 from typing import Final
 
-from raftchaos.common.network.redirect import own_connections
+from raftchaos.common.network.redirect import PROXY_SOCKET_MARK, own_connections
 from raftchaos.faults.network.rule_names import NftScriptBuilder, base_chain_spec
 from raftchaos.faults.network.sock_diag import Endpoint
 from raftchaos.faults.selection.model import SocketOwner, Traffic
@@ -71,7 +71,7 @@ def record_connections(builder: NftScriptBuilder, traffic: Traffic) -> None:
         element = f"{_connection_set(builder, version)} {{ {_source(version)} . {_destination(version)} }}"
         # Another program may reuse the port of a connection that has ended.
         rules.append(f"{is_live} tcp flags & syn == syn delete {element}")
-        rules.append(f"{is_live} meta skuid {_user_set(builder, owner)} update {element}")
+        rules.append(f"{is_live} {_user_condition(builder, owner)} update {element}")
     builder.add_chain("record", rules, base_chain_spec("filter", "output", _RECORDING_PRIORITY))
 
 
@@ -120,8 +120,13 @@ def _owner_conditions(builder: NftScriptBuilder, owner: SocketOwner, version: in
         return [f"socket cgroupv2 level {level} {_cgroup_set(builder, owner)}" for level in owner.levels]
     recorded = _connection_set(builder, version)
     if is_outgoing:
-        return [f"meta skuid {_user_set(builder, owner)}", f"{_source(version)} . {_destination(version)} {recorded}"]
+        return [_user_condition(builder, owner), f"{_source(version)} . {_destination(version)} {recorded}"]
     return [f"{_destination(version)} . {_source(version)} {recorded}"]
+
+
+def _user_condition(builder: NftScriptBuilder, owner: SocketOwner) -> str:
+    """Match the sockets of the users, except those that the proxy has opened for them, which would count twice."""
+    return f"meta mark != {PROXY_SOCKET_MARK} meta skuid {_user_set(builder, owner)}"
 
 
 def _source(version: int) -> str:

@@ -4,6 +4,7 @@
 - `catalog_text` describes them for users.
 - `common_parameters`, `network_parameters` and `process_selector` have the parameters that several types share.
 - `resolved` defines a step and its faults as a node receives them.
-- `redirect_steps` derives the redirects that steps need, and `consents` lists the side effects that they may have.
+- `redirect_steps` derives the redirects that steps need.
+- `traffic_access` has the safeguards for faults on traffic: the policy for addresses, and the consents.
 - `safeguards` names the safeguard that keeps a fault from harming raftchaos itself.
 """

@@ -75,6 +75,11 @@ class Pod(Record, frozen=True):
     def __str__(self) -> str:
         return f"{self.namespace}/{self.name}"
 
+    @property
+    def http_ports(self) -> tuple[int, ...]:
+        """The ports that are known to speak HTTP, because the kubelet sends them HTTP or gRPC probes."""
+        return tuple(port for port in self.ports if any(probe.port == port and probe.path for probe in self.probes))
+
 
 class ResolvedFault(Record, frozen=True, omit_defaults=True, dict=True):
     """A fault type from the catalog with its complete parameters, under their camelCase document keys."""
@@ -90,6 +95,8 @@ class ResolvedFault(Record, frozen=True, omit_defaults=True, dict=True):
     """Whether the fault acts on connections that its task has to redirect to a proxy."""
     verdict_traffic: VerdictTraffic | None = None
     """The destinations of the task's probes. Only `ResolvedOrchestration.steps_for_nodes` sets this."""
+    consents: tuple[str, ...] = ()
+    """The side effects that the experiment allows. Only `ResolvedOrchestration.steps_for_nodes` sets this."""
 
     def __post_init__(self) -> None:
         if not is_plain(self.parameters, limits.MAX_DOCUMENT_DEPTH):
@@ -175,6 +182,15 @@ class ResolvedStep(Record, frozen=True):
         The faults hold them, because a new field of the step would change the digests of stored experiments.
         """
         return replace(self, faults=tuple(replace(fault, verdict_traffic=traffic) for fault in self.faults))
+
+    @property
+    def consents(self) -> tuple[str, ...]:
+        """The side effects that the experiment allows, if `with_consents` has added them."""
+        return self.faults[0].consents
+
+    def with_consents(self, consents: tuple[str, ...]) -> ResolvedStep:
+        """Return the step with the consents of its experiment. The faults hold them, as in `with_verdict_traffic`."""
+        return replace(self, faults=tuple(replace(fault, consents=consents) for fault in self.faults))
 
     @property
     def has_packet_fault(self) -> bool:

@@ -30,7 +30,6 @@ from raftchaos.common.system.clock import Backoff
 from raftchaos.common.text import shorten_message
 from raftchaos.experiments.state.statuses import InterruptReason
 from raftchaos.faults.results import early_end_reasons
-from raftchaos.faults.results.relayed import RelayedConnections
 from raftchaos.faults.runtime.interface import InjectionTimedOut, RevertResult, RunExecutor
 from raftchaos.faults.spec.resolved import ResolvedStep
 from raftchaos.peer.agent import reconcile
@@ -133,10 +132,6 @@ class Agent:
             if not injections:
                 faults.append(UnrevertedFault(run, problem=problem))
         return faults
-
-    def relayed_connections(self) -> tuple[RelayedConnections, ...]:
-        """Return the connections that still pass through this node's proxy after their redirect has ended."""
-        return tuple(self._executor.relayed_connections())
 
     def uses_target(self, target: str) -> bool:
         """Return whether a run on this node uses, or is about to use, a target such as `proxy:payments`."""
@@ -245,6 +240,7 @@ class Agent:
             early_end_reasons=self._executor.early_end_reasons(),
             target_losses=self._executor.target_losses(),
             retargetable_runs=self._executor.retargetable_runs(),
+            undrained_runs=self._executor.undrained_runs(),
             unfinished_runs=self._executor.unfinished_runs(),
             grant_epochs=self._grant_epochs,
             offered_at=self._offered_at,
@@ -278,6 +274,8 @@ class Agent:
         match action:
             case reconcile.Revert(run, status, reason):
                 self._revert(self._runs[run], status, reason)
+            case reconcile.Drain(run):
+                self._executor.drain(str(run))
             case reconcile.Start(run):
                 self._start(run)
             case reconcile.Forget(run):

@@ -152,6 +152,13 @@ class ProxyManager:
         config = self._configs.get(name)
         return None if config is None else (config.listen, config.upstream)
 
+    def upstreams(self) -> dict[str, str]:
+        """Return the upstream of each proxy by its name. A server proxy has that of its primary proxy."""
+        upstreams = {record.name: record.upstream for record in self.temporary.records()}
+        for config in list(self._configs.values()):  # Faults call this in the threads that resolve their targets.
+            upstreams |= dict.fromkeys((config.name, *config.server_proxies), config.upstream)
+        return upstreams
+
     def matches(self, name: str, listen: str, upstream: str) -> bool:
         """Return whether the proxy exists with these addresses. `listen` may be the actual or the requested address."""
         config = self._configs.get(name)

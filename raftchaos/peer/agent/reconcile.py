@@ -64,6 +64,13 @@ class ReportActive:
 
 
 @dataclass(frozen=True, slots=True)
+class Drain:
+    """Switch off a run's faults, and let its connections become idle, since reverting it will close them."""
+
+    run: RunId
+
+
+@dataclass(frozen=True, slots=True)
 class Revert:
     """Revert a run's faults, and end the run with this status and reason."""
 
@@ -89,7 +96,7 @@ class Forget:
     run: RunId
 
 
-Action = RequestRun | Start | ReportActive | Revert | ReportFinished | Forget
+Action = RequestRun | Start | ReportActive | Drain | Revert | ReportFinished | Forget
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,6 +136,8 @@ class View:
     """The runs that have lost a target, each with the loss."""
     retargetable_runs: frozenset[str] = frozenset()
     """The active runs that may be injected again into the replacements of their targets."""
+    undrained_runs: frozenset[str] = frozenset()
+    """The active runs whose revert would close connections that have not had time to become idle."""
     unfinished_runs: frozenset[str] = frozenset()
     """The runs that the undo journal lists but has not marked as reverted."""
     grant_epochs: Mapping[RunId, int] = field(default_factory=dict)
@@ -231,18 +240,24 @@ def _reconcile_active(view: View, local: LocalRun, desired: Run | None) -> Itera
         reason = desired.reason if desired is not None and desired.reason else str(InterruptReason.NODE_FAILED)
         yield Revert(local.id, RunStatus.INTERRUPTED, reason)
     elif desired.status is RunStatus.REVERTING:
-        yield Revert(local.id, RunStatus.INTERRUPTED, desired.reason or str(InterruptReason.CANCEL))
+        reason = desired.reason or str(InterruptReason.CANCEL)
+        yield _after_draining(view, Revert(local.id, RunStatus.INTERRUPTED, reason))
     elif str(local.id) in view.early_end_reasons:
         cause = view.early_end_reasons[str(local.id)]
         yield Revert(
             local.id, RunStatus.INTERRUPTED if cause == early_end_reasons.TARGET_REPLACED else RunStatus.FAILED, cause
         )
     elif view.now - local.started_at >= local.duration_seconds:
-        yield Revert(local.id, RunStatus.SUCCEEDED)
+        yield _after_draining(view, Revert(local.id, RunStatus.SUCCEEDED))
     elif str(local.id) in view.retargetable_runs and _has_lost_redirect(view.state, desired):
         yield Revert(local.id, RunStatus.INTERRUPTED, early_end_reasons.TARGET_REPLACED)
     elif desired.status is RunStatus.GRANTED or _is_loss_unreported(view, desired):
         yield ReportActive(local.id)
+
+
+def _after_draining(view: View, revert: Revert) -> Drain | Revert:
+    """Return the next action of a regular end. A run stays active while it drains, so a halt can still end it."""
+    return Drain(revert.run) if str(revert.run) in view.undrained_runs else revert
 
 
 def _has_lost_redirect(state: ClusterState, run: Run) -> bool:

@@ -29,7 +29,6 @@ from raftchaos.common.system.clock import Backoff
 from raftchaos.experiments.results.unconfirmed import UnconfirmedFault, UnconfirmedStatus
 from raftchaos.experiments.state.nodes import NodeStatus
 from raftchaos.experiments.state.statuses import TaskStatus
-from raftchaos.faults.results.relayed import RelayedConnections
 from raftchaos.peer.agent.context import PeerContext
 from raftchaos.peer.agent.wakeups import wait_for_event
 
@@ -86,13 +85,11 @@ class RevertChecker:
         *,
         unreverted_faults: Callable[[], Iterable[UnrevertedFault]],
         is_halted: Callable[[], bool],
-        relayed_connections: Callable[[], Iterable[RelayedConnections]] = tuple,
     ) -> None:
         """Create the checker. `is_halted` says whether this peer obeys a halt, which may not be in the log yet."""
         self._peer = peer
         self._unreverted_faults = unreverted_faults
         self._is_halted = is_halted
-        self._relayed_connections = relayed_connections
         self._checks: dict[str, _Check] = {}
         peer.bus.register(RevertRequest, self._on_request)
         peer.bus.register(RevertResponse, self._on_response)
@@ -157,8 +154,7 @@ class RevertChecker:
             if fault.run not in dismissed_runs and (task is None or fault.run.startswith(f"{task}/"))
         ]
         is_halted = self._is_halted() or state.halted
-        report = NodeReport.of(faults, is_stopped=is_halted or (task is not None and _is_stopped(state, task)))
-        return replace(report, relayed_connections=tuple(self._relayed_connections())[:MAX_LISTED_FAULTS])
+        return NodeReport.of(faults, is_stopped=is_halted or (task is not None and _is_stopped(state, task)))
 
     def _on_request(self, sender: str, request: RevertRequest) -> None:
         if request.to != self._peer.name:

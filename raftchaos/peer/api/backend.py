@@ -123,7 +123,6 @@ class PeerBackend:
         self.restarts = self.children.restarts
         self.health = self.readiness.health
         self.health_score = self.node_health.score
-        self.relayed_connections = self.agent.relayed_connections
         self.active_faults = self.agent.active_faults
         self.observed_faults = SingleFlight(self.executor.inventory)
         self.read_audit_trail = self.audit_file.read

@@ -40,7 +40,6 @@ from raftchaos.experiments.results.tasks import PlannedMetricProbe
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.faults.results.inventory import NodeInventory
 from raftchaos.faults.results.observed_faults import ObservedFault
-from raftchaos.faults.results.relayed import RelayedConnections
 from raftchaos.faults.runtime.interface import DryRunDetails
 from raftchaos.monitoring.peer_health import PeerHealth
 from raftchaos.peer.api.scan_interface import ScanServices
@@ -460,10 +459,6 @@ class PeerServices(Protocol):
         Args:
             exclude_faults: Whether to count only the time during which no fault was active on this node.
         """
-        ...
-
-    def relayed_connections(self) -> Sequence[RelayedConnections]:
-        """Return the connections that still pass through this node's proxy after their redirect has ended."""
         ...
 
     def active_faults(self) -> Sequence[ActiveFault]:

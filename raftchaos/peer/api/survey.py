@@ -128,7 +128,6 @@ def own_warnings(services: PeerServices, now_ms: int, insights: Iterable[Insight
         next_crossing=min(crossings, key=_urgency, default=None),
         objectives=tuple(analysis.summary(services.name) for analysis in analyses),
         collection=services.collector.states(),
-        relayed_connections=tuple(services.relayed_connections()),
         has_forecasts=bool(current),
         has_traffic=health is not None and health.covers_service,
         is_analyst_down=insights is None and services.analyst.is_down,

@@ -101,9 +101,6 @@ def status_view(services: PeerServices, survey: Survey, envelope_fields: Envelop
         nodes_without_forecasts=tuple(
             sorted(answer.node for answer in survey.answers if not (answer.has_forecasts or answer.is_analyst_down))
         ),
-        relayed_connections={
-            answer.node: answer.relayed_connections for answer in survey.answers if answer.relayed_connections
-        },
         health_scores={
             answer.node: answer.health_score for answer in survey.answers if answer.health_score is not None
         },

@@ -38,12 +38,14 @@ from raftchaos.common.network.kubernetes import (
     long_running_containers,
 )
 from raftchaos.common.records.record import pack
+from raftchaos.common.schema.fault_type import SPEAKS_HTTP_PARAMETER
 from raftchaos.experiments.state.nodes import Node
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.experiments.state.targeting import matches, max_nodes, schedulable_nodes, selection_size, sort_by_hash
 from raftchaos.faults.discovery.workloads import pods_named
 from raftchaos.faults.spec.registry import FAULTS
-from raftchaos.faults.spec.resolved import Pod, PodRule, ResolvedStep
+from raftchaos.faults.spec.resolved import Pod, PodRule, ResolvedFault, ResolvedStep
+from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.peer.kubernetes.request_authorization import authorize_requests
 from raftchaos.proxy.catalog import PROXY_FAULTS
 from raftchaos.proxy.spec.kubelet_probes import GRPC_HEALTH_PATH, KUBELET_USER_AGENT, KubeletProbe
@@ -215,9 +217,10 @@ def choose_default_pods(
     """Choose the pods of a step that has the default rule: as many eligible ones as the blast radius allows.
 
     A pod is eligible if it allows faults, is ready, and runs on a node whose peer accepts runs. For a fault on
-    incoming connections, it also needs a port that it declares or that a service forwards to. The pods of raftchaos
-    are never eligible, nor are pods in the node's network, where a fault would affect the whole node. With
-    `service`, only its pods are eligible, and only on the nodes that `targetNodes` selects.
+    incoming connections, it also needs a port that it declares or that a service forwards to, and whose connections
+    the experiment may close. The pods of raftchaos are never eligible, nor are pods in the node's network, where a
+    fault would affect the whole node. With `service`, only its pods are eligible, and only on the nodes that
+    `targetNodes` selects.
 
     Raises:
         Refused: If no pod is eligible.
@@ -266,17 +269,32 @@ def choose_default_pods(
     ]
     if not pods:
         raise refusal(f"no active peer runs on the nodes of the pods in {rule.namespace}", _NODE_PEERS_HINT)
-    if any(fault.type in PROXY_FAULTS and not fault.common.called for fault in step.faults):
+    inbound_faults = [fault for fault in step.faults if fault.type in PROXY_FAULTS and not fault.common.called]
+    if inbound_faults:
         pods = [pod for pod in pods if pod.ports]
     if not pods:
         raise refusal(
             f"no pod in the namespace {rule.namespace} that allows faults has a known TCP port",
             "set one of those fields, with a `port`",
         )
+    pods = _narrow_to_closable_ports(pods, inbound_faults, orchestration.consents)
     pods = [pod for pod in pods if matches(nodes[pod.node], orchestration.targets)]
     if not pods:
         raise refusal(f"no pod {scope} that allows faults is on the selected nodes", "correct targetNodes")
     return _limit_to_blast_radius(orchestration, pods, nodes)
+
+
+def _narrow_to_closable_ports(
+    pods: list[Pod], inbound_faults: Sequence[ResolvedFault], consents: Sequence[str]
+) -> list[Pod]:
+    """Leave out the ports for which a node would refuse the faults, because it may not close their connections.
+
+    If no pod would remain, all are kept, so that the node's refusal says what is missing.
+    """
+    is_stated_http = all(fault.parameters.get(SPEAKS_HTTP_PARAMETER) for fault in inbound_faults)
+    if is_stated_http or Consent.CLOSE_DATABASE_CONNECTIONS in consents:
+        return pods
+    return [replace(pod, ports=pod.http_ports) for pod in pods if pod.http_ports] or pods
 
 
 def _served_ports(pod: Json, services: Sequence[Json]) -> list[int | str]:

@@ -320,6 +320,4 @@ async def _close(peer: Peer, *, with_proxies: bool, is_reload: bool) -> None:
                 join_names(list(names)),
             )
     finally:
-        # A connection that has outlasted its redirect may be in a transaction, and belongs to no configured proxy.
-        is_relaying = bool(peer.proxies.names() or peer.data_plane.proxy.redirects)
-        await peer.close(with_proxies=with_proxies or not is_relaying)
+        await peer.close(with_proxies=with_proxies or not peer.proxies.names())

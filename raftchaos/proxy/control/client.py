@@ -40,7 +40,7 @@ from raftchaos.proxy.control.scan_messages import ScanCommand, ScanReply
 from raftchaos.proxy.measurement.effects import Effects
 from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.spec.proxy_spec import NODE_LEASE, FaultSpec, ProxySpec
-from raftchaos.proxy.spec.redirects import RedirectRules, RedirectSpec, RedirectStatus
+from raftchaos.proxy.spec.redirects import DrainRequest, RedirectRules, RedirectSpec
 
 _READ_BYTES = 65536
 T = TypeVar("T")
@@ -288,17 +288,21 @@ class ProxyClient:
         close_all(fds)
         return address
 
-    async def add_redirect(self, spec: RedirectSpec, nat_table: HasFileno, *listeners: HasFileno) -> None:
+    async def add_redirect(self, spec: RedirectSpec, *sockets: HasFileno) -> None:
         """Start the proxy of a redirect on copies of the sockets. It ends with its last fault or with its process."""
-        await self.call_with_fds("add_redirect", spec, type(None), [sock.fileno() for sock in (nat_table, *listeners)])
+        await self.call_with_fds("add_redirect", spec, type(None), [sock.fileno() for sock in sockets])
 
     async def set_redirect_rules(self, rules: RedirectRules, owner: HasFileno) -> None:
         """Replace the rules of a redirect that has a fault. The caller must then close its copy of their socket."""
         await self.call_with_fds("set_redirect_rules", rules, type(None), [owner.fileno()])
 
-    async def redirects(self) -> list[RedirectStatus]:
-        """Return the active redirects, and those that still drain."""
-        return await self.call("redirects", None, list[RedirectStatus])
+    async def redirects(self) -> list[str]:
+        """Return the names of the active redirects."""
+        return await self.call("redirects", None, list[str])
+
+    async def drain_redirect(self, request: DrainRequest) -> int:
+        """Switch a fault off, and drain its redirect unless another fault is on. Return the number of connections."""
+        return await self.call("drain_redirect", request, int)
 
     async def remove_proxy(self, name: str) -> None:
         """Stop a proxy and its connections. Idempotent."""

@@ -10,7 +10,7 @@ from typing import Protocol
 from raftchaos.proxy.control.scan_messages import ScanCommand, ScanReply
 from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.spec.proxy_spec import NODE_LEASE, FaultSpec, ProxySpec
-from raftchaos.proxy.spec.redirects import RedirectRules, RedirectSpec, RedirectStatus
+from raftchaos.proxy.spec.redirects import DrainRequest, RedirectRules, RedirectSpec
 
 
 class HasFileno(Protocol):
@@ -63,6 +63,7 @@ class ProxyControl(Protocol):
     async def revert(self, key: str) -> dict[str, int]:
         """Revert a fault and return its effects, or {} for an unknown key. The call is idempotent.
 
+        If the fault was the last on a redirect, the connections are closed and the tables deleted when this returns.
         If the data plane has died, its faults ended with it. The call then succeeds with the last known effects.
         """
         ...
@@ -105,17 +106,21 @@ class ProxyControl(Protocol):
         """
         ...
 
-    async def add_redirect(self, spec: RedirectSpec, nat_table: HasFileno, *listeners: HasFileno) -> None:
-        """Start the proxy of a redirect on copies of the sockets. It ends with its last fault or with its process."""
+    async def add_redirect(self, spec: RedirectSpec, *sockets: HasFileno) -> None:
+        """Start the proxy of a redirect, which ends with its last fault or with its process.
+
+        Args:
+            sockets: The owner of the NAT table, if the redirect is outbound, and then the listening sockets. The caller
+                must close its copies afterwards.
+        """
         ...
 
     async def set_redirect_rules(self, rules: RedirectRules, owner: HasFileno) -> None:
         """Replace the rules of a redirect that has a fault. The caller must then close its copy of their socket."""
         ...
 
-    @property
-    def redirects(self) -> list[RedirectStatus]:
-        """The active redirects and those that still drain, as last reported. A revert updates them."""
+    async def drain_redirect(self, request: DrainRequest) -> int:
+        """Switch a fault off, and drain its redirect unless another fault is on. Return the number of connections."""
         ...
 
     async def remove_proxy(self, name: str) -> None:

@@ -34,7 +34,7 @@ from raftchaos.proxy.control.messages import ControlRequest, ControlResponse, Le
 from raftchaos.proxy.control.scan_messages import ScanCommand
 from raftchaos.proxy.runtime.data_plane import DataPlane
 from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec
-from raftchaos.proxy.spec.redirects import RedirectRules, RedirectSpec
+from raftchaos.proxy.spec.redirects import DrainRequest, RedirectRules, RedirectSpec
 
 _MAX_CLIENTS: Final = 16
 
@@ -190,15 +190,16 @@ class ControlServer:
         return await self._data_plane.add_proxy(argument, *sockets), []
 
     async def _do_add_redirect(self, argument: RedirectSpec, fds: list[int]) -> HandlerResult:
-        """Start the proxy of a redirect. `fds` holds the owner of its NAT table, and then its listening sockets."""
-        if not fds[1:]:
-            raise UsageError(f"received {len(fds)} file descriptors, expected a netlink socket and listening sockets")
+        """Start the proxy of a redirect. `fds` holds the owner of its NAT table, if any, and its listening sockets."""
+        if len(fds) < (1 if argument.callers is None else 2):
+            raise UsageError(f"received {len(fds)} file descriptors, expected all sockets of the redirect")
         with contextlib.ExitStack() as stack:
-            sockets = [stack.enter_context(socket.socket(fileno=fds.pop(0)))]
+            nat_table = None if argument.callers is None else stack.enter_context(socket.socket(fileno=fds.pop(0)))
+            listeners = []
             while fds:
-                sockets.append(stack.enter_context(listening_socket(fds.pop(0))))
+                listeners.append(stack.enter_context(listening_socket(fds.pop(0))))
             stack.pop_all()
-        await self._data_plane.add_redirect(argument, *sockets)
+        await self._data_plane.add_redirect(argument, nat_table, *listeners)
         return None, []
 
     async def _do_set_redirect_rules(self, argument: RedirectRules, fds: list[int]) -> HandlerResult:
@@ -209,8 +210,12 @@ class ControlServer:
         return None, []
 
     async def _do_redirects(self, argument: None, fds: list[int]) -> HandlerResult:
-        """Return the active redirects, and those that still drain."""
+        """Return the names of the active redirects."""
         return self._data_plane.redirects(), []
+
+    async def _do_drain_redirect(self, argument: DrainRequest, fds: list[int]) -> HandlerResult:
+        """Switch a fault off, and drain its redirect unless another fault is on. Return the number of connections."""
+        return self._data_plane.drain_redirect(argument), []
 
     async def _do_remove_proxy(self, argument: str, fds: list[int]) -> HandlerResult:
         """Stop the proxy with the given name, along with its connections and faults."""
@@ -237,8 +242,13 @@ class ControlServer:
         return None, []
 
     async def _do_revert(self, argument: list[str], fds: list[int]) -> HandlerResult:
-        """Revert the faults with the given keys, and return their effect counters by key."""
-        return self._data_plane.revert(argument), []
+        """Revert the faults with the given keys, and return their effect counters by key.
+
+        The response waits until nothing is left of a redirect that has ended.
+        """
+        effects = self._data_plane.revert(argument)
+        await self._data_plane.wait_for_ended_redirects()
+        return effects, []
 
     async def _do_effects(self, argument: None, fds: list[int]) -> HandlerResult:
         """Return the effect counters of all active and ended faults, by key."""

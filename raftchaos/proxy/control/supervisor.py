@@ -18,7 +18,6 @@ import contextlib
 import logging
 from collections import deque
 from collections.abc import Callable, Coroutine, Sequence
-from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar, cast
 
@@ -44,13 +43,13 @@ from raftchaos.proxy.control.installation import installation_id
 from raftchaos.proxy.control.interface import HasFileno
 from raftchaos.proxy.control.messages import Telemetry
 from raftchaos.proxy.control.process_handle import CONTROL_BUSY_TIMEOUT, ProxyProcessHandle
-from raftchaos.proxy.control.redirect_watchdog import RedirectWatchdog, StatusQuery
+from raftchaos.proxy.control.redirect_watchdog import RedirectWatchdog
 from raftchaos.proxy.control.scan_messages import ScanCommand, ScanReply
 from raftchaos.proxy.control.socket_paths import draining_socket_path, draining_socket_paths
 from raftchaos.proxy.measurement.effects import Effects, merge_effects, merge_effects_by_key
 from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.spec.proxy_spec import LEASES, NODE_LEASE, FaultSpec, ProxySpec
-from raftchaos.proxy.spec.redirects import RedirectRules, RedirectSpec, RedirectStatus
+from raftchaos.proxy.spec.redirects import DrainRequest, RedirectRules, RedirectSpec
 
 CONTROL_PING_INTERVAL: Final = 1.0
 """The main process checks this often whether the proxy process responds."""
@@ -91,7 +90,7 @@ class ProxySupervisor:
         self._current_effects: dict[str, Effects] = {}  # The running process reported these at its last ping.
         self._lost_process_effects: dict[str, Effects] = {}
         self._draining = DrainingProcesses()
-        self._redirect_watchdog = RedirectWatchdog(self._redirect_queries)
+        self._redirect_watchdog = RedirectWatchdog()
         self._bucket_merger = BucketMerger()
         self._own_traffic = TrafficTotals().to_builtins()  # They change every second, but are rarely read.
         self._lease_ends = dict.fromkeys(LEASES, 0.0)
@@ -131,8 +130,6 @@ class ProxySupervisor:
             await self._start_process()
         for process in self._draining.processes:
             await self._take_over_listeners(process)
-        if self.has_inherited_process:
-            await self._redirect_watchdog.refresh()
         self._task = asyncio.get_running_loop().create_task(self._run())
 
     async def stop(self, *, shutdown: bool = True) -> None:
@@ -475,8 +472,6 @@ class ProxySupervisor:
         for outcome in outcomes:
             if isinstance(outcome, BaseException):
                 raise outcome
-        if self.redirects:
-            await self._redirect_watchdog.refresh()
         return merge_effects(cast(list[Effects], outcomes))
 
     async def _revert_in_current_process(self, key: str) -> Effects:
@@ -559,27 +554,21 @@ class ProxySupervisor:
                 raise
         self._proxies[proxy.name] = proxy, sockets
 
-    async def add_redirect(self, spec: RedirectSpec, nat_table: HasFileno, *listeners: HasFileno) -> None:
+    async def add_redirect(self, spec: RedirectSpec, *sockets: HasFileno) -> None:
         """Start the proxy of a redirect on copies of the sockets. It ends with its last fault or with its process."""
-        await self._require_client().add_redirect(spec, nat_table, *listeners)
-        await self._redirect_watchdog.refresh()
+        client = self._require_client()
+        process = self._child
+        assert process is not None
+        await client.add_redirect(spec, *sockets)
+        self._redirect_watchdog.watch(process, client)
 
     async def set_redirect_rules(self, rules: RedirectRules, owner: HasFileno) -> None:
         """Replace the rules of a redirect that has a fault. The caller must then close its copy of their socket."""
         await self._require_client().set_redirect_rules(rules, owner)
 
-    @property
-    def redirects(self) -> list[RedirectStatus]:
-        """The active redirects and those that still drain, as last reported. A revert updates them."""
-        return self._redirect_watchdog.statuses
-
-    def _redirect_queries(self) -> dict[ProxyProcessHandle, StatusQuery]:
-        queries: dict[ProxyProcessHandle, StatusQuery] = {
-            process.handle: partial(process.call, ProxyClient.redirects) for process in self._draining.processes
-        }
-        if self._child is not None and self._client is not None:
-            queries[self._child] = self._client.redirects
-        return queries
+    async def drain_redirect(self, request: DrainRequest) -> int:
+        """Switch a fault off, and drain its redirect unless another fault is on. Return the number of connections."""
+        return await self._require_client().drain_redirect(request)
 
     async def remove_proxy(self, name: str) -> None:
         """Stop a proxy, and close the process's copy of its socket. Idempotent."""

@@ -49,6 +49,7 @@ class MissCause(StrEnum):
     POSSIBLE_WRITE = "possible_write"
     ALREADY_CONNECTED = "already_open"
     OUTBOUND_NOT_REDIRECTED = "not_redirected"
+    NOT_HTTP_AS_STATED = "not_http_as_stated"
     PROXY_BYPASSED = "bypassed"
     SIGNAL_IGNORED = "signal_ignored"
     ROOM_LEFT = ROOM_LEFT_COUNTER

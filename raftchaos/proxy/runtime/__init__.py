@@ -12,7 +12,8 @@ The modules, starting with the highest level:
 - `data_plane` is the root object, with the timers for leases, pulses (faults that switch on and off) and statistics.
 - `fault_table` records which faults are active, under which lease, and what they have done.
 - `scans` carries out the commands of a scan on all of its proxies at once.
-- `redirects` owns the rules that redirect a running program to a proxy, and drains its connections afterwards.
+- `redirects` owns the rules that redirect a running program to a proxy, and closes its connections afterwards.
+- `callers` looks up the user who opened a redirected connection.
 - `proxy` is one proxy, with its connections and its faults.
 - `listener` accepts clients, or closes the port so that the kernel refuses them.
 - `connection` passes socket events to the engine and executes its commands.

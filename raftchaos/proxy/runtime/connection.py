@@ -40,6 +40,7 @@ from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.measurement.calls import CallDetector
 from raftchaos.proxy.measurement.counters import ProxyCounters
 from raftchaos.proxy.protocols.base import SessionState
+from raftchaos.proxy.protocols.first_bytes import HttpCheck
 from raftchaos.proxy.runtime.endpoints import (
     PAUSED_BY_UNREAD_RESPONSES,
     PAUSED_BY_WRITE_BUFFER,
@@ -88,6 +89,10 @@ class ProxyConnectionOwner(Protocol):
         """Unregister a connection whose sockets are both closed."""
         ...
 
+    def on_other_protocol(self) -> None:
+        """Handle a connection that had to be HTTP, but is not."""
+        ...
+
     async def connect_upstream(self, endpoint: SocketEndpoint, protocol: str) -> bool:
         """Connect the endpoint to the service, and return whether that succeeded.
 
@@ -107,6 +112,7 @@ class ProxyConnection:
         "_engine_timer",
         "_fast_path",
         "_fast_path_timer",
+        "_http_check",
         "_owner",
         "_silent_tls_client",
         "_splicer",
@@ -118,8 +124,9 @@ class ProxyConnection:
         "is_closed",
     )
 
-    def __init__(self, owner: ProxyConnectionOwner, engine: Engine) -> None:
+    def __init__(self, owner: ProxyConnectionOwner, engine: Engine, *, must_be_http: bool = False) -> None:
         self._owner = owner
+        self._http_check = HttpCheck() if must_be_http else None  # It is None once the check has passed.
         self._stats = owner.stats
         self.engine = engine
         self._fast_path = fast_path = FastPath(self, engine, owner.stats, owner.exchange_batch)
@@ -172,10 +179,26 @@ class ProxyConnection:
             self.abort()
         else:
             self._process_early_data()
-            for endpoint, opposite in zip(self._endpoints, self._endpoints[::-1], strict=True):
-                sink = opposite.transport
-                endpoint.write_to_opposite = None if sink is None or sink.is_closing() else sink.write
-            self._fast_path.refresh()
+            if self._http_check is None:
+                self._allow_fast_path()
+
+    def _allow_fast_path(self) -> None:
+        for endpoint, opposite in zip(self._endpoints, self._endpoints[::-1], strict=True):
+            sink = opposite.transport
+            endpoint.write_to_opposite = None if sink is None or sink.is_closing() else sink.write
+        self._fast_path.refresh()
+
+    def _may_be_http(self, check: HttpCheck, direction: int, data: bytes) -> bool:
+        """Pass data to the check. If the connection is not HTTP, reset it before the data can reach the other end."""
+        check.feed(direction, data)
+        if check.is_http is False:
+            self._owner.on_other_protocol()
+            self.reset()
+            return False
+        if check.is_http:
+            self._http_check = None
+            self._allow_fast_path()
+        return True
 
     def _process_early_data(self) -> None:
         """Process the data that the client sent before the service was connected, and resume reading."""
@@ -189,6 +212,10 @@ class ProxyConnection:
         """Handle data that `FastPath` did not accept."""
         engine = self.engine
         transport = self._endpoints[1 - direction].transport
+        check = self._http_check
+        # Without a transport, the data is reported again once the service is connected.
+        if check is not None and transport is not None and not self._may_be_http(check, direction, data):
+            return
         if not engine.is_passive:
             self._owner.check_lease(now)
             delay_path = self._fast_path.delay_path
@@ -367,10 +394,7 @@ class ProxyConnection:
             case Close():
                 self._close()
             case Reset():
-                for endpoint in self._endpoints:
-                    if endpoint.transport is not None:
-                        reset_on_close(endpoint.transport)
-                self.abort()
+                self.reset()
 
     def _writable_transport(self, direction: int) -> asyncio.Transport | None:
         """Stop splicing `direction`, and return the transport of its destination if that is still writable."""
@@ -394,6 +418,13 @@ class ProxyConnection:
             if endpoint.transport is not None:
                 endpoint.transport.close()
         self._finish_if_closed()
+
+    def reset(self) -> None:
+        """Close both sockets immediately, with a TCP reset."""
+        for endpoint in self._endpoints:
+            if endpoint.transport is not None:
+                reset_on_close(endpoint.transport)
+        self.abort()
 
     def abort(self) -> None:
         """Close both sockets immediately. Unsent data is lost."""

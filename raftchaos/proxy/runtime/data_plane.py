@@ -13,6 +13,7 @@ A fault's *effect* is a set of named counters that report what it has done.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import socket
 from collections import deque
 from collections.abc import Mapping, Sequence
@@ -31,7 +32,9 @@ from raftchaos.proxy.faults.scan import Scan
 from raftchaos.proxy.measurement.aggregator import TrafficAggregator
 from raftchaos.proxy.measurement.calls import take_call_log
 from raftchaos.proxy.measurement.effects import Effects
+from raftchaos.proxy.results.coverage import MissCause
 from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
+from raftchaos.proxy.runtime.callers import CallerTable
 from raftchaos.proxy.runtime.cluster_endpoints import ClusterPortMap
 from raftchaos.proxy.runtime.fast_path import ExchangeBatch
 from raftchaos.proxy.runtime.fault_table import FaultTable
@@ -42,7 +45,7 @@ from raftchaos.proxy.runtime.scans import ScanTarget, execute_scan_command
 from raftchaos.proxy.runtime.splice import SplicePoller
 from raftchaos.proxy.runtime.timers import create_timer_heap
 from raftchaos.proxy.spec.proxy_spec import NODE_LEASE, FaultSpec, ProxySpec
-from raftchaos.proxy.spec.redirects import RedirectRules, RedirectSpec, RedirectStatus
+from raftchaos.proxy.spec.redirects import DrainRequest, RedirectRules, RedirectSpec
 from raftchaos.proxy.tls.sni import PassthroughRelay
 
 _MAX_BUCKET_BYTES_PER_RESPONSE: Final = limits.MAX_CONTROL_FRAME_BYTES - limits.MAX_BUCKET_BYTES
@@ -74,11 +77,11 @@ class DataPlane:
         self._lease_timer: asyncio.TimerHandle | None = None
         self._pulse_timers: dict[str, asyncio.TimerHandle] = {}
         self._redirects: dict[str, HostedRedirect] = {}
-        self._ended_redirects: dict[asyncio.Task[None], HostedRedirect] = {}  # By the task that drains each.
+        self._closing_redirects: set[asyncio.Task[None]] = set()
         self._is_draining = False
         self._has_closed_last_bucket = False
 
-    async def add_proxy(self, spec: ProxySpec, *sockets: socket.socket) -> str:
+    async def add_proxy(self, spec: ProxySpec, *sockets: socket.socket, callers: CallerTable | None = None) -> str:
         """Start a proxy on listening sockets, and return its address. This takes ownership of the sockets.
 
         Adding the same proxy again only updates its forbidden ports. Adding a temporary proxy again also changes its
@@ -109,7 +112,7 @@ class DataPlane:
         except UnsupportedFormat:
             _close_all(sockets)
             raise
-        proxy = ProxyServer(spec, sockets, self, port_map)
+        proxy = ProxyServer(spec, sockets, self, port_map, callers)
         await proxy.start()
         self.proxies[spec.name] = proxy
         if spec.group:  # The proxy joins a running scan before its owner learns its address.
@@ -127,42 +130,73 @@ class DataPlane:
             self.aggregator.remove_proxy(name)
             await proxy.stop()
 
-    async def add_redirect(self, spec: RedirectSpec, nat_table: socket.socket, *listeners: socket.socket) -> None:
+    async def add_redirect(
+        self, spec: RedirectSpec, nat_table: socket.socket | None, *listeners: socket.socket
+    ) -> None:
         """Start the proxy of a redirect, and take ownership of the sockets. It lasts until its last fault ends.
+
+        Only an outbound redirect has a NAT table.
 
         Raises:
             UsageError: A different proxy has this name, or there are too many proxies.
         """
         name = spec.proxy.name
         self._end_redirect(name)
-        with nat_table:
-            await self.add_proxy(spec.proxy, *listeners)
-            on_rules_lost = partial(self._end_redirect, name)
-            self._redirects[name] = HostedRedirect(spec, self.proxies[name], nat_table, on_rules_lost)
+        with contextlib.ExitStack() as stack:
+            callers = None
+            if nat_table is not None and spec.callers is not None:
+                callers = CallerTable(spec.callers, stack.enter_context(nat_table))
+            await self.add_proxy(spec.proxy, *listeners, callers=callers)
+            self._redirects[name] = HostedRedirect(self.proxies[name], nat_table, partial(self._end_redirect, name))
+            stack.pop_all()
 
     def set_redirect_rules(self, rules: RedirectRules, owner: socket.socket) -> None:
         """Replace the rules of a redirect by those that a socket owns. Raises `UsageError` unless it has a fault."""
         if rules.proxy not in self._redirects or not self.fault_table.entries_on(rules.proxy):
             owner.close()
             raise UsageError(f"the redirect {rules.proxy} has ended")
-        self._redirects[rules.proxy].set_rules(owner, rules.renewal, rules.calls)
+        self._redirects[rules.proxy].set_rules(owner, rules.renewal)
 
-    def redirects(self) -> list[RedirectStatus]:
-        """Return the active redirects, and those that still drain."""
-        return [redirect.status for redirect in (*self._redirects.values(), *self._ended_redirects.values())]
+    def redirects(self) -> list[str]:
+        """Return the names of the active redirects."""
+        return sorted(self._redirects)
+
+    def drain_redirect(self, request: DrainRequest) -> int:
+        """Switch a fault off, and drain its redirect unless another fault is on. Return the number of connections."""
+        name = self.fault_table.switch_off(request.key)
+        if name is None or name not in self._redirects:
+            return 0
+        if all(entry.is_switched_off for entry in self.fault_table.entries_on(name)):
+            self._redirects[name].drain(needs_long_pause=request.needs_long_pause)
+        return self.proxies[name].client_count
+
+    def on_other_protocol(self, proxy: ProxyServer) -> None:
+        """End the redirect of a proxy, because one of its connections had to be HTTP but is not."""
+
+        def end_redirect() -> None:
+            name = proxy.spec.name
+            if self.proxies.get(name) is proxy:
+                for entry in self.fault_table.entries_on(name):
+                    entry.fault.effect.add(MissCause.NOT_HTTP_AS_STATED)
+                self._end_redirect(name)
+
+        asyncio.get_running_loop().call_soon(end_redirect)  # The connection is still handling its data.
 
     def _end_redirect(self, name: str) -> None:
-        """End a redirect and its faults, if there is one. Its name is free at once, while its connections drain."""
+        """End a redirect and its faults, if there is one, and begin to close it. Its name is free at once."""
         redirect = self._redirects.pop(name, None)
         if redirect is None:
             return
-        redirect.end()
         self.fault_table.on_proxy_removed(name)
         del self.proxies[name]
         self.aggregator.remove_proxy(name)
-        drain_task = asyncio.get_running_loop().create_task(redirect.drain())
-        self._ended_redirects[drain_task] = redirect
-        drain_task.add_done_callback(self._ended_redirects.pop)
+        closing = asyncio.get_running_loop().create_task(redirect.close())
+        self._closing_redirects.add(closing)
+        closing.add_done_callback(self._closing_redirects.discard)
+
+    async def wait_for_ended_redirects(self) -> None:
+        """Wait until the redirects that have ended have no connections and no tables."""
+        await asyncio.gather(*map(asyncio.shield, self._closing_redirects))
 
     async def drain(self) -> None:
         """Stop accepting connections for good. The open ones continue, and faults still act on them. Idempotent."""
@@ -178,8 +212,8 @@ class DataPlane:
     def _has_connections(self) -> bool:
         """Return whether a client is connected.
 
-        A proxy does not count a client during its TLS handshake, nor one whose TLS it passes through, and a transparent
-        proxy leaves its connections open when it is removed. The descriptors of the process show them all.
+        A proxy does not count a client during its TLS handshake, nor one whose TLS it passes through. The descriptors
+        of the process show them all.
         """
         return any(proxy.stats.active for proxy in self.proxies.values()) or any(
             map(_is_tcp_socket, portability.open_descriptors())
@@ -287,11 +321,7 @@ class DataPlane:
             timer.cancel()
         for name in list(self.proxies):
             await self.remove_proxy(name)
-        if self._ended_redirects:
-            _, unfinished = await asyncio.wait(self._ended_redirects, timeout=limits.REVERT_BUDGET)
-            for drain_task in unfinished:
-                drain_task.cancel()
-            await asyncio.gather(*unfinished, return_exceptions=True)
+        await self.wait_for_ended_redirects()
         self.passthrough.close()
         self.timers.close()
         if self.splices is not None:
@@ -309,8 +339,12 @@ class DataPlane:
         for proxy in self._proxies_of(target):
             self._update_faults(proxy, now)
         self._schedule_pulse(target, now)
-        if target in self._redirects and not self.fault_table.entries_on(target):
-            self._end_redirect(target)
+        if redirect := self._redirects.get(target):
+            if entries := self.fault_table.entries_on(target):
+                redirect.on_fault_injected()
+                self.proxies[target].must_be_http = any(entry.spec.must_be_http for entry in entries)
+            else:
+                self._end_redirect(target)
 
     def _update_faults(self, proxy: ProxyServer, now: float) -> None:
         """Apply the current faults to a proxy. A scan gives way to any other fault, which would falsify its results."""

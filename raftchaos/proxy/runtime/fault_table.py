@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from raftchaos.common import limits
@@ -83,10 +83,12 @@ class ActiveFault:
     fault: TrafficFault
     schedule: PulseSchedule | None = None
     """The schedule of the fault's pulse, or None if the fault is always on."""
+    is_switched_off: bool = False
+    """Whether the fault is off for good, and only keeps its redirect in place until it is reverted."""
 
     def is_on(self, now: float) -> bool:
         """Return whether the fault is switched on at this time."""
-        return self.schedule is None or self.schedule.is_on(now)
+        return not self.is_switched_off and (self.schedule is None or self.schedule.is_on(now))
 
 
 class FaultTable:
@@ -219,6 +221,16 @@ class FaultTable:
             except FaultRefused as error:
                 refusal_reasons[spec.key] = str(error)
         return refusal_reasons
+
+    def switch_off(self, key: str) -> str | None:
+        """Keep a fault from affecting anything, and return the name of its proxy, or None if it has ended."""
+        entry = self._active.get(key)
+        if entry is None:
+            return None
+        if not entry.is_switched_off:
+            self._active[key] = replace(entry, is_switched_off=True)
+            self._on_change(entry.spec.proxy)
+        return entry.spec.proxy
 
     def revert(self, *keys: str) -> dict[str, Effects]:
         """End faults permanently, so that a late request cannot inject them again. Return their effects."""

@@ -43,7 +43,7 @@ from raftchaos.common.network.own_addresses import Listener, on_all_addresses, r
 from raftchaos.common.system import portability
 from raftchaos.common.system.clock import Clock
 from raftchaos.common.system.portability import open_socket_of
-from raftchaos.proxy.engine.commands import Command
+from raftchaos.proxy.engine.commands import UPSTREAM, Command
 from raftchaos.proxy.engine.delay_queue import BufferBudget
 from raftchaos.proxy.engine.engine import Engine
 from raftchaos.proxy.engine.toxic import TrafficFault
@@ -52,12 +52,14 @@ from raftchaos.proxy.faults.connection_refused import ConnectionRefused
 from raftchaos.proxy.faults.tls_handshake import TlsHandshake
 from raftchaos.proxy.measurement.aggregator import TrafficAggregator
 from raftchaos.proxy.measurement.counters import ProxyCounters
+from raftchaos.proxy.protocols.first_bytes import HttpCheck
 from raftchaos.proxy.results.coverage import MissCause
 from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.runtime.announcements import bypasses_proxies
+from raftchaos.proxy.runtime.callers import CallerTable
 from raftchaos.proxy.runtime.cluster_endpoints import AddressRewritingLayer, ClusterPortMap
 from raftchaos.proxy.runtime.connection import ProxyConnection
-from raftchaos.proxy.runtime.endpoints import SocketEndpoint, reset_on_close
+from raftchaos.proxy.runtime.endpoints import LINGER_RESET, SocketEndpoint, reset_on_close
 from raftchaos.proxy.runtime.fast_path import ExchangeBatch
 from raftchaos.proxy.runtime.fault_table import FaultTable
 from raftchaos.proxy.runtime.host_header import HostHeaderRewriter
@@ -100,14 +102,26 @@ class SharedResources(Protocol):
     fault_table: FaultTable
     proxies: dict[str, ProxyServer]
 
+    def on_other_protocol(self, proxy: ProxyServer) -> None:
+        """End the redirect of a proxy, because one of its connections had to be HTTP but is not."""
+        ...
+
 
 class ProxyServer:
     """Accepts clients on one port and relays their connections to the upstream service."""
 
     def __init__(
-        self, spec: ProxySpec, sockets: Sequence[socket.socket], shared: SharedResources, cluster: ClusterPortMap | None
+        self,
+        spec: ProxySpec,
+        sockets: Sequence[socket.socket],
+        shared: SharedResources,
+        cluster: ClusterPortMap | None,
+        callers: CallerTable | None = None,
     ) -> None:
         self.cluster = cluster
+        self._callers = callers
+        self.must_be_http = False
+        """Whether a new connection that does not begin as HTTP ends the proxy's redirect."""
         self.sockets = sockets
         """The listening sockets. Only a temporary or outbound proxy has several, and a draining one has none."""
         self.address = spec.listen if spec.unix_upstream else format_address(*sockets[0].getsockname()[:2])
@@ -204,18 +218,19 @@ class ProxyServer:
         if self.cluster is not None:
             await self.cluster.freeze()
 
-    async def stop(self) -> None:
-        """Stop accepting, and close the open connections.
-
-        A proxy for a pod's inbound traffic leaves its connections open, because they need no rule to continue.
-        """
+    async def stop(self, *, resets_connections: bool = False) -> None:
+        """Stop accepting, and close or reset the open connections."""
         for listener in self._listeners:
             await listener.stop()
-        if self.spec.is_outbound or not self.spec.is_transparent:
-            for connection in list(self._connections):
+        for connection in list(self._connections):
+            if resets_connections:
+                connection.reset()
+            else:
                 connection.abort()
-            for task in self.passthrough_clients:
-                task.cancel()
+        for task, client in self.passthrough_clients.items():
+            if resets_connections and client.fileno() >= 0:
+                client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, LINGER_RESET)
+            task.cancel()
         for sock in self.sockets:
             sock.close()
         if self.cluster is not None:
@@ -232,7 +247,7 @@ class ProxyServer:
             self.exchange_batch.flush()
             self.stats.current_second.record_unserved(http=self.stats.requests > 0)
             return _ResetOnConnect()
-        connection = ProxyConnection(self, Engine(self.stats, self._shared.budget))
+        connection = ProxyConnection(self, Engine(self.stats, self._shared.budget), must_be_http=self.must_be_http)
         connection.client_fingerprint = fingerprint
         if not self._handles_starttls:
             return connection.client
@@ -394,10 +409,19 @@ class ProxyServer:
         async def connect_upstream() -> socket.socket:
             upstream = self._upstream_for(server_name)
             if upstream is None:
-                return await open_original_destination(accepted_socket, self.spec)
+                return await open_original_destination(accepted_socket, self.spec, self._callers)
             return await open_socket(*upstream, self._check_addresses, self._forward_proxy)
 
-        task = self._shared.passthrough.relay(accepted_socket, connect_upstream)
+        http_check = HttpCheck()
+
+        async def check_protocol(data: bytes) -> None:
+            http_check.feed(UPSTREAM, data)
+            if http_check.is_http is False:
+                self.on_other_protocol()
+                raise ConnectionAbortedError("the connection is not HTTP")
+
+        inspect = check_protocol if self.must_be_http else None
+        task = self._shared.passthrough.relay(accepted_socket, connect_upstream, inspect)
         if task is not None:
             self.passthrough_clients[task] = accepted_socket
             task.add_done_callback(self.passthrough_clients.pop)
@@ -545,6 +569,9 @@ class ProxyServer:
             if connection.client_fingerprint and connection.client_sent_data is not None:
                 self._record_certificate_trust(connection.client_fingerprint, trusts=connection.client_sent_data)
 
+    def on_other_protocol(self) -> None:
+        self._shared.on_other_protocol(self)
+
     async def connect_upstream(self, endpoint: SocketEndpoint, protocol: str) -> bool:
         # The client may be gone by the time of a second attempt, so its server name is read now.
         open_upstream = partial(self._open_upstream, endpoint.opposite, endpoint.opposite.server_name or "")
@@ -582,7 +609,7 @@ class ProxyServer:
             await connect_by_name(protocol_factory, *upstream, tls, self._check_addresses)
         # A transparent proxy connects to the client's original destination.
         elif (client_socket := open_socket_of(client.transport)) is not None:
-            await connect_transparently(protocol_factory, client_socket, self.spec, tls)
+            await connect_transparently(protocol_factory, client_socket, self.spec, self._callers, tls)
 
     async def _check_addresses(self, addresses: Sequence[AddrInfoType]) -> None:
         """Raise `PermissionError` if the proxy must not connect to one of the resolved addresses of its upstream."""

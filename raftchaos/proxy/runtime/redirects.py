@@ -1,10 +1,14 @@
-"""Keeps a redirect in place while its proxy has faults, and afterwards closes its connections without harming a call.
+"""Keeps a redirect in place while its proxy has faults, and closes all of its connections when the last one ends.
 
-The main process creates two nftables tables, each owned by a netlink socket, and passes these sockets to this process.
-The kernel deletes such a table when its socket is closed, so neither can outlive the process that listens.
+For outbound connections, the main process creates two nftables tables, each owned by a netlink socket, and passes these
+sockets to this process. The kernel deletes such a table when its socket is closed, so neither can outlive the process
+that listens.
 
 - The *rules* redirect new connections. They also expire unless this process renews them.
-- The *NAT table* redirects nothing. It keeps the kernel translating the connections that were redirected earlier.
+- The *NAT table* redirects nothing. It keeps the kernel translating the open connections, and records their users.
+
+To *drain* a redirect is to close each connection while it is idle. Only the main process asks for that, before a
+regular end. Whatever else ends a redirect, such as the lease or the reaper, closes the connections at once.
 """
 
 from __future__ import annotations
@@ -23,20 +27,12 @@ from raftchaos.common import limits
 from raftchaos.common.system.portability import open_socket_of
 from raftchaos.proxy.protocols.base import SessionState
 from raftchaos.proxy.runtime.proxy import ProxyServer
-from raftchaos.proxy.spec.redirects import RedirectedCalls, RedirectSpec, RedirectStatus
 
 _RENEWAL_SECONDS: Final = 1.0
-_POLL_SECONDS: Final = 0.05
-_POLL_SECONDS_PER_CONNECTION: Final = 0.0002
-"""This lengthens the interval, so that polling thousands of busy connections takes a small share of the CPU."""
-_IN_FLIGHT_SECONDS: Final = 0.25
-"""The time that the last connection attempts and the last closing packets get to arrive."""
-_PREFER_PAUSE_SECONDS: Final = 2.0
-"""For this long after the end, only a longer pause counts as idle, because calls tend to come in bursts."""
+_IN_FLIGHT_SECONDS: Final = 0.1
+"""The time that the last closing packets get to cross loopback."""
 _LONG_PAUSE_SECONDS: Final = 0.75
 _SHORT_PAUSE_SECONDS: Final = 0.05
-_UNANSWERED_PAUSE_SECONDS: Final = 60.0
-"""After this time, a client's last encrypted bytes are taken for an acknowledgment, as in HTTP/2, not for a request."""
 _TCP_INFO_AGES: Final = struct.Struct("=44xI4xI")  # milliseconds since data was last sent and last received
 
 log = logging.getLogger("raftchaos.proxy")
@@ -49,94 +45,85 @@ class Pause(NamedTuple):
     follows_response: bool
 
 
-def may_close(state: SessionState, pause: Pause, *, is_http: bool, seconds_since_end: float) -> bool:
-    """Return whether closing a connection now would interrupt neither a call nor a transaction."""
-    prefers_pause = seconds_since_end < _PREFER_PAUSE_SECONDS
+def is_idle(state: SessionState, pause: Pause, *, needs_long_pause: bool) -> bool:
+    """Return whether a connection seems to have neither a call nor a transaction in progress.
+
+    If the proxy cannot read the protocol, only a pause after data from the server speaks for that.
+    """
     if state is SessionState.IDLE:
-        return pause.seconds >= _SHORT_PAUSE_SECONDS or not prefers_pause
-    if state is SessionState.IN_USE or not is_http:
+        return pause.seconds >= _SHORT_PAUSE_SECONDS or not needs_long_pause
+    if state is SessionState.IN_USE or not pause.follows_response:
         return False
-    if not pause.follows_response:
-        return pause.seconds >= _UNANSWERED_PAUSE_SECONDS
-    return pause.seconds >= (_LONG_PAUSE_SECONDS if prefers_pause else _SHORT_PAUSE_SECONDS)
+    return pause.seconds >= (_LONG_PAUSE_SECONDS if needs_long_pause else _SHORT_PAUSE_SECONDS)
 
 
 class HostedRedirect:
     """The data plane's part of one redirect."""
 
-    def __init__(
-        self, spec: RedirectSpec, proxy: ProxyServer, nat_table: socket.socket, on_rules_lost: Callable[[], None]
-    ) -> None:
-        """Take ownership of `nat_table`. `on_rules_lost` is called if the rules expire or never arrive."""
-        self._spec = spec
+    def __init__(self, proxy: ProxyServer, nat_table: socket.socket | None, on_abandoned: Callable[[], None]) -> None:
+        """Start to host a redirect, and take ownership of `nat_table`, which only an outbound one has.
+
+        `on_abandoned` is called if the rules expire, or if no fault arrives within the length of a lease.
+        """
         self._proxy = proxy
-        self._nat_table = _closed_last_at_exit(nat_table)
-        self._on_rules_lost = on_rules_lost
+        self._nat_sockets = () if nat_table is None else (nat_table, _closed_last_at_exit(nat_table))
+        self._on_abandoned = on_abandoned
         self._rules: socket.socket | None = None
-        self._calls: RedirectedCalls | None = None
-        self._has_ended = False
-        self._timer = asyncio.get_running_loop().call_later(limits.LEASE_SECONDS, on_rules_lost)
+        self._renewal_timer: asyncio.TimerHandle | None = None
+        self._first_fault_timer = asyncio.get_running_loop().call_later(limits.LEASE_SECONDS, on_abandoned)
 
-    @property
-    def status(self) -> RedirectStatus:
-        """The state of the redirect, and the number of its connections."""
-        return RedirectStatus(
-            self._spec.client, self._spec.destination, self._has_ended, self._proxy.client_count, self._calls
-        )
+    def on_fault_injected(self) -> None:
+        """Note that the proxy has a fault, whose lease now limits the redirect."""
+        self._first_fault_timer.cancel()
 
-    def set_rules(self, rules: socket.socket, renewal: bytes, calls: RedirectedCalls) -> None:
+    def set_rules(self, rules: socket.socket, renewal: bytes) -> None:
         """Take ownership of the socket of new rules, and delete the previous rules."""
         self._delete_rules()
         self._rules = rules
-        self._calls = calls
         self._renew(rules, renewal)
 
     def _renew(self, rules: socket.socket, renewal: bytes) -> None:
         if _transact(rules, renewal):
-            self._timer = asyncio.get_running_loop().call_later(_RENEWAL_SECONDS, self._renew, rules, renewal)
+            self._renewal_timer = asyncio.get_running_loop().call_later(_RENEWAL_SECONDS, self._renew, rules, renewal)
         else:
-            log.warning("the rules of the redirect %s have expired", self._spec.proxy.name)
-            self._on_rules_lost()
+            log.warning("the rules of the redirect %s have expired", self._proxy.spec.name)
+            self._on_abandoned()
 
     def _delete_rules(self) -> None:
-        self._timer.cancel()
+        if self._renewal_timer is not None:
+            self._renewal_timer.cancel()
         if self._rules is not None:
             self._rules.close()
             self._rules = None
 
-    def end(self) -> None:
-        """Let new connections go directly to their destinations. The caller must then run `drain`."""
-        self._has_ended = True
+    def drain(self, *, needs_long_pause: bool) -> None:
+        """Let new connections go directly to their destinations, and close those that are idle now."""
         self._delete_rules()
 
-    async def drain(self) -> None:
-        """Close each connection once it is idle, and then delete the NAT table. If cancelled, close them all."""
-        ended_at = self._proxy.now()
-        try:
-            self._close_idle_connections(0.0)
-            await asyncio.sleep(_IN_FLIGHT_SECONDS)
-            await self._proxy.drain()
-            while count := self._proxy.client_count:
-                self._close_idle_connections(self._proxy.now() - ended_at)
-                await asyncio.sleep(_POLL_SECONDS + count * _POLL_SECONDS_PER_CONNECTION)
-        finally:
-            with self._nat_table:
-                await self._proxy.stop()
-                await asyncio.sleep(_IN_FLIGHT_SECONDS)
-
-    def _close_idle_connections(self, seconds_since_end: float) -> None:
-        def is_idle(state: SessionState, client: socket.socket | None) -> bool:
+        def may_close(state: SessionState, client: socket.socket | None) -> bool:
             pause = None if client is None else _current_pause(client)
-            if pause is None:
-                return False
-            return may_close(state, pause, is_http=self._spec.is_http, seconds_since_end=seconds_since_end)
+            return pause is not None and is_idle(state, pause, needs_long_pause=needs_long_pause)
 
         for connection in self._proxy.connections:
-            if is_idle(connection.session_state(), open_socket_of(connection.client.transport)):
+            if may_close(connection.session_state(), open_socket_of(connection.client.transport)):
                 connection.abort()
         for relay, client in list(self._proxy.passthrough_clients.items()):
-            if is_idle(SessionState.UNKNOWN, client):
+            if may_close(SessionState.UNKNOWN, client):
                 relay.cancel()
+
+    async def close(self) -> None:
+        """Close all connections, and delete both tables.
+
+        A connection that is in use is reset, so that neither end takes a part of a message for the whole.
+        """
+        self._first_fault_timer.cancel()
+        try:
+            self.drain(needs_long_pause=False)
+            await self._proxy.stop(resets_connections=True)
+            await asyncio.sleep(_IN_FLIGHT_SECONDS)
+        finally:
+            for sock in self._nat_sockets:
+                sock.close()
 
 
 def _transact(netlink_socket: socket.socket, transaction: bytes) -> bool:
@@ -163,12 +150,12 @@ def _current_pause(client: socket.socket) -> Pause | None:
 
 
 def _closed_last_at_exit(sock: socket.socket) -> socket.socket:
-    """Move a socket into the receive queue of a new Unix socket, and return that. Closing it closes both.
+    """Put a copy of a socket into the receive queue of a new Unix socket, and return that. Closing it closes both.
 
     When a process is killed, Linux releases such a socket only after all of the process's own. The packets that close
     the relayed connections are then still translated. Otherwise, a client that only listens would wait forever.
     """
     sender, receiver = socket.socketpair()
-    with sender, sock:
+    with sender:
         socket.send_fds(sender, [b"\0"], [sock.fileno()])
     return receiver

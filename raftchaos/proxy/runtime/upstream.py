@@ -2,8 +2,8 @@
 
 A normal proxy resolves the service's name and tries its addresses as a direct client would (Happy Eyeballs, RFC 8305).
 A *transparent* proxy receives its traffic through a redirect rule. It connects to the client's original
-destination, in the same network namespace. An HTTPS service may have to be reached through a company's *forward
-proxy*, and a captured program may use a service on a Unix socket.
+destination, in the same network namespace, and for an outbound call as the same user. An HTTPS service may have to be
+reached through a company's *forward proxy*, and a captured program may use a service on a Unix socket.
 """
 
 from __future__ import annotations
@@ -26,6 +26,8 @@ from raftchaos.common.network.address import parse_service
 from raftchaos.common.network.forward_proxy import ForwardProxy
 from raftchaos.common.network.redirect import destination_before_nat
 from raftchaos.common.system.portability import nonblocking_unix_socket, short_socket_path
+from raftchaos.common.system.users import User, create_tcp_socket_as
+from raftchaos.proxy.runtime.callers import CallerTable
 from raftchaos.proxy.spec.proxy_spec import ProxySpec
 
 HAPPY_EYEBALLS_DELAY: Final = 0.25
@@ -122,7 +124,11 @@ async def open_socket(
 
 
 async def connect_transparently(
-    protocol_factory: Callable[[], asyncio.Protocol], client: socket.socket, spec: ProxySpec, tls: ssl.SSLContext | None
+    protocol_factory: Callable[[], asyncio.Protocol],
+    client: socket.socket,
+    spec: ProxySpec,
+    callers: CallerTable | None,
+    tls: ssl.SSLContext | None,
 ) -> None:
     """Connect to the original destination of a redirected client.
 
@@ -133,21 +139,25 @@ async def connect_transparently(
         TimeoutError: Connecting took too long.
     """
     host, _, _ = parse_service(spec.upstream)
-    sock = await open_original_destination(client, spec)
+    sock = await open_original_destination(client, spec, callers)
     with _closing_on_error(sock):
         async with asyncio.timeout(limits.PROXY_CONNECT_TIMEOUT):
             await _attach_to_loop(protocol_factory, sock, **({"ssl": tls, "server_hostname": host} if tls else {}))
 
 
-async def open_original_destination(client: socket.socket, spec: ProxySpec) -> socket.socket:
+async def open_original_destination(
+    client: socket.socket, spec: ProxySpec, callers: CallerTable | None
+) -> socket.socket:
     """Return a socket that is connected to the original destination of a redirected client.
 
     Args:
         client: The accepted socket.
         spec: The transparent proxy that has accepted it.
+        callers: The users of an outbound proxy's clients. The socket belongs to the same user as the client's, so that
+            the firewall admits and refuses what it would without the proxy.
 
     Raises:
-        OSError: The destination is unreachable, or the client connected to the proxy's own port.
+        OSError: The destination is unreachable, the client's user is unknown, or it connected to the proxy's own port.
         TimeoutError: Connecting took longer than `limits.PROXY_CONNECT_TIMEOUT`.
     """
     if spec.is_outbound:
@@ -158,7 +168,8 @@ async def open_original_destination(client: socket.socket, spec: ProxySpec) -> s
         was_redirected = destination[1] == parse_service(spec.upstream)[1]
     if not was_redirected:  # The proxy would connect to itself.
         raise ConnectionRefusedError("the client connected directly to the proxy's own port")
-    with _closing_on_error(_socket_in_namespace_of(client)) as sock:
+    user = None if callers is None else callers.find_user(client)
+    with _closing_on_error(_socket_in_namespace_of(client, user)) as sock:
         sock.setblocking(False)
         if spec.is_outbound:
             # The server may admit its clients by their addresses, as pg_hba.conf does.
@@ -172,8 +183,8 @@ async def open_original_destination(client: socket.socket, spec: ProxySpec) -> s
     return sock
 
 
-def _socket_in_namespace_of(other: socket.socket) -> socket.socket:
-    """Create a socket in the network namespace of `other`, by briefly entering that namespace. Raises OSError."""
+def _socket_in_namespace_of(other: socket.socket, user: User | None) -> socket.socket:
+    """Create a socket of a user, or else of this process, in the network namespace of `other`. Raises OSError."""
     libc = ctypes.CDLL(None, use_errno=True)
     target_namespace = fcntl.ioctl(other.fileno(), _SIOCGSKNS)
     own_namespace = os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
@@ -181,7 +192,7 @@ def _socket_in_namespace_of(other: socket.socket) -> socket.socket:
         if libc.setns(target_namespace, _CLONE_NEWNET):
             raise OSError(ctypes.get_errno(), "cannot enter the pod's network namespace")
         try:
-            return socket.socket(other.family, socket.SOCK_STREAM)
+            return socket.socket(other.family) if user is None else create_tcp_socket_as(user, other.family)
         finally:
             if libc.setns(own_namespace, _CLONE_NEWNET):
                 # Exit, because all other proxies would otherwise connect from the pod's namespace.

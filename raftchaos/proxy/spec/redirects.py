@@ -1,4 +1,4 @@
-"""The messages about *redirects*, which send the outbound connections of running programs to a transparent proxy."""
+"""The messages about *redirects*, which send the connections of running programs to a transparent proxy."""
 
 from __future__ import annotations
 
@@ -6,27 +6,19 @@ from raftchaos.common.records.record import Record
 from raftchaos.proxy.spec.proxy_spec import ProxySpec
 
 
+class CallerMaps(Record, frozen=True, forbid_unknown_fields=False):
+    """The nftables maps that lead from the ports and the source address of a connection to its user and group."""
+
+    table: str
+    name_by_ip_version: dict[int, str]
+
+
 class RedirectSpec(Record, frozen=True, forbid_unknown_fields=False):
     """A redirect, which is known by the name of its proxy."""
 
     proxy: ProxySpec
-    client: str
-    """The redirected programs, in the user's words."""
-    destination: str
-    """What they call, in the user's words."""
-    is_http: bool
-    """Whether the calls are known to be HTTP, so that even an encrypted connection holds no transaction."""
-
-
-class RedirectedCalls(Record, frozen=True, forbid_unknown_fields=False):
-    """What the rules of a redirect select. The proxy process remembers it for as long as it relays those calls."""
-
-    namespace: int
-    """The inode of the clients' network namespace."""
-    service: str | None
-    """The full name of the calling service, or None for all programs."""
-    destinations: tuple[tuple[str, int], ...]
-    """The IP addresses and ports that the clients dial."""
+    callers: CallerMaps | None = None
+    """The maps in the NAT table of an outbound redirect, or None for the inbound connections of a pod."""
 
 
 class RedirectRules(Record, frozen=True, forbid_unknown_fields=False):
@@ -35,15 +27,11 @@ class RedirectRules(Record, frozen=True, forbid_unknown_fields=False):
     proxy: str
     renewal: bytes
     """The nftables transaction that extends the rules by the length of a lease. The kernel replies only on failure."""
-    calls: RedirectedCalls
 
 
-class RedirectStatus(Record, frozen=True, forbid_unknown_fields=False):
-    """A redirect that is active, or that has ended and may still relay connections."""
+class DrainRequest(Record, frozen=True, forbid_unknown_fields=False):
+    """A request to switch off a fault on a redirect, and to close the idle connections if no other fault is on."""
 
-    client: str
-    destination: str
-    has_ended: bool
-    connections: int
-    calls: RedirectedCalls | None = None
-    """What the latest rules selected, or None if there were none yet."""
+    key: str
+    needs_long_pause: bool
+    """Whether a connection counts as idle only after a longer pause, because calls tend to come in bursts."""

@@ -62,6 +62,8 @@ class ClientHello(NamedTuple):
 
     It is the same for all connections of a program, and differs between most TLS libraries and configurations.
     """
+    protocols: tuple[str, ...] = ()
+    """The application protocols that the client offers (ALPN), such as "h2"."""
 
 
 def parse_server_name(data: bytes) -> str | None:
@@ -112,7 +114,19 @@ def _parse_hello_body(body: bytes) -> ClientHello:
     host = name_list[5 : 5 + _read_uint16(name_list, 3)].decode("latin-1").lower()
     cipher_ids = frozenset(_read_uint16(ciphers, index) for index in range(0, len(ciphers), 2)) - _UNSTABLE_IDS
     extension_ids = frozenset(extensions) - _UNSTABLE_IDS
-    return ClientHello(host, hash((cipher_ids, extension_ids, extensions.get(_EXTENSION_ALPN))))
+    protocols = _parse_protocols(extensions.get(_EXTENSION_ALPN, b""))
+    return ClientHello(host, hash((cipher_ids, extension_ids, protocols)), protocols)
+
+
+def _parse_protocols(extension: bytes) -> tuple[str, ...]:
+    """Parse the ALPN extension: the length of the list (2 bytes), and then each name after its length (1 byte)."""
+    protocols = []
+    offset = 2
+    while offset < len(extension):
+        end = offset + 1 + extension[offset]
+        protocols.append(extension[offset + 1 : end].decode("latin-1"))
+        offset = end
+    return tuple(protocols)
 
 
 def _read_uint16(data: bytes, offset: int) -> int:
@@ -133,10 +147,7 @@ async def peek_client_hello(client: socket.socket, timeout: float = _CLIENT_HELL
 
 
 class PassthroughRelay:
-    """Relays connections without changing them.
-
-    A relayed connection stays open even if the proxy that accepted it is removed.
-    """
+    """Relays connections without changing them."""
 
     def __init__(self) -> None:
         self._relays: set[asyncio.Task[None]] = set()

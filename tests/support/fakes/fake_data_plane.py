@@ -7,7 +7,7 @@ from raftchaos.common.system.clock import Clock
 from raftchaos.proxy.control.interface import HasFileno
 from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.spec.proxy_spec import MAIN_LEASE, NODE_LEASE, FaultSpec, ProxySpec
-from raftchaos.proxy.spec.redirects import RedirectRules, RedirectSpec, RedirectStatus
+from raftchaos.proxy.spec.redirects import DrainRequest, RedirectRules, RedirectSpec
 
 
 class FakeDataPlane:
@@ -94,7 +94,7 @@ class FakeDataPlane:
         """Add a proxy."""
         self._proxies[proxy.name] = sockets[0]
 
-    async def add_redirect(self, spec: RedirectSpec, nat_table: HasFileno, *listeners: HasFileno) -> None:
+    async def add_redirect(self, spec: RedirectSpec, *sockets: HasFileno) -> None:
         """Start the proxy of a redirect on copies of the sockets. It ends with its last fault or with its process."""
         raise Refused("a redirect needs a real proxy process")
 
@@ -102,10 +102,9 @@ class FakeDataPlane:
         """Replace the rules of a redirect that has a fault. The caller must then close its copy of their socket."""
         raise Refused("a redirect needs a real proxy process")
 
-    @property
-    def redirects(self) -> list[RedirectStatus]:
-        """The active redirects and those that still drain, as last reported. A revert updates them."""
-        return []
+    async def drain_redirect(self, request: DrainRequest) -> int:
+        """Switch a fault off, and drain its redirect unless another fault is on. Return the number of connections."""
+        raise Refused("a redirect needs a real proxy process")
 
     async def remove_proxy(self, name: str) -> None:
         """Remove a proxy and its faults."""

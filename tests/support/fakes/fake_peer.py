@@ -41,7 +41,6 @@ from raftchaos.experiments.results.scan_report import ScanReport
 from raftchaos.experiments.results.tasks import PlannedMetricProbe
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.faults.results.observed_faults import ObservedFault
-from raftchaos.faults.results.relayed import RelayedConnections
 from raftchaos.faults.runtime.interface import DryRunDetails
 from raftchaos.monitoring.peer_health import PeerHealth
 from raftchaos.peer.api.events import EventFeed
@@ -280,9 +279,6 @@ class FakePeer:
     @property
     def unsupported_faults(self) -> Mapping[str, str]:
         return {"reset_peer": "this machine has no proxy process"}
-
-    def relayed_connections(self) -> Sequence[RelayedConnections]:
-        return ()
 
     def active_faults(self) -> Sequence[ActiveFault]:
         runs = [run for run in self.machine.state.runs.values() if run.live and run.node == self._name]

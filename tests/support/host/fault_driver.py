@@ -73,6 +73,10 @@ class FaultDriver:
         for target in self.targets:
             await self.fault.inject(self.key, target, self.parameters, seed, boot_time() + lease)
 
+    async def drain(self) -> None:
+        """Let the fault's connections become idle, as the main process does before a regular end."""
+        await asyncio.gather(*(self.fault.drain(self.key, target) for target in self.targets))
+
     async def revert(self) -> dict[str, int]:
         """Revert the fault as the main process does, and return its summed effects."""
         return sum_effects([await self._revert(target) for target in self.targets])

@@ -184,7 +184,7 @@ def test_a_delay_is_refused_if_it_would_reach_the_redirected_calls_of_a_neighbor
     assert "shop cannot be told apart from billing" in refusal.output
 
 
-def test_a_delay_yields_to_a_later_redirect_of_a_neighbor_until_that_has_drained(a: Host, b: Host) -> None:
+def test_a_delay_yields_to_a_later_redirect_of_a_neighbor_until_that_has_ended(a: Host, b: Host) -> None:
     shop = Program(b, "shop", f"call {A} 7001", uid=2001)
     billing = Program(b, "billing", f"call {A} 7001", uid=2002)
     billing.wait_until_calls(is_fast)
@@ -192,25 +192,22 @@ def test_a_delay_yields_to_a_later_redirect_of_a_neighbor_until_that_has_drained
     b.run(f"{delay} --duration 300")
     shop.wait_until_calls(is_slow)
     redirect = inject_command("latency", service="billing", dependency="store", latencyMs=1)
-    b.run(f"{redirect} --allow closeDatabaseConnections --duration 3")
-    b.repeat_until("raftchaos status", "1 connection from billing to store")
+    b.run(f"{redirect} --allow closeDatabaseConnections --duration 10")
+    wait_until(lambda: "shop cannot be told apart" in b.attempt(f"{delay} --dry-run").output, TIMEOUT, "it is refused")
+    shop.wait_until_calls(is_fast)
     billing.wait_until_calls(is_fast)
-    assert "shop cannot be told apart from billing" in b.attempt(f"{delay} --dry-run").output
-    billing.stop()
     b.repeat_until(f"{delay} --dry-run", "the calls of shop")
 
 
-def test_a_reload_keeps_a_relayed_connection(a: Host, b: Host) -> None:
+def test_a_reload_leaves_no_connection_relayed(a: Host, b: Host) -> None:
     shop = Program(b, "shop", f"call {A} 7001", uid=2001)
     shop.wait_until_calls(is_fast)
     command = inject_command("latency", service="shop", dependency="store", latencyMs=300)
     b.run(f"{command} --allow closeDatabaseConnections --duration 300")
     shop.wait_until_calls(is_slow)
-    started_at = time.time()
     b.run("raftchaos reload")
     shop.wait_until_calls(is_fast)
-    assert math.inf not in shop.durations(started_at)
-    b.repeat_until("raftchaos status", "1 connection from shop to store")
+    assert (b.run("nft list ruleset"), "fwmark" in b.run("ss -Htne")) == ("", False)
 
 
 def test_a_schedule_finds_its_service_when_it_fires(a: Host, b: Host) -> None:

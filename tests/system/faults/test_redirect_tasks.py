@@ -84,7 +84,7 @@ def test_a_pool_needs_consent_and_its_errors_at_the_switch_do_not_count(system: 
 
     write_experiment(system.a, "postgresql_error")  # It affects only writes, and the shop makes none.
     assert outcome_of(system.a, submit(system.a)) == ("inconclusive", {"faultAffectedNothing", "redirectErrorsIgnored"})
-    wait_for(system.b, "! nft list ruleset | grep -q table")
+    assert not system.b.run("nft list ruleset")
 
 
 def test_a_pool_that_never_reconnects_fails(system: RunningSystem) -> None:
@@ -114,16 +114,10 @@ def test_a_redirect_outlasts_the_leader(system: RunningSystem) -> None:
     assert result_of(system.c, task)["verdict"] == "passed"
 
 
-def test_halt_and_status_list_a_transaction_that_is_still_relayed(system: RunningSystem) -> None:
-    consents = " ".join(f"--allow {consent}" for consent in CONSENTS)
-    system.a.run(f"raftchaos fault inject postgresql_error --node b --set dependency=postgres {consents} --duration 5m")
-    wait_for(system.a, "raftchaos fault list | grep -q postgresql_error")
-    statements = "echo 'BEGIN; SELECT 1;'; until [ -e finish ]; do sleep 0.2; done; echo 'COMMIT;'"
-    system.b.run(f"({statements}) | psql -h 10.78.0.1 -U shop postgres &> psql.log &")
-    wait_for(system.b, "grep -q row psql.log")
-
-    assert "still relayed on b" in system.a.run("raftchaos halt")
-    wait_for(system.c, 'raftchaos status | grep -q "still relayed on b: 1 connection "')
-    system.b.run("touch finish")
-    wait_for(system.b, "grep -q COMMIT psql.log")
-    wait_for(system.c, '! raftchaos status | grep -q "still relayed"')
+def test_a_database_that_is_said_to_be_http_keeps_its_connections(system: RunningSystem) -> None:
+    write_experiment(system.a, "http_error", allow=[], speaksHttp=True)
+    connections = "ss -Htn state established dport = :5432 | sort"
+    before = system.b.run(connections)
+    result = result_of(system.a, submit(system.a))
+    assert (result["verdict"], "does not answer as HTTP" in result["reason"]) == ("inconclusive", True)
+    assert system.b.run(connections) == before != ""

@@ -33,6 +33,7 @@ from raftchaos.faults.spec.network_parameters import NetworkParameters
 from raftchaos.faults.spec.process_selector import ProcessSelection
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.faults.spec.resolved import Pod, ResolvedFault, ResolvedStep
+from raftchaos.faults.spec.traffic_access import TrafficAccess
 from raftchaos.peer.kubernetes.request_authorization import authorize_requests
 from raftchaos.probes.catalog import PROBES, probe_type
 from raftchaos.probes.catalog.base import CONNECTS_TO_URL
@@ -67,6 +68,9 @@ class RecordingFault:
 
     def resolve(self, *_: object) -> tuple[str, ...]:
         return ("process:1",)
+
+    def traffic_access(self, *_: object) -> TrafficAccess:
+        return TrafficAccess()
 
     def dry_run(self, *_: object) -> str | None:
         self._calls.append("foretold")
@@ -411,4 +415,4 @@ def test_a_fault_for_a_pod_that_has_just_ended_does_not_hit_the_node(
 
 def test_no_authorization_is_needed_outside_kubernetes() -> None:
     assert authorization.build_authorizer("") is None
-    assert targets.TargetResolver("a", FakeDataPlane(FakeClock()), tuple, None)
+    assert targets.TargetResolver("a", FakeDataPlane(FakeClock()), tuple, None, allows_link_local=False)

@@ -25,8 +25,12 @@ from raftchaos.faults.spec.resolved import Pod
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.proxy.results.coverage import MissCause
 from raftchaos.proxy.spec.kubelet_probes import KUBELET_PROBES_SAFEGUARD, KubeletProbe
-from raftchaos.proxy.spec.proxy_spec import to_proxy_name
+from raftchaos.proxy.spec.proxy_spec import FaultSpec, to_proxy_name
 from tests.support.waiting import until
+
+
+def latency_on(target: str, key: str) -> FaultSpec:
+    return FaultSpec(key, "latency", target.removeprefix("proxy:"), {}, 1, SystemClock().boot() + 600)
 
 
 @pytest.mark.root
@@ -40,18 +44,18 @@ async def test_a_fault_that_begins_as_the_last_one_ends_has_a_proxy(
     (target,) = redirector.resolve([Pod("shop", "web", "uid-1", "app", "node-1", (80,))])
     await proxy.start()
     try:
-        for _ in range(20):
-            await redirector.acquire_proxy(target)
-            await asyncio.gather(redirector.release_proxy(target), redirector.acquire_proxy(target))
-            listener = host.pod_ports[target].listener
-            assert listener is not None
-            _, writer = await asyncio.open_connection("127.0.0.1", listener.getsockname()[1])
+        for number in range(5):
+            first, second, cancelled = (latency_on(target, f"{number}-{name}") for name in "abc")
+            await redirector.attach(target, first)
+            await asyncio.gather(redirector.detach(target, first.key), redirector.attach(target, second))
+            _, writer = await asyncio.open_connection("127.0.0.1", host.pod_ports[target].proxy_port)
             writer.close()
-            closing = asyncio.create_task(redirector.release_proxy(target))
-            opening = asyncio.create_task(redirector.acquire_proxy(target))
+            closing = asyncio.create_task(redirector.detach(target, second.key))
+            opening = asyncio.create_task(redirector.attach(target, cancelled))
             await asyncio.sleep(0)
             opening.cancel()
             await asyncio.wait([closing, opening])
+            await redirector.detach(target, cancelled.key)
             assert opening.cancelled()
             assert not host.pod_ports
             assert not await proxy.proxies()
@@ -99,11 +103,12 @@ async def test_a_cancelled_fault_leaves_no_socket_open(data_dir: Path, monkeypat
     host = Host(proxy=ProxySupervisor(data_dir / "proxy", SystemClock()), data_dir=data_dir)
     redirector = PodRedirector(host, "latency")
     (target,) = redirector.resolve(pods_of(2))
-    opening = asyncio.create_task(redirector.acquire_proxy(target))
+    opening = asyncio.create_task(redirector.attach(target, latency_on(target, "a")))
     assert await asyncio.to_thread(begun.wait, 30)
     opening.cancel()
     cancelled.set()
     await asyncio.wait([opening])
+    await redirector.detach(target, "a")
     assert (opening.cancelled(), sockets[0].fileno(), host.pod_ports) == (True, -1, {})
 
 
@@ -118,7 +123,7 @@ async def test_an_unreachable_pod_does_not_block_the_lease_renewal_of_others(
         for number in (1, 2):
             (target,) = redirector.resolve(pods_of(number))
             redirector.undo_steps("run#0", target)
-            host.pod_ports[target] = PodPort(netns.own_namespace(), 80, listener)
+            host.pod_ports[target] = PodPort(netns.own_namespace(), 80, listener.getsockname()[1])
             await redirector.start_redirect("run#0", target, now + 10)
         with pytest.raises(InjectionFailed, match="no answer in time"):
             await redirector.renew(now + 20)

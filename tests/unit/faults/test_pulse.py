@@ -28,6 +28,7 @@ from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.faults.runtime.injection import undo_parameters
 from raftchaos.faults.runtime.pulse import beats
 from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
+from raftchaos.faults.spec.traffic_access import TrafficAccess
 from raftchaos.proxy.results.effects import AWAY_MS_COUNTER
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 from tests.support.faults.executor_driver import undo_open_records
@@ -66,6 +67,12 @@ class RecordingFault:
 
     def resolve(self, parameters: Parameters, node: NodeContext) -> tuple[str, ...]:
         return ("thing:one",)
+
+    def traffic_access(self, parameters: Parameters, target: str) -> TrafficAccess:
+        return TrafficAccess()
+
+    def needs_draining(self, key: str, target: str) -> bool:
+        return False
 
     def dry_run(self, parameters: Parameters, target: str) -> str | None:
         return None

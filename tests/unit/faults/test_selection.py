@@ -219,17 +219,6 @@ def test_errors_do_not_reveal_the_workloads_of_other_tenants() -> None:
     assert refusal.value.message == "the name ledger fits several services"
 
 
-@pytest.mark.parametrize(("product", "expected"), [("PostgreSQL", False), ("HTTP", True), (None, True)])
-def test_an_http_fault_does_not_close_the_connections_of_a_database(product: str | None, expected: bool) -> None:
-    servers = [
-        replace(service("store"), listeners=(ServiceListener(address("0.0.0.0:7000"), product),)),
-        replace(service("cache"), listeners=(ServiceListener(address("0.0.0.0:7001"), "Redis"),)),
-    ]
-    resolver = ServiceResolver(lambda: inventory(1), lambda: [inventory(2, *servers)])
-    (plan,) = plan_redirects(Selection(dependency="store"), (), resolver, fault_types=["http_error"])
-    assert plan.closes_connections is expected
-
-
 def test_a_redirect_without_a_service_has_a_readable_name() -> None:
     resolver = ServiceResolver(lambda: inventory(1, service("postgres", "10.0.0.1:5432")))
     (plan,) = plan_redirects(Selection(dependency="postgres"), (), resolver, fault_types=["latency"])

@@ -39,7 +39,7 @@ def pod(name: str, node: str = "n1", *, port: int | None = 80, ready: bool = Tru
     }
 
 
-def experiment(scenario: str = "latency", **safety: int) -> ResolvedOrchestration:
+def experiment(scenario: str = "latency", **safety: object) -> ResolvedOrchestration:
     spec = {"steps": [{"name": "test", "scenario": scenario}], "safety": safety}
     manifest = {"metadata": {"name": "a", "namespace": "shop"}, "spec": spec}
     return parse_submission(to_document("ChaosOrchestration", manifest), "a")
@@ -75,6 +75,16 @@ def test_pods_that_cannot_take_the_fault_are_passed_over() -> None:
     nodes = {**NODES, "n2": replace(NODES["n2"], drained=True)}
     assert names(choose([pod("web"), on_host, *others], nodes=nodes)) == ["web"]
     assert names(choose([pod("web"), on_host, *others], experiment("packet_loss"), nodes=nodes)) == ["web", "worker"]
+
+
+def test_a_port_that_is_not_known_to_be_http_is_chosen_only_with_consent() -> None:
+    web = pod("web")
+    web["spec"]["containers"][0]["ports"].append({"containerPort": 9000})
+    web["spec"]["containers"][0]["readinessProbe"] = {"httpGet": {"port": 80}}
+    pods = [pod("database", port=5432), web]
+    assert [(chosen.name, chosen.ports) for chosen in choose(pods)] == [("web", (80,))]
+    with_consent = experiment(allow=["closeDatabaseConnections"])
+    assert [chosen.ports for chosen in choose(pods, with_consent)] == [(5432,), (80, 9000)]
 
 
 def test_the_pods_of_raftchaos_are_never_chosen() -> None:

@@ -1,4 +1,4 @@
-"""Tests of the moment at which a connection may be closed after its redirect has ended."""
+"""Tests of the moment at which a connection is idle at the end of its redirect."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from raftchaos.proxy.engine.engine import Engine
 from raftchaos.proxy.measurement.aggregator import TrafficAggregator
 from raftchaos.proxy.measurement.counters import ProxyCounters
 from raftchaos.proxy.protocols.base import SessionState
-from raftchaos.proxy.runtime.redirects import Pause, may_close
+from raftchaos.proxy.runtime.redirects import Pause, is_idle
 from tests.support.protocols.amqp_wire import delivery, encode, opening, publish
 
 HTTP2_START = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
@@ -48,17 +48,21 @@ def test_a_session_is_in_use_until_the_last_byte_of_the_response(protocol: str) 
 
 
 @pytest.mark.parametrize(
-    ("state", "pause", "is_http", "expected"),
+    ("state", "pause", "is_idle_at_first", "is_idle_later"),
     [
         (SessionState.IDLE, Pause(0.0, follows_response=True), False, True),
-        (SessionState.IN_USE, Pause(3600.0, follows_response=True), True, False),
-        (SessionState.UNKNOWN, Pause(3600.0, follows_response=True), False, False),
+        (SessionState.IDLE, Pause(0.1, follows_response=False), True, True),
+        (SessionState.IN_USE, Pause(3600.0, follows_response=True), False, False),
+        (SessionState.UNKNOWN, Pause(0.1, follows_response=True), False, True),
         (SessionState.UNKNOWN, Pause(1.0, follows_response=True), True, True),
-        (SessionState.UNKNOWN, Pause(1.0, follows_response=False), True, False),
+        (SessionState.UNKNOWN, Pause(3600.0, follows_response=False), False, False),
     ],
 )
-def test_silence_is_enough_only_for_http(state: SessionState, pause: Pause, is_http: bool, expected: bool) -> None:
-    assert may_close(state, pause, is_http=is_http, seconds_since_end=10.0) == expected
+def test_a_longer_pause_is_preferred(
+    state: SessionState, pause: Pause, is_idle_at_first: bool, is_idle_later: bool
+) -> None:
+    assert is_idle(state, pause, needs_long_pause=True) == is_idle_at_first
+    assert is_idle(state, pause, needs_long_pause=False) == is_idle_later
 
 
 def test_an_amqp_publish_awaits_its_confirm_even_without_a_fault() -> None:

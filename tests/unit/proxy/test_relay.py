@@ -23,7 +23,7 @@ from raftchaos.proxy.runtime.connection import ProxyConnection
 from raftchaos.proxy.runtime.data_plane import DataPlane
 from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec
 from tests.support.proxy.process_driver import echo
-from tests.support.waiting import finish_closing_after, until
+from tests.support.waiting import finish_closing_after
 
 
 async def _open_connections(clients: int) -> int:
@@ -130,36 +130,6 @@ async def _answers_after_a_revert(clients: int) -> list[bytes]:
             writer.transport.abort()
         await plane.stop()
         service.close()
-
-
-async def _answer_after_a_removal() -> bytes:
-    """Return what a client receives when its connection outlives the proxy, as connections to pods do."""
-    plane = DataPlane(SystemClock())
-    service = await asyncio.start_server(echo, "127.0.0.1", 0)
-    sock = listen_on("127.0.0.1:0")
-    address = sock.getsockname()
-    await plane.add_proxy(ProxySpec("pod", "{}:{}".format(*address), "localhost:1", is_transparent=True), sock)
-    proxy = plane.proxies["pod"]
-    proxy.upstream = service.sockets[0].getsockname()  # The kernel has not redirected this connection.
-    plane.inject(FaultSpec("late", "latency", "pod", {"latencyMs": 600_000}, 1, plane.clock.boot() + 60))
-    reader, writer = await asyncio.open_connection(*address)
-    try:
-        async with asyncio.timeout(10):
-            writer.write(b"x")
-            while not plane.stats()["pod"].bytes_down:  # noqa: ASYNC110 - the echo is being delayed
-                await asyncio.sleep(0.01)
-            await plane.remove_proxy("pod")
-            return await reader.read(1)
-    finally:
-        writer.transport.abort()
-        await until(lambda: not proxy.stats.active)
-        await plane.stop()
-        service.close()
-
-
-def test_a_connection_that_outlives_its_proxy_has_no_fault_any_more() -> None:
-    with asyncio.Runner(loop_factory=new_event_loop) as runner:
-        assert runner.run(finish_closing_after(_answer_after_a_removal())) == b"x"
 
 
 def test_a_connection_that_fails_during_a_revert_does_not_keep_the_fault_on_others(

@@ -87,6 +87,7 @@ class PodEnvironment:
         assert result.exit_code == 0, result.exception
         # Loading the certificates can take a second, which is as long as the proxy waits for a handshake to begin.
         self.context = ssl.create_default_context(cafile=self.volume / "trusted" / "ca-certificates.crt")
+        self.context.set_alpn_protocols(["http/1.1"])
         self.pinned_context = ssl.create_default_context(cafile=provider)
         self.host = Host(ProxySupervisor(folder / "proxy", SystemClock()), folder)
         self.faults: list[FaultDriver] = []
@@ -183,11 +184,11 @@ async def test_only_calls_to_the_host_fail(world: PodEnvironment) -> None:
 async def test_a_pool_loses_its_idle_connections_and_no_call(world: PodEnvironment) -> None:
     idle = world.connect()
     busy = world.connect()
-    fault = world.fault("latency", latencyMs=1, match={"path": "/*"})
+    redirect = world.fault("redirect", speaksHttp=True)
     assert get_status(idle) == get_status(busy) == 200
     await asyncio.sleep(0.05)  # The kernel's clock for connections is coarse.
     busy.request("GET", "/0.2")
-    _, status = await asyncio.gather(fault.inject(), asyncio.to_thread(lambda: busy.getresponse().status))
+    _, status = await asyncio.gather(redirect.inject(), asyncio.to_thread(lambda: busy.getresponse().status))
     assert status == 200
     assert await asyncio.to_thread(lambda: is_closed(idle, 10) and is_closed(busy, 10))
     opened_during_fault = [world.connect(), world.connect(OTHER)]
@@ -195,9 +196,21 @@ async def test_a_pool_loses_its_idle_connections_and_no_call(world: PodEnvironme
     await asyncio.sleep(0.05)
     opened_during_fault[0].request("GET", "/0.2")
     response = asyncio.create_task(asyncio.to_thread(lambda: opened_during_fault[0].getresponse().status))
-    effect = await fault.revert()
+    await redirect.drain()
+    effect = await redirect.revert()
     assert (await response, [is_closed(connection, 10) for connection in opened_during_fault]) == (200, [True, True])
     assert (effect["closed_before"], "not_redirected" in effect) == (2, False)
+
+
+async def test_a_call_to_another_host_that_offers_no_http_ends_the_redirect(world: PodEnvironment) -> None:
+    fault = world.fault("http_error", statusCode=503, speaksHttp=True)
+    await fault.inject()
+    assert (world.request(), world.request(OTHER)) == (503, 200)
+    with pytest.raises(ConnectionError):
+        world.request(OTHER, pinned=True)  # This client names no protocol in its handshake.
+    (reason,) = await fault.wait_ended()
+    assert "neither as HTTP nor as TLS that offers HTTP" in str(reason)
+    assert world.request(OTHER, pinned=True) == 200
 
 
 async def test_the_run_reports_connections_that_escape_the_fault(world: PodEnvironment) -> None:

@@ -28,12 +28,13 @@ import pytest
 from raftchaos.common.errors import InjectionFailed, Refused
 from raftchaos.common.identity.certificates import create_server_certificate
 from raftchaos.common.system.clock import SystemClock
+from raftchaos.common.system.users import User, create_tcp_socket_as
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.network import host_resolver, netns, target_resolver
 from raftchaos.faults.runtime import capabilities
-from raftchaos.faults.spec.consents import Consent
 from raftchaos.faults.spec.resolved import Pod
+from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from tests.support.host.fault_driver import FaultDriver
 from tests.support.host.network_namespaces import TwoHosts
@@ -43,11 +44,11 @@ from tests.support.services import real_servers
 pytestmark = pytest.mark.root
 
 T = TypeVar("T")
-POD = Pod("shop", "web", "uid-1", "app", "here")
 V4, V6 = TwoHosts.THERE
 PORT = 8080
+POD = Pod("shop", "web", "uid-1", "app", "here", (PORT,))
 PROVIDER = f"{V4}:{PORT}"
-CLOSE = Consent.CLOSE_DATABASE_CONNECTIONS.value
+SHOP = User(2001, 3001)
 
 
 class EchoAddress(BaseHTTPRequestHandler):
@@ -85,8 +86,10 @@ class Node:
         return self.open(lambda: socket.create_connection((address, port), 10, (source, 0)))
 
     def fault(self, name: str, address: str = PROVIDER, **parameters: Any) -> FaultDriver:
-        context = NodeContext("here", (), pods=(POD,))
-        driver = FaultDriver(name, {"externalHost": address, **parameters}, self.host.data_dir, node=context)
+        return self.inbound_fault(name, externalHost=address, **parameters)
+
+    def inbound_fault(self, name: str, **parameters: Any) -> FaultDriver:
+        driver = FaultDriver(name, parameters, self.host.data_dir, node=NodeContext("here", (), pods=(POD,)))
         driver.fault = build_fault(self.host, name)
         driver.key = f"task/1/{len(self.faults)}/here/1#0"
         self.faults.append(driver)
@@ -96,11 +99,22 @@ class Node:
         assert self.proxy.pid is not None
         os.kill(self.proxy.pid, number)
 
-    async def wait_for_relayed(self, count: int) -> None:
-        await until(lambda: sum(status.connections for status in self.proxy.redirects if status.has_ended) == count)
+    def connect_as(self, user: User, port: int = PORT) -> socket.socket:
+        connection = self.open(lambda: create_tcp_socket_as(user, socket.AF_INET))
+        connection.settimeout(10)
+        connection.connect((V4, port))
+        return connection
+
+    def load_firewall(self, *output_rules: str) -> None:
+        chain = f"chain output {{ type filter hook output priority 0; {'; '.join(output_rules)}; }}"
+        self.hosts.run("nft", "-f", "-", text=f"table inet firewall {{\n{chain}\n}}")
+        self.original_rules = self.hosts.look()
+
+    def is_clean(self) -> bool:
+        return self.hosts.look() == self.original_rules
 
     async def wait_until_clean(self) -> None:
-        await until(lambda: self.hosts.look() == self.original_rules)
+        await until(self.is_clean)
 
 
 async def until(condition: Callable[[], bool]) -> None:
@@ -158,8 +172,7 @@ async def test_faults_share_a_redirect_and_the_server_sees_the_usual_source(
     assert (await fault.revert())["affected"] == 1
     assert ask(pooled) == f"200 {source}"
     await redirect.revert()
-    await node.wait_until_clean()
-    assert (is_closed(pooled), is_closed(spared)) == (True, False)
+    assert (node.is_clean(), is_closed(pooled), is_closed(spared)) == (True, True, False)
 
 
 async def test_the_port_returns_after_refused_connections(node: Node) -> None:
@@ -216,10 +229,133 @@ def test_a_redirect_without_sys_admin_is_refused_in_advance(tmp_path: Path, monk
         FaultDriver("http_error", {"externalHost": PROVIDER}, tmp_path).resolve()
 
 
-async def test_an_http_fault_does_not_waive_the_consent_for_a_database(node: Node) -> None:
-    node.connect()
-    with pytest.raises(Refused, match="must close 1 open connection"):
-        node.fault("redirect", faults=["http_error", "redis_error"]).resolve()
+@pytest.mark.parametrize("match", [f"meta skuid != {SHOP.uid}", f"meta skgid != {SHOP.gid}"])
+async def test_the_firewall_admits_and_refuses_the_same_users(node: Node, match: str) -> None:
+    node.load_firewall(f"ip daddr {V4} tcp dport {PORT} {match} reject with tcp reset")
+    await node.fault("http_modify", statusCode=299).inject()
+    assert ask(node.connect_as(SHOP)).startswith("299")
+    for user in (User(0, 0), User(2002, 3002)):
+        with pytest.raises((ConnectionError, IndexError)):  # The proxy accepts the connection, and then closes it.
+            ask(node.connect_as(user))
+
+
+async def test_a_client_that_has_already_closed_its_socket_keeps_its_user(node: Node) -> None:
+    port = PORT + 1
+    with netns.call_in(netns.named_namespace(node.hosts.there), lambda: socket.create_server((V4, port))) as server:
+        node.load_firewall(f"ip daddr {V4} tcp dport {port} tcp flags syn meta skuid != {SHOP.uid} reject")
+        await node.fault("redirect", f"{V4}:{port}").inject()
+        node.signal_proxy(signal.SIGSTOP)
+        with node.connect_as(SHOP, port) as client:
+            client.sendall(b"metric")
+        node.signal_proxy(signal.SIGCONT)
+        server.settimeout(10)
+        with server.accept()[0] as connection:
+            assert connection.recv(100) == b"metric"
+
+
+@pytest.mark.parametrize("rule", ["meta mark != 0 reject", "meta mark 0 reject"])
+async def test_a_firewall_that_tells_the_proxy_by_its_mark_prevents_the_redirect(node: Node, rule: str) -> None:
+    node.load_firewall(f"ip daddr {V4} {rule}")
+    with pytest.raises(InjectionFailed, match="firewall mark"):
+        await node.fault("http_error").inject()
+
+
+async def test_what_the_proxy_cannot_keep_is_refused(node: Node) -> None:
+    with node.connect() as marked:
+        marked.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, 7)
+        with pytest.raises(Refused, match="firewall mark 0x7"):
+            node.fault("redirect").resolve()
+    node.load_firewall("meta cgroup 7 reject")
+    with pytest.raises(Refused, match="matches the caller's cgroup"):
+        node.fault("http_error").resolve()
+
+
+async def test_a_connection_on_which_the_client_spoke_last_is_closed_too(node: Node) -> None:
+    publisher = node.connect()
+    await asyncio.sleep(0.05)  # The kernel's clock for connections is coarse.
+    publisher.sendall(b"a message that gets no answer")
+    redirect = node.fault("redirect")
+    await redirect.inject()
+    await until(lambda: is_closed(publisher))
+    assert "not_redirected" not in await redirect.revert()
+
+
+async def test_a_server_that_is_not_http_as_stated_keeps_its_transactions(node: Node) -> None:
+    port = node.open(real_servers.postgres)
+    url = f"postgresql://shop@127.0.0.1:{port}/postgres"
+    writer = node.open(lambda: contextlib.closing(psycopg.connect(url)))
+    writer.execute("CREATE TABLE orders (id int)")
+    redirect = node.fault("redirect", f"127.0.0.1:{port}", speaksHttp=True)
+    await redirect.inject()
+    (reason,) = await redirect.wait_ended()
+    assert "the server does not answer as HTTP" in str(reason)
+    await redirect.revert()
+    writer.commit()
+
+
+@pytest.mark.parametrize("protocol", ["redis", "mysql"])
+async def test_first_bytes_that_are_not_http_as_stated_end_the_redirect(
+    node: Node, tmp_path: Path, protocol: str
+) -> None:
+    start_server = real_servers.redis if protocol == "redis" else real_servers.mariadb
+    port = node.open(lambda: start_server(tmp_path))
+    fault = node.fault("latency", f"127.0.0.1:{port}", latencyMs=1, speaksHttp=True)
+    await fault.inject()
+    with pytest.raises(ConnectionResetError):  # noqa: PT012 - the reset may arrive at any of these calls
+        client = node.connect("127.0.0.1", port)
+        client.sendall(b"PING\r\n" if protocol == "redis" else b"")
+        client.recv(100)
+    (reason,) = await fault.wait_ended()
+    assert "neither as HTTP nor as TLS that offers HTTP" in str(reason)
+    await node.wait_until_clean()
+
+
+async def test_http_as_stated_is_redirected(node: Node) -> None:
+    pooled = node.connect()
+    assert ask(pooled).startswith("200")
+    fault = node.fault("http_modify", statusCode=299, speaksHttp=True)
+    await fault.inject()
+    await until(lambda: is_closed(pooled))
+    pooled = node.connect()
+    assert [ask(pooled)[:3] for _ in range(3)] == ["299"] * 3
+    assert not await fault.fault.ended_early()
+
+
+async def test_a_name_is_not_followed_to_a_link_local_address(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    addresses = [V4]
+    monkeypatch.setattr(host_resolver, "resolve_names_blocking", lambda _: list(map(ip_network, addresses)))
+    fault = node.fault("http_error", f"provider.example:{PORT}")
+    await fault.inject()
+    addresses.append("169.254.0.7")
+    (loss,) = await fault.wait_ended()
+    assert "link-local" in str(loss)
+    assert "169.254.0.7" not in node.hosts.nft()
+
+
+async def test_the_inbound_connections_of_a_pod_end_with_its_last_fault(node: Node) -> None:
+    here, _ = TwoHosts.HERE
+    server = node.open(lambda: Provider(("::", PORT), EchoAddress))
+    threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
+    node.resources.callback(server.shutdown)
+
+    def connect() -> socket.socket:
+        there = netns.named_namespace(node.hosts.there)
+        return node.resources.enter_context(netns.call_in(there, lambda: socket.create_connection((here, PORT), 10)))
+
+    errors = node.inbound_fault("http_error", speaksHttp=True)
+    delay = node.inbound_fault("latency", latencyMs=1)
+    await asyncio.gather(errors.inject(), delay.inject())
+    idle = connect()
+    busy = connect()
+    assert ask(idle).startswith("503")
+    await errors.drain()
+    await errors.revert()
+    assert ask(idle).startswith("200")
+    busy.sendall(b"GET / HTTP/1.1\r\n")
+    await delay.drain()
+    assert (is_closed(idle), is_closed(busy)) == (True, False)
+    await delay.revert()
+    assert (is_closed(busy), node.is_clean(), ask(connect())[:3]) == (True, True, "200")
 
 
 async def test_a_firewall_is_tested_before_any_client_is_redirected(node: Node) -> None:
@@ -268,38 +404,28 @@ async def test_the_kernel_and_the_reaper_end_a_frozen_proxy_without_the_main_pro
     await fault.inject()
     pooled = node.connect()
     assert ask(pooled).startswith("503")
+    assert "ipv4 timeout" in node.hosts.nft()
     node.signal_proxy(signal.SIGSTOP)
     # These waits block the event loop, and with it the supervisor.
-    wait_until(lambda: "expires" not in node.hosts.nft(), 10, "the rules have expired")
+    wait_until(lambda: "ipv4 timeout" not in node.hosts.nft(), 10, "the rules have expired")
     assert ask(node.connect()).startswith("200")
     fault.reap()
     wait_until(lambda: is_closed(pooled) and node.hosts.look() == node.original_rules, 10, "the proxy is gone")
     await until(lambda: node.proxy.restarts == 1)
 
 
-async def test_redis_keeps_its_pool_without_consent_and_its_transaction_after_the_lease(
-    node: Node, tmp_path: Path
-) -> None:
+async def test_the_end_of_the_lease_closes_all_connections_at_once(node: Node, tmp_path: Path) -> None:
     port = node.open(lambda: real_servers.redis(tmp_path))
     address = f"127.0.0.1:{port}"
     pooled = node.connect("127.0.0.1", port)
-    with pytest.raises(Refused, match="must close 1 open connection from shop/web"):
-        node.fault("redirect", address, faults=["redis_error"]).resolve()
-    fault = node.fault("redis_error", address)
-    await fault.inject(lease=3)
-    assert ask(node.connect("127.0.0.1", port), "*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\n1").startswith("-")
-    assert ((await fault.revert())["not_redirected"], ask(pooled, "PING")) == (1, "+PONG")
-    await node.wait_until_clean()
-
-    redirect = node.fault("redirect", address, faults=["redis_error"], allow=[CLOSE])
+    redirect = node.fault("redirect", address, faults=["redis_error"])
     assert redirect.foretell() == (f"closes 1 open connection from shop/web to {address}",)
     await redirect.inject(lease=5)
-    subscriber = node.connect("127.0.0.1", port)
-    writer = node.connect("127.0.0.1", port)
+    subscriber, writer, worker = (node.connect("127.0.0.1", port) for _ in range(3))
     assert (ask(subscriber, "*2\r\n$9\r\nSUBSCRIBE\r\n$1\r\na"), ask(writer, "*1\r\n$5\r\nMULTI")) == ("*3", "+OK")
-    await node.wait_for_relayed(1)
-    assert (is_closed(pooled), is_closed(subscriber), ask(writer, "*1\r\n$4\r\nEXEC")) == (True, True, "*0")
+    worker.sendall(b"*3\r\n$5\r\nBRPOP\r\n$4\r\njobs\r\n$1\r\n0\r\n")
     await node.wait_until_clean()
+    assert all(map(is_closed, (pooled, subscriber, writer, worker)))
 
 
 async def test_postgresql_loses_tls_only_with_consent_and_no_transaction_at_the_end(node: Node, tmp_path: Path) -> None:
@@ -312,8 +438,9 @@ async def test_postgresql_loses_tls_only_with_consent_and_no_transaction_at_the_
         url = f"postgresql://shop@{address}/postgres"
         return node.open(lambda: contextlib.closing(psycopg.connect(url, autocommit=True)))
 
-    with pytest.raises(Refused, match="offers TLS"):
-        node.fault("redirect", address, faults=["postgresql_error"], allow=[CLOSE]).resolve()
+    without_consent = node.fault("redirect", address, faults=["postgresql_error"])
+    (target,) = without_consent.resolve()
+    assert without_consent.fault.traffic_access(without_consent.parameters, target).disables_tls
     redirect = node.fault("redirect", address, faults=["postgresql_error"], allow=[item.value for item in Consent])
     await redirect.inject()
     idle = connect()
@@ -325,11 +452,12 @@ async def test_postgresql_loses_tls_only_with_consent_and_no_transaction_at_the_
     await fault.revert()
     writer.execute("BEGIN")
     writer.execute("CREATE TABLE orders AS SELECT 7 AS id")
-    await redirect.revert()
-    await node.wait_for_relayed(1)
-    assert is_closed(idle)
+    draining = asyncio.create_task(redirect.drain())
+    await until(lambda: is_closed(idle))
     writer.execute("COMMIT; SELECT pg_sleep(0.3)")
-    await node.wait_until_clean()
+    await draining
+    assert is_closed(writer)
+    await redirect.revert()
     direct = connect()
     assert (direct.pgconn.ssl_in_use, direct.execute("SELECT id FROM orders").fetchall()) == (True, [(7,)])
 
@@ -344,8 +472,7 @@ async def test_mysql_keeps_a_transaction_that_a_select_has_begun(node: Node, tmp
     reader.cursor().execute("SELECT id FROM shop.orders FOR UPDATE")
     with pytest.raises(pymysql.ProgrammingError):  # An error does not say whether a transaction is open.
         reader.cursor().execute("SELECT id FROM shop.missing")
-    await redirect.revert()
-    await node.wait_for_relayed(1)
-    reader.cursor().execute("SELECT SLEEP(0.3)")
+    await redirect.drain()
+    with pytest.raises(pymysql.OperationalError):
+        idle.ping(reconnect=False)
     reader.commit()
-    await node.wait_until_clean()

@@ -84,7 +84,7 @@ def test_a_pod_sees_its_provider_fail(shop: PodShop, pods: PodCluster) -> None:
     checkout = {"name": "checkout", "readinessProbe": None, "command": ["python3", "-c", CHECKOUT_PROGRAM]}
     shop.deploy("checkout", 1, container=checkout)
     step = {"name": "down", "scenario": "http_error", "durationSeconds": 60}
-    step["parameters"] = {"externalHost": HOST, "statusCode": 503}
+    step["parameters"] = {"externalHost": HOST, "statusCode": 503, "speaksHttp": True}
 
     def preview(**impersonation: object) -> str:
         body = {"document": pod_experiment([step], **CHECKOUT), "impersonation": impersonation}

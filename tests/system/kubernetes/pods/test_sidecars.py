@@ -40,7 +40,7 @@ def step(scenario: str, **parameters: object) -> Json:
 
 
 def test_the_named_port_of_a_sidecar_gets_a_proxy_fault(shop: PodShop, pod: Json) -> None:
-    task = shop.begin(step("http_error", statusCode=503), targetServices=[{"name": "meshed"}])
+    task = shop.begin(step("http_error", statusCode=503, speaksHttp=True), targetServices=[{"name": "meshed"}])
     assert shop.ask(pod)[0] == 503
     shop.end(task)
 

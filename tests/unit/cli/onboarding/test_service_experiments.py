@@ -13,7 +13,7 @@ from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.experiments.validation.loader import ApplicationFiles, load_files, resolve
 from raftchaos.faults.results.inventory import OWN_SERVICE, ServiceKind
 from raftchaos.faults.results.service_map import DependencyKind, MappedService, ServiceInstance, ServiceLink, ServiceMap
-from raftchaos.faults.spec.consents import Consent
+from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.probes.spec.resolved import ProbePhase, SourcePolicy
 from tests.support.cli import CliResult
 

@@ -103,6 +103,15 @@ def activations(driver: StateMachineDriver) -> list[str]:
     return list(map(str, driver.activated_runs))
 
 
+def test_a_redirect_is_http_only_if_all_of_its_faults_say_so() -> None:
+    unknown = redirected()
+    (fault,) = unknown.faults
+    known = replace(unknown, faults=(replace(fault, parameters={**fault.parameters, "speaksHttp": True}),))
+    for steps, is_http in (((known, known), True), ((known, unknown), False)):
+        (redirect,) = experiment(steps=steps).redirects
+        assert ("speaksHttp" in redirect.faults[0].parameters) is is_http
+
+
 def test_steps_share_a_redirect_if_they_select_the_same_connections() -> None:
     steps = (redirected(), step("plain"), redirected("b", "latency"), redirected("c", server="mail"))
     redirects = experiment(steps=steps, consents=("disableTls",)).redirects

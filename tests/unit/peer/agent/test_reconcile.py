@@ -24,6 +24,7 @@ from raftchaos.faults.results.early_end_reasons import TARGET_RECOVERED, TARGET_
 from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
 from raftchaos.peer.agent.reconcile import (
     MAX_OFFER_JITTER,
+    Drain,
     Forget,
     ReportActive,
     ReportFinished,
@@ -424,3 +425,20 @@ def test_a_fault_moves_with_its_redirect_although_it_has_all_of_its_targets(
 
     actions = [action for action in decision.actions if action.run == RUN]
     assert actions == ([Revert(RUN, INTERRUPTED, TARGET_REPLACED)] if moves else [])
+
+
+@pytest.mark.parametrize(
+    ("status", "fields", "drains"),
+    [
+        pytest.param(RunStatus.REVERTING, {}, True, id="no longer needed"),
+        pytest.param(RunStatus.ACTIVE, {"now": 1000.0}, True, id="time is up"),
+        pytest.param(RunStatus.REVERTING, {"undrained_runs": frozenset()}, False, id="has drained"),
+        pytest.param(RunStatus.REVERTING, {"halted": True}, False, id="halt"),
+        pytest.param(RunStatus.REVERTING, {"stopping": True}, False, id="shutdown"),
+        pytest.param(RunStatus.REVERTING, {"lease_seconds_left": 0.0}, False, id="end of the lease"),
+    ],
+)
+def test_only_a_regular_end_waits_for_idle_connections(status: RunStatus, fields: dict[str, Any], drains: bool) -> None:
+    fields = {"undrained_runs": frozenset([str(RUN)]), **fields}
+    (action,) = reconcile(view(run(status), local_run=LOCAL_ACTIVE, **fields)).actions
+    assert type(action) is (Drain if drains else Revert)

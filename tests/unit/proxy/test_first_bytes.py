@@ -1,0 +1,62 @@
+"""Tests of the decision whether a connection that is said to be HTTP really is."""
+
+from __future__ import annotations
+
+import contextlib
+import ssl
+import struct
+
+import pytest
+
+from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
+from raftchaos.proxy.protocols.first_bytes import HttpCheck
+
+
+def client_hello(*protocols: str) -> bytes:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    if protocols:
+        context.set_alpn_protocols(protocols)
+    outgoing = ssl.MemoryBIO()
+    with contextlib.suppress(ssl.SSLWantReadError):
+        context.wrap_bio(ssl.MemoryBIO(), outgoing, server_hostname="shop.example").do_handshake()
+    return outgoing.read()
+
+
+CLIENTS = {
+    "HTTP/1.1": (b"GET /cart?id=1 HTTP/1.1\r\nHost: shop\r\n\r\n", True),
+    "HTTP/1.0 with an extension method": (b"VERSION-CONTROL /a HTTP/1.0\n\n", True),
+    "HTTP/2": (b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", True),
+    "HTTPS": (client_hello("h2", "http/1.1"), True),
+    "TLS without ALPN": (client_hello(), False),
+    "PostgreSQL in TLS": (client_hello("postgresql"), False),
+    "PostgreSQL": (struct.pack("!II", 8, 80877103), False),
+    "Redis": (b"*1\r\n$4\r\nPING\r\n", False),
+    "Redis inline": (b"GET cart\r\n", False),
+    "memcached": (b"set cart 0 0 1\r\n", False),
+    "AMQP": (b"AMQP\0\0\x09\x01", False),
+}
+
+
+@pytest.mark.parametrize("read_size", [1, 4096])
+@pytest.mark.parametrize("client", CLIENTS)
+def test_a_client_shows_its_protocol_however_its_data_is_split(client: str, read_size: int) -> None:
+    data, is_http = CLIENTS[client]
+    check = HttpCheck()
+    for start in range(0, len(data), read_size):
+        check.feed(UPSTREAM, data[start : start + read_size])
+    assert check.is_http is is_http
+
+
+@pytest.mark.parametrize(
+    ("greeting", "is_http"),
+    [
+        (b"HTTP/1.1 408 Request Timeout\r\n\r\n", True),
+        (b"\0\0\6\4\0\0\0\0\0\0\5\0\0\x40\0", True),
+        (b"220 mail.example ESMTP\r\n", False),
+        (b"\x4a\0\0\0\x0a8.0.36\0", False),
+    ],
+)
+def test_a_server_that_speaks_first_shows_its_protocol(greeting: bytes, is_http: bool) -> None:
+    check = HttpCheck()
+    check.feed(DOWNSTREAM, greeting)
+    assert check.is_http is is_http
