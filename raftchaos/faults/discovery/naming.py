@@ -15,6 +15,12 @@ _LAUNCHER_UNITS: Final = frozenset(
     {"cron", "crond", "getty", "rc-local", "runit", "ssh", "sshd", "supervisor", "supervisord", "user"}
 )
 """Units that run unrelated programs, so that their name says nothing about a process."""
+_UNIT_NAME: Final = re.compile(r"[\w:.\\-]+(@[\w:.@\\-]*)?", re.ASCII)
+"""The names that systemd allows for units. A user with a delegated cgroup can give its subgroups any other name."""
+_HOST_AND_PORT: Final = re.compile(r"[\w.-]+:[0-9]+")
+"""A name that a fault would take for an address."""
+_MAX_NAME_LENGTH: Final = 128
+"""The length to which names are cut that any user can choose. It is well below the limit of a fault's parameters."""
 _INTERPRETER: Final = re.compile(r"(python|pypy|node|nodejs|bun|ruby|php|perl|java)[\d.]*")
 _SCRIPT: Final = re.compile(r"([\w.-]+)\.(py|js|mjs|cjs|ts|rb|php|pl|jar)")
 _PLAIN_PATH: Final = re.compile(r"[\w./@+-]+")
@@ -71,7 +77,8 @@ class CgroupMembership:
 def parse_cgroups(cgroup_text: str) -> CgroupMembership:
     """Parse the contents of /proc/PID/cgroup."""
     paths = {}
-    for line in cgroup_text.splitlines():
+    # The name of a cgroup cannot contain a line feed, but every other character at which `splitlines` would split.
+    for line in filter(None, cgroup_text.split("\n")):
         _, _, controllers_and_path = line.partition(":")
         controllers, _, path = controllers_and_path.partition(":")
         paths[controllers] = path
@@ -88,7 +95,8 @@ def _innermost_service(path: str) -> str | None:
         if component.endswith(".scope"):
             return None
         if component.endswith(".service"):
-            return component.removesuffix(".service")
+            unit = component.removesuffix(".service")
+            return unit[:_MAX_NAME_LENGTH] if _UNIT_NAME.fullmatch(unit) else None
     return None
 
 
@@ -116,6 +124,8 @@ def name_service(
         return ServiceName(program, ServiceKind.PROGRAM)
     # shop@1 and shop@2 are copies of one service, while gunicorn@shop and gunicorn@billing are different services.
     name = template if instance.isdigit() else cgroups.unit
+    if _HOST_AND_PORT.fullmatch(name):
+        return ServiceName(f"{name}.service", ServiceKind.UNIT)
     aliases = {template, f"{name}.service"} - {name}
     return ServiceName(name, ServiceKind.UNIT, tuple(sorted(aliases)))
 
@@ -137,7 +147,7 @@ def program_name(process_name: str, argv: Sequence[str] = ()) -> str:
         return OWN_SERVICE
     # A process may append its state or its arguments to its name, as in "gunicorn: worker".
     first_word = re.search(r"[\w.+-]+", name)
-    return first_word[0] if first_word else "unnamed"
+    return first_word[0][:_MAX_NAME_LENGTH] if first_word else "unnamed"
 
 
 def _entry_point(interpreter: str, arguments: Sequence[str]) -> str | None:

@@ -44,6 +44,7 @@ CONTAINER = 2
         ("java", "java -Dpassword=secret -jar /srv/orders.jar", "orders"),
         ("java", "java -cp library.jar kafka.Kafka", "kafka.Kafka"),
         ("prometheus-node", "/usr/bin/prometheus-node-exporter", "prometheus-node-exporter"),
+        pytest.param("x" * 15, "x" * 1000, "x" * 128, id="long name"),
     ],
 )
 def test_the_name_of_a_program(process_name: str, command_line: str, expected: str) -> None:
@@ -59,6 +60,13 @@ def test_the_name_of_a_program(process_name: str, command_line: str, expected: s
         ("0::/system.slice/gunicorn@billing.service", "gunicorn@billing"),
         ("0::/user.slice/user@1000.service/app.slice/terminal.scope", "program"),
         ("0::/system.slice/cron.service", "program"),
+        ("0::/system.slice/my\\x2dshop.service", "my\\x2dshop"),
+        ("0::/system.slice/shop\a.service", "program"),
+        ("0::/system.slice/${shop}.service", "program"),
+        ("0::/system.slice/shop\u2028.service", "program"),
+        ("0::/system.slice/@1.service", "program"),
+        ("0::/system.slice/shop:80.service", "shop:80.service"),
+        pytest.param(f"0::/system.slice/{'x' * 247}.service", "x" * 128, id="long name"),
         ("0::/system.slice/runner.service", "program"),
         (f"0::/system.slice/docker-{'a' * 64}.scope", "a" * 12),
     ],

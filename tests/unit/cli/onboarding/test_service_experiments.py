@@ -11,6 +11,7 @@ from raftchaos.cli.init_service import ServiceOptions, _declare, _plan_notes
 from raftchaos.cli.onboarding.service_experiments import Dependency, ServicePlan, find_dependencies, plan_experiments
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.experiments.validation.loader import ApplicationFiles, load_files, resolve
+from raftchaos.faults.discovery.naming import NO_CONTAINERS, CgroupMembership, name_service, parse_cgroups
 from raftchaos.faults.results.inventory import OWN_SERVICE, ServiceKind
 from raftchaos.faults.results.service_map import DependencyKind, MappedService, ServiceInstance, ServiceLink, ServiceMap
 from raftchaos.faults.spec.traffic_access import Consent
@@ -163,3 +164,11 @@ def test_options_that_do_not_fit_are_refused(
 ) -> None:
     result = raftchaos("init", *arguments.split())
     assert (result.code, expected in result.err) == (2, True), result.err
+
+
+@pytest.mark.parametrize("unit", ["db\a", "${db}", "db:99999", "@1", pytest.param("db" * 200, id="long name")])
+def test_a_dependency_gets_valid_experiments_whatever_its_unit_is_called(unit: str) -> None:
+    cgroups = parse_cgroups(f"0::/system.slice/{unit}.service")
+    name = name_service("postgres", cgroups, CgroupMembership(), NO_CONTAINERS).name
+    slow, *_ = resolved(ServicePlan(service(), [DATABASE._replace(name=name)], True)).values()
+    assert slow.steps[0].faults[0].common.dependency == name
