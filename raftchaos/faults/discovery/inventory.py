@@ -2,6 +2,9 @@
 
 A node consists of the peer's network namespace and those of all containers. If the peer shares the namespace of PID 1,
 it stands for the whole machine, and also has every other namespace in which no peer runs.
+
+Any user can bind a socket to an address of another host, or give that address to a network namespace of their own. Such
+claims are dropped here, so that neither a fault nor the service map ever sees them.
 """
 
 from __future__ import annotations
@@ -13,6 +16,7 @@ import re
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from ipaddress import ip_address
 from typing import Final
 
 from raftchaos.common.errors import HostEnvironmentError
@@ -37,6 +41,7 @@ from raftchaos.faults.results.inventory import (
     LocalService,
     NodeInventory,
     ServiceListener,
+    TcpAddress,
 )
 
 _NAME_AND_EFFECTIVE_USER: Final = re.compile(r"Name:\t([^\n]*).*?\nUid:\t\d+\t(\d+)", re.DOTALL)
@@ -65,6 +70,10 @@ class NamespaceSnapshot:
     table: sockets.SocketTable = field(default_factory=lambda: sockets.SocketTable({}, []))
     owners: dict[int, ServiceProcess] = field(default_factory=dict)
     """The process of each socket of the table, by inode, as far as it is visible."""
+
+    def has_address(self, address: TcpAddress) -> bool:
+        """Return whether connections to an address can arrive in this namespace."""
+        return address.is_wildcard or address.is_loopback or address.host in self.addresses
 
 
 def read_inventory(containers: ContainerCatalog = NO_CONTAINERS, *, with_listeners: bool = True) -> NodeInventory:
@@ -168,10 +177,16 @@ class NodeReader:
                 LocalNamespace(
                     inode=inode,
                     is_host=inode == self.own_namespace,
-                    addresses=namespace.addresses,
+                    addresses=tuple(host for host in namespace.addresses if not ip_address(host).is_link_local),
                     unowned_listeners=tuple(sorted(unowned)),
                 )
             )
+        # A translation without a name is a published port, whose address the owner of the container has chosen.
+        translations = tuple(
+            translation
+            for translation in self._containers.translations
+            if translation.name is not None or namespaces[self.own_namespace].has_address(translation.address)
+        )
         gaps = list(self._containers.gaps)
         if self._hidden_user_ids or not os.access("/proc/1/status", os.R_OK):  # hidepid hides even the users.
             user_names = tuple(sorted(map(_user_name, self._hidden_user_ids)))
@@ -180,7 +195,7 @@ class NodeReader:
             boot_id=_read_text("/proc/sys/kernel/random/boot_id").strip(),
             services=tuple(sorted(services, key=lambda service: (service.name, service.namespace))),
             namespaces=tuple(described_namespaces),
-            translations=self._containers.translations,
+            translations=translations,
             container_networks=self._containers.networks,
             gaps=tuple(gaps),
         )
@@ -190,11 +205,17 @@ class NodeReader:
 
 
 def add_sockets(namespace: NamespaceSnapshot, *, with_clients: bool) -> None:
-    """Read the addresses and sockets of a namespace into its snapshot. One without live processes gets none."""
+    """Read the addresses and sockets of a namespace into its snapshot. One without live processes gets none.
+
+    The namespace of an ordinary user gets no address but loopback, because nothing shows that others can reach it.
+    """
     for pid in namespace.processes:
-        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-            namespace.addresses = sockets.read_addresses(pid)
-            namespace.table = sockets.read_socket_table(pid, with_clients=with_clients)
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError, PermissionError):  # It has exited.
+            if not sockets.is_in_namespace_of_ordinary_user(pid):
+                namespace.addresses = sockets.read_addresses(pid)
+            table = sockets.read_socket_table(pid, with_clients=with_clients)
+            listeners = {inode: address for inode, address in table.listeners.items() if namespace.has_address(address)}
+            namespace.table = replace(table, listeners=listeners)
             break
     inodes = [*namespace.table.listeners, *(client.inode for client in namespace.table.clients if client.inode)]
     # PID 1 comes last, because systemd keeps a copy of each socket that it has passed to a service.

@@ -198,8 +198,7 @@ def _server_in(network: _Network | None, address: TcpAddress) -> _Server:
                 servers[listener.address] = server
     if not servers:
         return _Server(str(address), DependencyKind.NOT_LISTENING, address.port, network)
-    # The kernel prefers the exact address, and then the wildcard of IPv4.
-    return servers[min(servers, key=lambda listener: (listener.is_wildcard, listener.host == "::"))]
+    return servers[min(servers, key=lambda listener: listener.precedence)]
 
 
 def _accepts(listener: TcpAddress, address: TcpAddress) -> bool:

@@ -6,6 +6,7 @@ Unlike sock_diag(7), these files need no permission to enter the namespace. All 
 from __future__ import annotations
 
 import contextlib
+import fcntl
 import ipaddress
 import os
 import re
@@ -23,8 +24,13 @@ _TCP_ESTABLISHED: Final = "01"
 _TCP_LISTEN: Final = "0A"
 _INODE_COLUMN: Final = 9
 _PORT_DIGITS: Final = 4
-_LOCAL_ROUTE: Final = re.compile(r"-- ([\d.]+)\n +/32 host LOCAL")
+_LOCAL_ROUTE: Final = re.compile(r"-- ([\d.]+)\n(?: +/.*\n)*? +/32 host LOCAL")
+"""An address with its routes, of which one delivers to the namespace itself."""
 _MAX_CACHED_ADDRESSES: Final = 1024
+# From include/uapi/linux/nsfs.h.
+_NS_GET_USERNS: Final = 0xB701
+_NS_GET_OWNER_UID: Final = 0xB704
+_USER_ID: Final = struct.Struct("=I")
 
 
 class ClientSocket(NamedTuple):
@@ -84,14 +90,34 @@ def read_socket_table(pid: int, *, with_clients: bool) -> SocketTable:
 
 
 def read_addresses(pid: int) -> tuple[str, ...]:
-    """Return the addresses at which others can reach the network namespace of a process. Raises OSError."""
+    """Return the addresses of the network namespace of a process, without loopback. Raises OSError."""
     routes = Path(f"/proc/{pid}/net/fib_trie").read_text()
     addresses = {ipaddress.ip_address(text) for text in _LOCAL_ROUTE.findall(routes)}
     with contextlib.suppress(FileNotFoundError):  # The kernel lacks IPv6.
         for line in Path(f"/proc/{pid}/net/if_inet6").read_text(errors="replace").splitlines():
             addresses.add(ipaddress.ip_address(bytes.fromhex(line.split()[0])))
     ordered = sorted(addresses, key=lambda address: (address.version, address.packed))
-    return tuple(str(address) for address in ordered if not address.is_loopback and not address.is_link_local)
+    return tuple(str(address) for address in ordered if not address.is_loopback)
+
+
+def is_in_namespace_of_ordinary_user(pid: int) -> bool:
+    """Return whether a user other than root and the caller administers a process's network namespace. Raises OSError.
+
+    That is the creator of the user namespace that owns it, as described in ioctl_ns(2).
+    """
+    if os.path.samefile(f"/proc/{pid}/ns/net", "/proc/self/ns/net"):
+        return False
+    with open(f"/proc/{pid}/ns/net", "rb", buffering=0) as network_namespace:
+        try:
+            user_namespace = fcntl.ioctl(network_namespace, _NS_GET_USERNS)
+        except PermissionError:  # It belongs to the machine around the caller's container.
+            return False
+    try:
+        is_own = os.path.samestat(os.fstat(user_namespace), os.stat("/proc/self/ns/user"))
+        (creator,) = _USER_ID.unpack(fcntl.ioctl(user_namespace, _NS_GET_OWNER_UID, bytes(_USER_ID.size)))
+    finally:
+        os.close(user_namespace)
+    return not is_own and creator not in (0, os.geteuid())
 
 
 def find_owners(inodes: Iterable[int], pids: Iterable[int]) -> dict[int, int]:

@@ -28,6 +28,11 @@ class TcpAddress(ApiObject, frozen=True, order=True):
         """Whether the address can be reached only from within its network namespace."""
         return self.host == "::1" or self.host.startswith("127.")
 
+    @property
+    def precedence(self) -> int:
+        """The rank of a listener among those of its port. The kernel gives a connection to the lowest that fits."""
+        return {"0.0.0.0": 1, "::": 2}.get(self.host, 0)
+
     def __str__(self) -> str:
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
@@ -53,7 +58,7 @@ class ServiceKind(StrEnum):
 
 
 class ServiceListener(ApiObject, frozen=True):
-    """An address at which a service accepts connections."""
+    """An address at which a service accepts connections. It is a wildcard, or its network namespace has it."""
 
     address: TcpAddress
     product: str | None = None

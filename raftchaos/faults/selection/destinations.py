@@ -6,6 +6,7 @@ published port or a ClusterIP, count as well as those on which it listens.
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable, Sequence
 from ipaddress import ip_address
 from typing import Final
@@ -15,7 +16,7 @@ from msgspec.structs import replace
 from raftchaos.common.errors import NotFound
 from raftchaos.common.text import join_names
 from raftchaos.faults.network.sock_diag import Endpoint
-from raftchaos.faults.results.inventory import LocalService, NodeInventory, TcpAddress
+from raftchaos.faults.results.inventory import AddressTranslation, LocalService, NodeInventory, TcpAddress
 from raftchaos.faults.selection.lookup import find_instances, unknown_name
 
 _LOOPBACK_HOSTS: Final = ("127.0.0.1", "127.0.1.1", "::1")
@@ -71,10 +72,7 @@ def unreachable_dependency(name: str, inventories: Sequence[NodeInventory], fail
 
 def listening_endpoints(service: LocalService, inventory: NodeInventory) -> frozenset[Endpoint]:
     """Return the addresses at which a service accepts connections, as seen from its own namespace."""
-    endpoints: set[Endpoint] = set()
-    for listener in service.listeners:
-        endpoints |= _expand(listener.address, service.namespace, inventory)
-    return frozenset(endpoints)
+    return _Ports(inventory).endpoints_of(service)
 
 
 def products_at(
@@ -98,6 +96,43 @@ def _narrow_to_product(inventory: NodeInventory, product: str) -> NodeInventory:
     return replace(inventory, services=tuple(services))
 
 
+class _Ports:
+    """The listeners and translations of a node by port, which compete for the connections to an address."""
+
+    def __init__(self, inventory: NodeInventory) -> None:
+        self._inventory = inventory
+        self._listeners: dict[tuple[int, int], list[TcpAddress]] = defaultdict(list)
+        self._translations: dict[tuple[int, int], list[AddressTranslation]] = defaultdict(list)
+        for service in inventory.services:
+            for listener in service.listeners:
+                self._listeners[service.namespace, listener.address.port].append(listener.address)
+        for namespace in inventory.namespaces:
+            for address in namespace.unowned_listeners:
+                self._listeners[namespace.inode, address.port].append(address)
+            if namespace.is_host:
+                for translation in inventory.translations:
+                    self._translations[namespace.inode, translation.address.port].append(translation)
+
+    def endpoints_of(self, service: LocalService) -> frozenset[Endpoint]:
+        """Return the addresses of a service's listeners, without those whose connections go elsewhere."""
+        endpoints: set[Endpoint] = set()
+        for listener in service.listeners:
+            bound = _expand(listener.address, service.namespace, self._inventory)
+            endpoints |= bound - self._taken_from(listener.address, service.namespace)
+        return frozenset(endpoints)
+
+    def _taken_from(self, address: TcpAddress, namespace: int) -> set[Endpoint]:
+        """Return the endpoints that a more specific listener of the same port has, or that are translated."""
+        taken: set[Endpoint] = set()
+        for other in self._listeners[namespace, address.port]:
+            if other.precedence < address.precedence:
+                taken |= _expand(other, namespace, self._inventory)
+        for translation in self._translations[namespace, address.port]:
+            targets = {Endpoint(ip_address(target.host), target.port) for target in translation.targets}
+            taken |= _expand(translation.address, namespace, self._inventory) - targets
+        return taken
+
+
 def _servers(inventories: Sequence[NodeInventory]) -> list[LocalService]:
     return [service for inventory in inventories for service in inventory.services if service.listeners]
 
@@ -109,12 +144,11 @@ def _reachable_endpoints(
     inventories: Sequence[NodeInventory],
 ) -> frozenset[Endpoint]:
     """Return the addresses that lead from the client to the selected services, or that have `translation_name`."""
-    listening = [
-        (inventory, service.namespace, listening_endpoints(service, inventory))
-        for inventory in inventories
-        for service in inventory.services
-        if service.listeners and is_selected(service)
-    ]
+    listening = []
+    for inventory in inventories:
+        ports = _Ports(inventory)
+        selected = filter(is_selected, _servers([inventory]))
+        listening += [(inventory, service.namespace, ports.endpoints_of(service)) for service in selected]
     translated = []
     for inventory in inventories:
         host_namespace = next((namespace.inode for namespace in inventory.namespaces if namespace.is_host), None)

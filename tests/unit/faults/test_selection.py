@@ -117,6 +117,19 @@ def test_only_the_published_port_of_the_right_container_is_a_destination() -> No
     assert current == endpoints("10.0.0.2:9")
 
 
+def test_a_wildcard_does_not_claim_the_addresses_of_a_more_specific_listener() -> None:
+    remote = inventory(2, service("cache", "[::]:1"), service("payments", "0.0.0.0:1"))
+    current, _ = dependency_endpoints("cache", HOST, [inventory(1), remote])
+    assert current == endpoints("[fd00::2]:1")
+
+
+def test_a_listener_does_not_claim_a_port_that_is_forwarded_to_another_service() -> None:
+    node_port = AddressTranslation(address=address("[::]:9"), targets=(address("172.17.0.2:1"),), name="shop/payments")
+    remote = inventory(2, service("cache", "0.0.0.0:8", "0.0.0.0:9"), translations=(node_port,))
+    current, _ = dependency_endpoints("cache", HOST, [inventory(1), remote])
+    assert current == endpoints("10.0.0.2:8")
+
+
 def test_a_former_address_is_kept_until_another_service_takes_it() -> None:
     remote = inventory(2, service("redis", "10.0.0.2:3"), service("other", "0.0.0.0:2"))
     found = dependency_endpoints("redis", HOST, [inventory(1), remote], endpoints("10.0.0.2:1", "10.0.0.2:2"))
