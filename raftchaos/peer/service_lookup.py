@@ -52,7 +52,7 @@ def with_service_nodes(
     places = []
     workloads = {}
     for name in orchestration.services:
-        instances = find_instances(name, all_services)
+        instances = find_instances(name, list(inventories.values()))
         if not instances and not may_be_skipped:
             error = unknown_name(f"no node runs the service {name}", name, all_services)
             raise Refused(error.message, hint=error.hint)
@@ -178,7 +178,7 @@ class ServiceLookup:
             for node in outdated:
                 self._ask(node)
             await asyncio.sleep(_POLL_SECONDS)
-        return {node: self._answers[node].inventory for node in nodes}
+        return {node: replace(self._answers[node].inventory, node=node) for node in nodes}
 
     def _silent_since(self, moment: float, nodes: Sequence[str]) -> list[str]:
         return [node for node in nodes if node not in self._answers or self._answers[node].received_at < moment]

@@ -70,6 +70,13 @@ MUTANTS = (
         SELECTION,
         "return False",
     ),
+    Mutant(
+        "a name does not select unrelated programs of several users",
+        "faults.selection.lookup:_check_related",
+        "",
+        SELECTION,
+        "return",
+    ),
     # ---- the redirects of a task
     Mutant(
         "a halt ends the redirect of an aborted task",

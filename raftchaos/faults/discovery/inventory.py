@@ -14,7 +14,7 @@ import os
 import pwd
 import re
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from ipaddress import ip_address
 from typing import Final
@@ -40,11 +40,16 @@ from raftchaos.faults.results.inventory import (
     LocalNamespace,
     LocalService,
     NodeInventory,
+    RelatedProcesses,
+    ServiceKind,
     ServiceListener,
     TcpAddress,
 )
 
-_NAME_AND_EFFECTIVE_USER: Final = re.compile(r"Name:\t([^\n]*).*?\nUid:\t\d+\t(\d+)", re.DOTALL)
+_STATUS: Final = re.compile(
+    r"Name:\t(?P<name>[^\n]*).*?\nPPid:\t(?P<parent>\d+).*?\nUid:\t(?P<real_user>\d+)\t(?P<effective_user>\d+)",
+    re.DOTALL,
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -52,7 +57,10 @@ class ServiceProcess:
     """A process, with the service to which it belongs."""
 
     pid: int
+    parent: int
     user_id: int
+    real_user_id: int
+    """The user who runs the process, even if its program has the set-user-ID bit."""
     namespace: int
     cgroups: CgroupMembership
     service: ServiceName
@@ -123,14 +131,14 @@ class NodeReader:
         if not argv:
             return None
         try:
-            status = _NAME_AND_EFFECTIVE_USER.match(_read_text(f"/proc/{pid}/status"))
+            status = _STATUS.match(_read_text(f"/proc/{pid}/status"))
             cgroups = parse_cgroups(_read_text(f"/proc/{pid}/cgroup"))
         except OSError:
             return None
         if status is None:
             return None
-        process_name = status[1]
-        user_id = int(status[2])
+        process_name = status["name"]
+        user_id = int(status["effective_user"])
         program = program_name(process_name, argv)
         try:
             namespace = os.stat(f"/proc/{pid}/ns/net").st_ino
@@ -141,7 +149,9 @@ class NodeReader:
             return None
         return ServiceProcess(
             pid=pid,
+            parent=int(status["parent"]),
             user_id=user_id,
+            real_user_id=int(status["real_user"]),
             namespace=namespace,
             cgroups=cgroups,
             service=self.name(program, cgroups),
@@ -169,8 +179,11 @@ class NodeReader:
         """Group the processes of the namespaces into services."""
         services = []
         described_namespaces = []
+        starters = find_starters(
+            process for namespace in namespaces.values() for process in namespace.processes.values()
+        )
         for inode, namespace in namespaces.items():
-            services += _group_into_services(namespace)
+            services += _group_into_services(namespace, starters)
             listeners = namespace.table.listeners
             unowned = {listeners[socket_inode] for socket_inode in listeners.keys() - namespace.owners.keys()}
             described_namespaces.append(
@@ -223,19 +236,64 @@ def add_sockets(namespace: NamespaceSnapshot, *, with_clients: bool) -> None:
     namespace.owners = {inode: namespace.processes[pid] for inode, pid in sockets.find_owners(inodes, pids).items()}
 
 
-def _group_into_services(namespace: NamespaceSnapshot) -> list[LocalService]:
+def find_starters(processes: Iterable[ServiceProcess]) -> dict[int, int | None]:
+    """Return the user who has started each process, by PID, or None for the system's units and containers.
+
+    A process that a process of the same name has started counts as started by the same user, as a server's workers do.
+    """
+    by_pid = {process.pid: process for process in processes}
+    starters: dict[int, int | None] = {}
+    for process in by_pid.values():
+        lineage = set()
+        first = process
+        while first.pid not in starters and first.pid not in lineage:  # A reused PID can make a cycle.
+            lineage.add(first.pid)
+            parent = by_pid.get(first.parent)
+            if parent is not None and parent.service == first.service and first.service.kind is ServiceKind.PROGRAM:
+                first = parent
+        own_starter = first.real_user_id if first.service.kind is ServiceKind.PROGRAM else first.cgroups.manager
+        starters |= dict.fromkeys(lineage, starters.get(first.pid, own_starter))
+    return starters
+
+
+def _group_into_services(namespace: NamespaceSnapshot, starters: Mapping[int, int | None]) -> list[LocalService]:
     processes_by_name = defaultdict(list)
     for process in namespace.processes.values():
         processes_by_name[process.service.name].append(process)
     listeners_by_name = defaultdict(set)
+    listening_pids = set()
     for inode, address in namespace.table.listeners.items():
         if owner := namespace.owners.get(inode):
             listeners_by_name[owner.service.name].add(ServiceListener(address, owner.product))
-    return [_describe_service(processes, listeners_by_name[name]) for name, processes in processes_by_name.items()]
+            listening_pids.add(owner.pid)
+    return [
+        _describe_service(processes, listeners_by_name[name], _group_by_starter(processes, starters, listening_pids))
+        for name, processes in processes_by_name.items()
+    ]
 
 
-def _describe_service(processes: Sequence[ServiceProcess], listeners: Iterable[ServiceListener]) -> LocalService:
-    first = processes[0]
+def _group_by_starter(
+    processes: Iterable[ServiceProcess], starters: Mapping[int, int | None], listening_pids: Container[int]
+) -> tuple[RelatedProcesses, ...]:
+    processes_by_starter = defaultdict(list)
+    for process in processes:
+        processes_by_starter[starters[process.pid]].append(process)
+    return tuple(
+        RelatedProcesses(
+            starter=starter,
+            user_ids=tuple(sorted({process.real_user_id for process in related})),
+            pid=min(process.pid for process in related),
+            listens=any(process.pid in listening_pids for process in related),
+        )
+        for starter, related in processes_by_starter.items()
+    )
+
+
+def _describe_service(
+    processes: Sequence[ServiceProcess], listeners: Iterable[ServiceListener], programs: tuple[RelatedProcesses, ...]
+) -> LocalService:
+    # A unit or a container keeps its aliases even if a program has the same name.
+    first = min(processes, key=lambda process: process.service.kind is ServiceKind.PROGRAM)
     memberships = {process.cgroups for process in processes}
     return LocalService(
         name=first.service.name,
@@ -249,6 +307,7 @@ def _describe_service(processes: Sequence[ServiceProcess], listeners: Iterable[S
         container=first.service.container,
         pod_uid=first.cgroups.pod_uid,
         listeners=tuple(sorted(listeners, key=lambda listener: listener.address)),
+        programs=programs,
     )
 
 

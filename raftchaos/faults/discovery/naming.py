@@ -17,6 +17,7 @@ _LAUNCHER_UNITS: Final = frozenset(
 """Units that run unrelated programs, so that their name says nothing about a process."""
 _UNIT_NAME: Final = re.compile(r"[\w:.\\-]+(@[\w:.@\\-]*)?", re.ASCII)
 """The names that systemd allows for units. A user with a delegated cgroup can give its subgroups any other name."""
+_USER_MANAGER: Final = re.compile(r"/user@([0-9]+)\.service/")
 _HOST_AND_PORT: Final = re.compile(r"[\w.-]+:[0-9]+")
 """A name that a fault would take for an address."""
 _MAX_NAME_LENGTH: Final = 128
@@ -72,6 +73,8 @@ class CgroupMembership:
     """The systemd service, without `.service`."""
     container_id: str | None = None
     pod_uid: str | None = None
+    manager: int | None = None
+    """The user whose own instance of systemd manages the cgroup, and who can therefore name it."""
 
 
 def parse_cgroups(cgroup_text: str) -> CgroupMembership:
@@ -82,11 +85,13 @@ def parse_cgroups(cgroup_text: str) -> CgroupMembership:
         _, _, controllers_and_path = line.partition(":")
         controllers, _, path = controllers_and_path.partition(":")
         paths[controllers] = path
+    user_manager = _USER_MANAGER.search(cgroup_text)
     return CgroupMembership(
         path=paths.get(""),
         unit=_innermost_service(paths.get("", "")) or _innermost_service(paths.get("name=systemd", "")),
         container_id=max(container_ids(cgroup_text), key=cgroup_text.rfind, default=None),
         pod_uid=parse_pod_uid(cgroup_text),
+        manager=int(user_manager[1]) if user_manager else None,
     )
 
 

@@ -65,6 +65,18 @@ class ServiceListener(ApiObject, frozen=True):
     """The well-known server that the listening program is, such as PostgreSQL or Redis."""
 
 
+class RelatedProcesses(ApiObject, frozen=True, kw_only=True):
+    """Those processes of a service that the same user has started, such as a master and its workers."""
+
+    starter: int | None
+    """That user, or null for the system's units and containers, which only an administrator can set up."""
+    user_ids: tuple[int, ...]
+    """The real users as which the processes run."""
+    pid: int
+    """One of the processes."""
+    listens: bool
+
+
 class LocalService(ApiObject, frozen=True, kw_only=True):
     """The processes of one service in one network namespace of a node."""
 
@@ -84,6 +96,8 @@ class LocalService(ApiObject, frozen=True, kw_only=True):
     """The alias that selects only this container of a Compose service."""
     pod_uid: str | None = None
     listeners: tuple[ServiceListener, ...] = ()
+    programs: tuple[RelatedProcesses, ...] = ()
+    """The processes by who has started them. Any user can give a program the name of a service."""
 
     def has_name(self, name: str) -> bool:
         """Return whether a name is that of the service, or one of its aliases."""
@@ -151,6 +165,8 @@ class DiscoveryGap(ApiObject, frozen=True):
 class NodeInventory(ApiResponse, frozen=True, kw_only=True):
     """The services of one node and, if it has watched them, their connections."""
 
+    node: str | None = None
+    """The name of the node, if the inventory comes from a lookup for a fault."""
     boot_id: str
     """The identifier of the running kernel. Nodes that share it also share the inodes of their namespaces."""
     services: tuple[LocalService, ...]

@@ -49,7 +49,7 @@ def dependency_endpoints(
     Raises:
         Refused: The name is ambiguous.
     """
-    instances = find_instances(name, _servers(inventories))
+    instances = find_instances(name, inventories, only_servers=True)
     current = _reachable_endpoints(lambda service: service in instances, name, client_namespace, inventories)
     vacated = previous - current
     if vacated:

@@ -1,4 +1,4 @@
-"""Finds a service by its name or by an alias.
+"""Finds a service by its name or by an alias. Every `service` and `dependency` of a fault passes `find_instances`.
 
 The errors name no Kubernetes workload, because their reader may have no access to its namespace.
 """
@@ -6,22 +6,37 @@ The errors name no Kubernetes workload, because their reader may have no access 
 from __future__ import annotations
 
 import difflib
+import itertools
 from collections.abc import Sequence
+from typing import Final
 
 from raftchaos.common.errors import NotFound, Refused
 from raftchaos.common.hints import InspectWith
 from raftchaos.common.text import join_names
-from raftchaos.faults.results.inventory import OWN_SERVICE, LocalService, ServiceKind
+from raftchaos.faults.results.inventory import OWN_SERVICE, LocalService, NodeInventory, RelatedProcesses, ServiceKind
+
+_MAX_LISTED_PROGRAMS: Final = 5
 
 
-def find_instances(name: str, services: Sequence[LocalService]) -> list[LocalService]:
+def find_instances(
+    name: str, inventories: Sequence[NodeInventory], *, only_servers: bool = False
+) -> list[LocalService]:
     """Return the instances of the service that has this name, or else this alias. There may be none.
 
+    Args:
+        only_servers: Whether to ignore the programs that do not listen.
+
     Raises:
-        Refused: The alias belongs to several services, or the service is raftchaos itself.
+        Refused: The alias belongs to several services, the name fits unrelated programs of several users on one node,
+            or the service is raftchaos itself.
     """
-    instances = [service for service in services if service.name == name]
-    instances = instances or [service for service in services if service.has_name(name)]
+    fitting = []
+    for inventory in inventories:
+        named = [service for service in inventory.services if service.has_name(name)]
+        on_node = [service for service in named if service.listeners or not only_servers]
+        _check_related(name, on_node, inventory, only_servers)
+        fitting += on_node
+    instances = [service for service in fitting if service.name == name] or fitting
     full_names = sorted({instance.name for instance in instances})
     if len(full_names) > 1 and not _are_behind_one_kubernetes_service(instances):
         if any(instance.kind is ServiceKind.WORKLOAD for instance in instances):
@@ -30,6 +45,32 @@ def find_instances(name: str, services: Sequence[LocalService]) -> list[LocalSer
     if full_names == [OWN_SERVICE]:
         raise Refused(f"the service {name} is raftchaos itself", hint="choose another service")
     return instances
+
+
+def _check_related(name: str, services: Sequence[LocalService], inventory: NodeInventory, only_servers: bool) -> None:
+    """Raise `Refused` if the services of one node include programs that have neither a starter nor a user in common."""
+    programs = [
+        (service, program)
+        for service in services
+        for program in service.programs
+        if program.listens or not only_servers
+    ]
+    users_by_starter: dict[int | None, set[int]] = {}
+    for _, program in programs:
+        users_by_starter.setdefault(program.starter, set()).update(program.user_ids)
+    if any(first.isdisjoint(second) for first, second in itertools.combinations(users_by_starter.values(), 2)):
+        descriptions = [_describe_program(service, program) for service, program in programs]
+        raise Refused(
+            f"on {inventory.node or 'this node'}, the name {name} fits unrelated programs of several users: "
+            f"{join_names(descriptions, _MAX_LISTED_PROGRAMS)}",
+            hint="stop or rename those that are not this service, or run the service in a systemd unit of another name",
+        )
+
+
+def _describe_program(service: LocalService, program: RelatedProcesses) -> str:
+    users = " and ".join(map(str, program.user_ids))
+    subject = "a pod" if service.kind is ServiceKind.WORKLOAD else service.name
+    return f"{subject} (process {program.pid}, user {users})"
 
 
 def _are_behind_one_kubernetes_service(instances: Sequence[LocalService]) -> bool:

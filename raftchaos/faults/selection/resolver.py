@@ -97,8 +97,8 @@ class ServiceResolver:
 
     def _find_client_again(self, selection: Selection, namespace: NetNamespace) -> Client:
         inventory = self._read_local()
-        candidates = [service for service in inventory.services if service.namespace == namespace.inode]
-        instances = find_instances(str(selection.service), candidates)
+        candidates = tuple(service for service in inventory.services if service.namespace == namespace.inode)
+        instances = find_instances(str(selection.service), [structs.replace(inventory, services=candidates)])
         if not instances:
             raise NotFound(f"the service {selection.service} has stopped")
         return _service_client(selection, instances[0], namespace, inventory)
@@ -132,7 +132,7 @@ def _find_clients(selection: Selection, pods: Sequence[Pod], inventory: NodeInve
         return [Client(namespace) for namespace in target_resolver.resolve_namespaces(None, pods)]
     if selection.service is None:
         return [Client(netns.own_namespace(), spared=_peer_owner(inventory))]
-    instances = find_instances(selection.service, inventory.services)
+    instances = find_instances(selection.service, [inventory])
     if not instances:
         problem = f"the service {selection.service} does not run on this node"
         raise unknown_name(problem, selection.service, inventory.services)

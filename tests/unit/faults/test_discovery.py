@@ -7,8 +7,9 @@ from collections.abc import Mapping, Sequence
 import pytest
 from msgspec.structs import replace
 
+from raftchaos.faults.discovery.inventory import ServiceProcess, find_starters
 from raftchaos.faults.discovery.join import join_inventories, likely_protocol
-from raftchaos.faults.discovery.naming import NO_CONTAINERS, name_service, parse_cgroups, program_name
+from raftchaos.faults.discovery.naming import NO_CONTAINERS, CgroupMembership, name_service, parse_cgroups, program_name
 from raftchaos.faults.results.inventory import (
     AddressTranslation,
     LocalNamespace,
@@ -90,6 +91,35 @@ def test_the_name_of_a_service(cgroups: str, expected: str) -> None:
 )
 def test_the_likely_protocol(product: str | None, port: int, expected: str | None) -> None:
     assert likely_protocol(product, port) == expected
+
+
+def process(pid: int, program: str, *, parent: int, user: int, cgroup: str = "/") -> ServiceProcess:
+    cgroups = parse_cgroups(f"0::{cgroup}")
+    return ServiceProcess(
+        pid=pid,
+        parent=parent,
+        user_id=0,
+        real_user_id=user,
+        namespace=HOST,
+        cgroups=cgroups,
+        service=name_service(program, cgroups, CgroupMembership(), NO_CONTAINERS),
+        product=None,
+        is_peer=False,
+    )
+
+
+def test_a_process_is_attributed_to_the_user_who_has_started_its_program() -> None:
+    processes = [
+        process(2, "nginx", parent=3, user=33),
+        process(3, "nginx", parent=1, user=0),
+        process(4, "nginx", parent=2, user=34),
+        process(5, "bash", parent=3, user=7),
+        process(6, "nginx", parent=5, user=7),
+        process(7, "nginx", parent=1, user=33, cgroup="/system.slice/nginx.service"),
+        process(8, "nginx", parent=1, user=9, cgroup="/user.slice/user@8.service/app.slice/nginx.service"),
+        process(9, "nginx", parent=1, user=9, cgroup=f"/system.slice/docker-{'a' * 64}.scope"),
+    ]
+    assert find_starters(processes) == {2: 0, 3: 0, 4: 0, 5: 7, 6: 7, 7: None, 8: 8, 9: None}
 
 
 def server(name: str, host: str = "0.0.0.0", namespace: int = HOST) -> LocalService:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Any
@@ -23,6 +24,7 @@ from raftchaos.faults.results.inventory import (
     LocalNamespace,
     LocalService,
     NodeInventory,
+    RelatedProcesses,
     ServiceKind,
     ServiceListener,
     TcpAddress,
@@ -61,6 +63,10 @@ def inventory(number: int, *services: LocalService, **fields: Any) -> NodeInvent
     return NodeInventory(boot_id=str(number), services=services, namespaces=namespaces, **fields)
 
 
+def program(starter: int | None, *user_ids: int, listens: bool = True) -> RelatedProcesses:
+    return RelatedProcesses(starter=starter, user_ids=user_ids, pid=user_ids[0] + 100, listens=listens)
+
+
 def cgroup(path: str) -> Cgroup:
     return Cgroup(path, path.count("/"), 1)
 
@@ -93,9 +99,44 @@ def test_a_service_that_shares_its_user_is_refused_without_a_usable_cgroup() -> 
 
 def test_a_name_wins_over_aliases_and_a_shared_alias_is_refused() -> None:
     projects = [service("a/redis", aliases=("redis",)), service("b/redis", aliases=("redis",))]
-    assert find_instances("redis", [*projects, service("redis")]) == [service("redis")]
+    assert find_instances("redis", [inventory(1, *projects, service("redis"))]) == [service("redis")]
     with pytest.raises(Refused, match="several services"):
-        find_instances("redis", projects)
+        find_instances("redis", [inventory(1, *projects)])
+
+
+@pytest.mark.parametrize(
+    "other",
+    [
+        pytest.param(service("cache", programs=(program(8, 8),)), id="same name"),
+        pytest.param(service("cache", programs=(program(None, 8),)), id="unit"),
+        pytest.param(service("shop/cache", aliases=("cache",), programs=(program(None, 8),)), id="alias"),
+    ],
+)
+def test_a_name_of_unrelated_programs_of_several_users_is_refused_only_on_one_node(other: LocalService) -> None:
+    cache = service("cache", programs=(program(7, 7),))
+    with pytest.raises(Refused, match=r"on b, .*: cache \(process 107, user 7\), .*cache \(process 108, user 8\)"):
+        find_instances("cache", [inventory(1, cache, other, node="b")])
+    assert cache in find_instances("cache", [inventory(1, cache), inventory(2, other)])
+
+
+@pytest.mark.parametrize(
+    "programs",
+    [
+        pytest.param([program(0, 0, 33), program(33, 33)], id="a worker has outlived its master"),
+        pytest.param([program(None, 7), program(None, 8)], id="two containers"),
+        pytest.param([program(None, 7), program(7, 7)], id="a unit and a job of its user"),
+    ],
+)
+def test_related_programs_are_one_service(programs: list[RelatedProcesses]) -> None:
+    instances = [service("shop", namespace=inode, programs=(related,)) for inode, related in enumerate(programs, HOST)]
+    assert find_instances("shop", [inventory(1, *instances)]) == instances
+
+
+@pytest.mark.parametrize("listens", [True, False])
+def test_only_programs_that_listen_compete_for_the_name_of_a_dependency(listens: bool) -> None:
+    cache = service("cache", "10.0.0.1:1", programs=(program(7, 7), program(8, 8, listens=listens)))
+    with pytest.raises(Refused, match="several users") if listens else contextlib.nullcontext():
+        assert dependency_endpoints("cache", HOST, [inventory(1, cache)])[0] == endpoints("10.0.0.1:1")
 
 
 @pytest.mark.parametrize(
@@ -225,10 +266,13 @@ def test_a_node_without_the_service_is_refused() -> None:
 def test_errors_do_not_reveal_the_workloads_of_other_tenants() -> None:
     units = [service(f"{tenant}/ledger", aliases=("ledger",)) for tenant in ("bank", "fund")]
     workloads = [replace(unit, kind=ServiceKind.WORKLOAD) for unit in units]
+    pod = replace(workloads[0], programs=(program(None, 0),))
+    with pytest.raises(Refused, match=r"users: a pod \(process 100, user 0\), ledger "):
+        find_instances("ledger", [inventory(1, pod, service("ledger", programs=(program(7, 7),)))])
     assert "bank/ledger" in unknown_name("not found", "bank/led", units).message
     assert unknown_name("not found", "bank/led", workloads).message == "not found"
     with pytest.raises(Refused) as refusal:
-        find_instances("ledger", workloads)
+        find_instances("ledger", [inventory(1, *workloads)])
     assert refusal.value.message == "the name ledger fits several services"
 
 
