@@ -67,6 +67,6 @@ def describe_gap(gap: DiscoveryGap) -> str:
         case DiscoveryGapKind.NO_TRACING:
             return f"short connections may be missing or lack their service: {details}"
         case DiscoveryGapKind.TRUNCATED:
-            return "there were too many connections to record them all"
+            return f"there were too many {details or 'connections'} to record them all"
         case DiscoveryGapKind.UNNAMED_CONTAINERS:
             return f"containers are shown by their ID: {details}"

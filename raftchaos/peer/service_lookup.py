@@ -18,6 +18,7 @@ from raftchaos.common.text import join_names
 from raftchaos.experiments.state.nodes import Node, NodeStatus
 from raftchaos.experiments.state.resolved import OnNoTargets, ResolvedOrchestration
 from raftchaos.experiments.state.targeting import matches
+from raftchaos.faults.discovery.truncation import truncate_inventory
 from raftchaos.faults.results.inventory import NodeInventory, ServiceKind
 from raftchaos.faults.selection.lookup import find_instances, unknown_name
 from raftchaos.faults.selection.resolver import ServiceResolver
@@ -113,10 +114,9 @@ class ServiceLookup:
         if not orchestration.services or orchestration.targets_pods:
             return orchestration
         try:
-            inventories = await self._collect(self._live_nodes())
+            return with_service_nodes(orchestration, self._peer.state.nodes, await self._collect(self._live_nodes()))
         except NotFound as error:
             raise Refused(error.message, hint=error.hint) from None
-        return with_service_nodes(orchestration, self._peer.state.nodes, inventories)
 
     async def run(self) -> None:
         """Answer requests until cancelled. All requests that are waiting share one reading."""
@@ -125,7 +125,7 @@ class ServiceLookup:
         try:
             while await self._has_requesters.wait():
                 try:
-                    inventory = _without_processes(await self._loop.run_in_executor(thread, self._read_inventory))
+                    inventory = await self._loop.run_in_executor(thread, lambda: _for_others(self._read_inventory()))
                 except Exception:  # The reading depends on other programs, which must not be able to stop the peer.
                     log.exception("could not list the services of this node")
                 else:
@@ -207,7 +207,7 @@ class ServiceLookup:
             self._answers[message.node] = _Answer(time.monotonic(), message.inventory)
 
 
-def _without_processes(inventory: NodeInventory) -> NodeInventory:
-    """Leave out what only the node itself needs, since the message shares a connection with Raft."""
+def _for_others(inventory: NodeInventory) -> NodeInventory:
+    """Truncate an inventory and leave out what only its node needs, since the message shares a connection with Raft."""
     services = (replace(service, pids=(), user_ids=(), cgroups=(), container_ids=()) for service in inventory.services)
-    return replace(inventory, services=tuple(services))
+    return truncate_inventory(replace(inventory, services=tuple(services)))

@@ -77,6 +77,13 @@ MUTANTS = (
         SELECTION,
         "return",
     ),
+    Mutant(
+        "a name is not looked up in an inventory that may lack it",
+        "faults.results.inventory:NodeInventory.may_omit",
+        "",
+        "unit/faults/discovery/test_truncation.py",
+        "return False",
+    ),
     # ---- the redirects of a task
     Mutant(
         "a halt ends the redirect of an aborted task",

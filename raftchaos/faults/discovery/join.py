@@ -47,6 +47,7 @@ class _Network:
     namespace: LocalNamespace
     services: list[LocalService]
     calls: list[OutboundCall]
+    may_lack_services: bool
 
 
 class _Server(NamedTuple):
@@ -173,7 +174,8 @@ class _AddressIndex:
 
 
 def _sees_all_processes(inventory: NodeInventory) -> bool:
-    return all(gap.kind is not DiscoveryGapKind.HIDDEN_USERS for gap in inventory.gaps)
+    has_hidden_users = any(gap.kind is DiscoveryGapKind.HIDDEN_USERS for gap in inventory.gaps)
+    return not has_hidden_users and not inventory.is_truncated
 
 
 def _translates(translation: AddressTranslation, node: str, address: TcpAddress, network: _Network | None) -> bool:
@@ -197,7 +199,8 @@ def _server_in(network: _Network | None, address: TcpAddress) -> _Server:
                 server = _Server(service.name, DependencyKind.SERVICE, address.port, network, listener.product)
                 servers[listener.address] = server
     if not servers:
-        return _Server(str(address), DependencyKind.NOT_LISTENING, address.port, network)
+        kind = DependencyKind.UNIDENTIFIED if network.may_lack_services else DependencyKind.NOT_LISTENING
+        return _Server(str(address), kind, address.port, network)
     return servers[min(servers, key=lambda listener: listener.precedence)]
 
 
@@ -212,7 +215,10 @@ def _distinct_networks(inventories: Mapping[str, NodeInventory]) -> list[_Networ
     networks: dict[tuple[str, int], _Network] = {}
     for node in sorted(inventories, key=lambda name: (len(inventories[name].gaps), name)):
         inventory = inventories[node]
-        by_inode = {namespace.inode: _Network(node, namespace, [], []) for namespace in inventory.namespaces}
+        by_inode = {
+            namespace.inode: _Network(node, namespace, [], [], inventory.is_truncated)
+            for namespace in inventory.namespaces
+        }
         for service in inventory.services:
             by_inode[service.namespace].services.append(service)
         for call in inventory.calls:

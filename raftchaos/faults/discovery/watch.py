@@ -28,6 +28,7 @@ from raftchaos.faults.discovery.tracepoint import (
     Forked,
     TraceEvent,
 )
+from raftchaos.faults.discovery.truncation import truncate_inventory
 from raftchaos.faults.network.netns import NetNamespace
 from raftchaos.faults.results.inventory import (
     DiscoveryGap,
@@ -76,7 +77,7 @@ def watch_node(
     Raises:
         HostEnvironmentError: This is not Linux.
     """
-    return _Watch(containers or ContainerReader(), seconds, stop or threading.Event()).run()
+    return truncate_inventory(_Watch(containers or ContainerReader(), seconds, stop or threading.Event()).run())
 
 
 class _Watch:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import zlib
 from enum import StrEnum
 from typing import Final
 
@@ -150,7 +151,7 @@ class DiscoveryGapKind(StrEnum):
     NO_TRACING = "noTracing"
     """The kernel did not report new connections, so short ones may be missing. The detail is the reason."""
     TRUNCATED = "truncated"
-    """There were more connections than can be recorded."""
+    """There were more connections than can be recorded or, if the detail says so, more services."""
     UNNAMED_CONTAINERS = "unnamedContainers"
     """The container engine or Kubernetes did not name the containers. The detail is the reason."""
 
@@ -170,7 +171,7 @@ class NodeInventory(ApiResponse, frozen=True, kw_only=True):
     boot_id: str
     """The identifier of the running kernel. Nodes that share it also share the inodes of their namespaces."""
     services: tuple[LocalService, ...]
-    """All visible processes, including those without a socket."""
+    """All visible processes, including those without a socket, unless `omittedNames` says otherwise."""
     namespaces: tuple[LocalNamespace, ...]
     translations: tuple[AddressTranslation, ...] = ()
     container_networks: tuple[str, ...] = ()
@@ -178,3 +179,19 @@ class NodeInventory(ApiResponse, frozen=True, kw_only=True):
     calls: tuple[OutboundCall, ...] = ()
     watched_seconds: float = 0.0
     gaps: tuple[DiscoveryGap, ...] = ()
+    omitted_names: tuple[int, ...] | None = ()
+    """The CRC-32 of each name and alias of the services that did not fit, or null if any name may be affected."""
+
+    @property
+    def is_truncated(self) -> bool:
+        """Whether services or their addresses were left out."""
+        return self.omitted_names != ()
+
+    def may_omit(self, name: str) -> bool:
+        """Return whether a service with this name or alias may have been left out."""
+        return self.omitted_names is None or name_checksum(name) in self.omitted_names
+
+
+def name_checksum(name: str) -> int:
+    """Return the number that stands for a name in `NodeInventory.omitted_names`."""
+    return zlib.crc32(name.encode(errors="replace"))

@@ -32,7 +32,8 @@ def qualify_for_pod(name: str, pod: str, inventories: Sequence[NodeInventory]) -
     qualified = f"{namespace}/{name}"
     for inventory in inventories:
         has_translation = any(translation.name == qualified for translation in inventory.translations)
-        if has_translation or any(service.has_name(qualified) for service in inventory.services):
+        has_service = any(service.has_name(qualified) for service in inventory.services)
+        if has_translation or has_service or inventory.may_omit(qualified):
             return qualified
     return name
 
@@ -47,6 +48,7 @@ def dependency_endpoints(
         inventories: The inventory of the client's node, followed by those of the other nodes.
 
     Raises:
+        NotFound: An inventory may lack an instance.
         Refused: The name is ambiguous.
     """
     instances = find_instances(name, inventories, only_servers=True)

@@ -27,11 +27,18 @@ def find_instances(
         only_servers: Whether to ignore the programs that do not listen.
 
     Raises:
+        NotFound: An inventory was truncated, and may lack an instance.
         Refused: The alias belongs to several services, the name fits unrelated programs of several users on one node,
             or the service is raftchaos itself.
     """
     fitting = []
     for inventory in inventories:
+        if inventory.may_omit(name):
+            raise NotFound(
+                f"{inventory.node or 'this node'} has too many programs or addresses to list them all, "
+                f"and {name} may be among the rest",
+                hint="stop the programs that are not needed there, or select an address with `externalHost`",
+            )
         named = [service for service in inventory.services if service.has_name(name)]
         on_node = [service for service in named if service.listeners or not only_servers]
         _check_related(name, on_node, inventory, only_servers)
