@@ -179,6 +179,8 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
         if any(step.has_packet_fault for step in steps):
             traffic = find_verdict_traffic(self.steady_state, self.load)
             steps = tuple(step.with_verdict_traffic(traffic) if step.has_packet_fault else step for step in steps)
+        if self.environment:
+            steps = tuple(step.with_environment(self.environment) for step in steps)
         return steps
 
     @cached_property

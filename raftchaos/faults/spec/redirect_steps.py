@@ -59,7 +59,7 @@ def _redirect_step(uses: Sequence[tuple[ResolvedStep, ResolvedFault]]) -> Resolv
     return replace(
         first_step,
         scenario=REDIRECT,
-        faults=(ResolvedFault(REDIRECT, parameters, consents=first_step.consents),),
+        faults=(ResolvedFault(REDIRECT, parameters, consents=first_step.consents, environment=first_step.environment),),
         duration_seconds=limits.MAX_STEP_DURATION,
         stage=None,
         when=None,

@@ -97,6 +97,8 @@ class ResolvedFault(Record, frozen=True, omit_defaults=True, dict=True):
     """The destinations of the task's probes. Only `ResolvedOrchestration.steps_for_nodes` sets this."""
     consents: tuple[str, ...] = ()
     """The side effects that the experiment allows. Only `ResolvedOrchestration.steps_for_nodes` sets this."""
+    environment: str = ""
+    """The environment of the task. Only `ResolvedOrchestration.steps_for_nodes` sets this."""
 
     def __post_init__(self) -> None:
         if not is_plain(self.parameters, limits.MAX_DOCUMENT_DEPTH):
@@ -191,6 +193,15 @@ class ResolvedStep(Record, frozen=True):
     def with_consents(self, consents: tuple[str, ...]) -> ResolvedStep:
         """Return the step with the consents of its experiment. The faults hold them, as in `with_verdict_traffic`."""
         return replace(self, faults=tuple(replace(fault, consents=consents) for fault in self.faults))
+
+    @property
+    def environment(self) -> str:
+        """The environment of the task if `with_environment` has added it, or else ""."""
+        return self.faults[0].environment
+
+    def with_environment(self, environment: str) -> ResolvedStep:
+        """Return the step with the environment of its task, which the faults hold too."""
+        return replace(self, faults=tuple(replace(fault, environment=environment) for fault in self.faults))
 
     @property
     def has_packet_fault(self) -> bool:
