@@ -61,6 +61,8 @@ class Dependency(NamedTuple):
     is_optional: bool = False
     speaks_http: bool = False
     """Whether all calls to it were observed to be HTTP, or the user has said so."""
+    server_nodes: tuple[str, ...] = ()
+    """The nodes on which the dependency itself runs."""
 
     @property
     def has_error_fault(self) -> bool:
@@ -121,7 +123,15 @@ def find_dependencies(service_map: ServiceMap, service: MappedService) -> list[D
         main_link = max(links, key=lambda link: (link.protocol in _ERROR_FAULTS, link.open_connections))
         # A redirect covers all ports of a dependency.
         speaks_http = all(link.protocol == "http" for link in links)
-        dependencies.append(Dependency(name, main_link.protocol, min(main_link.nodes), speaks_http=speaks_http))
+        dependencies.append(
+            Dependency(
+                name=name,
+                protocol=main_link.protocol,
+                node=min(main_link.nodes),
+                speaks_http=speaks_http,
+                server_nodes=main_link.dependency_nodes,
+            )
+        )
     return dependencies
 
 
@@ -173,7 +183,7 @@ def _dependency_experiment(plan: ServicePlan, dependency: Dependency, fault: Fau
     expectation = "keep working while" if dependency.is_optional else "recover if"
     spec = {
         "description": f"Does {plan.service.name} {expectation} {dependency.name} {situation}?",
-        **_common_fields(plan, dependency.node),
+        **_common_fields(plan, dependency.node, dependency.server_nodes),
         "steadyState": probes,
         "steps": steps,
         **extra_fields,
@@ -194,14 +204,15 @@ def _instance_experiment(plan: ServicePlan) -> PlannedExperiment:
     return _experiment(plan, CellPosition(plan.service.name, None, FaultKind.DOWN), spec)
 
 
-def _common_fields(plan: ServicePlan, node: str) -> Json:
+def _common_fields(plan: ServicePlan, node: str, server_nodes: Sequence[str] = ()) -> Json:
     fields: Json = {"targetNodes": {"names": [node]}}
     if plan.service.kind is ServiceKind.WORKLOAD:
         # Pods move between nodes, so the name of a node would not outlast a rollout.
         namespace, _, _ = plan.service.name.partition("/")
         fields = {"targetPods": {"namespace": namespace, "count": 1}}
-    if node in plan.environments:
-        fields["environment"] = plan.environments[node]
+    # A dependency on a reserved node is found only by the experiments of its environment.
+    if reserved_node := next((name for name in (node, *server_nodes) if name in plan.environments), None):
+        fields["environment"] = plan.environments[reserved_node]
     if plan.has_application:
         fields["application"] = f"../{APPLICATION_FILE_NAME}"
     return fields

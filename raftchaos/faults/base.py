@@ -69,6 +69,8 @@ class NodeContext:
     """The Kubernetes namespaces whose pods the experiment must not affect."""
     verdict_traffic: VerdictTraffic | None = None
     """The destinations of the task's probes, by which a packet fault decides what it spares."""
+    environment: str = ""
+    """The environment of the task, or "" if it names none."""
 
 
 @dataclass(frozen=True, slots=True)

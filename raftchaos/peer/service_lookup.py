@@ -5,24 +5,27 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from raftchaos.cluster.planning.admission import check_environment
 from raftchaos.common.errors import NotFound, Refused
 from raftchaos.common.hints import InspectWith
 from raftchaos.common.records.record import PeerMessage
 from raftchaos.common.text import join_names
 from raftchaos.experiments.state.nodes import Node, NodeStatus
 from raftchaos.experiments.state.resolved import OnNoTargets, ResolvedOrchestration
+from raftchaos.experiments.state.statuses import CoordinationMode
 from raftchaos.experiments.state.targeting import matches
 from raftchaos.faults.discovery.truncation import truncate_inventory
 from raftchaos.faults.results.inventory import NodeInventory, ServiceKind
-from raftchaos.faults.selection.lookup import find_instances, unknown_name
+from raftchaos.faults.selection.lookup import OtherNodes, find_instances, omitted_name, unknown_name
 from raftchaos.faults.selection.resolver import ServiceResolver
 from raftchaos.peer.agent.context import PeerContext
+from raftchaos.peer.api.interface import raise_for_result
 from raftchaos.peer.kubernetes.workload_targets import target_workloads
 
 _FRESH_SECONDS: Final = 0.9
@@ -39,37 +42,111 @@ _READING_PAUSE_SECONDS: Final = 0.25
 log = logging.getLogger(__name__)
 
 
+def live_nodes(nodes: Mapping[str, Node], environment: str) -> list[str]:
+    """Return the nodes that have not failed, and on which the names in the tasks of an environment are looked up."""
+    return [name for name, node in nodes.items() if node.serves(environment) and node.status is not NodeStatus.FAILED]
+
+
 def with_service_nodes(
     orchestration: ResolvedOrchestration, nodes: Mapping[str, Node], inventories: Mapping[str, NodeInventory]
 ) -> ResolvedOrchestration:
     """Return the experiment with the nodes that run all of its services, or with the rules for their pods.
 
+    Only the nodes that the experiment may target decide. The others merely help to explain a refusal.
+
+    Args:
+        inventories: The inventories of those `live_nodes` that have answered.
+
     Raises:
+        NotFound: A name is unknown, or a node that may be a target has not listed the services of that name.
         Refused: A name is ambiguous, or none of the experiment's nodes runs all services and it may not be skipped.
     """
-    all_services = [service for inventory in inventories.values() for service in inventory.services]
-    may_be_skipped = orchestration.on_no_targets is OnNoTargets.SKIP
-    candidates = {name for name, node in nodes.items() if node.schedulable and matches(node, orchestration.targets)}
-    places = []
+    _check_environment(orchestration, nodes)
+    eligible = _eligible_nodes(orchestration, nodes)
+    candidates = {node for node in eligible if nodes[node].schedulable}
+    searched = {
+        node: inventories[node] for node in eligible if _lists_all(inventories.get(node), orchestration.services)
+    }
+    unknown = candidates - searched.keys()
     workloads = {}
+    has_only_full_names = True
     for name in orchestration.services:
-        instances = find_instances(name, list(inventories.values()))
-        if not instances and not may_be_skipped:
-            error = unknown_name(f"no node runs the service {name}", name, all_services)
-            raise Refused(error.message, hint=error.hint)
+        instances = find_instances(name, list(searched.values()))
         if instances and instances[0].kind is ServiceKind.WORKLOAD:
             workloads[name] = instances[0].name
-        running = [node for node, found in inventories.items() if set(instances) & set(found.services)]
-        candidates.intersection_update(running)
-        places.append(f"{name} runs on {join_names(sorted(running))}")
+        has_only_full_names &= bool(instances) and instances[0].name == name
+        candidates &= {node for node, found in searched.items() if set(instances) & set(found.services)}
+    # On a node that has not listed its services, an alias could stand for another service.
+    can_do_without_unknown = has_only_full_names and (bool(workloads) or _are_enough(candidates, orchestration))
+    if unknown and not can_do_without_unknown:
+        raise _unknown_services(sorted(unknown), inventories, orchestration.services)
     if workloads:
         return target_workloads(orchestration, workloads)
-    if not candidates and not may_be_skipped:
-        raise Refused(
-            f"no available target node runs {' and '.join(orchestration.services)}: {'; '.join(places)}",
-            hint="correct targetNodes, and write separate experiments for services on different nodes",
-        )
+    if not candidates and orchestration.on_no_targets is not OnNoTargets.SKIP:
+        raise _no_target(orchestration, nodes, inventories)
     return replace(orchestration, service_nodes=tuple(sorted(candidates)))
+
+
+def _eligible_nodes(orchestration: ResolvedOrchestration, nodes: Mapping[str, Node]) -> list[str]:
+    return [
+        name for name in live_nodes(nodes, orchestration.environment) if matches(nodes[name], orchestration.targets)
+    ]
+
+
+def _check_environment(orchestration: ResolvedOrchestration, nodes: Mapping[str, Node]) -> None:
+    """Raise admission's refusal if the experiment can only mean nodes of another environment, which are not asked."""
+    matching = tuple(name for name, node in nodes.items() if node.schedulable and matches(node, orchestration.targets))
+    if orchestration.targets.names or not _eligible_nodes(orchestration, nodes):
+        for refusal in check_environment(dict(nodes), matching, orchestration):
+            raise_for_result(refusal)
+
+
+def _lists_all(inventory: NodeInventory | None, names: Sequence[str]) -> bool:
+    return inventory is not None and not any(map(inventory.may_omit, names))
+
+
+def _are_enough(candidates: Collection[str], orchestration: ResolvedOrchestration) -> bool:
+    """Return whether the experiment asks for a number of nodes, and can choose them among the candidates."""
+    count = orchestration.targets.count
+    if count is None or orchestration.targets.names or orchestration.mode is CoordinationMode.PEER_TO_PEER:
+        return False
+    return len(candidates) >= count
+
+
+def _unknown_services(nodes: Sequence[str], inventories: Mapping[str, NodeInventory], names: Sequence[str]) -> NotFound:
+    if silent := [node for node in nodes if node not in inventories]:
+        return _silence(silent)
+    inventory = inventories[nodes[0]]
+    return omitted_name(next(filter(inventory.may_omit, names)), inventory)
+
+
+def _silence(nodes: list[str]) -> NotFound:
+    return NotFound(
+        f"the services of {join_names(nodes)} could not be listed within {_TIMEOUT_SECONDS:g} s",
+        hint=InspectWith("raftchaos discover", "what each node reports"),
+    )
+
+
+def _no_target(
+    orchestration: ResolvedOrchestration, nodes: Mapping[str, Node], inventories: Mapping[str, NodeInventory]
+) -> NotFound | Refused:
+    """Return the error that says where the services run instead."""
+    all_services = [service for inventory in inventories.values() for service in inventory.services]
+    places = []
+    for name in orchestration.services:
+        running = [node for node, found in inventories.items() if any(local.has_name(name) for local in found.services)]
+        if not running:
+            other_environments = _other_environments(nodes.values(), orchestration.environment)
+            return unknown_name(f"no node runs the service {name}", name, all_services, other_environments)
+        places.append(f"{name} runs on {join_names(sorted(running))}")
+    return Refused(
+        f"no available target node runs {' and '.join(orchestration.services)}: {'; '.join(places)}",
+        hint="correct targetNodes, and write separate experiments for services on different nodes",
+    )
+
+
+def _other_environments(nodes: Iterable[Node], environment: str) -> list[str]:
+    return sorted({node.environment for node in nodes if not node.serves(environment)})
 
 
 class InventoryRequest(PeerMessage, frozen=True):
@@ -104,7 +181,7 @@ class ServiceLookup:
         self._asked_at: dict[str, float] = {}
         self._requesters: set[str] = set()
         self._has_requesters = asyncio.Event()
-        self.resolver = ServiceResolver(read_inventory, self._read_others, self._failed_nodes)
+        self.resolver = ServiceResolver(read_inventory, self._read_others)
         """Resolves the names in this node's faults."""
         peer.bus.register(InventoryRequest, self._on_request)
         peer.bus.register(InventoryResponse, self._on_response)
@@ -113,8 +190,11 @@ class ServiceLookup:
         """Return the experiment with the nodes that run its services now. Raises `Refused`."""
         if not orchestration.services or orchestration.targets_pods:
             return orchestration
+        nodes = self._peer.state.nodes
+        asked = live_nodes(nodes, orchestration.environment)
+        inventories = await self._collect(asked, awaited=_eligible_nodes(orchestration, nodes))
         try:
-            return with_service_nodes(orchestration, self._peer.state.nodes, await self._collect(self._live_nodes()))
+            return with_service_nodes(orchestration, self._peer.state.nodes, inventories)
         except NotFound as error:
             raise Refused(error.message, hint=error.hint) from None
 
@@ -139,46 +219,41 @@ class ServiceLookup:
         finally:
             thread.shutdown(wait=False)
 
-    def _live_nodes(self) -> list[str]:
-        return [name for name, node in self._peer.state.nodes.items() if node.status is not NodeStatus.FAILED]
-
-    def _failed_nodes(self) -> list[str]:
-        nodes = list(self._peer.state.nodes.values())  # A copy, because this runs in a worker thread.
-        return sorted(node.name for node in nodes if node.status is NodeStatus.FAILED)
-
-    def _read_others(self) -> list[NodeInventory]:
-        """Return the inventories of the other nodes to a worker thread."""
-
-        async def collect() -> dict[str, NodeInventory]:
-            return await self._collect([name for name in self._live_nodes() if name != self._peer.name])
-
+    def _read_others(self, environment: str) -> OtherNodes:
+        """Describe the other nodes of an environment to a worker thread. Raises `NotFound`."""
         if self._loop is None:
             raise NotFound("the services of other nodes cannot be listed while this peer is starting")
+        collecting = asyncio.run_coroutine_threadsafe(self._collect_others(environment), self._loop)
         try:
-            return list(asyncio.run_coroutine_threadsafe(collect(), self._loop).result(2 * _TIMEOUT_SECONDS).values())
+            return collecting.result(2 * _TIMEOUT_SECONDS)
         except TimeoutError:
             raise NotFound("this peer was too busy to list the services of other nodes") from None
 
-    async def _collect(self, nodes: Sequence[str]) -> dict[str, NodeInventory]:
-        """Return the inventory of each node. Raises `NotFound` if one is unknown, since it may hide an instance."""
+    async def _collect_others(self, environment: str) -> OtherNodes:
+        """Raise `NotFound` if a live node of the environment does not answer, since it may run the dependency."""
+        nodes = self._peer.state.nodes
+        others = [name for name in live_nodes(nodes, environment) if name != self._peer.name]
+        inventories = await self._collect(others, awaited=others)
+        if silent := [name for name in others if name not in inventories]:
+            raise _silence(silent)
+        failed = [name for name, node in nodes.items() if node.serves(environment) and node.status is NodeStatus.FAILED]
+        return OtherNodes(list(inventories.values()), sorted(failed), _other_environments(nodes.values(), environment))
+
+    async def _collect(self, nodes: Sequence[str], *, awaited: Sequence[str]) -> dict[str, NodeInventory]:
+        """Return the inventory of each node that answers. Only those in `awaited` are given the full timeout."""
         started_at = time.monotonic()
         for removed_node in self._asked_at.keys() - self._peer.state.nodes.keys():
             del self._asked_at[removed_node]
             self._answers.pop(removed_node, None)
         while outdated := self._silent_since(started_at - _FRESH_SECONDS, nodes):
-            unknown = self._silent_since(started_at - _MAX_AGE_SECONDS, nodes)
-            waited_seconds = time.monotonic() - started_at
-            if not unknown and waited_seconds > _REFRESH_WAIT_SECONDS:
+            lacks_answer = bool(self._silent_since(started_at - _MAX_AGE_SECONDS, awaited))
+            if time.monotonic() - started_at > (_TIMEOUT_SECONDS if lacks_answer else _REFRESH_WAIT_SECONDS):
                 break
-            if waited_seconds > _TIMEOUT_SECONDS:
-                raise NotFound(
-                    f"the services of {join_names(unknown)} could not be listed within {_TIMEOUT_SECONDS:g} s",
-                    hint=InspectWith("raftchaos discover", "what each node reports"),
-                )
             for node in outdated:
                 self._ask(node)
             await asyncio.sleep(_POLL_SECONDS)
-        return {node: replace(self._answers[node].inventory, node=node) for node in nodes}
+        silent = self._silent_since(started_at - _MAX_AGE_SECONDS, nodes)
+        return {node: replace(self._answers[node].inventory, node=node) for node in nodes if node not in silent}
 
     def _silent_since(self, moment: float, nodes: Sequence[str]) -> list[str]:
         return [node for node in nodes if node not in self._answers or self._answers[node].received_at < moment]

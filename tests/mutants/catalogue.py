@@ -84,6 +84,13 @@ MUTANTS = (
         "unit/faults/discovery/test_truncation.py",
         "return False",
     ),
+    Mutant(
+        "a name is looked up only in the environment of its task",
+        "peer.service_lookup:live_nodes",
+        "",
+        SELECTION,
+        "return list(nodes)",
+    ),
     # ---- the redirects of a task
     Mutant(
         "a halt ends the redirect of an aborted task",

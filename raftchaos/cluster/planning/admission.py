@@ -395,9 +395,7 @@ def check_environment(
 ) -> list[CommandResult]:
     """Refuse an experiment if a node in `names` is restricted to an environment other than the experiment's."""
     experiment_environment = orchestration.environment
-    mismatched_node = next(
-        (nodes[name] for name in names if nodes[name].environment not in ("", experiment_environment)), None
-    )
+    mismatched_node = next((nodes[name] for name in names if not nodes[name].serves(experiment_environment)), None)
     if mismatched_node is None:
         return []
     node_environment = mismatched_node.environment

@@ -84,3 +84,7 @@ class Node(Record, frozen=True):
     def schedulable(self) -> bool:
         """Whether new runs may be assigned to the node."""
         return self.status is NodeStatus.ACTIVE and not self.drained
+
+    def serves(self, environment: str) -> bool:
+        """Return whether the node takes part in the tasks of an environment. "" stands for tasks that name none."""
+        return self.environment in ("", environment)

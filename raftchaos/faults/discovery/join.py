@@ -66,11 +66,19 @@ class _ResolvedCall(NamedTuple):
     server: _Server
 
 
-def join_inventories(inventories: Mapping[str, NodeInventory], missing_nodes: Iterable[MissingNode] = ()) -> ServiceMap:
+def join_inventories(
+    inventories: Mapping[str, NodeInventory],
+    missing_nodes: Iterable[MissingNode] = (),
+    environments: Mapping[str, str] | None = None,
+) -> ServiceMap:
     """Return the map for the inventories of the nodes, which are given by the node's name.
 
     A network namespace that several peers of one machine report counts once. The peers' calls to each other are left
     out, and so are services that neither listen nor call.
+
+    Args:
+        environments: The environment of each node that is reserved for one. A server in another environment than its
+            client is shown by its address, since its name does not select it.
     """
     networks = _distinct_networks(inventories)
     index = _AddressIndex(networks, inventories)
@@ -80,8 +88,9 @@ def join_inventories(inventories: Mapping[str, NodeInventory], missing_nodes: It
             client = _client_of(call, network)
             for server in index.find_servers(call.destination, network):
                 if _is_dependency(client, call, server):
-                    link_key = (client, server.name, server.kind, server.port)
-                    calls_by_link[link_key].append(_ResolvedCall(network.node, call, server))
+                    shown = _seen_from_node(network.node, server, call.destination, environments or {})
+                    link_key = (client, shown.name, shown.kind, shown.port)
+                    calls_by_link[link_key].append(_ResolvedCall(network.node, call, shown))
     links = [_describe_link(client, calls) for (client, *_), calls in calls_by_link.items()]
     links.sort(key=lambda link: (link.service is None, link.service, link.dependency, link.port))
     return ServiceMap(
@@ -242,6 +251,16 @@ def _is_dependency(client: str | None, call: OutboundCall, server: _Server) -> b
         # Without an attempt to connect, this may as well be the accepted end of a connection.
         return call.new_connections > 0
     return server.name != OWN_SERVICE or client not in (OWN_SERVICE, None)
+
+
+def _seen_from_node(node: str, server: _Server, dialed: TcpAddress, environments: Mapping[str, str]) -> _Server:
+    """Return the server, but without its name if the two nodes are reserved for different environments."""
+    if server.kind is not DependencyKind.SERVICE or server.network is None:
+        return server
+    reserved_for = {environments[name] for name in (node, server.network.node) if name in environments}
+    if len(reserved_for) < 2:
+        return server
+    return server._replace(name=str(dialed), kind=DependencyKind.EXTERNAL, port=dialed.port)
 
 
 def _describe_link(client: str | None, resolved_calls: Sequence[_ResolvedCall]) -> ServiceLink:

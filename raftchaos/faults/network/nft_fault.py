@@ -120,7 +120,7 @@ class NftFault(CatalogFault[P], Generic[P]):
         )
         self._delete_batcher = Batcher(_delete_rules_batch)
         self._resolved: TargetCache[TargetLocation] = TargetCache()
-        self._resolved_traffic: TargetCache[Traffic] = TargetCache()
+        self._resolved_traffic: TargetCache[tuple[Selection, Traffic]] = TargetCache()
         self._injections: dict[tuple[str, str], NetworkInjection] = {}
 
     # ---- Hooks for subclasses
@@ -180,14 +180,14 @@ class NftFault(CatalogFault[P], Generic[P]):
         locations: dict[str, TargetLocation] = {}
         traffic_by_target: dict[str, Traffic] = {}
         allows_self_harm = SELF_HARM in node.disabled_safeguards
-        if selection := Selection.of(parameters):
+        if selection := Selection.of(parameters, node.environment):
             for traffic in self._host.services.resolve(selection, node.pods):
                 remote_networks = target_resolver.remote_networks(traffic)
                 found = self.locate_targets(parameters, traffic.client.namespace, allows_self_harm, remote_networks)
                 locations |= found
                 for target in found:
                     traffic_by_target[target] = traffic
-                    self._resolved_traffic[_traffic_key(target, selection)] = traffic
+                    self._resolved_traffic[_traffic_key(target, selection)] = (selection, traffic)
         else:
             for namespace in target_resolver.resolve_namespaces(parameters.namespace, node.pods):
                 locations |= self.locate_targets(parameters, namespace, allows_self_harm, networks)
@@ -207,7 +207,7 @@ class NftFault(CatalogFault[P], Generic[P]):
         selection = Selection.of(parameters)
         if selection is None:
             return None
-        return f"affects {describe_traffic(selection, self._resolved_traffic[_traffic_key(target, selection)])}"
+        return f"affects {describe_traffic(*self._resolved_traffic[_traffic_key(target, selection)])}"
 
     def undo_steps(self, key: str, target: str) -> list[UndoStep]:
         """Register the injection and return the steps that delete its rules."""
@@ -251,7 +251,7 @@ class NftFault(CatalogFault[P], Generic[P]):
         cluster_endpoints += await host_resolver.resolve_endpoints(cluster_names)
         selection = Selection.of(parameters)
         if selection is not None and injection.follower is None:
-            resolved = self._resolved_traffic[_traffic_key(target, selection)]
+            selection, resolved = self._resolved_traffic[_traffic_key(target, selection)]
             on_change = partial(self._apply_followed, injection, parameters, cluster_endpoints, resolved)
             injection.follower = self._host.services.follow(selection, resolved, on_change)
         traffic = None if injection.follower is None else injection.follower.traffic

@@ -74,7 +74,7 @@ class ProxyFault(CatalogFault[ProxyParameters]):
         If the parameters select calls by `dependency` or `externalHost`, each target is instead the proxy of a
         redirect. Otherwise, if the fault is aimed at pods, each target is a port of a pod.
         """
-        if selection := Selection.of(parameters):
+        if selection := Selection.of(parameters, node.environment):
             return self._resolve_redirects(selection, parameters, node)
         if node.pods:
             return self._pod_redirector.resolve(

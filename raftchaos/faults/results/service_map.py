@@ -43,7 +43,7 @@ class DependencyKind(StrEnum):
     SERVICE = "service"
     """It is a service, which a fault selects with `dependency`. All other kinds are selected with `externalHost`."""
     EXTERNAL = "external"
-    """Its address belongs to none of the nodes that responded."""
+    """Its address belongs to none of the nodes that responded, or to one of another environment."""
     UNIDENTIFIED = "unidentified"
     """Its address belongs to a node, but its process is not known."""
     NOT_LISTENING = "notListening"

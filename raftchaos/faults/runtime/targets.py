@@ -94,6 +94,7 @@ class TargetResolver:
             pods,
             protected_namespaces=step.impersonation.protected_namespaces if step.impersonation else (),
             verdict_traffic=step.verdict_traffic,
+            environment=step.environment,
         )
 
         def resolve_all() -> list[tuple[str, ...]]:

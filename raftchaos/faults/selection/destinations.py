@@ -17,7 +17,7 @@ from raftchaos.common.errors import NotFound
 from raftchaos.common.text import join_names
 from raftchaos.faults.network.sock_diag import Endpoint
 from raftchaos.faults.results.inventory import AddressTranslation, LocalService, NodeInventory, TcpAddress
-from raftchaos.faults.selection.lookup import find_instances, unknown_name
+from raftchaos.faults.selection.lookup import OtherNodes, find_instances, unknown_name
 
 _LOOPBACK_HOSTS: Final = ("127.0.0.1", "127.0.1.1", "::1")
 """The loopback addresses that clients dial. Debian resolves a machine's own name to the second."""
@@ -59,17 +59,17 @@ def dependency_endpoints(
     return current, vacated
 
 
-def unreachable_dependency(name: str, inventories: Sequence[NodeInventory], failed_nodes: Sequence[str]) -> NotFound:
-    """Return the error that says why a dependency has no address. `failed_nodes` have given no inventory."""
-    if failed_nodes:
+def unreachable_dependency(name: str, inventories: Sequence[NodeInventory], others: OtherNodes) -> NotFound:
+    """Return the error that says why a dependency has no address in these inventories."""
+    if others.failed:
         return NotFound(
             f"the dependency {name} was not found, but may run where a peer has failed: "
-            f"{join_names(list(failed_nodes), 3)}",
+            f"{join_names(list(others.failed), 3)}",
             hint="check the name, and start those peers or give the address as `externalHost`",
         )
     if any(service.has_name(name) for inventory in inventories for service in inventory.services):
         return unknown_name(f"the dependency {name} listens on no TCP address that its client can reach", name, ())
-    return unknown_name(f"no node runs the dependency {name}", name, _servers(inventories))
+    return unknown_name(f"no node runs the dependency {name}", name, _servers(inventories), others.other_environments)
 
 
 def listening_endpoints(service: LocalService, inventory: NodeInventory) -> frozenset[Endpoint]:

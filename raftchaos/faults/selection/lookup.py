@@ -8,7 +8,7 @@ from __future__ import annotations
 import difflib
 import itertools
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from raftchaos.common.errors import NotFound, Refused
 from raftchaos.common.hints import InspectWith
@@ -16,6 +16,17 @@ from raftchaos.common.text import join_names
 from raftchaos.faults.results.inventory import OWN_SERVICE, LocalService, NodeInventory, RelatedProcesses, ServiceKind
 
 _MAX_LISTED_PROGRAMS: Final = 5
+
+
+class OtherNodes(NamedTuple):
+    """What is known of the other nodes, from the view of one environment."""
+
+    inventories: Sequence[NodeInventory] = ()
+    """The inventories of its nodes that have not failed."""
+    failed: Sequence[str] = ()
+    """The names of its nodes that have failed."""
+    other_environments: Sequence[str] = ()
+    """The environments whose nodes were not asked."""
 
 
 def find_instances(
@@ -34,11 +45,7 @@ def find_instances(
     fitting = []
     for inventory in inventories:
         if inventory.may_omit(name):
-            raise NotFound(
-                f"{inventory.node or 'this node'} has too many programs or addresses to list them all, "
-                f"and {name} may be among the rest",
-                hint="stop the programs that are not needed there, or select an address with `externalHost`",
-            )
+            raise omitted_name(name, inventory)
         named = [service for service in inventory.services if service.has_name(name)]
         on_node = [service for service in named if service.listeners or not only_servers]
         _check_related(name, on_node, inventory, only_servers)
@@ -86,10 +93,31 @@ def _are_behind_one_kubernetes_service(instances: Sequence[LocalService]) -> boo
     return len(namespaces) == 1 and all(instance.kind is ServiceKind.WORKLOAD for instance in instances)
 
 
-def unknown_name(problem: str, name: str, services: Sequence[LocalService]) -> NotFound:
-    """Return the error for a name that none of the services has, with the most similar name added to `problem`."""
+def omitted_name(name: str, inventory: NodeInventory) -> NotFound:
+    """Return the error for a name that a truncated inventory may lack."""
+    return NotFound(
+        f"{inventory.node or 'this node'} has too many programs or addresses to list them all, "
+        f"and {name} may be among the rest",
+        hint="stop the programs that are not needed there; a dependency can also be given as `externalHost`",
+    )
+
+
+def unknown_name(
+    problem: str, name: str, services: Sequence[LocalService], other_environments: Sequence[str] = ()
+) -> NotFound:
+    """Return the error for a name that none of the services has, with the most similar name added to `problem`.
+
+    Args:
+        other_environments: The environments whose nodes were left out.
+    """
     visible = [service for service in services if service.kind is not ServiceKind.WORKLOAD]
     known_names = {known for service in visible for known in (service.name, *service.aliases)} - {name, OWN_SERVICE}
     similar_names = difflib.get_close_matches(name, sorted(known_names), n=1)
     suggestion = f" (did you mean {similar_names[0]}?)" if similar_names else ""
+    if other_environments:
+        return NotFound(
+            f"{problem}{suggestion}; the nodes of {join_names(list(other_environments), 3)} do not count, "
+            "because that is not the experiment's environment",
+            hint="check the name with `raftchaos discover`, and the experiment's `environment`",
+        )
     return NotFound(problem + suggestion, hint=InspectWith("raftchaos discover", "the services and their dependencies"))

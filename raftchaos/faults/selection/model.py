@@ -23,12 +23,14 @@ class Selection:
     service: str | None = None
     dependency: str | None = None
     external_host: str | None = None
+    environment: str = ""
+    """The environment of the task. The dependency is not looked for on nodes that are reserved for another."""
 
     @classmethod
-    def of(cls, parameters: object) -> Self | None:
+    def of(cls, parameters: object, environment: str = "") -> Self | None:
         """Return the selection in a fault's parameters, or None if they have none."""
-        names = [getattr(parameters, name, None) for name in ("service", "dependency", "external_host")]
-        return cls(*names) if any(names) else None
+        names = {name: getattr(parameters, name, None) for name in ("service", "dependency", "external_host")}
+        return cls(**names, environment=environment) if any(names.values()) else None
 
     @property
     def called(self) -> str | None:

@@ -27,7 +27,7 @@ from raftchaos.faults.results.inventory import OWN_SERVICE, LocalService, NodeIn
 from raftchaos.faults.selection import destinations
 from raftchaos.faults.selection.clients import exclusive_owner
 from raftchaos.faults.selection.follower import ChangeHandler, Follower, FoundDestinations, is_running
-from raftchaos.faults.selection.lookup import find_instances, unknown_name
+from raftchaos.faults.selection.lookup import OtherNodes, find_instances, unknown_name
 from raftchaos.faults.selection.model import Cgroup, Client, Selection, SocketOwner, Traffic
 from raftchaos.faults.spec.network_parameters import Namespace
 from raftchaos.faults.spec.resolved import Pod
@@ -46,14 +46,9 @@ class ServiceResolver:
     def __init__(
         self,
         read_local: Callable[[], NodeInventory],
-        read_others: Callable[[], Sequence[NodeInventory]] = tuple,
-        failed_nodes: Callable[[], Sequence[str]] = tuple,
+        read_others: Callable[[str], OtherNodes] = lambda _: OtherNodes(),
     ) -> None:
-        """Create a resolver from two blocking functions, which return the inventories of this and the other nodes.
-
-        `failed_nodes` returns the names of the nodes that `read_others` leaves out.
-        """
-        self._failed_nodes = failed_nodes
+        """Create a resolver from two blocking functions, which describe this node, and the others of an environment."""
         self._read_local = read_local
         self._read_others = read_others
 
@@ -72,10 +67,11 @@ class ServiceResolver:
         if selection.called is None:
             return [Traffic(client, None) for client in clients]
         # An address must remain usable while other nodes do not answer.
-        inventories = [inventory] if selection.called_address else [inventory, *self._read_others()]
+        others = OtherNodes() if selection.called_address else self._read_others(selection.environment)
+        inventories = [inventory, *others.inventories]
         selected = []
         for client in clients:
-            endpoints, absence = self._find_destinations(selection, client.namespace, frozenset(), inventories)
+            endpoints, absence = self._find_destinations(selection, client.namespace, frozenset(), inventory, others)
             if absence is not None:
                 raise absence
             products = destinations.products_at(endpoints, client.namespace.inode, inventories)
@@ -108,7 +104,8 @@ class ServiceResolver:
         selection: Selection,
         namespace: NetNamespace,
         previous: frozenset[Endpoint],
-        inventories: Sequence[NodeInventory] = (),
+        local: NodeInventory | None = None,
+        others: OtherNodes | None = None,
     ) -> FoundDestinations:
         """Look up the called end. Former addresses are kept, since their connections may still be open."""
         if len(previous) > _MAX_FORMER_ADDRESSES:
@@ -119,11 +116,12 @@ class ServiceResolver:
             networks += host_resolver.resolve_names_blocking(host_names)
             return FoundDestinations(previous | {Endpoint(network.network_address, port) for network in networks})
         name = str(selection.dependency)
-        inventories = inventories or [self._read_local(), *self._read_others()]
+        others = others or self._read_others(selection.environment)
+        inventories = [local or self._read_local(), *others.inventories]
         if namespace.pod:
             name = destinations.qualify_for_pod(name, namespace.pod, inventories)
         current, vacated = destinations.dependency_endpoints(name, namespace.inode, inventories, previous)
-        absence = None if current else destinations.unreachable_dependency(name, inventories, self._failed_nodes())
+        absence = None if current else destinations.unreachable_dependency(name, inventories, others)
         return FoundDestinations(current | vacated, absence)
 
 

@@ -281,6 +281,8 @@ def choose_default_pods(
     pods = [pod for pod in pods if matches(nodes[pod.node], orchestration.targets)]
     if not pods:
         raise refusal(f"no pod {scope} that allows faults is on the selected nodes", "correct targetNodes")
+    if step.services:  # If no pod is in the environment, admission explains why.
+        pods = [pod for pod in pods if nodes[pod.node].serves(orchestration.environment)] or pods
     return _limit_to_blast_radius(orchestration, pods, nodes)
 
 

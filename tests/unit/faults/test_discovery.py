@@ -171,6 +171,16 @@ def test_a_listener_at_another_address_is_not_the_server(listens_at: str, dialed
     assert link.dependency_kind is DependencyKind.NOT_LISTENING
 
 
+@pytest.mark.parametrize(
+    ("environments", "expected"),
+    [({"a": "prod", "b": "prod"}, "shop"), ({"b": "prod"}, "shop"), ({"a": "prod", "b": "test"}, "10.0.0.2:80")],
+)
+def test_a_server_in_another_environment_is_shown_by_its_address(environments: dict[str, str], expected: str) -> None:
+    inventories = {"a": node(1, calls=[call("nginx", "10.0.0.2")]), "b": node(2, [server("shop")])}
+    (link,) = join_inventories(inventories, environments=environments).links
+    assert link.dependency == expected
+
+
 def test_an_address_that_repeats_on_each_node_is_that_of_the_clients_node() -> None:
     first = node(1, [server("blog", namespace=CONTAINER)])
     second = node(2, [server("shop", namespace=CONTAINER)], [call("nginx", "172.17.0.2")])

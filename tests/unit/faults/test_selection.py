@@ -28,11 +28,12 @@ from raftchaos.faults.results.inventory import (
     ServiceKind,
     ServiceListener,
     TcpAddress,
+    name_checksum,
 )
 from raftchaos.faults.selection import resolver as resolver_module
 from raftchaos.faults.selection.clients import exclusive_owner
 from raftchaos.faults.selection.destinations import dependency_endpoints
-from raftchaos.faults.selection.lookup import find_instances, unknown_name
+from raftchaos.faults.selection.lookup import OtherNodes, find_instances, unknown_name
 from raftchaos.faults.selection.model import Cgroup, Selection, SocketOwner
 from raftchaos.faults.selection.resolver import ServiceResolver
 from raftchaos.faults.spec.resolved import Pod
@@ -178,7 +179,7 @@ def test_a_former_address_is_kept_until_another_service_takes_it() -> None:
 
 
 def test_a_missing_dependency_may_be_on_a_failed_node() -> None:
-    resolver = ServiceResolver(lambda: inventory(1), failed_nodes=lambda: ["c"])
+    resolver = ServiceResolver(lambda: inventory(1), lambda _: OtherNodes(failed=["c"]))
     with pytest.raises(NotFound, match="a peer has failed: c"):
         resolver.resolve(Selection(dependency="redis"))
 
@@ -261,6 +262,78 @@ def test_a_node_without_the_service_is_refused() -> None:
     written = experiment("partition", {"service": "shop"}, targetNodes={"names": ["a"]})
     with pytest.raises(Refused, match="shop runs on b"):
         with_service_nodes(written, NODES, INVENTORIES)
+
+
+def in_environments(**environments: str) -> dict[str, Node]:
+    return {name: replace(node, environment=environments.get(name, "")) for name, node in NODES.items()}
+
+
+@pytest.mark.parametrize(("spec", "expected"), [({"environment": "prod"}, ("b",)), ({"environment": "test"}, ("c",))])
+def test_a_service_is_looked_for_only_in_the_environment_of_the_task(
+    spec: dict[str, str], expected: tuple[str, ...]
+) -> None:
+    written = experiment("partition", {"service": "shop"}, **spec)
+    assert with_service_nodes(written, in_environments(b="prod", c="test"), INVENTORIES).service_nodes == expected
+
+
+@pytest.mark.parametrize(
+    ("targets", "expected"),
+    [({"count": 1}, "the nodes of prod, test do not count"), ({"names": ["b"]}, "b accepts only experiments for prod")],
+)
+def test_a_refusal_says_that_the_environment_is_missing(targets: dict[str, object], expected: str) -> None:
+    written = experiment("partition", {"service": "shop"}, targetNodes=targets)
+    with pytest.raises((NotFound, Refused), match=expected):
+        with_service_nodes(written, in_environments(b="prod", c="test"), {"a": INVENTORIES["a"]})
+
+
+@pytest.mark.parametrize("fault", ["partition", "http_error"])
+def test_a_node_learns_the_environment_from_each_step_and_redirect(fault: str) -> None:
+    resolved = experiment(fault, {"dependency": "cache"}, environment="prod")
+    assert {step.environment for step in (*resolved.steps_for_nodes, *resolved.redirects)} == {"prod"}
+
+
+@pytest.mark.parametrize(
+    ("from_c", "problem"),
+    [
+        pytest.param({}, "the services of c could not be listed", id="silent"),
+        pytest.param({"c": inventory(3, node="c", omitted_names=(name_checksum("shop"),))}, "c has too many", id="cut"),
+    ],
+)
+@pytest.mark.parametrize(
+    ("targets", "is_blocked"),
+    [
+        ({"names": ["b"]}, False),
+        ({"count": 1}, False),
+        ({"names": ["b", "c"]}, True),
+        ({"count": 2}, True),
+        ({"percent": 100}, True),
+    ],
+)
+def test_a_node_without_a_list_of_its_services_blocks_only_tasks_that_may_need_it(
+    from_c: dict[str, NodeInventory], problem: str, targets: dict[str, object], is_blocked: bool
+) -> None:
+    written = experiment("partition", {"service": "shop"}, targetNodes=targets)
+    inventories = {"a": INVENTORIES["a"], "b": INVENTORIES["b"], **from_c}
+    with pytest.raises(NotFound, match=problem) if is_blocked else contextlib.nullcontext():
+        assert with_service_nodes(written, NODES, inventories).service_nodes == ("b",)
+    if "names" not in targets:
+        assert with_service_nodes(written, in_environments(c="test"), inventories).service_nodes == ("b",)
+
+
+def test_an_alias_is_not_resolved_while_a_possible_target_is_silent() -> None:
+    written = experiment("partition", {"service": "cart"}, targetNodes={"count": 1})
+    with pytest.raises(NotFound, match="the services of c"):
+        with_service_nodes(written, NODES, {"a": inventory(1), "b": inventory(2, service("a/cart", aliases=("cart",)))})
+
+
+def test_unrelated_programs_block_a_submission_only_on_a_possible_target() -> None:
+    inventories = INVENTORIES | {"c": inventory(3, service("shop", programs=(program(7, 7), program(8, 8))))}
+    on_b, anywhere = (
+        experiment("partition", {"service": "shop"}, targetNodes=rule) for rule in ({"names": ["b"]}, {"count": 1})
+    )
+    assert with_service_nodes(on_b, NODES, inventories).service_nodes == ("b",)
+    with pytest.raises(Refused, match="several users"):
+        with_service_nodes(anywhere, NODES, inventories)
 
 
 def test_errors_do_not_reveal_the_workloads_of_other_tenants() -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Mapping
 
 import msgspec
 from aiohttp import web
@@ -29,7 +30,8 @@ async def service_map(context: Context, request: web.Request) -> web.StreamRespo
     finally:
         asking_others.cancel()
     everyone = FanoutResult({**others.answers, **own.answers}, {**others.unanswered, **own.unanswered})
-    return json_response(replace(await compute_view(_join, everyone), **read.envelope))
+    environments = {name: node.environment for name, node in context.services.state.nodes.items() if node.environment}
+    return json_response(replace(await compute_view(_join, everyone, environments), **read.envelope))
 
 
 async def node_inventory(context: Context, request: web.Request) -> web.StreamResponse:
@@ -51,7 +53,7 @@ async def _watch_own_node(context: Context, seconds: int) -> FanoutResult:
     return FanoutResult({context.services.name: msgspec.json.encode(inventory)}, {})
 
 
-def _join(responses: FanoutResult) -> ServiceMap:
+def _join(responses: FanoutResult, environments: Mapping[str, str]) -> ServiceMap:
     inventories = {}
     missing_nodes = [MissingNode(name, reason) for name, reason in responses.unanswered.items()]
     for name, body in responses.answers.items():
@@ -59,4 +61,4 @@ def _join(responses: FanoutResult) -> ServiceMap:
             inventories[name] = msgspec.json.decode(body, type=NodeInventory)
         except msgspec.DecodeError as error:
             missing_nodes.append(MissingNode(name, f"its response is not an inventory: {error}"))
-    return join_inventories(inventories, missing_nodes)
+    return join_inventories(inventories, missing_nodes, environments)

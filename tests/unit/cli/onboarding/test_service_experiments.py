@@ -172,3 +172,8 @@ def test_a_dependency_gets_valid_experiments_whatever_its_unit_is_called(unit: s
     name = name_service("postgres", cgroups, CgroupMembership(), NO_CONTAINERS).name
     slow, *_ = resolved(ServicePlan(service(), [DATABASE._replace(name=name)], True)).values()
     assert slow.steps[0].faults[0].common.dependency == name
+
+
+def test_an_experiment_gets_the_environment_of_its_dependency_if_its_node_has_none() -> None:
+    plan = ServicePlan(service("b"), [DATABASE._replace(server_nodes=("c",))], True, environments={"c": "prod"})
+    assert {experiment.environment for experiment in resolved(plan).values()} == {"prod"}
