@@ -75,7 +75,7 @@ def _check_related(name: str, services: Sequence[LocalService], inventory: NodeI
     if any(first.isdisjoint(second) for first, second in itertools.combinations(users_by_starter.values(), 2)):
         descriptions = [_describe_program(service, program) for service, program in programs]
         raise Refused(
-            f"on {inventory.node or 'this node'}, the name {name} fits unrelated programs of several users: "
+            f"several users run unrelated programs called {name} on {inventory.node or 'this node'}: "
             f"{join_names(descriptions, _MAX_LISTED_PROGRAMS)}",
             hint="stop or rename those that are not this service, or run the service in a systemd unit of another name",
         )

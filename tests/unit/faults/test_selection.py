@@ -115,7 +115,7 @@ def test_a_name_wins_over_aliases_and_a_shared_alias_is_refused() -> None:
 )
 def test_a_name_of_unrelated_programs_of_several_users_is_refused_only_on_one_node(other: LocalService) -> None:
     cache = service("cache", programs=(program(7, 7),))
-    with pytest.raises(Refused, match=r"on b, .*: cache \(process 107, user 7\), .*cache \(process 108, user 8\)"):
+    with pytest.raises(Refused, match=r"on b: cache \(process 107, user 7\), .*cache \(process 108, user 8\)"):
         find_instances("cache", [inventory(1, cache, other, node="b")])
     assert cache in find_instances("cache", [inventory(1, cache), inventory(2, other)])
 
@@ -340,7 +340,7 @@ def test_errors_do_not_reveal_the_workloads_of_other_tenants() -> None:
     units = [service(f"{tenant}/ledger", aliases=("ledger",)) for tenant in ("bank", "fund")]
     workloads = [replace(unit, kind=ServiceKind.WORKLOAD) for unit in units]
     pod = replace(workloads[0], programs=(program(None, 0),))
-    with pytest.raises(Refused, match=r"users: a pod \(process 100, user 0\), ledger "):
+    with pytest.raises(Refused, match=r"node: a pod \(process 100, user 0\), ledger "):
         find_instances("ledger", [inventory(1, pod, service("ledger", programs=(program(7, 7),)))])
     assert "bank/ledger" in unknown_name("not found", "bank/led", units).message
     assert unknown_name("not found", "bank/led", workloads).message == "not found"
