@@ -193,6 +193,12 @@ def test_target_nodes_narrow_the_pods_of_a_service() -> None:
         chosen_with(names=["n3"])
 
 
+def test_a_service_selects_no_pod_on_a_node_of_another_environment() -> None:
+    orchestration = target_workloads(cut_off("web", environment="prod"), {"web": "shop/web"})
+    nodes = {**NODES, "n2": replace(NODES["n2"], environment="staging")}
+    assert names(choose([web_pod("a"), web_pod("b", "n2")], orchestration, nodes=nodes)) == ["a"]
+
+
 def test_a_service_in_pods_has_the_restrictions_of_pods() -> None:
     with pytest.raises(Refused, match="never injects faults into kube-system"):
         target_workloads(cut_off("coredns"), {"coredns": "kube-system/coredns"})
