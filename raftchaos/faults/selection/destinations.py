@@ -11,8 +11,6 @@ from collections.abc import Callable, Sequence
 from ipaddress import ip_address
 from typing import Final
 
-from msgspec.structs import replace
-
 from raftchaos.common.errors import NotFound
 from raftchaos.common.text import join_names
 from raftchaos.faults.network.sock_diag import Endpoint
@@ -75,27 +73,6 @@ def unreachable_dependency(name: str, inventories: Sequence[NodeInventory], othe
 def listening_endpoints(service: LocalService, inventory: NodeInventory) -> frozenset[Endpoint]:
     """Return the addresses at which a service accepts connections, as seen from its own namespace."""
     return _Ports(inventory).endpoints_of(service)
-
-
-def products_at(
-    endpoints: frozenset[Endpoint], client_namespace: int, inventories: Sequence[NodeInventory]
-) -> frozenset[str]:
-    """Return the well-known servers to which these addresses lead. The client's node has the first inventory."""
-    products = {listener.product for service in _servers(inventories) for listener in service.listeners}
-    found = set()
-    for product in filter(None, products):
-        narrowed = [_narrow_to_product(inventory, product) for inventory in inventories]
-        if endpoints & _reachable_endpoints(lambda _: True, None, client_namespace, narrowed):
-            found.add(product)
-    return frozenset(found)
-
-
-def _narrow_to_product(inventory: NodeInventory, product: str) -> NodeInventory:
-    services = (
-        replace(service, listeners=tuple(listener for listener in service.listeners if listener.product == product))
-        for service in _servers([inventory])
-    )
-    return replace(inventory, services=tuple(services))
 
 
 class _Ports:

@@ -99,5 +99,3 @@ class Traffic:
     client: Client
     destinations: frozenset[Endpoint] | None
     """The TCP addresses as the client dials them, or None for all of the client's traffic."""
-    products: frozenset[str] = frozenset()
-    """The well-known servers, such as PostgreSQL, that were at the destinations when they were first resolved."""

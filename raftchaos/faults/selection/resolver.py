@@ -68,14 +68,12 @@ class ServiceResolver:
             return [Traffic(client, None) for client in clients]
         # An address must remain usable while other nodes do not answer.
         others = OtherNodes() if selection.called_address else self._read_others(selection.environment)
-        inventories = [inventory, *others.inventories]
         selected = []
         for client in clients:
             endpoints, absence = self._find_destinations(selection, client.namespace, frozenset(), inventory, others)
             if absence is not None:
                 raise absence
-            products = destinations.products_at(endpoints, client.namespace.inode, inventories)
-            selected.append(Traffic(client, endpoints, products))
+            selected.append(Traffic(client, endpoints))
         return selected
 
     def follow(self, selection: Selection, traffic: Traffic, on_change: ChangeHandler) -> Follower:
