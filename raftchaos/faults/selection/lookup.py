@@ -16,6 +16,8 @@ from raftchaos.common.text import join_names
 from raftchaos.faults.results.inventory import OWN_SERVICE, LocalService, NodeInventory, RelatedProcesses, ServiceKind
 
 _MAX_LISTED_PROGRAMS: Final = 5
+_ADMINISTRATORS: Final = (None, 0)
+"""The starters of the system's units and containers, and of the programs of root."""
 
 
 class OtherNodes(NamedTuple):
@@ -34,6 +36,9 @@ def find_instances(
 ) -> list[LocalService]:
     """Return the instances of the service that has this name, or else this alias. There may be none.
 
+    A name takes precedence over an alias only if an administrator has given it. Otherwise any user could divert a fault
+    from a container or a unit to a program of their own.
+
     Args:
         only_servers: Whether to ignore the programs that do not listen.
 
@@ -50,15 +55,24 @@ def find_instances(
         on_node = [service for service in named if service.listeners or not only_servers]
         _check_related(name, on_node, inventory, only_servers)
         fitting += on_node
-    instances = [service for service in fitting if service.name == name] or fitting
+    with_full_name = [service for service in fitting if service.name == name]
+    instances = fitting if all(map(_is_named_by_ordinary_user, with_full_name)) else with_full_name
     full_names = sorted({instance.name for instance in instances})
     if len(full_names) > 1 and not _are_behind_one_kubernetes_service(instances):
         if any(instance.kind is ServiceKind.WORKLOAD for instance in instances):
             raise Refused(f"the name {name} fits several services", hint="use a full name, such as NAMESPACE/WORKLOAD")
-        raise Refused(f"the name {name} fits several services: {join_names(full_names)}", hint="use one of these names")
+        hint = "use one of these names"
+        if name in full_names:
+            hint = f"use another of these names, or rename the program {name} if you mean that one"
+        raise Refused(f"the name {name} fits several services: {join_names(full_names)}", hint=hint)
     if full_names == [OWN_SERVICE]:
         raise Refused(f"the service {name} is raftchaos itself", hint="choose another service")
     return instances
+
+
+def _is_named_by_ordinary_user(service: LocalService) -> bool:
+    starters = {program.starter for program in service.programs}
+    return bool(starters) and starters.isdisjoint(_ADMINISTRATORS)
 
 
 def _check_related(name: str, services: Sequence[LocalService], inventory: NodeInventory, only_servers: bool) -> None:

@@ -105,6 +105,18 @@ def test_a_name_wins_over_aliases_and_a_shared_alias_is_refused() -> None:
         find_instances("redis", [inventory(1, *projects)])
 
 
+@pytest.mark.parametrize(("starter", "is_refused"), [(8, True), (0, False), (None, False)])
+def test_a_name_that_an_ordinary_user_has_chosen_does_not_win_over_an_alias_on_another_node(
+    starter: int | None, is_refused: bool
+) -> None:
+    container = service("shop/cache", aliases=("cache",), programs=(program(None, 7),))
+    named = service("cache", programs=(program(starter, 8),))
+    inventories = [inventory(1, container), inventory(2, named)]
+    with pytest.raises(Refused, match="several services") if is_refused else contextlib.nullcontext():
+        assert find_instances("cache", inventories) == [named]
+    assert find_instances("shop/cache", inventories) == [container]
+
+
 @pytest.mark.parametrize(
     "other",
     [
@@ -113,11 +125,16 @@ def test_a_name_wins_over_aliases_and_a_shared_alias_is_refused() -> None:
         pytest.param(service("shop/cache", aliases=("cache",), programs=(program(None, 8),)), id="alias"),
     ],
 )
-def test_a_name_of_unrelated_programs_of_several_users_is_refused_only_on_one_node(other: LocalService) -> None:
+def test_a_name_of_unrelated_programs_of_several_users_is_refused_on_one_node(other: LocalService) -> None:
     cache = service("cache", programs=(program(7, 7),))
     with pytest.raises(Refused, match=r"on b: cache \(process 107, user 7\), .*cache \(process 108, user 8\)"):
         find_instances("cache", [inventory(1, cache, other, node="b")])
-    assert cache in find_instances("cache", [inventory(1, cache), inventory(2, other)])
+
+
+@pytest.mark.parametrize("starter", [8, None])
+def test_the_users_of_a_service_may_differ_from_node_to_node(starter: int | None) -> None:
+    instances = [service("cache", programs=(related,)) for related in (program(7, 7), program(starter, 8))]
+    assert find_instances("cache", [inventory(1, instances[0]), inventory(2, instances[1])]) == instances
 
 
 @pytest.mark.parametrize(
