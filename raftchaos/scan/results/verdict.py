@@ -9,8 +9,9 @@ scan have been joined. A scan fails if it has a new finding. Otherwise it passes
 | untested     | The scan should have tested something, but has not.            | if a pass needs that site    |
 | out of scope | The user has left something out, or no scan tries it.          | never                        |
 
-The user can accept a reason by its name, unless more time would remove it or the scan itself has failed. Like Elle
-(Kingsbury and Alvaro, 2020), the scan calls an undecided analysis unknown, and not valid.
+The user can accept a reason by its name, unless more time would remove it, the scan itself has failed, or the service
+has broken without a known cause. Like Elle (Kingsbury and Alvaro, 2020), the scan calls an undecided analysis unknown,
+and not valid.
 """
 
 from __future__ import annotations
@@ -233,6 +234,8 @@ def _incomplete_parts(result: ScanResult) -> Iterator[Reason]:
         yield _untested(ending, "", None)
     elif ending is Gap.REQUEST_FAILS:  # The user has named that request, and can correct or remove it.
         yield replace(_untested(ending, "", Requirement.COMPLETE_SCAN), name=None)
+    elif ending is Gap.UNEXPLAINED_DAMAGE:  # It belongs to no request, so an entry would accept any later damage too.
+        yield replace(_untested(ending, "", Requirement.COMPLETE_SCAN, ReasonKind.SUSPICIOUS), name=None)
     elif ending is not None:
         kind = ReasonKind.SUSPICIOUS if kind_of_gap(ending) is GapKind.SUSPICIOUS else ReasonKind.UNTESTED
         yield _untested(ending, "", Requirement.COMPLETE_SCAN, kind)

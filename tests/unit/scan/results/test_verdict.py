@@ -50,7 +50,6 @@ def with_operations(**gaps: Gap) -> ScanResult:
     [
         (replace(SOUND, suspicions=(flaky("timeout:db"),)), "flaky:timeout:db"),
         (replace(SOUND, suspicions=(BOTH_SUCCEEDED,)), "suspicious:both_succeeded:POST /orders"),
-        (replace(SOUND, stopped_by=Gap.UNEXPLAINED_DAMAGE), "suspicious:unexplained_damage"),
         (replace(SOUND, stopped_by=Gap.SERVICE_DOWN), "untested:service_down"),
         (replace(SOUND, sqlite_files=("app.db",)), "untested:sqlite_file:app.db"),
         (replace(SOUND, may_lack_sqlite_files=True), "untested:sqlite_unknown"),
@@ -96,6 +95,14 @@ def test_a_lasting_reason_prevents_a_pass_until_it_is_accepted_by_name(result: S
 def test_neither_a_lack_of_time_nor_a_failure_of_the_scan_can_be_accepted(result: ScanResult) -> None:
     assert build_scan_report(result, accepts_all=True).verdict is Verdict.INCONCLUSIVE
     assert "--update-accepted" not in build_scan_report(result).summary
+
+
+def test_damage_that_belongs_to_no_request_cannot_be_accepted() -> None:
+    result = replace(SOUND, stopped_by=Gap.UNEXPLAINED_DAMAGE)
+    former_entry = AcceptedEntry("suspicious:unexplained_damage")
+
+    assert decide(result, Policy([former_entry])).verdict is Verdict.INCONCLUSIVE
+    assert updated_entries(result, Policy()) == []
 
 
 def test_a_replay_needs_no_coverage_but_a_comparison_of_its_writes() -> None:
