@@ -17,7 +17,7 @@ from __future__ import annotations
 import functools
 import math
 import re
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
@@ -76,14 +76,15 @@ class ExistingRows:
 
     @functools.cached_property
     def _identifying_values(self) -> set[str]:
-        """The values of all keys, and of the other columns in which no two rows agree, as with names."""
+        """The values of all keys, and those that only one row has in their column, as with names."""
         identifying_values: set[str] = set()
         for table in self.tables.values():
             for position, column in enumerate(table.columns):
-                cells = [row[position] for row in table.rows.values() if row[position] is not None]
-                is_key = column.type is ColumnType.REFERENCE or len(set(cells)) == len(cells)
-                if is_key and column.type not in _TYPES_WITHOUT_KEYS:
-                    identifying_values.update(map(_normalized, cells))
+                if column.type in _TYPES_WITHOUT_KEYS:
+                    continue
+                counts = Counter(row[position] for row in table.rows.values() if row[position] is not None)
+                cells = [cell for cell, count in counts.items() if count == 1 or column.type is ColumnType.REFERENCE]
+                identifying_values.update(map(_normalized, cells))
         return identifying_values
 
     def _has_whole_table(self, name_in_call: str) -> bool:
@@ -101,8 +102,7 @@ class ExistingRows:
             if self.late_readings.get(table_key[0], -math.inf) > deletion.first_write_at:
                 pending += _foreign_keys(before)  # The first reading may already show what the run has done to them.
             rows = list(differing_rows(before, table))
-            # Without a primary key, a change looks like a deletion and an insertion.
-            has_lost_row = any(row.after is None and not has_primary_key(row) for row in rows)
+            has_lost_row = any(row.after is None and _may_change_key(row) for row in rows)
             for row in rows:
                 values = _new_values(table.columns, row)
                 if row.before is not None or has_lost_row:
@@ -116,6 +116,14 @@ class ExistingRows:
             references.add(value)
             pending += new_values_by_key.pop(value, ())
         return references
+
+
+def _may_change_key(row: RowVersions) -> bool:
+    """Return whether an update of a row may look like a deletion and an insertion.
+
+    That holds without a primary key, and with a composite one, which usually includes a foreign key.
+    """
+    return not has_primary_key(row) or len(_key_of(row.key)) > 1
 
 
 def _new_values(columns: Sequence[Column], row: RowVersions) -> set[str]:

@@ -62,6 +62,15 @@ def test_a_row_without_a_key_may_have_been_changed() -> None:
     assert not ExistingRows(lamps("3")).may_be_deleted_by(ROOM, lamps("3", "7"))
 
 
+def test_a_row_whose_key_has_several_parts_may_have_been_moved() -> None:
+    def lamps(*rooms: str) -> dict[TableKey, TableSnapshot]:
+        columns = (Column("room_id", ColumnType.REFERENCE), Column("number", ColumnType.REFERENCE))
+        return {("postgresql", "lamps"): TableSnapshot(columns, {(room, "1"): (room, "1") for room in rooms})}
+
+    assert ExistingRows(lamps("3")).may_be_deleted_by(ROOM, lamps("7"))
+    assert not ExistingRows(lamps("3")).may_be_deleted_by(ROOM, lamps("3", "7"))
+
+
 @pytest.mark.parametrize(("read_at", "is_kept"), [(11.0, True), (9.0, False)])
 def test_a_late_first_reading_may_already_show_the_reference(read_at: float, is_kept: bool) -> None:
     rows = ExistingRows(printers("7"), late_readings={"postgresql": read_at})
@@ -80,6 +89,13 @@ def test_an_offered_value_is_harmless_if_it_identifies_no_row(value: str, is_kep
     deletion = replace(ROOM, offered_values=frozenset({value}))
 
     assert ExistingRows(printers(), has_all_databases=True).may_be_deleted_by(deletion, printers()) is is_kept
+
+
+def test_a_name_identifies_its_row_although_other_rows_share_theirs() -> None:
+    rows = table("printers", "id name", ("1", "Laser"), ("2", "Plotter"), ("3", "Plotter"))
+    deletion = replace(ROOM, offered_values=frozenset({"laser"}))
+
+    assert ExistingRows(rows, has_all_databases=True).may_be_deleted_by(deletion, rows)
 
 
 @pytest.mark.parametrize(
