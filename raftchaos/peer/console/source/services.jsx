@@ -18,7 +18,7 @@ const REMARKS = { external: "outside", unidentified: "unknown program", notListe
 const GAPS = {
   hiddenUsers: (details) => `processes of ${details || "other users"} could not be inspected`,
   noTracing: (details) => `short connections may be missing or lack their service: ${details}`,
-  truncated: () => "there were too many connections to record them all",
+  truncated: (details) => `there were too many ${details || "connections"} to record them all`,
   unnamedContainers: (details) => `containers are shown by their ID: ${details}`,
 };
 
