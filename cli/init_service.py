@@ -294,7 +294,8 @@ def _plan_notes(plan: ServicePlan) -> list[str]:
         if dependency.protocol is None:
             notes.append(
                 f"{subject}, because its protocol is unknown: no HTTP response was seen. "
-                f"If it is plain HTTP, {http_advice}"
+                f"If it is plain HTTP, {http_advice}. For a database behind a load balancer, write an experiment with "
+                f"its fault, such as postgresql_error, and `dependency: {dependency.name}`"
             )
         elif not dependency.has_error_fault:
             notes.append(f"{subject}, because those of {dependency.protocol} cannot be injected into a running service")

@@ -84,7 +84,7 @@ def has_received_http(client: CallConnections, all_clients: Sequence[CallConnect
         return True
     closed_ports = set(http_ports).difference(*(other.open_ports for other in all_clients))
     has_closed_connections = client.new_count > len(client.open_ports)
-    return bool(closed_ports) and (has_closed_connections or len(all_clients) == 1)
+    return bool(closed_ports) and (has_closed_connections or (len(all_clients) == 1 and not client.open_ports))
 
 
 class HttpObserver:

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
+from typing import Final
 
 from raftchaos.common.errors import InjectionFailed, NotFound, RaftchaosError, Refused
 from raftchaos.common.hints import RunCommand
@@ -35,12 +36,17 @@ from raftchaos.faults.spec.safeguards import SELF_HARM
 from raftchaos.faults.spec.traffic_access import NOT_HTTP_HINT, TrafficAccess
 from raftchaos.proxy.catalog import REDIRECT, SCAN, proxy_fault_type
 from raftchaos.proxy.catalog.redirect import RedirectParameters
+from raftchaos.proxy.catalog.scan import is_proxy_group
 from raftchaos.proxy.control.interface import ProxyControl
 from raftchaos.proxy.results.coverage import MissCause
 from raftchaos.proxy.results.effects import PROXY_TARGET_PREFIX
 from raftchaos.proxy.spec.fault_parameters import ConnectionOrRequestParameters, ProxyParameters
 from raftchaos.proxy.spec.kubelet_probes import KUBELET_PROBES_SAFEGUARD
 from raftchaos.proxy.spec.proxy_spec import FaultSpec, encode_for_proxy
+
+_DATABASE_FAULTS: Final = frozenset(
+    {"amqp_error", "kafka_error", "mongodb_error", "mysql_error", "postgresql_error", "redis_error"}
+)
 
 
 class ProxyFault(CatalogFault[ProxyParameters]):
@@ -171,7 +177,11 @@ class ProxyFault(CatalogFault[ProxyParameters]):
                 connections=f"the connections of the proxy {target.removeprefix(self.target_prefix)}",
                 readable_addresses=self._upstream_addresses[target],
             )
-        return replace(access, is_known_http=True) if parameters.speaks_http else access
+        return replace(
+            access,
+            is_known_http=access.is_known_http or bool(parameters.speaks_http),
+            may_be_http=self.type not in _DATABASE_FAULTS,
+        )
 
     def _disables_tls(self, plan: RedirectPlan) -> bool:
         """Return False, because only the task's own fault `redirect` turns TLS off."""
@@ -214,6 +224,8 @@ class ProxyFault(CatalogFault[ProxyParameters]):
             lease_end=lease_end,
             exempt_probes=exempt_probes,
             must_be_http=bool(parameters.speaks_http),
+            # A scan's group has the proxies of a program that the scan's own user has started.
+            forbids_link_local=not (self._host.allows_link_local or is_proxy_group(proxy_name)),
         )
         if plan := self._redirect_plans.get(target):
             self._redirects[key, target] = self._share_redirect(self._plan_for(plan, parameters))
@@ -295,7 +307,7 @@ class ProxyFault(CatalogFault[ProxyParameters]):
         for injection_id in expected_injections:
             redirect = self._redirects.get(injection_id)
             if redirect is not None and redirect.is_other_protocol:
-                ended[injection_id] = f"the server does not answer as HTTP, so nothing was closed; {NOT_HTTP_HINT}"
+                ended[injection_id] = f"the server does not answer as HTTP, so its connections stay; {NOT_HTTP_HINT}"
             elif data_plane_key(*injection_id) not in active_faults:
                 ended[injection_id] = _explain_end(await self.effects(*injection_id))
         losses = {
@@ -366,7 +378,7 @@ class RedirectFault(ProxyFault):
 def _explain_end(effect: Mapping[str, int]) -> str:
     """Say why the proxy process has ended a fault that has these counters."""
     if MissCause.NOT_HTTP_AS_STATED in effect:
-        return f"a connection began neither as HTTP nor as TLS that offers HTTP; {NOT_HTTP_HINT}"
+        return f"a new connection was neither HTTP nor HTTPS; {NOT_HTTP_HINT}"
     return "the proxy process has ended the fault"
 
 

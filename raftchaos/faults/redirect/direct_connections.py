@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Collection
+from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
@@ -54,20 +54,28 @@ class DirectConnections:
         """Return those of the open connections that certainly lead to a selected address. The call blocks."""
         return [connection for connection in self.find() if connection.remote in (self.traffic.destinations or ())]
 
-    async def close(self, connections: list[TcpSocket], timeout: float) -> int:
+    async def close(
+        self, connections: list[TcpSocket], timeout: float, is_allowed: Callable[[], Awaitable[bool]]
+    ) -> int:
         """Close each connection once it is idle, and the rest after `timeout` seconds. Return their number.
 
         A client that has spoken last may be waiting for a response, but it may as well have published a message that
         gets none. So its connection counts as busy only until the timeout.
+
+        Args:
+            is_allowed: Is asked before each attempt. If it returns False, the remaining connections stay open.
         """
         started_at = time.monotonic()
         pending = connections
         closed_count = 0
-        while pending and (waited_seconds := time.monotonic() - started_at) < timeout:
+        while pending and await is_allowed():
+            waited_seconds = time.monotonic() - started_at
+            if waited_seconds >= timeout:
+                return closed_count + await run_blocking(self._close, pending)
             count, pending = await run_blocking(self._close_idle, pending, _QUIET_SECONDS - waited_seconds)
             closed_count += count
             await asyncio.sleep(_POLL_SECONDS)
-        return closed_count + await run_blocking(self._close, pending)
+        return closed_count
 
     def _close_idle(self, connections: list[TcpSocket], min_idle_seconds: float) -> tuple[int, list[TcpSocket]]:
         """Return how many connections were closed, and those that were busy."""

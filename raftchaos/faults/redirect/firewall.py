@@ -22,6 +22,7 @@ from raftchaos.faults.selection.model import Client
 _PROPERTY_NAMES: Final = {
     SocketProperty.CGROUP: "cgroup",
     SocketProperty.SUPPLEMENTARY_GROUPS: "supplementary groups",
+    SocketProperty.MARK: "socket mark",
     SocketProperty.USER: "user, in a user namespace of its own",
 }
 _USE_PACKET_FAULT: Final = "use a packet fault such as network_delay, which needs no redirect"

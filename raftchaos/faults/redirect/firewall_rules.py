@@ -1,4 +1,4 @@
-"""Finds the rules of nftables and legacy iptables that match a socket by its cgroup, its user or its groups.
+"""Finds the rules of nftables and legacy iptables that match a socket by its cgroup, mark, user or groups.
 
 The rules are read from the kernel, so no program is needed, and no table is created. A host can have tens of thousands
 of rules. Only those that contain certain bytes are parsed.
@@ -38,6 +38,8 @@ class SocketProperty(enum.Enum):
 
     CGROUP = enum.auto()
     SUPPLEMENTARY_GROUPS = enum.auto()
+    MARK = enum.auto()
+    """The mark of the socket itself. That of its packets is removed."""
     USER = enum.auto()
     """The user or the primary group, which the proxy keeps only within its own user namespace."""
 
@@ -90,7 +92,10 @@ _PROPERTY_BY_META_KEY: Final = {
     (11).to_bytes(4): SocketProperty.USER,  # NFT_META_SKGID
     (23).to_bytes(4): SocketProperty.CGROUP,  # NFT_META_CGROUP
 }
-_NFT_SOCKET_CGROUPV2: Final = (3).to_bytes(4)
+_PROPERTY_BY_SOCKET_KEY: Final = {
+    (1).to_bytes(4): SocketProperty.MARK,  # NFT_SOCKET_MARK
+    (3).to_bytes(4): SocketProperty.CGROUP,  # NFT_SOCKET_CGROUPV2
+}
 _SEARCHED_BYTES: Final = (
     _CGROUP_MATCH,
     _OWNER_MATCH,
@@ -149,8 +154,8 @@ def _property_of_expression(expression: bytes) -> SocketProperty | None:
         return _property_of_match(arguments[_NFTA_MATCH_NAME], arguments[_NFTA_MATCH_INFO])
     if name == "meta":
         return _PROPERTY_BY_META_KEY.get(arguments[_NFTA_META_KEY])
-    if name == "socket" and arguments[_NFTA_SOCKET_KEY] == _NFT_SOCKET_CGROUPV2:
-        return SocketProperty.CGROUP
+    if name == "socket":
+        return _PROPERTY_BY_SOCKET_KEY.get(arguments[_NFTA_SOCKET_KEY])
     return None
 
 

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from raftchaos.common import limits
-from raftchaos.common.errors import InjectionFailed
+from raftchaos.common.errors import InjectionFailed, RaftchaosError
 from raftchaos.common.network.address import HTTPS_PREFIX, format_address
 from raftchaos.common.system.threads import run_blocking
 from raftchaos.faults.network import netns
@@ -66,9 +66,9 @@ class SharedRedirect:
         self.plan = plan
         self._allows_link_local = allows_link_local
         self._must_be_http = False
-        self._has_asked_server = False
+        self._http_servers: set[Endpoint] = set()
         self.is_other_protocol = False
-        """Whether the calls were stated to be HTTP, but their server has answered in another protocol."""
+        """Whether the calls were stated to be HTTP, but a server with open connections has not answered so."""
         self._proxy = proxy
         self._resolver = resolver
         self._key_directory = key_directory(data_dir, plan)
@@ -201,23 +201,26 @@ class SharedRedirect:
     async def _close_direct_connections(self, plan: RedirectPlan, direct: DirectConnections) -> int:
         connections = await run_blocking(direct.find_closable)
         # The proxy checks the first bytes of new connections, but a wrong statement must not cost these transactions.
-        if connections and self._must_be_http and not self._has_asked_server:
-            self._has_asked_server = True
-            servers = {connection.remote for connection in connections}
-            self.is_other_protocol = await run_blocking(self._has_other_protocol, plan, servers)
-        if self.is_other_protocol:
-            return 0
+        unknown_servers = {connection.remote for connection in connections} - self._http_servers
+        if self._must_be_http and unknown_servers:
+            if not await run_blocking(self._all_answer_http, plan, unknown_servers):
+                self.is_other_protocol = True
+                return 0
+            self._http_servers |= unknown_servers
         timeout = _HTTP_CLOSE_TIMEOUT_SECONDS if self._must_be_http else _CLOSE_TIMEOUT_SECONDS
-        return await direct.close(connections, timeout)
+        return await direct.close(connections, timeout, self._is_active)
 
-    def _has_other_protocol(self, plan: RedirectPlan, servers: Collection[Endpoint]) -> bool:
-        """Ask one server for each port, and return whether any answers with something else than HTTP."""
+    def _all_answer_http(self, plan: RedirectPlan, servers: Collection[Endpoint]) -> bool:
         user, *_ = plan.client_users(self._own_pids())
-        server_by_port = {server.port: server for server in servers}
-        return any(
-            trial_connections.answers_http(plan.namespace, user, server, plan.host_name) is False
-            for server in server_by_port.values()
-        )
+        return all(trial_connections.answers_http(plan.namespace, user, server, plan.host_name) for server in servers)
+
+    async def _is_active(self) -> bool:
+        """Return whether the proxy process still has the redirect, which it ends by itself for another protocol."""
+        try:
+            active_faults = await self._proxy.types_and_proxies()
+        except RaftchaosError:
+            return False
+        return not self._injected_keys.isdisjoint(active_faults)
 
     async def _stop_following(self) -> None:
         if self._follower is not None:

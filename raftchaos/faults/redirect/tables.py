@@ -21,13 +21,13 @@ from raftchaos.common.system.users import User
 from raftchaos.faults.network import netns, nftables, ruleset
 from raftchaos.faults.network.netlink import NetlinkMessage
 from raftchaos.faults.network.rule_names import NftScriptBuilder, base_chain_spec
-from raftchaos.faults.network.sock_diag import Endpoint
 from raftchaos.faults.redirect import trial_connections
 from raftchaos.faults.redirect.plan import RedirectPlan
 from raftchaos.faults.selection.rules import outgoing_conditions, sparing_rules
 from raftchaos.proxy.spec.redirects import CallerMaps
 
 _OBJECT_PREFIX: Final = "redirect"
+_PRIORITY_BEFORE_RAW: Final = -450
 _PRIORITY_BEFORE_NAT: Final = -150
 """A chain with this priority sees a ClusterIP or a published port before the host's own rules translate it."""
 _LOOPBACK_BY_IP_VERSION: Final = {4: (socket.AF_INET, "127.0.0.1"), 6: (socket.AF_INET6, "::1")}
@@ -55,29 +55,25 @@ def open_proxy_sockets(plan: RedirectPlan, users: Sequence[User]) -> ProxySocket
     """Listen in the clients' namespace, and turn on NAT.
 
     Raises:
-        InjectionFailed: The firewall would treat a call of one of the users differently if it were redirected.
+        InjectionFailed: The firewall would drop a call of one of the users if it were redirected.
     """
     with contextlib.ExitStack() as stack:
         listeners = netns.call_in(plan.namespace, partial(_listen_on_loopback, stack))
         table = _new_table_name()
         builder = NftScriptBuilder(table, _OBJECT_PREFIX)
         _add_nat_chain(builder, plan, ports_of(listeners))
+        _add_unmarking_chain(builder, ports_of(listeners))
         callers, recording_rules = _add_caller_maps(builder, table)
         nat_table = stack.enter_context(nftables.install_owned_table(plan.namespace, builder.render(), recording_rules))
         destination_by_version = {endpoint.address.version: endpoint for endpoint in plan.destinations}
         for version in destination_by_version.keys() & listeners.keys():
+            destination = destination_by_version[version]
+            listener = listeners[version]
+            mark = _test_mark(listener.getsockname()[1])
             for user in users:
-                _try_both_ways(plan, user, destination_by_version[version], listeners[version])
+                trial_connections.check_way_to_proxy(plan.namespace, user, destination, listener, mark)
         stack.pop_all()
     return ProxySockets(nat_table, listeners, callers)
-
-
-def _try_both_ways(plan: RedirectPlan, user: User, destination: Endpoint, listener: socket.socket) -> None:
-    mark = _test_mark(listener.getsockname()[1])
-    trial_connections.check_way_to_proxy(plan.namespace, user, destination, listener, mark)
-    # A call that is selected by its name has passed a mesh or another redirect, which the proxy skips on purpose.
-    if plan.tls_host is None:
-        trial_connections.check_way_to_server(plan.namespace, user, destination)
 
 
 def ports_of(listeners: Mapping[int, socket.socket]) -> dict[int, int]:
@@ -93,7 +89,7 @@ def install_rules(plan: RedirectPlan, ports: Mapping[int, int]) -> tuple[socket.
     live_set = builder.qualified_name("live")
     if plan.tls_host is None:
         # Only SYN packets match. If connection tracking was off until now, older connections would look new.
-        is_new = f"meta nfproto @{live_set} meta mark != {PROXY_SOCKET_MARK} tcp flags & (syn | ack) == syn"
+        is_new = f"meta nfproto @{live_set} socket mark != {PROXY_SOCKET_MARK} tcp flags & (syn | ack) == syn"
         conditions = [f"{is_new} {condition}" for condition in outgoing_conditions(builder, plan.traffic)]
         priority = _PRIORITY_BEFORE_NAT
     else:
@@ -113,13 +109,23 @@ def _new_table_name() -> str:
 
 
 def _add_nat_chain(builder: NftScriptBuilder, plan: RedirectPlan, ports: Mapping[int, int]) -> None:
-    rules = [f"meta mark {_test_mark(port)} meta l4proto tcp redirect to :{port}" for port in ports.values()]
+    rules = [f"socket mark {_test_mark(port)} meta l4proto tcp redirect to :{port}" for port in ports.values()]
     if plan.tls_host is not None:
         # These calls have already passed a mesh's sidecar. Translating the proxy's own connections to their unchanged
         # destination makes all later NAT rules skip them.
-        own_calls = rule_parts.own_connections() + rule_parts.to_port(plan.tls_host.port)
-        rules += [f"{own_calls.text} dnat {family} to {family} daddr" for family in ("ip", "ip6")]
+        own_calls = f"socket mark {PROXY_SOCKET_MARK} tcp dport {plan.tls_host.port}"
+        rules += [f"{own_calls} dnat {family} to {family} daddr" for family in ("ip", "ip6")]
     builder.add_chain("keep_nat", rules, base_chain_spec("nat", "output", _PRIORITY_BEFORE_NAT - 1))
+
+
+def _add_unmarking_chain(builder: NftScriptBuilder, ports: Mapping[int, int]) -> None:
+    """Remove the proxy's marks from its packets before the host's rules and routes see them.
+
+    Only the sockets keep them, where no rule of the host can change them. A chain of the type `route` repeats routing.
+    """
+    marks = (PROXY_SOCKET_MARK, *map(_test_mark, ports.values()))
+    rules = [f"meta mark {mark} meta mark set 0" for mark in marks]
+    builder.add_chain("unmark", rules, base_chain_spec("route", "output", _PRIORITY_BEFORE_RAW))
 
 
 def _add_caller_maps(builder: NftScriptBuilder, table: str) -> tuple[CallerMaps, list[NetlinkMessage]]:

@@ -13,7 +13,7 @@ import os
 from collections.abc import Iterable
 from typing import Final
 
-from raftchaos.common.network.redirect import PROXY_SOCKET_MARK, own_connections
+from raftchaos.common.network.redirect import PROXY_SOCKET_MARK
 from raftchaos.faults.network.rule_names import NftScriptBuilder, base_chain_spec
 from raftchaos.faults.network.sock_diag import Endpoint
 from raftchaos.faults.selection.model import SocketOwner, Traffic
@@ -41,7 +41,7 @@ def relayed_conditions(builder: NftScriptBuilder, traffic: Traffic) -> list[str]
     if traffic.destinations is None:
         return []
     sets = _endpoint_sets(builder, "destinations", traffic.destinations)
-    return [f"{own_connections().text} {_destination(version)} {name}" for version, name in sets.items()]
+    return [f"socket mark {PROXY_SOCKET_MARK} {_destination(version)} {name}" for version, name in sets.items()]
 
 
 def sparing_rules(builder: NftScriptBuilder, traffic: Traffic, *, is_outgoing: bool = True) -> list[str]:
@@ -126,7 +126,7 @@ def _owner_conditions(builder: NftScriptBuilder, owner: SocketOwner, version: in
 
 def _user_condition(builder: NftScriptBuilder, owner: SocketOwner) -> str:
     """Match the sockets of the users, except those that the proxy has opened for them, which would count twice."""
-    return f"meta mark != {PROXY_SOCKET_MARK} meta skuid {_user_set(builder, owner)}"
+    return f"socket mark != {PROXY_SOCKET_MARK} meta skuid {_user_set(builder, owner)}"
 
 
 def _source(version: int) -> str:

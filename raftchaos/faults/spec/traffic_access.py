@@ -29,8 +29,8 @@ _RISKS: Final = {
     Consent.DISABLE_TLS: "unencrypted connections are acceptable during the task",
 }
 NOT_HTTP_HINT: Final = (
-    f"remove `{SPEAKS_HTTP_PARAMETER}` (or `--http`), and allow {Consent.CLOSE_DATABASE_CONNECTIONS} "
-    f"if {_RISKS[Consent.CLOSE_DATABASE_CONNECTIONS]}"
+    f"remove `{SPEAKS_HTTP_PARAMETER}` (`--http`), allow {Consent.CLOSE_DATABASE_CONNECTIONS}, "
+    "and use a fault that suits the protocol"
 )
 """What to do if calls were stated to be HTTP, but did not turn out to be."""
 
@@ -50,6 +50,8 @@ class TrafficAccess:
     """Whether connections are closed in order to move them to a proxy, or back."""
     is_known_http: bool = False
     """Whether HTTP was observed or stated. Neither a port nor the type of a fault shows that."""
+    may_be_http: bool = True
+    """Whether the fault can work on HTTP at all, unlike one for the protocol of a database."""
     disables_tls: bool = False
     """Whether the fault works only if clients are kept from using TLS, which their server offers."""
 
@@ -57,12 +59,12 @@ class TrafficAccess:
 def check_access(access: TrafficAccess, consents: Collection[str], *, allows_link_local: bool) -> None:
     """Raise `Refused` unless the peer's policy and the experiment's consents permit an access."""
     check_addresses(access, allows_link_local=allows_link_local)
-    if access.closes_connections and not access.is_known_http and Consent.CLOSE_DATABASE_CONNECTIONS not in consents:
-        raise Refused(
-            f"the redirect must close {access.connections}, which are not known to be HTTP",
-            hint=f"{_consent_hint(Consent.CLOSE_DATABASE_CONNECTIONS)}. If they are HTTP, set the parameter "
-            f"`{SPEAKS_HTTP_PARAMETER}: true`, or pass `--http`",
-        )
+    needs_consent = access.closes_connections and not (access.is_known_http and access.may_be_http)
+    if needs_consent and Consent.CLOSE_DATABASE_CONNECTIONS not in consents:
+        hint = _consent_hint(Consent.CLOSE_DATABASE_CONNECTIONS)
+        if access.may_be_http:
+            hint += f". If they are HTTP, set the parameter `{SPEAKS_HTTP_PARAMETER}: true`, or pass `--http`"
+        raise Refused(f"the redirect must close {access.connections}, which are not known to be HTTP", hint=hint)
     if access.disables_tls and Consent.DISABLE_TLS not in consents:
         raise Refused(
             f"the server offers TLS for {access.connections}, which hides statements from the proxy",

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Callable
 from typing import Final
 
 from raftchaos.common.errors import ProxyUnavailable
@@ -23,13 +24,13 @@ log = logging.getLogger("raftchaos.proxy")
 class RedirectWatchdog:
     """Polls the proxy process for as long as it has a redirect."""
 
-    def __init__(self) -> None:
-        self._watched: tuple[ProxyProcessHandle, ProxyClient] | None = None
+    def __init__(self, current: Callable[[], tuple[ProxyProcessHandle | None, ProxyClient | None]]) -> None:
+        """Create a watchdog. `current` returns the process and the connection to it, either of which may be missing."""
+        self._current = current
         self._has_work = asyncio.Event()
 
-    def watch(self, process: ProxyProcessHandle, client: ProxyClient) -> None:
-        """Begin to poll a process that has just got a redirect."""
-        self._watched = process, client
+    def wake(self) -> None:
+        """Begin to poll, because the process has just got a redirect."""
         self._has_work.set()
 
     async def run(self) -> None:
@@ -37,7 +38,9 @@ class RedirectWatchdog:
         while await self._has_work.wait():
             self._has_work.clear()
             await asyncio.sleep(_POLL_SECONDS)
-            if self._watched is not None and await _has_redirects(*self._watched):
+            process, client = self._current()
+            # Without a connection, the supervisor is replacing the process, which ends its redirects.
+            if process is not None and client is not None and await _has_redirects(process, client):
                 self._has_work.set()
 
 

@@ -90,7 +90,7 @@ class ProxySupervisor:
         self._current_effects: dict[str, Effects] = {}  # The running process reported these at its last ping.
         self._lost_process_effects: dict[str, Effects] = {}
         self._draining = DrainingProcesses()
-        self._redirect_watchdog = RedirectWatchdog()
+        self._redirect_watchdog = RedirectWatchdog(lambda: (self._child, self._client))
         self._bucket_merger = BucketMerger()
         self._own_traffic = TrafficTotals().to_builtins()  # They change every second, but are rarely read.
         self._lease_ends = dict.fromkeys(LEASES, 0.0)
@@ -556,11 +556,8 @@ class ProxySupervisor:
 
     async def add_redirect(self, spec: RedirectSpec, *sockets: HasFileno) -> None:
         """Start the proxy of a redirect on copies of the sockets. It ends with its last fault or with its process."""
-        client = self._require_client()
-        process = self._child
-        assert process is not None
-        await client.add_redirect(spec, *sockets)
-        self._redirect_watchdog.watch(process, client)
+        await self._require_client().add_redirect(spec, *sockets)
+        self._redirect_watchdog.wake()
 
     async def set_redirect_rules(self, rules: RedirectRules, owner: HasFileno) -> None:
         """Replace the rules of a redirect that has a fault. The caller must then close its copy of their socket."""

@@ -1,16 +1,17 @@
 """Decides from the first bytes of a connection whether it carries HTTP.
 
 HTTP/1 begins with a request line (RFC 9112, 3), and the preface of HTTP/2 has the same form (RFC 9113, 3.4). TLS hides
-both, so it counts only if the client offers a version of HTTP in its handshake (ALPN, RFC 7301).
+both, but its handshake may list the protocols that the client offers (ALPN, RFC 7301).
 """
 
 from __future__ import annotations
 
 import re
+from enum import Enum, auto
 from typing import Final
 
 from raftchaos.proxy.engine.commands import UPSTREAM
-from raftchaos.proxy.tls.sni import parse_client_hello
+from raftchaos.proxy.tls.sni import ClientHello, parse_client_hello
 
 HTTP_ALPN_NAMES: Final = ("http/1.1", "http/1.0", "h2")
 """The names by which TLS negotiates HTTP."""
@@ -23,16 +24,13 @@ _SETTINGS_FRAME_HEADER: Final = re.compile(rb"\x00..\x04\x00\x00\x00\x00\x00", r
 """The frame with which a server of HTTP/2 begins, possibly before its client has sent anything."""
 
 
-def is_http_client(data: bytes) -> bool | None:
-    """Return whether a client speaks HTTP, given all that it has sent so far, or None if more is needed to tell."""
-    if data.startswith(_TLS_HANDSHAKE):
-        hello = parse_client_hello(data)
-        return None if hello is None else not set(hello.protocols).isdisjoint(HTTP_ALPN_NAMES)
-    if _REQUEST_LINE.match(data):
-        return True
-    if len(data) < _MAX_REQUEST_LINE_BYTES and _PART_OF_REQUEST_LINE.fullmatch(data):
-        return None
-    return False
+class ShownProtocol(Enum):
+    """What the first bytes of a connection show."""
+
+    HTTP = auto()
+    TLS = auto()
+    """TLS that names no protocol, as many HTTP clients and most database clients send it."""
+    OTHER = auto()
 
 
 def is_http_server(data: bytes) -> bool:
@@ -41,20 +39,40 @@ def is_http_server(data: bytes) -> bool:
     return begins_status_line or _SETTINGS_FRAME_HEADER.match(data) is not None
 
 
-class HttpCheck:
+class FirstBytes:
     """Reads the beginning of one connection, until either side shows its protocol."""
 
     def __init__(self) -> None:
         self._client_data = b""
-        self.is_http: bool | None = None
-        """Whether the connection carries HTTP, or None while that is unknown."""
+        self.protocol: ShownProtocol | None = None
+        """The result, or None while more data is needed."""
+        self.server_name: str | None = None
+        """The host name in the client's TLS handshake, if any."""
 
     def feed(self, direction: int, data: bytes) -> None:
         """Read the next data of a direction. Once the result is known, data is ignored."""
-        if self.is_http is not None:
+        if self.protocol is not None:
             return
-        if direction == UPSTREAM:
-            self._client_data += data
-            self.is_http = is_http_client(self._client_data)
-        else:
-            self.is_http = is_http_server(data)
+        if direction != UPSTREAM:
+            self.protocol = ShownProtocol.HTTP if is_http_server(data) else ShownProtocol.OTHER
+            return
+        self._client_data += data
+        if not self._client_data.startswith(_TLS_HANDSHAKE):
+            self.protocol = _protocol_of_plain_client(self._client_data)
+        elif (hello := parse_client_hello(self._client_data)) is not None:
+            self.protocol = _protocol_of_handshake(hello)
+            self.server_name = hello.host or None
+
+
+def _protocol_of_plain_client(data: bytes) -> ShownProtocol | None:
+    if _REQUEST_LINE.match(data):
+        return ShownProtocol.HTTP
+    if len(data) < _MAX_REQUEST_LINE_BYTES and _PART_OF_REQUEST_LINE.fullmatch(data):
+        return None
+    return ShownProtocol.OTHER
+
+
+def _protocol_of_handshake(hello: ClientHello) -> ShownProtocol:
+    if not hello.protocols:
+        return ShownProtocol.TLS
+    return ShownProtocol.OTHER if set(hello.protocols).isdisjoint(HTTP_ALPN_NAMES) else ShownProtocol.HTTP

@@ -21,6 +21,7 @@ from collections.abc import Callable, Sequence
 from typing import Protocol
 
 from raftchaos.common import limits
+from raftchaos.common.system.portability import open_socket_of
 from raftchaos.proxy.engine.commands import (
     DOWNSTREAM,
     UPSTREAM,
@@ -40,7 +41,7 @@ from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.measurement.calls import CallDetector
 from raftchaos.proxy.measurement.counters import ProxyCounters
 from raftchaos.proxy.protocols.base import SessionState
-from raftchaos.proxy.protocols.first_bytes import HttpCheck
+from raftchaos.proxy.protocols.first_bytes import FirstBytes
 from raftchaos.proxy.runtime.endpoints import (
     PAUSED_BY_UNREAD_RESPONSES,
     PAUSED_BY_WRITE_BUFFER,
@@ -49,6 +50,7 @@ from raftchaos.proxy.runtime.endpoints import (
     reset_on_close,
 )
 from raftchaos.proxy.runtime.fast_path import ExchangeBatch, FastPath
+from raftchaos.proxy.runtime.http_guard import HttpGuard
 from raftchaos.proxy.runtime.splice import ConnectionSplicer, SplicePoller
 from raftchaos.proxy.runtime.timers import ScheduledTimer, TimerHeap
 from raftchaos.proxy.tls.pinning import TlsClientKey
@@ -89,10 +91,6 @@ class ProxyConnectionOwner(Protocol):
         """Unregister a connection whose sockets are both closed."""
         ...
 
-    def on_other_protocol(self) -> None:
-        """Handle a connection that had to be HTTP, but is not."""
-        ...
-
     async def connect_upstream(self, endpoint: SocketEndpoint, protocol: str) -> bool:
         """Connect the endpoint to the service, and return whether that succeeded.
 
@@ -112,7 +110,8 @@ class ProxyConnection:
         "_engine_timer",
         "_fast_path",
         "_fast_path_timer",
-        "_http_check",
+        "_first_bytes",
+        "_http_guard",
         "_owner",
         "_silent_tls_client",
         "_splicer",
@@ -124,9 +123,10 @@ class ProxyConnection:
         "is_closed",
     )
 
-    def __init__(self, owner: ProxyConnectionOwner, engine: Engine, *, must_be_http: bool = False) -> None:
+    def __init__(self, owner: ProxyConnectionOwner, engine: Engine, http_guard: HttpGuard | None = None) -> None:
         self._owner = owner
-        self._http_check = HttpCheck() if must_be_http else None  # It is None once the check has passed.
+        self._http_guard = http_guard
+        self._first_bytes = None if http_guard is None else FirstBytes()  # It is None once the guard has seen them.
         self._stats = owner.stats
         self.engine = engine
         self._fast_path = fast_path = FastPath(self, engine, owner.stats, owner.exchange_batch)
@@ -179,7 +179,7 @@ class ProxyConnection:
             self.abort()
         else:
             self._process_early_data()
-            if self._http_check is None:
+            if self._first_bytes is None:
                 self._allow_fast_path()
 
     def _allow_fast_path(self) -> None:
@@ -188,16 +188,17 @@ class ProxyConnection:
             endpoint.write_to_opposite = None if sink is None or sink.is_closing() else sink.write
         self._fast_path.refresh()
 
-    def _may_be_http(self, check: HttpCheck, direction: int, data: bytes) -> bool:
-        """Pass data to the check. If the connection is not HTTP, reset it before the data can reach the other end."""
-        check.feed(direction, data)
-        if check.is_http is False:
-            self._owner.on_other_protocol()
+    def _may_be_http(self, first_bytes: FirstBytes, direction: int, data: bytes) -> bool:
+        """Read early data. If the connection is not HTTP, reset it before the data can reach the other end."""
+        first_bytes.feed(direction, data)
+        if first_bytes.protocol is None:
+            return True
+        assert self._http_guard is not None
+        if not self._http_guard.admits(first_bytes, open_socket_of(self.client.transport)):
             self.reset()
             return False
-        if check.is_http:
-            self._http_check = None
-            self._allow_fast_path()
+        self._first_bytes = None
+        self._allow_fast_path()
         return True
 
     def _process_early_data(self) -> None:
@@ -212,9 +213,9 @@ class ProxyConnection:
         """Handle data that `FastPath` did not accept."""
         engine = self.engine
         transport = self._endpoints[1 - direction].transport
-        check = self._http_check
+        first_bytes = self._first_bytes
         # Without a transport, the data is reported again once the service is connected.
-        if check is not None and transport is not None and not self._may_be_http(check, direction, data):
+        if first_bytes is not None and transport is not None and not self._may_be_http(first_bytes, direction, data):
             return
         if not engine.is_passive:
             self._owner.check_lease(now)

@@ -340,9 +340,8 @@ class DataPlane:
             self._update_faults(proxy, now)
         self._schedule_pulse(target, now)
         if redirect := self._redirects.get(target):
-            if entries := self.fault_table.entries_on(target):
+            if self.fault_table.entries_on(target):
                 redirect.on_fault_injected()
-                self.proxies[target].must_be_http = any(entry.spec.must_be_http for entry in entries)
             else:
                 self._end_redirect(target)
 
@@ -350,6 +349,8 @@ class DataPlane:
         """Apply the current faults to a proxy. A scan gives way to any other fault, which would falsify its results."""
         name = proxy.spec.name
         entries = self.fault_table.entries_on(name, proxy.spec.group)
+        proxy.must_be_http = name in self._redirects and any(entry.spec.must_be_http for entry in entries)
+        proxy.forbids_link_local = any(entry.spec.forbids_link_local for entry in entries)
         if len(entries) > 1:
             for entry in entries:
                 if isinstance(entry.fault, Scan):

@@ -34,6 +34,7 @@ from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.network.address import (
     HTTPS_PREFIX,
     format_address,
+    is_link_local,
     is_wildcard_domain,
     matches_host,
     parse_service,
@@ -52,7 +53,7 @@ from raftchaos.proxy.faults.connection_refused import ConnectionRefused
 from raftchaos.proxy.faults.tls_handshake import TlsHandshake
 from raftchaos.proxy.measurement.aggregator import TrafficAggregator
 from raftchaos.proxy.measurement.counters import ProxyCounters
-from raftchaos.proxy.protocols.first_bytes import HttpCheck
+from raftchaos.proxy.protocols.first_bytes import FirstBytes
 from raftchaos.proxy.results.coverage import MissCause
 from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.runtime.announcements import bypasses_proxies
@@ -63,6 +64,7 @@ from raftchaos.proxy.runtime.endpoints import LINGER_RESET, SocketEndpoint, rese
 from raftchaos.proxy.runtime.fast_path import ExchangeBatch
 from raftchaos.proxy.runtime.fault_table import FaultTable
 from raftchaos.proxy.runtime.host_header import HostHeaderRewriter
+from raftchaos.proxy.runtime.http_guard import HttpGuard
 from raftchaos.proxy.runtime.listener import HandshakeOverride, ProxyListener, RefusalEstimator, TcpResetCounter
 from raftchaos.proxy.runtime.splice import SplicePoller
 from raftchaos.proxy.runtime.timers import TimerHeap
@@ -122,6 +124,9 @@ class ProxyServer:
         self._callers = callers
         self.must_be_http = False
         """Whether a new connection that does not begin as HTTP ends the proxy's redirect."""
+        self._http_guard = HttpGuard(spec, callers, partial(shared.on_other_protocol, self))
+        self.forbids_link_local = False
+        """Whether the proxy has a fault that must not reach the traffic of a link-local address."""
         self.sockets = sockets
         """The listening sockets. Only a temporary or outbound proxy has several, and a draining one has none."""
         self.address = spec.listen if spec.unix_upstream else format_address(*sockets[0].getsockname()[:2])
@@ -220,6 +225,7 @@ class ProxyServer:
 
     async def stop(self, *, resets_connections: bool = False) -> None:
         """Stop accepting, and close or reset the open connections."""
+        self._http_guard.close()
         for listener in self._listeners:
             await listener.stop()
         for connection in list(self._connections):
@@ -247,7 +253,8 @@ class ProxyServer:
             self.exchange_batch.flush()
             self.stats.current_second.record_unserved(http=self.stats.requests > 0)
             return _ResetOnConnect()
-        connection = ProxyConnection(self, Engine(self.stats, self._shared.budget), must_be_http=self.must_be_http)
+        http_guard = self._http_guard if self.must_be_http else None
+        connection = ProxyConnection(self, Engine(self.stats, self._shared.budget), http_guard)
         connection.client_fingerprint = fingerprint
         if not self._handles_starttls:
             return connection.client
@@ -412,13 +419,13 @@ class ProxyServer:
                 return await open_original_destination(accepted_socket, self.spec, self._callers)
             return await open_socket(*upstream, self._check_addresses, self._forward_proxy)
 
-        http_check = HttpCheck()
+        first_bytes = FirstBytes()
 
         async def check_protocol(data: bytes) -> None:
-            http_check.feed(UPSTREAM, data)
-            if http_check.is_http is False:
-                self.on_other_protocol()
-                raise ConnectionAbortedError("the connection is not HTTP")
+            if first_bytes.protocol is None:
+                first_bytes.feed(UPSTREAM, data)
+                if not self._http_guard.admits(first_bytes, accepted_socket):
+                    raise ConnectionAbortedError("the connection is not HTTP")
 
         inspect = check_protocol if self.must_be_http else None
         task = self._shared.passthrough.relay(accepted_socket, connect_upstream, inspect)
@@ -569,9 +576,6 @@ class ProxyServer:
             if connection.client_fingerprint and connection.client_sent_data is not None:
                 self._record_certificate_trust(connection.client_fingerprint, trusts=connection.client_sent_data)
 
-    def on_other_protocol(self) -> None:
-        self._shared.on_other_protocol(self)
-
     async def connect_upstream(self, endpoint: SocketEndpoint, protocol: str) -> bool:
         # The client may be gone by the time of a second attempt, so its server name is read now.
         open_upstream = partial(self._open_upstream, endpoint.opposite, endpoint.opposite.server_name or "")
@@ -621,6 +625,9 @@ class ProxyServer:
             cluster_proxies = (proxy for proxy in self._shared.proxies.values() if proxy.cluster is not None)
             listeners += [listener for proxy in cluster_proxies for listener in proxy._own_addresses]
         for *_, (host, port, *_) in addresses:
+            # The name was checked when the fault began, but may have had other addresses then, or none.
+            if self.forbids_link_local and is_link_local(str(host)):
+                raise PermissionError(f"refusing to relay to the link-local address {host} during a fault")
             if reaches_listener(str(host), int(port), listeners):
                 address = format_address(str(host), int(port))
                 problem = f"refusing to relay to {address}: that is a port of this peer itself"

@@ -198,6 +198,8 @@ class FaultSpec(Record, frozen=True, forbid_unknown_fields=False):
     """The kubelet probes that are exempt from the fault."""
     must_be_http: bool = False
     """Whether the fault's redirect has to end if one of its connections turns out not to be HTTP."""
+    forbids_link_local: bool = False
+    """Whether the proxy must not connect to a link-local address while it has this fault."""
 
     def is_same_fault(self, other: FaultSpec) -> bool:
         """Return whether both specify the same fault on the same proxy, ignoring leases and start times."""

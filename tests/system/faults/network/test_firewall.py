@@ -61,7 +61,6 @@ table inet firewalld {
         ct state established,related accept
         meta skuid 23 meta skgid 23 accept comment "owner"
         meta mark 23 socket transparent 1 accept
-        socket mark 3 accept
     }
 }
 """

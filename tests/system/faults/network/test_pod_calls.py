@@ -202,15 +202,17 @@ async def test_a_pool_loses_its_idle_connections_and_no_call(world: PodEnvironme
     assert (effect["closed_before"], "not_redirected" in effect) == (2, False)
 
 
-async def test_a_call_to_another_host_that_offers_no_http_ends_the_redirect(world: PodEnvironment) -> None:
+async def test_a_call_to_another_host_ends_the_redirect_unless_it_is_https(world: PodEnvironment) -> None:
     fault = world.fault("http_error", statusCode=503, speaksHttp=True)
     await fault.inject()
-    assert (world.request(), world.request(OTHER)) == (503, 200)
+    # The pinning client names no protocol in its handshake, so the server is asked.
+    assert (world.request(), world.request(OTHER), world.request(OTHER, pinned=True)) == (503, 200, 200)
+    world.pinned_context.set_alpn_protocols(["postgresql"])
     with pytest.raises(ConnectionError):
-        world.request(OTHER, pinned=True)  # This client names no protocol in its handshake.
+        world.request(OTHER, pinned=True)
     (reason,) = await fault.wait_ended()
-    assert "neither as HTTP nor as TLS that offers HTTP" in str(reason)
-    assert world.request(OTHER, pinned=True) == 200
+    assert "neither HTTP nor HTTPS" in str(reason)
+    assert (await fault.revert())[MissCause.NOT_HTTP_AS_STATED] == 1
 
 
 async def test_the_run_reports_connections_that_escape_the_fault(world: PodEnvironment) -> None:

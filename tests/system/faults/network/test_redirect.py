@@ -12,6 +12,7 @@ import select
 import signal
 import socket
 import socketserver
+import ssl
 import threading
 import time
 from collections.abc import AsyncIterator, Callable
@@ -105,8 +106,8 @@ class Node:
         connection.connect((V4, port))
         return connection
 
-    def load_firewall(self, *output_rules: str) -> None:
-        chain = f"chain output {{ type filter hook output priority 0; {'; '.join(output_rules)}; }}"
+    def load_firewall(self, *output_rules: str, priority: int = 0) -> None:
+        chain = f"chain output {{ type filter hook output priority {priority}; {'; '.join(output_rules)}; }}"
         self.hosts.run("nft", "-f", "-", text=f"table inet firewall {{\n{chain}\n}}")
         self.original_rules = self.hosts.look()
 
@@ -253,11 +254,24 @@ async def test_a_client_that_has_already_closed_its_socket_keeps_its_user(node: 
             assert connection.recv(100) == b"metric"
 
 
-@pytest.mark.parametrize("rule", ["meta mark != 0 reject", "meta mark 0 reject"])
-async def test_a_firewall_that_tells_the_proxy_by_its_mark_prevents_the_redirect(node: Node, rule: str) -> None:
-    node.load_firewall(f"ip daddr {V4} {rule}")
-    with pytest.raises(InjectionFailed, match="firewall mark"):
-        await node.fault("http_error").inject()
+@pytest.mark.parametrize(
+    "rules",
+    [
+        ["meta mark != 0 reject"],
+        [f"meta skuid {SHOP.uid} meta mark set 5", f"meta skuid {SHOP.uid} meta mark != 5 reject"],
+    ],
+)
+async def test_rules_with_marks_keep_their_meaning(node: Node, rules: list[str]) -> None:
+    node.load_firewall(*rules, priority=-200)
+    await node.fault("http_modify", statusCode=299).inject()
+    assert ask(node.connect_as(SHOP)).startswith("299")
+
+
+async def test_the_mark_of_the_proxy_admits_nobody(node: Node) -> None:
+    node.load_firewall("meta mark != 0 accept", f"ip daddr {V4} meta skuid {SHOP.uid} reject with tcp reset")
+    await node.fault("redirect").inject()
+    with pytest.raises((ConnectionError, IndexError)):
+        ask(node.connect_as(SHOP))
 
 
 async def test_what_the_proxy_cannot_keep_is_refused(node: Node) -> None:
@@ -293,6 +307,43 @@ async def test_a_server_that_is_not_http_as_stated_keeps_its_transactions(node: 
     writer.commit()
 
 
+async def test_redis_keeps_its_transaction_although_it_does_not_answer_a_handshake(node: Node, tmp_path: Path) -> None:
+    port = node.open(lambda: real_servers.redis(tmp_path))
+    writer = node.connect("127.0.0.1", port)
+    assert ask(writer, "MULTI") == "+OK"
+    redirect = node.fault("redirect", f"127.0.0.1:{port}", speaksHttp=True)
+    await redirect.inject()
+    (reason,) = await redirect.wait_ended()
+    await redirect.revert()
+    assert ("does not answer as HTTP" in str(reason), ask(writer, "EXEC")) == (True, "*0")
+
+
+@pytest.mark.parametrize("server", ["redis", "nginx"])
+async def test_the_server_is_asked_if_tls_hides_the_protocol(node: Node, tmp_path: Path, server: str) -> None:
+    pem = tmp_path / "server.pem"
+    pem.write_bytes(b"".join(create_server_certificate(["localhost"])))
+    if server == "nginx":
+        site = f"server {{ listen {PORT} ssl; ssl_certificate {pem}; ssl_certificate_key {pem}; return 204; }}"
+        node.open(lambda: real_servers.nginx(tmp_path, PORT, site))
+    else:
+        tls = f"--port 0 --tls-port {PORT} --tls-cert-file {pem} --tls-key-file {pem} --tls-auth-clients no"
+        node.open(lambda: real_servers.running_server(tmp_path, PORT, "redis-server", *tls.split()))
+    fault = node.fault("latency", f"127.0.0.1:{PORT}", latencyMs=500, speaksHttp=True)
+    await fault.inject()
+    context = ssl.create_default_context(cafile=pem)
+
+    def call() -> str:
+        with context.wrap_socket(node.connect("127.0.0.1"), server_hostname="localhost") as connection:
+            return ask(connection)
+
+    if server == "nginx":
+        assert ((await asyncio.to_thread(call))[:3], await fault.fault.ended_early()) == ("204", {})
+    else:
+        with pytest.raises((OSError, IndexError)):
+            await asyncio.to_thread(call)
+        assert "neither HTTP nor HTTPS" in str(await fault.wait_ended())
+
+
 @pytest.mark.parametrize("protocol", ["redis", "mysql"])
 async def test_first_bytes_that_are_not_http_as_stated_end_the_redirect(
     node: Node, tmp_path: Path, protocol: str
@@ -306,7 +357,7 @@ async def test_first_bytes_that_are_not_http_as_stated_end_the_redirect(
         client.sendall(b"PING\r\n" if protocol == "redis" else b"")
         client.recv(100)
     (reason,) = await fault.wait_ended()
-    assert "neither as HTTP nor as TLS that offers HTTP" in str(reason)
+    assert "neither HTTP nor HTTPS" in str(reason)
     await node.wait_until_clean()
 
 

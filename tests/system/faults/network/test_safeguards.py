@@ -87,6 +87,9 @@ CASES: Final = {
     "a port is no evidence of HTTP": without_consent(server=f"{SERVER_HOST}:80"),
     "a fault's type is no evidence of HTTP": without_consent(proxy_fault="http_error"),
     "stated HTTP needs no consent": Case(consents=(), proxy_parameters={"speaksHttp": True}),
+    "a database's fault contradicts HTTP": without_consent(
+        proxy_fault="redis_error", proxy_parameters={"speaksHttp": True}
+    ),
     "turning off TLS with consent": Case(
         proxy_fault="postgresql_error", server="postgres", consents=(CLOSE, "disableTls")
     ),

@@ -9,6 +9,7 @@ from raftchaos.faults.discovery.http_observer import CallConnections, has_receiv
 POOL = CallConnections(open_ports={1, 2}, new_count=0)
 GROWN_POOL = CallConnections(open_ports={3, 4}, new_count=2)
 SHORT_CALLS = CallConnections(open_ports={5}, new_count=9)
+NO_CONNECTION_SEEN = CallConnections(open_ports=set(), new_count=0)
 CLOSED_PORT = 6
 
 
@@ -16,7 +17,8 @@ CLOSED_PORT = 6
     ("clients", "http_ports", "expected"),
     [
         ([POOL], set(), []),
-        ([POOL], {CLOSED_PORT}, [POOL]),
+        ([POOL], {CLOSED_PORT}, []),
+        ([NO_CONNECTION_SEEN], {CLOSED_PORT}, [NO_CONNECTION_SEEN]),
         ([POOL, GROWN_POOL, SHORT_CALLS], {1}, [POOL]),
         ([POOL, GROWN_POOL, SHORT_CALLS], {CLOSED_PORT}, [SHORT_CALLS]),
     ],
