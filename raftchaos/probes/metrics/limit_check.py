@@ -9,10 +9,11 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from itertools import chain
 from typing import Final, NamedTuple, Protocol
 
 from raftchaos.probes.catalog.prometheus import PrometheusExpected
-from raftchaos.probes.metrics.expressions import Expression, HistogramQuantile, Metric, parse, walk
+from raftchaos.probes.metrics.expressions import Call, Expression, HistogramQuantile, Metric, parse, walk
 from raftchaos.probes.metrics.inspector import MetricsServer
 from raftchaos.probes.metrics.promql import PromQlError, format_labels
 from raftchaos.probes.metrics.value_range import ANY_VALUE, Interval, Labels, RangeCalculator, has_fixed_buckets
@@ -23,6 +24,7 @@ _MAX_RULE_DEPTH: Final = 3
 """Recording rules are followed through this many levels. A metric beyond them can have any value."""
 _MAX_QUANTILES: Final = 8
 """Each quantile whose buckets are read costs up to two requests. Further ones can have any value."""
+_AGGREGATIONS: Final = frozenset({"sum", "avg", "min", "max", "count", "quantile", "topk", "bottomk"})
 
 
 class SeriesServer(MetricsServer, Protocol):
@@ -45,7 +47,7 @@ class _LastBuckets:
     """The upper bound of the last finite bucket of each histogram of one quantile."""
 
     def __init__(self, histograms: Sequence[tuple[Labels, float]]) -> None:
-        self._histograms = histograms
+        self.histograms = histograms
         self.label_names = {name for labels, _ in histograms for name in labels}
         self._indexes: dict[tuple[str, ...], dict[tuple[str | None, ...], float]] = {}
 
@@ -53,7 +55,7 @@ class _LastBuckets:
         """Return the largest bound among the histograms that can contribute to a series, or None if none can."""
         names = tuple(sorted(self.label_names & labels.keys()))
         if names not in self._indexes:
-            ascending = sorted(self._histograms, key=lambda histogram: histogram[1])
+            ascending = sorted(self.histograms, key=lambda histogram: histogram[1])
             self._indexes[names] = {tuple(map(own_labels.get, names)): bound for own_labels, bound in ascending}
         return self._indexes[names].get(tuple(map(labels.get, names)))
 
@@ -61,7 +63,7 @@ class _LastBuckets:
 async def find_unreachable_limit(
     query: str, limits: PrometheusExpected, server: SeriesServer, at_ms: int
 ) -> LimitUnreachable | None:
-    """Return a limit that the query, or one of the series that it returns at `at_ms`, can never break.
+    """Return a limit that the query, or one of the series that it returns or aggregates at `at_ms`, can never break.
 
     A query that is not standard PromQL has no such limit. Neither has one without a metric, such as `vector(1)`, whose
     only purpose is to test the access to the server.
@@ -78,6 +80,9 @@ async def find_unreachable_limit(
     if facts.has_different_buckets:
         await facts.read_each_histogram()
         all_labels += [labels for labels, _ in await server.series(query, at_ms)]
+        if call_with_cpu_limit(facts.aggregates_quantiles, expression):
+            # The histogram with the most buckets may reach the limit, while the slow requests are in another one.
+            all_labels += facts.histogram_labels
     try:
         return call_with_cpu_limit(_first_unreachable_limit, expression, limits, facts, all_labels)
     except RecursionError:
@@ -136,6 +141,21 @@ class _ServerFacts:
             histograms = await self._server.series(f"histogram_quantile(1, {only_infinite})", self._at_ms)
             if all(math.isfinite(bound) for _, bound in histograms):
                 self._last_buckets[query] = _LastBuckets(histograms)
+
+    @property
+    def histogram_labels(self) -> list[Labels]:
+        """The labels of the histograms that `read_each_histogram` has found."""
+        return [labels for last_buckets in self._last_buckets.values() for labels, _ in last_buckets.histograms]
+
+    def aggregates_quantiles(self, expression: Expression) -> bool:
+        """Return whether a query or its rules may aggregate quantiles, so that the result does not show them all."""
+        for tree in (expression, *chain.from_iterable(self.rules.values())):
+            for part in walk(tree):
+                if isinstance(part, Call) and part.function in _AGGREGATIONS:
+                    has_quantile = any(isinstance(operand, HistogramQuantile) for operand in walk(part))
+                    if has_quantile or not _metric_names([part]).isdisjoint(self.rules):
+                        return True
+        return False
 
     def has_histogram_for(self, labels: Labels) -> bool:
         """Return whether a series has a histogram of its own. Until it has, it may show a default value."""

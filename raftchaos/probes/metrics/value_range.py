@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import math
 import operator
+import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple
@@ -107,13 +108,18 @@ class RangeCalculator:
         self._rules = rules
 
     def range_of(self, expression: Expression, labels: Labels) -> Interval | None:
-        """Return the range of the series that has these labels, or without labels that of all series."""
+        """Return the range of the series that has these labels, or without labels that of all series.
+
+        An aggregation is given the range that it has if only the series with these labels contribute to it.
+        """
         match expression:
             case Number(value) if not math.isnan(value):
                 return Interval(value, value)
             case Metric(name, matchers) if name in self._rules:
                 selected = {label: value for label, comparison, value in matchers if comparison == "="}
-                return _union(self.range_of(rule, {**labels, **selected}) for rule in self._rules[name])
+                if not any(_excludes(matcher, labels) for matcher in matchers):
+                    selected = {**labels, **selected}
+                return _union(self.range_of(rule, selected) for rule in self._rules[name])
             case TimeModifier(operand):
                 return self.range_of(operand, labels)
             case HistogramQuantile() if self._is_share(expression.quantile):
@@ -135,7 +141,7 @@ class RangeCalculator:
             case "absent" | "absent_over_time", _:
                 return _ONE
             case "scalar", [operand]:
-                return self.range_of(operand, {})
+                return self.range_of(operand, labels) or self.range_of(operand, {})
             case "label_replace" | "label_join", [operand, String(target), *_]:
                 return self.range_of(operand, {label: value for label, value in labels.items() if label != target})
             case "quantile" | "quantile_over_time", [quantile, operand] if self._is_share(quantile):
@@ -175,6 +181,20 @@ class RangeCalculator:
         if _is_scalar(operation.left):
             return _filter(_MIRRORED[operation.operator], right, left)
         return _filter(operation.operator, left, right)
+
+
+def _excludes(matcher: tuple[str, str, str], labels: Labels) -> bool:
+    """Return whether a matcher is known to reject the series with these labels."""
+    label, comparison, value = matcher
+    if label not in labels:
+        return False
+    unescaped = value.replace("\\\\", "\\")
+    pattern = unescaped if comparison in ("=~", "!~") else re.escape(unescaped)
+    try:
+        is_match = re.fullmatch(pattern, labels[label]) is not None
+    except re.error:
+        return False  # Python lacks a part of the syntax of RE2.
+    return is_match if comparison in ("!=", "!~") else not is_match
 
 
 def _union(intervals: Iterable[Interval | None]) -> Interval | None:

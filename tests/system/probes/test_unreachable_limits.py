@@ -116,6 +116,13 @@ def test_the_highest_value_is_the_one_that_prometheus_returns_for_requests_beyon
         ("histogram_quantile(0.5, rate(fast_bucket[1m]))", "below", 1.5, 1, '{page="cart"}'),
         (f"max by (page) ({PAGES})", "below", 1.5, 1, '{page="cart"}'),
         (f"{SEARCH_PAGE} or {CART_PAGE}", "below", 1.5, 1, '{page="cart"}'),
+        (f"max({PAGES})", "below", 5, 1, '{page="cart"}'),
+        (f"scalar(max({PAGES}))", "below", 5, 1, '{page="cart"}'),
+        (f"avg({PAGES}) or vector(0)", "below", 5, 1, '{page="cart"}'),
+        (f"bottomk(1, -{PAGES})", "above", -5, -1, '{page="cart"}'),
+        (f"count({PAGES} > 5) or vector(0)", "below", 1, 0, '{page="cart"}'),
+        (f"max({SEARCH_PAGE} or {CART_PAGE})", "below", 5, 1, '{page="cart"}'),
+        ('max(page:fast:p95{page=~"cart|search"})', "below", 5, 1, '{page="cart"}'),
         ("page:fast:p95_ms", "below", 1500, 1000, '{page="cart"}'),
         ('max(page:fast:p95{page="cart"})', "below", 1.5, 1, ""),
     ],
@@ -161,7 +168,11 @@ def test_a_limit_that_the_query_itself_excludes_is_refused(
         (f"sum_over_time({CART}[3s:1s])", {"below": 2}),
         (quantile("signed_bucket"), {"above": -5}),
         (quantile("fast_bucket"), {"below": 5}),
-        (f"max({PAGES})", {"below": 5}),
+        (f"max({PAGES})", {"below": 1}),
+        ('max(page:fast:p95{page="search"})', {"below": 5}),
+        ('max(page:fast:p95{page!="cart"}) or vector(0)', {"below": 5}),
+        (r'max(page:fast:p95{page=~"se\\w+"})', {"below": 5}),
+        ('max(page:fast:p95{page!~"c.*"})', {"below": 5}),
         (f"sum({PAGES})", {"below": 10.5}),
         (f'{PAGES} unless on (page) fast_bucket{{page="cart"}}', {"below": 5}),
         (f'label_replace({PAGES} and on (page) fast_bucket{{page="search"}}, "page", "cart", "", "")', {"below": 5}),
@@ -218,3 +229,24 @@ def test_the_command_line_refuses_an_experiment_and_an_objective(
 
     assert peer.cli("objective", "apply", str(file), "--no-check").returncode == 0
     wait_until(lambda: "cannot break" in peer.cli("objective", "list").stdout, 60, "the objective is unknown")
+
+
+def test_a_series_that_appears_under_the_faults_with_too_few_buckets_prevents_a_pass(
+    shop: Shop, tmp_path: Path
+) -> None:
+    peer = shop.start(1).cluster.leader()
+
+    def histogram(page: str, bound: str) -> dict[str, SeriesFunction]:
+        return {f'time_bucket{{page="{page}",le="{le}"}}': lambda at: at for le in ("0.1", bound, "+Inf")}
+
+    with PrometheusServer(tmp_path, histogram("search", "10"), history_seconds=0) as prometheus:
+        prometheus.wait_for_scrapes(5)
+        query = "max(histogram_quantile(0.95, sum by (le, page) (rate(time_bucket[5s]))))"
+        parameters = {"url": prometheus.url, "query": query}
+        probe = {"name": "p95", "type": "prometheus", "parameters": parameters, "expect": {"below": 5}}
+        task = shop.cluster.submit(orchestration("parallel", [outage("outage", 30)], steadyState=[probe]))
+        wait_until(peer.injected_faults, 60, "the fault is active")
+        prometheus.series = prometheus.series | histogram("cart", "1")
+        result = shop.cluster.wait_task(task, 150)
+    assert result["verdict"] == "inconclusive"
+    assert "cannot break the limit `below: 5`" in result["reason"]
