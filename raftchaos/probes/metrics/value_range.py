@@ -142,6 +142,10 @@ class RangeCalculator:
                 return _ONE
             case "scalar", [operand]:
                 return self.range_of(operand, labels) or self.range_of(operand, {})
+            case "label_replace", [_, String(target), String(value), _, _] if (
+                _sets_constant_label(call) and labels.get(target, value) != value
+            ):
+                return None  # The series comes from another operand of an `or`.
             case "label_replace" | "label_join", [operand, String(target), *_]:
                 return self.range_of(operand, {label: value for label, value in labels.items() if label != target})
             case "quantile" | "quantile_over_time", [quantile, operand] if self._is_share(quantile):
@@ -195,6 +199,13 @@ def _excludes(matcher: tuple[str, str, str], labels: Labels) -> bool:
     except re.error:
         return False  # Python lacks a part of the syntax of RE2.
     return is_match if comparison in ("!=", "!~") else not is_match
+
+
+def _sets_constant_label(label_replace: Call) -> bool:
+    """Return whether a call of `label_replace` gives all series the same value of a label."""
+    _, _, replacement, source, pattern = label_replace.arguments
+    always_matches = pattern in (String(".*"), String("(.*)")) or source == pattern == String("")
+    return always_matches and isinstance(replacement, String) and {"$", "\\"}.isdisjoint(replacement.value)
 
 
 def _union(intervals: Iterable[Interval | None]) -> Interval | None:

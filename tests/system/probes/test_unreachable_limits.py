@@ -38,6 +38,9 @@ SLOW = quantile("slow_bucket")
 PAGES = quantile("fast_bucket", "le, page")
 CART_PAGE = quantile('fast_bucket{page="cart"}', "le, page")
 SEARCH_PAGE = quantile('fast_bucket{page="search"}', "le, page")
+SEARCH = quantile('fast_bucket{page="search"}')
+NAMED_CART = f'label_replace({CART}, "name", "cart", "", "")'
+NAMED_SEARCH = f'label_replace({SEARCH}, "name", "search", "job", ".*")'
 ERROR_RATIO = 'sum(rate(requests_total{code="500"}[1m])) / sum(rate(requests_total[1m]))'
 RULES = [{"record": "page:fast:p95", "expr": PAGES}, {"record": "page:fast:p95_ms", "expr": "1000 * page:fast:p95"}]
 
@@ -118,6 +121,7 @@ def test_the_highest_value_is_the_one_that_prometheus_returns_for_requests_beyon
         (f"{SEARCH_PAGE} or {CART_PAGE}", "below", 1.5, 1, '{page="cart"}'),
         (f"max({PAGES})", "below", 5, 1, '{page="cart"}'),
         (f"scalar(max({PAGES}))", "below", 5, 1, '{page="cart"}'),
+        (f"{NAMED_CART} or {NAMED_SEARCH}", "below", 5, 1, '{name="cart"}'),
         (f"avg({PAGES}) or vector(0)", "below", 5, 1, '{page="cart"}'),
         (f"bottomk(1, -{PAGES})", "above", -5, -1, '{page="cart"}'),
         (f"count({PAGES} > 5) or vector(0)", "below", 1, 0, '{page="cart"}'),
@@ -169,6 +173,8 @@ def test_a_limit_that_the_query_itself_excludes_is_refused(
         (quantile("signed_bucket"), {"above": -5}),
         (quantile("fast_bucket"), {"below": 5}),
         (f"max({PAGES})", {"below": 1}),
+        (f"{NAMED_CART} or {NAMED_SEARCH}", {"below": 1}),
+        (f'label_replace({PAGES}, "name", "$1", "page", "(.*)") or vector(0)', {"below": 1}),
         ('max(page:fast:p95{page="search"})', {"below": 5}),
         ('max(page:fast:p95{page!="cart"}) or vector(0)', {"below": 5}),
         (r'max(page:fast:p95{page=~"se\\w+"})', {"below": 5}),
