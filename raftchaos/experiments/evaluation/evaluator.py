@@ -405,12 +405,13 @@ class SteadyStateEvaluator(Evaluator):
             confounder = (
                 self._find_confounder(task, runs, faults_started_ms, faults_ended_ms) if client_summary else None
             )
+            counted_runs = Progress(task, runs).counted_runs
             return replace(
                 task.evaluation,
                 client_summary=Confounded(client_summary, confounder)
                 if client_summary and confounder
                 else client_summary,
-                fault_summary=None if task.final_status else summarize_faults(task, runs, summaries),
+                fault_summary=None if task.final_status else summarize_faults(task, counted_runs, summaries),
                 probes=summaries,
                 assertions=self._evaluate_assertions(task, fault_period, summaries, {}),
             )

@@ -27,6 +27,7 @@ from raftchaos.common import limits
 from raftchaos.common.runs import REDIRECT_ITERATION, RunId, RunStatus
 from raftchaos.experiments.reasons.execution import RolloutPosition
 from raftchaos.experiments.state import run_reasons
+from raftchaos.experiments.state.resolved import AssertionKind
 from raftchaos.experiments.state.runs import ANY_NODE, Run
 from raftchaos.experiments.state.statuses import CoordinationMode
 from raftchaos.experiments.state.targeting import selection_size
@@ -39,6 +40,14 @@ MIN_REMAINING_SECONDS: Final = 0.1
 
 ASSIGNED_MODES: Final = frozenset({CoordinationMode.LEADER_ASSIGNED, CoordinationMode.PEER_TO_PEER})
 """The modes in which a slot is not tied to a node, so that another node can take over."""
+
+_MEASURED_FROM_FIRST_FAULT: Final = frozenset(
+    {AssertionKind.MAX_DETECTION_SECONDS, AssertionKind.MAX_BREAKER_TRIP_SECONDS, AssertionKind.MAX_RETRY_AMPLIFICATION}
+)
+"""The assertions that need to know when the faults began, which nobody does after a late attempt.
+
+That attempt may already have set off the alert or the circuit breaker, or have added retries to the baseline.
+"""
 
 
 class SlotState(StrEnum):
@@ -208,6 +217,9 @@ class Progress:
 
         Faults that are meant to overlap must begin again together, or the service could pass without ever having met
         them at once. That is possible only for the runs of one step, and only while none of them is over.
+
+        The evaluation of the step begins anew with the second attempt. It would lose the responses to an earlier part
+        of the step, such as that before a pause.
         """
         orchestration = self.task.orchestration
         if run.id.is_redirect:
@@ -217,12 +229,18 @@ class Progress:
         has_overlapping_steps = orchestration.steps_in_parallel and len(orchestration.steps) > 1
         if has_one_shot_fault or has_overlapping_steps or orchestration.is_scan or run.survival is not None:
             return False
+        if any(assertion.kind in _MEASURED_FROM_FIRST_FAULT for assertion in orchestration.assertions):
+            return False
         states = self.states(run.id.step)
+        related_runs = [
+            other for other in self.runs if (other.id.iteration, other.id.step) == (self.iteration, run.id.step)
+        ]
         if orchestration.mode is CoordinationMode.SEQUENTIAL:
             states = {run.node: self.state(run.id.step, run.node)}
-        related_runs = [other for slot in states for other in self.attempts(run.id.step, slot)]
+            related_runs = list(self.attempts(run.id.step, run.node))
         is_first = all(other.reason != run_reasons.FIRST_ATTEMPT_LATE for other in related_runs)
-        return is_first and UNSETTLED_STATES.issuperset(states.values())
+        has_earlier_part = any(other.active_ms and other.ended for other in related_runs)
+        return is_first and not has_earlier_part and UNSETTLED_STATES.issuperset(states.values())
 
     def runs_to_repeat(self, step: int) -> list[Run]:
         """Return the runs of a step that have ended because of a late attempt, and that wait for the second one."""

@@ -15,6 +15,8 @@ from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.runs import RunStatus
 from raftchaos.experiments.reasons.execution import FaultAffectedNothing, StepFailed
 from raftchaos.experiments.reasons.observations import TooManyErrors
+from raftchaos.experiments.reasons.steady_state import FaultsSurvived
+from raftchaos.experiments.state.resolved import AssertionKind, ResolvedAssertion
 from raftchaos.experiments.state.run_reasons import FIRST_ATTEMPT_LATE, OTHER_NODE_LATE
 from raftchaos.faults.results.early_end_reasons import NOT_ACTIVE_IN_TIME
 from raftchaos.faults.spec.resolved import ResolvedFault
@@ -28,7 +30,7 @@ from tests.support.core.state_machine_driver import (
     step,
 )
 from tests.support.core_tasks import pod_step
-from tests.support.reasons import assert_reason
+from tests.support.reasons import assert_reason, reasons_of_type
 
 N1 = TargetRule(names=("n1",))
 BOTH = TargetRule(names=("n1", "n2"))
@@ -232,6 +234,41 @@ def test_good_answers_before_the_second_attempt_do_not_count_for_it(driver: Stat
     driver.nodes["n2"].late_injections = 1
     (actual,), (expected,) = (each.finish("t").evaluation.probes for each in (driver, undisturbed))
     assert actual.counts_during_faults == expected.counts_during_faults
+    (survived,) = reasons_of_type(driver.result("t").explanation, FaultsSurvived)
+    assert survived.exposure.duration_ms == 10_000
+
+
+def test_errors_before_a_pause_are_not_lost_to_a_second_attempt(driver: StateMachineDriver) -> None:
+    success_rate = ResolvedAssertion(AssertionKind.MIN_SUCCESS_RATE, 0.95, "answers")
+    submit(driver, steps=(step("one", 40.0),), assertions=(success_rate,))
+    driver.until(lambda: bool(driver.activated_runs))
+    driver.pass_time(1)
+    answer_for(driver, PROBE_FAILED, 2.5)
+    driver.pass_time(1)
+    driver.must(commands.PauseTask("t"))
+    driver.pass_time(20)
+    driver.nodes["n1"].late_injections = 1
+    driver.must(commands.ResumeTask("t"))
+    result = driver.finish("t")
+    assert result.verdict != "passed"
+    assert result.evaluation.probes[0].counts_during_faults.failed == 5
+
+
+@pytest.mark.parametrize(
+    ("kind", "subject", "run_count"),
+    [
+        (AssertionKind.MAX_DETECTION_SECONDS, "answers", 1),
+        (AssertionKind.MAX_BREAKER_TRIP_SECONDS, "web", 1),
+        (AssertionKind.MAX_RETRY_AMPLIFICATION, "web", 1),
+        (AssertionKind.MAX_RECOVERY_SECONDS, "answers", 2),
+    ],
+)
+def test_a_step_is_not_repeated_if_an_assertion_depends_on_when_the_faults_began(
+    driver: StateMachineDriver, kind: AssertionKind, subject: str, run_count: int
+) -> None:
+    driver.arriving["web"] = (10, 1)
+    be_late(driver, assertions=(ResolvedAssertion(kind, 5.0, subject),))
+    assert len(driver.finish("t").runs) == run_count
 
 
 @pytest.mark.parametrize("outcome", [("interrupted", ""), ("succeeded", ""), ("failed", NOT_ACTIVE_IN_TIME)])
