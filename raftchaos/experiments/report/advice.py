@@ -16,7 +16,9 @@ from raftchaos.experiments.report.broken_requirements import BrokenRecovery, bro
 from raftchaos.experiments.results.report import TaskReport
 from raftchaos.experiments.results.unconfirmed import left_behind
 from raftchaos.experiments.state.resolved import AssertionKind
+from raftchaos.experiments.state.run_reasons import FIRST_ATTEMPT_LATE
 from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus, Verdict
+from raftchaos.faults.results.early_end_reasons import NOT_ACTIVE_IN_TIME
 
 _ADVICE_BY_FAILED_CLAIM: Final = {
     AssertionKind.MIN_SUCCESS_RATE: "Check the service's logs for the times when the probe failed.",
@@ -37,6 +39,8 @@ _UNREACHED_CODES: Final = (
     "onlyOtherCallsMatched",
 )
 """The reasons that more requests, or other ones, can remove."""
+_LATE_REASONS: Final = (FIRST_ATTEMPT_LATE, NOT_ACTIVE_IN_TIME)
+"""The reasons of a failed run whose peer lacks nothing for the fault, but was too slow."""
 
 
 class Advice(NamedTuple):
@@ -95,7 +99,8 @@ def _advice_for_outcome(report: TaskReport) -> list[Advice]:
             *_advice_on_requests(report),
             Advice("See what each step would affect.", "raftchaos run FILE --dry-run"),
         ]
-    failed_node = next((run.node for _, run in report_text.all_runs(report) if run.status is RunStatus.FAILED), None)
+    failed_runs = (run for _, run in report_text.all_runs(report) if run.status is RunStatus.FAILED)
+    failed_node = next((run.node for run in failed_runs if run.reason not in _LATE_REASONS), None)
     if failed_node is None or category in (ReasonCategory.DEADLINE, ReasonCategory.HOOK):
         return [Advice("Remove the cause that the verdict names."), rerun]
     return [Advice(f"See what the peer on {failed_node} lacks for this fault.", "raftchaos fault types"), rerun]

@@ -11,11 +11,14 @@ from junitparser import Error, Failure, JUnitXml, Skipped
 from msgspec.structs import replace
 
 from raftchaos.common.errors import UsageError
+from raftchaos.common.runs import RunStatus
 from raftchaos.experiments.report import FORMATS, charts, format_for_path, render_reports
 from raftchaos.experiments.report.advice import advice_for
 from raftchaos.experiments.results.report import TaskReport
 from raftchaos.experiments.results.tasks import ReasonView
+from raftchaos.experiments.state.run_reasons import FIRST_ATTEMPT_LATE
 from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus, Verdict
+from raftchaos.faults.results.early_end_reasons import NOT_ACTIVE_IN_TIME
 from raftchaos.faults.spec.resolved import StepStage
 from raftchaos.probes.spec.resolved import ProbePhase
 from tests.support.html import HOSTILE_TEXT, ParsedHtml
@@ -183,6 +186,28 @@ def test_the_next_step_follows_the_reason_of_the_verdict(
     report = experiment_reports.passed_report()
     task = replace(
         report.task, verdict=verdict, status=status, reason_category=category, reasons=(ReasonView(code, ""),)
+    )
+    assert advice_for(replace(report, task=task))[0].text.startswith(beginning)
+
+
+@pytest.mark.parametrize(
+    ("run_reason", "beginning"),
+    [
+        (FIRST_ATTEMPT_LATE, "Remove the cause"),
+        (NOT_ACTIVE_IN_TIME, "Remove the cause"),
+        ("no tc", "See what the peer"),
+    ],
+)
+def test_a_peer_that_was_only_late_is_not_said_to_lack_something(run_reason: str, beginning: str) -> None:
+    report = experiment_reports.passed_report()
+    step = report.task.steps[0]
+    run = replace(step.runs[0], status=RunStatus.FAILED, reason=run_reason)
+    task = replace(
+        report.task,
+        verdict=Verdict.INCONCLUSIVE,
+        status=TaskStatus.FAILED,
+        reason_category=ReasonCategory.STEP_FAILED,
+        steps=(replace(step, runs=(run,)),),
     )
     assert advice_for(replace(report, task=task))[0].text.startswith(beginning)
 
