@@ -16,7 +16,7 @@ They build on these modules:
 - `self_isolation_check` refuses faults that would cut the peer off from its cluster.
 - `exemption_policy` decides which traffic a fault spares.
 - `ruleset`, `exemptions`, `payload_match` and `rule_names` generate the text of the rules.
-- `nftables`, `netlink`, `tc`, `sock_diag` and `netns` talk to the kernel.
+- `nftables`, `netlink`, `tc`, `sock_diag`, `conntrack` and `netns` talk to the kernel.
 - `tun`, `delay_worker` and `delay_process` delay packets where the kernel lacks netem.
 - `live_rules` reads the active rules back, and `undo` reverts the faults.
 """

@@ -127,9 +127,11 @@ def dump(kind: int, body: bytes = b"") -> list[bytes]:
     return replies
 
 
-def dump_once(kind: int, family: int) -> tuple[bool, list[bytes]]:
+def dump_once(
+    kind: int, family: int, body: bytes = b"", subsystem: int = NFNL_SUBSYS_NFTABLES
+) -> tuple[bool, list[bytes]]:
     """List the objects of an NFPROTO_* family like `dump`, and first return whether the ruleset stayed the same."""
-    return _request(kind, _NLM_F_DUMP, b"", family)
+    return _request(kind, _NLM_F_DUMP, body, family, subsystem)
 
 
 def get(kind: int, body: bytes = b"") -> list[bytes]:
@@ -138,7 +140,9 @@ def get(kind: int, body: bytes = b"") -> list[bytes]:
     return replies
 
 
-def _request(kind: int, flags: int, body: bytes, family: int = NFPROTO_INET) -> tuple[bool, list[bytes]]:
+def _request(
+    kind: int, flags: int, body: bytes, family: int = NFPROTO_INET, subsystem: int = NFNL_SUBSYS_NFTABLES
+) -> tuple[bool, list[bytes]]:
     """Send a request, and return a consistency flag and the encoded attributes of each reply.
 
     The flag is False if the ruleset changed during a dump.
@@ -148,7 +152,7 @@ def _request(kind: int, flags: int, body: bytes, family: int = NFPROTO_INET) -> 
     with open_socket() as sock:
         sock.settimeout(_TIMEOUT_SECONDS)
         try:
-            sock.send(encode_message(NFNL_SUBSYS_NFTABLES << 8 | kind, flags, 1, body, family=family))
+            sock.send(encode_message(subsystem << 8 | kind, flags, 1, body, family=family))
             while True:
                 for reply_type, reply_flags, _, reply in parse_messages(sock.recv(_MAX_DATAGRAM_BYTES)):
                     is_consistent = is_consistent and not reply_flags & _NLM_F_DUMP_INTR

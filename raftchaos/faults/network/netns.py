@@ -90,6 +90,16 @@ def namespace_of_process(pid: int) -> NetNamespace:
     return NetNamespace(_stat_namespace(path).st_ino, path)
 
 
+def list_processes(namespace: NetNamespace) -> frozenset[int]:
+    """Return the IDs of the processes in a namespace, as far as this process may inspect them."""
+    pids = set()
+    for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):
+        with contextlib.suppress(NamespaceGoneError, PermissionError):
+            if namespace_of_process(pid).inode == namespace.inode:
+                pids.add(pid)
+    return frozenset(pids)
+
+
 def shares_user_namespace(namespace: NetNamespace) -> bool:
     """Return whether user IDs mean the same in a namespace's firewall as in this process.
 

@@ -39,7 +39,8 @@ _INET_DIAG_INFO = 2
 _INET_DIAG_MARK = 15
 _INET_DIAG_MSG: Final = struct.Struct("=B3x48s4xII4xI")  # family, socket ID, unread and unacknowledged bytes, inode
 _SOCKET_ID: Final = struct.Struct("=2s2s16s16s12x")  # local port, remote port, local address, remote address
-_TCP_INFO_AGES: Final = struct.Struct("=44xI4xI")  # milliseconds since data was last sent and last received
+_TCP_INFO: Final = struct.Struct("=44xI4xI96xII")
+"""The milliseconds since data was last sent and last received, and the numbers of segments with data in and out."""
 
 
 class Endpoint(NamedTuple):
@@ -84,8 +85,12 @@ def list_established() -> list[TcpSocket]:
             _, socket_id, unread_bytes, unacknowledged_bytes, inode = _INET_DIAG_MSG.unpack_from(body)
             local_port, remote_port, local_address, remote_address = _SOCKET_ID.unpack(socket_id)
             attributes = parse_attributes(body[_INET_DIAG_MSG.size :])
-            sent_ms_ago, received_ms_ago = _TCP_INFO_AGES.unpack_from(attributes[_INET_DIAG_INFO])
-            is_busy = unread_bytes or unacknowledged_bytes or sent_ms_ago < received_ms_ago
+            sent_ms_ago, received_ms_ago, received_count, sent_count = _TCP_INFO.unpack_from(
+                attributes[_INET_DIAG_INFO]
+            )
+            # The handshake counts as received, and the clock is too coarse to tell it from the first request.
+            has_spoken_last = sent_ms_ago < received_ms_ago or (sent_count and not received_count)
+            is_busy = unread_bytes or unacknowledged_bytes or has_spoken_last
             connections.append(
                 TcpSocket(
                     handle=(family, socket_id),

@@ -77,8 +77,7 @@ def find_cgroup_firewalls(client: Client) -> list[CgroupFirewall | UnreadableCgr
     for cgroup, pids in sorted(pids_by_cgroup.items()):
         if finding := _compare_programs(cgroup, pids, own_cgroup):
             findings[cgroup] = finding
-    is_whole_host = client.pids is None and not client.namespace.pod
-    if not findings or not is_whole_host:
+    if not findings or not client.is_whole_host:
         return list(findings.values())
     inodes = netns.call_in(client.namespace, _list_tcp_sockets)
     return [finding for cgroup, finding in findings.items() if _may_hold_socket(pids_by_cgroup[cgroup], inodes)]

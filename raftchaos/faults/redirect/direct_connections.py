@@ -17,13 +17,9 @@ from raftchaos.common.system.threads import run_blocking
 from raftchaos.faults.network import netns, sock_diag
 from raftchaos.faults.network.sock_diag import TcpSocket
 from raftchaos.faults.process import procfs
+from raftchaos.faults.redirect.draining import needs_long_pause
 from raftchaos.faults.selection.model import Traffic
 
-_QUIET_SECONDS: Final = 0.75
-"""The silence after which a connection is idle at first, so that a short pause in a stream is not mistaken for that.
-
-The requirement shrinks while waiting, until a connection is closed as soon as it has received a response.
-"""
 _POLL_SECONDS: Final = 0.02
 
 
@@ -72,7 +68,8 @@ class DirectConnections:
             waited_seconds = time.monotonic() - started_at
             if waited_seconds >= timeout:
                 return closed_count + await run_blocking(self._close, pending)
-            count, pending = await run_blocking(self._close_idle, pending, _QUIET_SECONDS - waited_seconds)
+            min_idle_seconds = timeout if needs_long_pause(timeout - waited_seconds, timeout) else 0.0
+            count, pending = await run_blocking(self._close_idle, pending, min_idle_seconds)
             closed_count += count
             await asyncio.sleep(_POLL_SECONDS)
         return closed_count
@@ -82,7 +79,7 @@ class DirectConnections:
         idle = []
         busy = []
         for connection in self._refresh(connections):
-            if connection.idle_seconds >= max(0.0, min_idle_seconds):
+            if connection.idle_seconds >= min_idle_seconds:
                 idle.append(connection)
             else:
                 busy.append(connection)

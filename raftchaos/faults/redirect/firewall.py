@@ -26,6 +26,7 @@ _PROPERTY_NAMES: Final = {
     SocketProperty.USER: "user, in a user namespace of its own",
 }
 _USE_PACKET_FAULT: Final = "use a packet fault such as network_delay, which needs no redirect"
+_NAME_SERVICE: Final = f"select one program with `service`, or {_USE_PACKET_FAULT}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,7 +66,8 @@ def inspect_firewall(client: Client, connections: Sequence[TcpSocket] = ()) -> l
     try:
         rules = netns.call_in(client.namespace, find_nftables_rules)
         rules += netns.call_in(client.namespace, find_legacy_rules)
-        keeps_user = netns.shares_user_namespace(client.namespace)
+        # A rule for users may block the way to the proxy, which can be tried only for users who are known.
+        keeps_user = not client.is_whole_host and netns.shares_user_namespace(client.namespace)
         findings += [rule for rule in rules if not (keeps_user and rule.matches is SocketProperty.USER)]
         findings += find_cgroup_firewalls(client)
     except (CommandError, OSError) as error:
@@ -77,6 +79,12 @@ def _refusal(finding: Finding, client: Client) -> Refused:
     callers = client.namespace.pod or client.name or "all programs"
     hint = _USE_PACKET_FAULT
     match finding:
+        case SocketRule(matches=SocketProperty.USER) if client.is_whole_host:
+            problem = (
+                f"a rule in the chain {finding.chain!r} of the table {finding.table!r} ({finding.firewall}) matches "
+                "the caller's user, and may block the way to the proxy for some of them"
+            )
+            hint = _NAME_SERVICE
         case SocketRule():
             problem = (
                 f"a rule in the chain {finding.chain!r} of the table {finding.table!r} ({finding.firewall}) matches "
@@ -90,8 +98,8 @@ def _refusal(finding: Finding, client: Client) -> Refused:
                 f"{finding.filtered_cgroup!r} but not those of {finding.other_cgroup!r}, so it would treat the proxy "
                 "and the caller differently"
             )
-            if client.pids is None and not client.namespace.pod:
-                hint = f"select one program with `service`, or {_USE_PACKET_FAULT}"
+            if client.is_whole_host:
+                hint = _NAME_SERVICE
         case UnreadableCgroup():
             problem = (
                 f"the BPF programs of the cgroup {finding.cgroup!r} cannot be compared with the proxy's "

@@ -14,7 +14,7 @@ from typing import Final
 from raftchaos.common.errors import NotFound, Refused
 from raftchaos.common.network.address import is_ip_address
 from raftchaos.common.system.users import User
-from raftchaos.faults.network import host_resolver, target_resolver
+from raftchaos.faults.network import host_resolver, netns, target_resolver
 from raftchaos.faults.network.netns import NetNamespace
 from raftchaos.faults.network.sock_diag import Endpoint
 from raftchaos.faults.process import procfs
@@ -120,11 +120,13 @@ class RedirectPlan:
     def client_users(self, own_pids: Collection[int]) -> list[User]:
         """Return some of the users who make the calls, or this process's user if none is known.
 
-        These are the users of the open connections. Without any, they are those of the service's processes.
+        These are the users of the open connections, or else those of the processes of the service or the pod.
         """
         connections = self.direct_connections(own_pids).find_closable()
         pids = self.traffic.client.pids
         owners = procfs.find_socket_owners([connection.inode for connection in connections], pids)
+        if pids is None and self.namespace.pod:
+            pids = netns.list_processes(self.namespace)
         users = {user for pid in set(owners.values()) or pids or () if (user := procfs.read_user(pid))}
         # A root process usually only starts the workers that make the calls, so it comes last.
         return sorted(users, reverse=True)[:_MAX_TRIED_USERS] or [User(os.geteuid(), os.getegid())]

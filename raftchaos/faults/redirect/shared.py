@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 import os
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import replace
@@ -43,6 +44,8 @@ _CLOSE_TIMEOUT_SECONDS: Final = 1.0
 """How long it gets in other protocols. A publisher or a blocked consumer never seems idle, and delays the fault."""
 _ESCAPED_COUNTER: Final = MissCause.OUTBOUND_NOT_REDIRECTED.value
 _CLOSED_COUNTER: Final = "closed_before"
+
+log = logging.getLogger(__name__)
 
 
 def key_directory(data_dir: Path, plan: RedirectPlan) -> Path:
@@ -231,6 +234,12 @@ class SharedRedirect:
 
     async def _stop(self) -> None:
         await self._stop_following()
+        try:
+            await run_blocking(tables.delete_translations, self.plan, self._ports)
+        except NamespaceGoneError:
+            log.debug("the namespace of the redirect %s is gone, with its connection tracking", self.plan.name)
+        except CommandError as error:  # The entries expire within minutes, so this does not fail the revert.
+            log.warning("could not delete the tracked connections of the redirect %s: %s", self.plan.name, error)
         if self.plan.tls_host is not None:
             await run_blocking(undo.delete_keys, {"folder": self._key_directory})
 

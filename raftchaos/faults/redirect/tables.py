@@ -12,21 +12,25 @@ import secrets
 import socket
 from collections.abc import Mapping, Sequence
 from functools import partial
+from ipaddress import ip_address
 from typing import Final, NamedTuple
 
 from raftchaos.common import limits
 from raftchaos.common.network import redirect as rule_parts
 from raftchaos.common.network.redirect import PROXY_SOCKET_MARK, REDIRECT_PRIORITY
 from raftchaos.common.system.users import User
-from raftchaos.faults.network import netns, nftables, ruleset
+from raftchaos.faults.network import conntrack, netns, nftables, ruleset
 from raftchaos.faults.network.netlink import NetlinkMessage
 from raftchaos.faults.network.rule_names import NftScriptBuilder, base_chain_spec
+from raftchaos.faults.network.sock_diag import Endpoint
 from raftchaos.faults.redirect import trial_connections
 from raftchaos.faults.redirect.plan import RedirectPlan
 from raftchaos.faults.selection.rules import outgoing_conditions, sparing_rules
 from raftchaos.proxy.spec.redirects import CallerMaps
 
 _OBJECT_PREFIX: Final = "redirect"
+_IS_UNMARKED: Final = "socket mark 0"
+"""This spares the proxy's own sockets, and those with a mark of their own, which the proxy could not keep."""
 _PRIORITY_BEFORE_RAW: Final = -450
 _PRIORITY_BEFORE_NAT: Final = -150
 """A chain with this priority sees a ClusterIP or a published port before the host's own rules translate it."""
@@ -89,11 +93,12 @@ def install_rules(plan: RedirectPlan, ports: Mapping[int, int]) -> tuple[socket.
     live_set = builder.qualified_name("live")
     if plan.tls_host is None:
         # Only SYN packets match. If connection tracking was off until now, older connections would look new.
-        is_new = f"meta nfproto @{live_set} socket mark != {PROXY_SOCKET_MARK} tcp flags & (syn | ack) == syn"
+        is_new = f"meta nfproto @{live_set} {_IS_UNMARKED} tcp flags & (syn | ack) == syn"
         conditions = [f"{is_new} {condition}" for condition in outgoing_conditions(builder, plan.traffic)]
         priority = _PRIORITY_BEFORE_NAT
     else:
-        conditions = [(rule_parts.new_connections(live_set) + rule_parts.to_port(plan.tls_host.port)).text]
+        is_call = rule_parts.new_connections(live_set) + rule_parts.to_port(plan.tls_host.port)
+        conditions = [f"{is_call.text} {_IS_UNMARKED}"]
         priority = REDIRECT_PRIORITY
     statements = [f"meta nfproto ipv{version} meta l4proto tcp redirect to :{port}" for version, port in ports.items()]
     to_proxy = builder.add_chain("to_proxy", statements)
@@ -102,6 +107,13 @@ def install_rules(plan: RedirectPlan, ports: Mapping[int, int]) -> tuple[socket.
     builder.add_chain("output", rules, base_chain_spec("nat", "output", priority))
     renewal = nftables.encode_renewal(table, _OBJECT_PREFIX, limits.LEASE_SECONDS)
     return nftables.install_owned_table(plan.namespace, builder.render()), renewal
+
+
+def delete_translations(plan: RedirectPlan, ports: Mapping[int, int]) -> None:
+    """Make connection tracking forget the connections of a redirect that has ended."""
+    for version, port in ports.items():
+        _, address = _LOOPBACK_BY_IP_VERSION[version]
+        netns.call_in(plan.namespace, partial(conntrack.delete_redirected_to, Endpoint(ip_address(address), port)))
 
 
 def _new_table_name() -> str:

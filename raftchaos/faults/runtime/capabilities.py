@@ -202,7 +202,10 @@ REQUIREMENTS: Final[dict[str, Requirement]] = {
     requirement.name: requirement
     for requirement in (
         Requirement(
-            "proxy", "a proxy of the node that relays the traffic", "add one with `raftchaos proxy add`", _always_met
+            "proxy",
+            "a proxy that relays the traffic",
+            "add one with `raftchaos proxy add`, or redirect calls with `dependency`",
+            _always_met,
         ),
         Requirement(
             "plugins", "a plug-in folder configured on the peer", "start the peer with --plugins DIR", _always_met

@@ -91,6 +91,11 @@ class Client:
     name: str | None = None
     """The full name of the service, if the client was found by one."""
 
+    @property
+    def is_whole_host(self) -> bool:
+        """Whether neither a service nor a pod is selected, so that any program of any user may be a client."""
+        return self.pids is None and not self.namespace.pod
+
 
 @dataclass(frozen=True, slots=True)
 class Traffic:

@@ -31,8 +31,10 @@ from raftchaos.proxy.runtime.proxy import ProxyServer
 _RENEWAL_SECONDS: Final = 1.0
 _IN_FLIGHT_SECONDS: Final = 0.1
 """The time that the last closing packets get to cross loopback."""
-_LONG_PAUSE_SECONDS: Final = 0.75
+_LONG_PAUSE_SECONDS: Final = limits.REDIRECT_DRAIN_SECONDS
 _SHORT_PAUSE_SECONDS: Final = 0.05
+_SIOCOUTQNSD: Final = 0x894B
+"""The ioctl for the bytes that are not sent yet. A client may acknowledge a response only with its next request."""
 _TCP_INFO_AGES: Final = struct.Struct("=44xI4xI")  # milliseconds since data was last sent and last received
 
 log = logging.getLogger("raftchaos.proxy")
@@ -54,7 +56,7 @@ def is_idle(state: SessionState, pause: Pause, *, needs_long_pause: bool) -> boo
         return pause.seconds >= _SHORT_PAUSE_SECONDS or not needs_long_pause
     if state is SessionState.IN_USE or not pause.follows_response:
         return False
-    return pause.seconds >= (_LONG_PAUSE_SECONDS if needs_long_pause else _SHORT_PAUSE_SECONDS)
+    return pause.seconds >= _LONG_PAUSE_SECONDS or not needs_long_pause
 
 
 class HostedRedirect:
@@ -142,7 +144,7 @@ def _current_pause(client: socket.socket) -> Pause | None:
     """Return the pause on a client's socket, or None if data is on its way or the socket is closed."""
     with contextlib.suppress(OSError, ValueError):
         empty = bytes(4)
-        if all(fcntl.ioctl(client.fileno(), queue, empty) == empty for queue in (termios.FIONREAD, termios.TIOCOUTQ)):
+        if all(fcntl.ioctl(client.fileno(), queue, empty) == empty for queue in (termios.FIONREAD, _SIOCOUTQNSD)):
             tcp_info = client.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO_AGES.size)
             sent_ms_ago, received_ms_ago = _TCP_INFO_AGES.unpack(tcp_info)
             return Pause(min(sent_ms_ago, received_ms_ago) / 1000, sent_ms_ago <= received_ms_ago)

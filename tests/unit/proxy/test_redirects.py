@@ -53,8 +53,8 @@ def test_a_session_is_in_use_until_the_last_byte_of_the_response(protocol: str) 
         (SessionState.IDLE, Pause(0.0, follows_response=True), False, True),
         (SessionState.IDLE, Pause(0.1, follows_response=False), True, True),
         (SessionState.IN_USE, Pause(3600.0, follows_response=True), False, False),
-        (SessionState.UNKNOWN, Pause(0.1, follows_response=True), False, True),
-        (SessionState.UNKNOWN, Pause(1.0, follows_response=True), True, True),
+        (SessionState.UNKNOWN, Pause(2.0, follows_response=True), False, True),
+        (SessionState.UNKNOWN, Pause(60.0, follows_response=True), True, True),
         (SessionState.UNKNOWN, Pause(3600.0, follows_response=False), False, False),
     ],
 )

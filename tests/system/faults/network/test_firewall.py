@@ -197,7 +197,9 @@ def test_ordinary_rules_are_accepted(hosts: TwoHosts) -> None:
     hosts.run("nft", "-f", "-", text=ORDINARY_NFTABLES_RULES)
     for program in IPTABLES:
         hosts.run(f"{program}-restore", text=ORDINARY_IPTABLES_RULES)
-    check_firewall(all_programs(hosts))
+    check_firewall(whole_pod(hosts))
+    with pytest.raises(Refused, match="matches the caller's user"):
+        check_firewall(all_programs(hosts))
 
 
 def test_the_check_creates_no_table(hosts: TwoHosts) -> None:
@@ -234,7 +236,7 @@ def test_the_matches_of_iptables_are_found_with_their_chains(hosts: TwoHosts, pr
         "-t nat -A ISTIO_OUTPUT -m comment --comment admins -m owner --gid-owner 4 --suppl-groups -j RETURN",
     ):
         hosts.run(program, *rule.split())
-    assert set(inspect_firewall(all_programs(hosts))) == {
+    assert set(inspect_firewall(whole_pod(hosts))) == {
         iptables_rule(program, "filter", "OUTPUT", CGROUP),
         iptables_rule(program, "mangle", "POSTROUTING", CGROUP),
         iptables_rule(program, "nat", "ISTIO_OUTPUT", GROUPS),

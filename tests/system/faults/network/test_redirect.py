@@ -32,7 +32,7 @@ from raftchaos.common.system.clock import SystemClock
 from raftchaos.common.system.users import User, create_tcp_socket_as
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host, NodeContext
-from raftchaos.faults.network import host_resolver, netns, target_resolver
+from raftchaos.faults.network import host_resolver, netns, sock_diag, target_resolver
 from raftchaos.faults.runtime import capabilities
 from raftchaos.faults.spec.resolved import Pod
 from raftchaos.faults.spec.traffic_access import Consent
@@ -40,6 +40,7 @@ from raftchaos.proxy.control.supervisor import ProxySupervisor
 from tests.support.host.fault_driver import FaultDriver
 from tests.support.host.network_namespaces import TwoHosts
 from tests.support.processes.cluster_driver import wait_until
+from tests.support.requirements import require_programs
 from tests.support.services import real_servers
 
 pytestmark = pytest.mark.root
@@ -111,6 +112,9 @@ class Node:
         self.hosts.run("nft", "-f", "-", text=f"table inet firewall {{\n{chain}\n}}")
         self.original_rules = self.hosts.look()
 
+    def list_translated(self) -> str:
+        return "".join(self.hosts.run("conntrack", "-L", "--dst-nat", "-f", family) for family in ("ipv4", "ipv6"))
+
     def is_clean(self) -> bool:
         return self.hosts.look() == self.original_rules
 
@@ -159,6 +163,7 @@ async def node(hosts: TwoHosts, tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
 async def test_faults_share_a_redirect_and_the_server_sees_the_usual_source(
     node: Node, address: str, selected: str, other: str, source: str
 ) -> None:
+    require_programs("conntrack")
     node.hosts.run("ip", "addr", "add", source, "dev", "wire", "nodad", "preferred_lft", "0")
     node.original_rules = node.hosts.look()
     pooled = node.connect(address)
@@ -172,8 +177,10 @@ async def test_faults_share_a_redirect_and_the_server_sees_the_usual_source(
     assert [ask(connection)[:3] for connection in (pooled, spared, node.connect(other))] == ["503", "200", "200"]
     assert (await fault.revert())["affected"] == 1
     assert ask(pooled) == f"200 {source}"
+    assert node.list_translated()
     await redirect.revert()
     assert (node.is_clean(), is_closed(pooled), is_closed(spared)) == (True, True, False)
+    assert not node.list_translated()
 
 
 async def test_the_port_returns_after_refused_connections(node: Node) -> None:
@@ -282,6 +289,27 @@ async def test_what_the_proxy_cannot_keep_is_refused(node: Node) -> None:
     node.load_firewall("meta cgroup 7 reject")
     with pytest.raises(Refused, match="matches the caller's cgroup"):
         node.fault("http_error").resolve()
+
+
+async def test_a_new_connection_with_a_mark_of_its_own_is_not_redirected(node: Node) -> None:
+    await node.fault("http_error").inject()
+    marked = node.open(socket.socket)
+    marked.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, 7)
+    marked.connect((V4, PORT))
+    assert (ask(marked)[:3], ask(node.connect())[:3]) == ("200", "503")
+
+
+async def test_a_first_request_is_not_taken_for_an_idle_connection(node: Node) -> None:
+    waiting = node.connect()
+    waiting.sendall(b"GET / HTTP/1.1\r\n")
+
+    def is_idle() -> bool:
+        (connection,) = netns.call_in(netns.named_namespace(node.hosts.here), sock_diag.list_established)
+        return connection.idle_seconds >= 0
+
+    await until(lambda: "unacked" not in node.hosts.run("ss", "-tin"))
+    assert not is_idle()
+    assert (ask(waiting, "")[:3], is_idle()) == ("200", True)
 
 
 async def test_a_connection_on_which_the_client_spoke_last_is_closed_too(node: Node) -> None:
