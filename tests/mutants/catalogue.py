@@ -48,6 +48,7 @@ SESSIONS = "unit/probes/test_http_session.py"
 BASELINES = "unit/experiments/evaluation/test_response_baselines.py"
 SHAPES = "unit/probes/test_response_baseline.py"
 REDIRECTS = "unit/cluster/planning/test_redirects.py"
+SAFEGUARDS = "system/faults/network/test_safeguards.py"
 SELECTION = "unit/faults/test_selection.py"
 SCAN_TASKS = "unit/cluster/state_machine/test_scan_tasks.py"
 SCAN_FAULT = "unit/proxy/test_scan_fault.py"
@@ -131,6 +132,19 @@ MUTANTS = (
         "cluster.planning.redirects:supervise",
         "GRANT_TIMEOUT_SECONDS",
         REDIRECTS,
+    ),
+    Mutant(
+        "connections are closed only with consent, unless they are HTTP",
+        "faults.spec.traffic_access:check_access",
+        "needs_consent",
+        SAFEGUARDS,
+    ),
+    Mutant(
+        "no fault reads the traffic of a link-local address",
+        "faults.spec.traffic_access:check_addresses",
+        "",
+        SAFEGUARDS,
+        "return None",
     ),
     Mutant(
         "a failed redirect is not blamed on the service",

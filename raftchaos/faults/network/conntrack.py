@@ -23,6 +23,7 @@ _IPCTNL_MSG_CT_DELETE: Final = 2
 _CTA_TUPLE_ORIG: Final = 1
 _CTA_TUPLE_REPLY: Final = 2
 _CTA_STATUS: Final = 3
+_CTA_PROTOINFO: Final = 4
 _CTA_ID: Final = 12
 _CTA_ZONE: Final = 18
 _CTA_FILTER: Final = 25
@@ -32,13 +33,19 @@ _CTA_PROTO_NUM: Final = 1
 _CTA_PROTO_SRC_PORT: Final = 2
 _CTA_FILTER_REPLY_FLAGS: Final = 2
 _FILTER_BY_PROTOCOL_AND_SOURCE_PORT: Final = struct.pack("=I", 1 << 3 | 1 << 4)
+_CTA_PROTOINFO_TCP: Final = 1
+_CTA_PROTOINFO_TCP_STATE: Final = 1
+_TCP_CONNTRACK_ESTABLISHED: Final = b"\x03"
 _IPS_DST_NAT: Final = 1 << 5
 _FAMILY_AND_SOURCE_ATTRIBUTE: Final = {4: (socket.AF_INET, 1), 6: (socket.AF_INET6, 3)}
 """For each IP version, the address family and the number of CTA_IP_V4_SRC or CTA_IP_V6_SRC."""
 
 
 def delete_redirected_to(proxy: Endpoint) -> None:
-    """Delete the entries of the TCP connections that NAT has sent to an address. Raises `CommandError`."""
+    """Delete the entries of the ended TCP connections that NAT has sent to an address. Raises `CommandError`.
+
+    A connection that is still established has been passed to another proxy, and needs its entry.
+    """
     family, source_attribute = _FAMILY_AND_SOURCE_ATTRIBUTE[proxy.address.version]
     protocol = encode_attribute(_CTA_PROTO_NUM, bytes([socket.IPPROTO_TCP]))
     protocol += encode_attribute(_CTA_PROTO_SRC_PORT, proxy.port.to_bytes(2))
@@ -53,8 +60,13 @@ def delete_redirected_to(proxy: Endpoint) -> None:
             address = find_attribute(find_attribute(reply, _CTA_TUPLE_IP), source_attribute)
             port = int.from_bytes(find_attribute(find_attribute(reply, _CTA_TUPLE_PROTO), _CTA_PROTO_SRC_PORT))
             is_translated = int.from_bytes(find_attribute(entry, _CTA_STATUS)) & _IPS_DST_NAT
-            if is_translated and (address, port) == (proxy.address.packed, proxy.port):
+            if is_translated and (address, port) == (proxy.address.packed, proxy.port) and not _is_established(entry):
                 _delete(sock, family, entry)
+
+
+def _is_established(entry: bytes) -> bool:
+    tcp_info = find_attribute(find_attribute(entry, _CTA_PROTOINFO), _CTA_PROTOINFO_TCP)
+    return find_attribute(tcp_info, _CTA_PROTOINFO_TCP_STATE) == _TCP_CONNTRACK_ESTABLISHED
 
 
 def _delete(sock: socket.socket, family: int, entry: bytes) -> None:

@@ -181,6 +181,21 @@ async def test_only_calls_to_the_host_fail(world: PodEnvironment) -> None:
     assert (get_status(pooled), world.request(pinned=True)) == (429, 200)
 
 
+@pytest.mark.parametrize("ended_host", [PAY, MAIL])
+async def test_the_end_of_one_redirect_spares_the_connections_of_another(
+    world: PodEnvironment, ended_host: str
+) -> None:
+    """One of the two proxies accepts all connections to the port, and passes those of the other host on."""
+    faults = {host: world.fault("http_error", host, statusCode=503) for host in (PAY, MAIL)}
+    for fault in faults.values():
+        await fault.inject()
+    (remaining_host,) = faults.keys() - {ended_host}
+    pooled = world.connect(remaining_host)
+    assert get_status(pooled) == 503
+    await faults[ended_host].revert()
+    assert get_status(pooled) == 503
+
+
 async def test_a_pool_loses_its_idle_connections_and_no_call(world: PodEnvironment) -> None:
     idle = world.connect()
     busy = world.connect()
