@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 from contextlib import ExitStack
 
@@ -31,10 +32,14 @@ def test_a_pod_answers_with_errors_and_knows_nothing_of_it(shop: PodShop) -> Non
     final_view = shop.end(task)
     assert {shop.ask(pod) for pod in shop.pods("web").values()} == {(200, f"{name}\n") for name in shop.pods("web")}
     assert all(effect["affected"] for effect in final_view["steps"][0]["effects"])
-    for name, connection in (*before, *during):  # Connections that were already open keep working.
-        connection.request("GET", "/index.html")
-        assert connection.getresponse().read().decode() == f"{name}\n"
-        connection.close()
+    (relayed,) = (connection for name, connection in during if f"{NAMESPACE}/{name}" == chosen)
+    with contextlib.closing(relayed), contextlib.suppress(ConnectionResetError):
+        assert relayed.sock.recv(1) == b"", "no connection stays on the proxy"
+    for name, connection in (*before, *during):  # The connections that never passed the proxy keep working.
+        if connection is not relayed:
+            connection.request("GET", "/index.html")
+            assert connection.getresponse().read().decode() == f"{name}\n"
+            connection.close()
 
 
 def test_the_pod_of_a_voter_is_healthy(pods: PodCluster) -> None:
