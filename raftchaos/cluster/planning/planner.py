@@ -26,7 +26,6 @@ from raftchaos.cluster.state_machine.commands import (
     WindDownTask,
 )
 from raftchaos.cluster.state_machine.state import ClusterState
-from raftchaos.common import limits
 from raftchaos.common.runs import RunStatus
 from raftchaos.experiments.evaluation.evaluator import Evaluator
 from raftchaos.experiments.evaluation.verdict import not_reverted
@@ -209,8 +208,7 @@ def _plan_skips(round_: PlanningRound, task: Task, runs: list[Run]) -> list[Comm
             continue
         reason = None if is_leader_assigned or run.node == ANY_NODE else skip_reason(round_.state.nodes, run.node)
         if reason is None and modes.is_offer_expired(round_.state, round_.now_ms, run):
-            step = task.orchestration.step_of(run.id)
-            may_retarget = step.retarget and step.pods and run.id.attempt <= limits.MAX_RETARGETS
+            may_retarget = task.orchestration.step_of(run.id).may_move_to_new_pods(run.id.attempt)
             reason = early_end_reasons.TARGET_REPLACED if may_retarget else run_reasons.NOT_REQUESTED
         if reason:
             commands.append(SkipRun(round_.state.term, str(run.id), reason))

@@ -239,6 +239,10 @@ class ResolvedStep(Record, frozen=True):
             for fault in self.faults
         )
 
+    def may_move_to_new_pods(self, attempt: int) -> bool:
+        """Return whether the pods are looked up again if those of a run are gone. `attempt` counts from 1."""
+        return self.retarget and bool(self.pods) and attempt <= limits.MAX_RETARGETS
+
     def pods_on(self, node: str) -> tuple[Pod, ...]:
         """Return the step's pods that a node can reach."""
         return tuple(pod for pod in self.pods if pod.node == node)

@@ -331,9 +331,7 @@ class Agent:
             self._retry_start_at[local.id] = self._peer.clock.boot() + _TICK_SECONDS
         except RaftchaosError as error:
             log.warning("could not inject run=%s: %s", local.id, error)
-            self._revert(
-                local, *self._injection_failure_status(local, error, one_shot=step is not None and step.one_shot)
-            )
+            self._revert(local, *self._injection_failure_status(local, error, step))
         else:
             local.phase = LocalRunPhase.ACTIVE
             local.started_at = self._peer.clock.boot()
@@ -343,16 +341,17 @@ class Agent:
         self.wake()
 
     def _injection_failure_status(
-        self, local: LocalRun, error: RaftchaosError, *, one_shot: bool
+        self, local: LocalRun, error: RaftchaosError, step: ResolvedStep | None
     ) -> tuple[RunStatus, str]:
         """Return the final status and reason of a run whose injection failed.
 
-        The run counts as interrupted after a halt, a shutdown or a cancellation, and as failed otherwise. A one-shot
-        run, whose faults act only once, always counts as failed. The cluster may retry an interrupted run, and that
-        could repeat a one-shot fault that has already taken effect.
+        The run counts as interrupted after a halt, a shutdown or a cancellation, or if its pod is gone and the step may
+        move to the replacement. It counts as failed otherwise. A one-shot run, whose faults act only once, always
+        counts as failed. The cluster may retry an interrupted run, and that could repeat a one-shot fault that has
+        already taken effect.
         """
         replicated_run = self._peer.state.runs.get(local.id)
-        if one_shot:
+        if step is not None and step.one_shot:
             return RunStatus.FAILED, error.message_with_remedy
         if self._halts.halted or self._peer.state.halted:
             return RunStatus.INTERRUPTED, str(InterruptReason.HALT)
@@ -360,6 +359,9 @@ class Agent:
             return RunStatus.INTERRUPTED, str(InterruptReason.RESTART)
         if replicated_run is not None and replicated_run.status is RunStatus.REVERTING:
             return RunStatus.INTERRUPTED, replicated_run.reason or str(InterruptReason.CANCEL)
+        # During a rolling update, a pod can end between the request for the run and the injection.
+        if isinstance(error, NotFound) and step is not None and step.may_move_to_new_pods(local.id.attempt):
+            return RunStatus.INTERRUPTED, early_end_reasons.TARGET_REPLACED
         if isinstance(error, InjectionTimedOut):
             return RunStatus.FAILED, early_end_reasons.NOT_ACTIVE_IN_TIME
         return RunStatus.FAILED, error.message_with_remedy

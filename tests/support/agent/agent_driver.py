@@ -23,7 +23,7 @@ from raftchaos.experiments.state.statuses import CoordinationMode
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host
 from raftchaos.faults.runtime.executor import FaultExecutor
-from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
+from raftchaos.faults.spec.resolved import Pod, ResolvedFault, ResolvedStep
 from raftchaos.peer.agent.agent import Agent
 from raftchaos.peer.agent.context import PeerContext
 from raftchaos.peer.agent.halts import LocalHalts
@@ -220,13 +220,14 @@ class AgentCluster:
         seconds: float = 600.0,
         mode: CoordinationMode = CoordinationMode.PARALLEL,
         retarget: bool = False,
+        pods: tuple[Pod, ...] = (),
     ) -> RunId:
         """Submit a task with one step, plan its runs, and return the ID of the first node's run.
 
         In peer-to-peer mode, the run is offered to all nodes instead.
         """
         faults = (ResolvedFault("latency", {"latencyMs": 50.0}),)
-        step = ResolvedStep("slow", "latency", faults, seconds, retarget=retarget)
+        step = ResolvedStep("slow", "latency", faults, seconds, retarget=retarget, pods=pods)
         orchestration = ResolvedOrchestration(task, mode, TargetRule(), (step,), SafetyLimits(), 3600.0, 1)
         assert (await self.say(SubmitTask(task, orchestration)))["ok"]
         node = "*" if mode is CoordinationMode.PEER_TO_PEER else next(iter(self.nodes))

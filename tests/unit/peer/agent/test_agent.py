@@ -18,6 +18,7 @@ from raftchaos.experiments.state.statuses import CoordinationMode
 from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.faults.results import early_end_reasons
 from raftchaos.faults.runtime.interface import RevertResult
+from raftchaos.faults.spec.resolved import Pod
 from tests.support.agent.agent_driver import AgentCluster, status_is
 from tests.support.waiting import until
 
@@ -236,6 +237,23 @@ async def test_a_retargeted_run_waits_for_the_replacement_of_its_target(
         await until(lambda: lookups > 1)
     await until(status_is(node, next_attempt, ACTIVE, RunStatus.FAILED))
     assert node.run_of(next_attempt).status is ACTIVE
+
+
+@pytest.mark.parametrize(
+    ("retarget", "status", "reason"),
+    [(True, INTERRUPTED, early_end_reasons.TARGET_REPLACED), (False, RunStatus.FAILED, "the pod is gone")],
+)
+async def test_a_pod_that_ends_just_before_the_injection_is_replaced_if_the_step_allows_it(
+    cluster: AgentCluster, monkeypatch: pytest.MonkeyPatch, retarget: bool, status: RunStatus, reason: str
+) -> None:
+    async def is_gone(*_: object) -> None:
+        raise NotFound("the pod is gone")
+
+    node = await cluster.add("a")
+    monkeypatch.setattr(node.executor, "start", is_gone)
+    run = await cluster.task(retarget=retarget, pods=(Pod("shop", "web-1", "uid-1", "web", "a"),))
+    await until(status_is(node, run, INTERRUPTED, RunStatus.FAILED))
+    assert (node.run_of(run).status, node.run_of(run).reason) == (status, reason)
 
 
 async def test_a_revert_that_keeps_failing_is_reported_and_retried(cluster: AgentCluster) -> None:
