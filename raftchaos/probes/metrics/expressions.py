@@ -87,6 +87,8 @@ class Operation:
     returns_bool: bool = False
     has_matching: bool = False
     """Whether `on` or `ignoring` says which series belong together."""
+    shared_labels: frozenset[str] = frozenset()
+    """The labels that `on` names. A result has the same values of them as both of its operands."""
 
 
 Expression = Number | String | Metric | TimeModifier | Call | HistogramQuantile | Operation
@@ -155,14 +157,17 @@ class _Parser:
     def _operation(self, left: Expression) -> Operation:
         operator = self._take().text.lower()
         returns_bool = self._accept("bool")
-        has_matching = self._accept("on", "ignoring")
+        names_shared_labels = self._accept("on")
+        has_matching = names_shared_labels or self._accept("ignoring")
+        shared_labels: frozenset[str] = frozenset()
         if has_matching:
-            self._label_names()
+            label_names = self._label_names()
+            shared_labels = label_names if names_shared_labels else frozenset()
             if self._accept("group_left", "group_right") and self._peek().text == "(":
                 self._label_names()
         is_right_associative = operator == "^"
         right = self._expression(_PRECEDENCE[operator] + (0 if is_right_associative else 1))
-        return Operation(operator, left, right, returns_bool=returns_bool, has_matching=has_matching)
+        return Operation(operator, left, right, returns_bool, has_matching, shared_labels)
 
     def _operand(self) -> Expression:
         if self._accept("+"):

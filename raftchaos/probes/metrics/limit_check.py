@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from itertools import chain
 from typing import Final, NamedTuple, Protocol
 
@@ -25,6 +25,8 @@ _MAX_RULE_DEPTH: Final = 3
 _MAX_QUANTILES: Final = 8
 """Each quantile whose buckets are read costs up to two requests. Further ones can have any value."""
 _AGGREGATIONS: Final = frozenset({"sum", "avg", "min", "max", "count", "quantile", "topk", "bottomk"})
+
+_UnreachableLimits = Mapping[Comparison, tuple[float, float]]
 
 
 class SeriesServer(MetricsServer, Protocol):
@@ -164,6 +166,11 @@ class _ServerFacts:
             for last_buckets in self._last_buckets.values()
         )
 
+    @property
+    def bucket_queries(self) -> list[str]:
+        """The `buckets_query` of each quantile whose buckets are known."""
+        return list(self._buckets)
+
     def quantile_range(self, quantile: HistogramQuantile, labels: Labels) -> Interval | None:
         """Return the range of a quantile for a series, or None if none of its histograms belongs to that series."""
         buckets = self._buckets.get(quantile.buckets_query)
@@ -220,12 +227,34 @@ def _first_unreachable_limit(
                 not in _unreachable_limits(limits, without_buckets.range_of(expression, {})),
                 labels=format_labels(labels),
             )
+    for query in facts.bucket_queries:
+        if unreachable_limit := _limit_beyond_one_quantile(expression, limits, facts, query):
+            return unreachable_limit
     return None
 
 
-def _unreachable_limits(
-    limits: PrometheusExpected, values: Interval | None
-) -> Mapping[Comparison, tuple[float, float]]:
+def _limit_beyond_one_quantile(
+    expression: Expression, limits: PrometheusExpected, facts: _ServerFacts, buckets_query: str
+) -> LimitUnreachable | None:
+    """Return a limit that the buckets of one quantile keep out of reach whenever the result comes from that quantile.
+
+    In `A or B`, it does not help that B could break the limit, because Prometheus returns A.
+    """
+
+    def unreachable_with(own_range: Callable[[HistogramQuantile, Labels], Interval | None]) -> _UnreachableLimits:
+        def quantile_range(quantile: HistogramQuantile, labels: Labels) -> Interval | None:
+            return own_range(quantile, labels) if quantile.buckets_query == buckets_query else None
+
+        return _unreachable_limits(limits, RangeCalculator(quantile_range, facts.rules).range_of(expression, {}))
+
+    unreachable_without_buckets = unreachable_with(lambda _quantile, _labels: ANY_VALUE)
+    for comparison, (bound, nearest_value) in unreachable_with(facts.quantile_range).items():
+        if comparison not in unreachable_without_buckets:
+            return LimitUnreachable(comparison, bound, nearest_value, is_due_to_buckets=True)
+    return None
+
+
+def _unreachable_limits(limits: PrometheusExpected, values: Interval | None) -> _UnreachableLimits:
     """Return each limit that no value breaks, with the value that is nearest to it. Reaching a limit breaks it."""
     unreachable: dict[Comparison, tuple[float, float]] = {}
     if values is None:

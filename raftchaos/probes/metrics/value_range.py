@@ -170,10 +170,12 @@ class RangeCalculator:
             return None if self.range_of(operation.right, {}) is None else self.range_of(operation.left, labels)
         if _divides_part_by_whole(operation):
             return _SHARE
-        # With `on` or `ignoring`, the labels of a result need not be those of its operands.
-        operand_labels = {} if operation.has_matching else labels
-        left = self.range_of(operation.left, operand_labels)
-        right = self.range_of(operation.right, operand_labels)
+        if operation.has_matching:  # The other labels of a result need not be those of its operands.
+            labels = {label: value for label, value in labels.items() if label in operation.shared_labels}
+        left, right = (
+            _ONE if operation.has_matching and _is_info_metric(operand) else self.range_of(operand, labels)
+            for operand in (operation.left, operation.right)
+        )
         if left is None or right is None:
             return None
         if operation.operator not in COMPARISONS:
@@ -199,6 +201,17 @@ def _excludes(matcher: tuple[str, str, str], labels: Labels) -> bool:
     except re.error:
         return False  # Python lacks a part of the syntax of RE2.
     return is_match if comparison in ("!=", "!~") else not is_match
+
+
+def _is_info_metric(expression: Expression) -> bool:
+    """Return whether an operand of a join only supplies labels. OpenMetrics gives such a metric the value 1."""
+    match expression:
+        case Metric(name):
+            return name.endswith("_info")
+        case Call("min" | "max" | "avg" | "topk", [*_, operand]):
+            return _is_info_metric(operand)
+        case _:
+            return False
 
 
 def _sets_constant_label(label_replace: Call) -> bool:

@@ -49,6 +49,8 @@ RULES = [{"record": "page:fast:p95", "expr": PAGES}, {"record": "page:fast:p95_m
 def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[PrometheusServer]:
     series: dict[str, SeriesFunction] = {
         "depth": lambda _: 3,
+        'page_info{page="cart",team="sales"}': lambda _: 1,
+        'page_info{page="search",team="catalog"}': lambda _: 1,
         'requests_total{code="200"}': lambda at: 100 * at,
         'requests_total{code="500"}': lambda at: at,
     }
@@ -127,6 +129,10 @@ def test_the_highest_value_is_the_one_that_prometheus_returns_for_requests_beyon
         (f"count({PAGES} > 5) or vector(0)", "below", 1, 0, '{page="cart"}'),
         (f"max({SEARCH_PAGE} or {CART_PAGE})", "below", 5, 1, '{page="cart"}'),
         ('max(page:fast:p95{page=~"cart|search"})', "below", 5, 1, '{page="cart"}'),
+        (f"max({CART} or {SEARCH})", "below", 5, 1, ""),
+        (f"{CART} or {SEARCH}", "below", 5, 1, ""),
+        (f"{PAGES} * on (page) group_left (team) page_info", "below", 5, 1, '{page="cart", team="sales"}'),
+        (f"max by (team) ({PAGES} * on (page) group_left (team) page_info)", "below", 5, 1, '{page="cart"}'),
         ("page:fast:p95_ms", "below", 1500, 1000, '{page="cart"}'),
         ('max(page:fast:p95{page="cart"})', "below", 1.5, 1, ""),
     ],
@@ -173,6 +179,10 @@ def test_a_limit_that_the_query_itself_excludes_is_refused(
         (quantile("signed_bucket"), {"above": -5}),
         (quantile("fast_bucket"), {"below": 5}),
         (f"max({PAGES})", {"below": 1}),
+        (f"{CART} + {SEARCH}", {"below": 10.5}),
+        (f"absent({CART}) or {SEARCH}", {"below": 5}),
+        (f"{PAGES} * on (page) group_left (team) page_info", {"below": 1}),
+        (f"{PAGES} * on () group_left depth", {"below": 25}),
         (f"{NAMED_CART} or {NAMED_SEARCH}", {"below": 1}),
         (f'label_replace({PAGES}, "name", "$1", "page", "(.*)") or vector(0)', {"below": 1}),
         ('max(page:fast:p95{page="search"})', {"below": 5}),
