@@ -236,6 +236,14 @@ SCAN_FAILURES: Final = frozenset(
 )
 """The gaps that show an interrupted or wrongly set up scan. They say nothing about the service, so none is accepted."""
 
+BROKEN_SERVICE_ENDINGS: Final = frozenset(
+    {Gap.SERVICE_DOWN, Gap.STORED_DAMAGE, Gap.REQUEST_REJECTED, Gap.BATCH_JOB_FAILS, Gap.UNEXPLAINED_DAMAGE}
+)
+"""The reasons for an incomplete scan that say that the service broke.
+
+None is accepted. They belong to no request, so an entry would accept any later damage too.
+"""
+
 
 @dataclass(frozen=True)
 class NotTested:

@@ -16,7 +16,7 @@ from raftchaos.scan.history.faulted_calls import CallPosition
 from raftchaos.scan.history.jobs import ScannedWorker
 from raftchaos.scan.history.serializability.anomalies import RowEvidence
 from raftchaos.scan.model.accepted_entries import AcceptedEntry
-from raftchaos.scan.model.cases import SCAN_FAILURES, Case, Gap, Site
+from raftchaos.scan.model.cases import BROKEN_SERVICE_ENDINGS, SCAN_FAILURES, Case, Gap, Site
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.rows import DatabaseAccess
 from raftchaos.scan.model.settings import ScanSettings
@@ -28,11 +28,14 @@ from raftchaos.scan.results.sites import CountedSite, SiteCount, SiteGap, SiteKi
 def main_ending(*endings: Gap | None) -> Gap | None:
     """Return the reason for an incomplete scan that is the hardest to tolerate, or the first of those.
 
-    A failure of the scan itself comes first, since it cannot be accepted. A lack of time, which may still allow a pass,
-    comes last.
+    A failure of the scan itself comes first and a broken service next, since neither can be accepted. A lack of time,
+    which may still allow a pass, comes last.
     """
-    reasons = [ending for ending in endings if ending is not None]
-    return min(reasons, key=lambda ending: (ending not in SCAN_FAILURES, ending is Gap.OUT_OF_TIME), default=None)
+
+    def rank(ending: Gap) -> tuple[bool, bool, bool]:
+        return ending not in SCAN_FAILURES, ending not in BROKEN_SERVICE_ENDINGS, ending is Gap.OUT_OF_TIME
+
+    return min((ending for ending in endings if ending is not None), key=rank, default=None)
 
 
 class Problem(StrEnum):

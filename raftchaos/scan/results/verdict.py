@@ -10,8 +10,8 @@ scan have been joined. A scan fails if it has a new finding. Otherwise it passes
 | out of scope | The user has left something out, or no scan tries it.          | never                        |
 
 The user can accept a reason by its name, unless more time would remove it, the scan itself has failed, or the service
-has broken without a known cause. Like Elle (Kingsbury and Alvaro, 2020), the scan calls an undecided analysis unknown,
-and not valid.
+has stayed broken or broken without a known cause. Like Elle (Kingsbury and Alvaro, 2020), the scan calls an undecided
+analysis unknown, and not valid.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from raftchaos.experiments.evaluation.scan_verdict import ScanCounts
 from raftchaos.experiments.results.scan_report import CaseStatus, ReasonKind, ReasonStatus, Severity
 from raftchaos.experiments.state.statuses import Verdict
 from raftchaos.scan.model.accepted_entries import AcceptedEntry, entries_for
-from raftchaos.scan.model.cases import SCAN_FAILURES, Gap, GapKind, Site, kind_of_gap
+from raftchaos.scan.model.cases import BROKEN_SERVICE_ENDINGS, SCAN_FAILURES, Gap, GapKind, Site, kind_of_gap
 from raftchaos.scan.model.settings import MIN_COVERAGE_PERCENT
 from raftchaos.scan.model.untouched import OVERRIDABLE_REASONS
 from raftchaos.scan.results.acceptance import acceptance_of
@@ -234,11 +234,10 @@ def _incomplete_parts(result: ScanResult) -> Iterator[Reason]:
         yield _untested(ending, "", None)
     elif ending is Gap.REQUEST_FAILS:  # The user has named that request, and can correct or remove it.
         yield replace(_untested(ending, "", Requirement.COMPLETE_SCAN), name=None)
-    elif ending is Gap.UNEXPLAINED_DAMAGE:  # It belongs to no request, so an entry would accept any later damage too.
-        yield replace(_untested(ending, "", Requirement.COMPLETE_SCAN, ReasonKind.SUSPICIOUS), name=None)
     elif ending is not None:
         kind = ReasonKind.SUSPICIOUS if kind_of_gap(ending) is GapKind.SUSPICIOUS else ReasonKind.UNTESTED
-        yield _untested(ending, "", Requirement.COMPLETE_SCAN, kind)
+        reason = _untested(ending, "", Requirement.COMPLETE_SCAN, kind)
+        yield replace(reason, name=None) if ending in BROKEN_SERVICE_ENDINGS else reason
     for number in result.missing_shards:
         yield _untested(Gap.SHARD_MISSING, f"shard {number}", Requirement.COMPLETE_SCAN)
     for dependency in result.missed_dependencies:

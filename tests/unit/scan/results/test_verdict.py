@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from raftchaos.experiments.results.scan_report import CaseStatus, ReasonKind, Severity
 from raftchaos.experiments.state.statuses import Verdict
 from raftchaos.scan.model.accepted_entries import AcceptedEntry
-from raftchaos.scan.model.cases import SCAN_FAILURES, Case, Gap, Site
+from raftchaos.scan.model.cases import BROKEN_SERVICE_ENDINGS, SCAN_FAILURES, Case, Gap, Site
 from raftchaos.scan.results.scan_result import DocumentedOperation, ScanResult, Suspicion, main_ending
 from raftchaos.scan.results.sites import CountedSite, SiteGap, SiteKind
 from raftchaos.scan.results.verdict import Policy, decide
@@ -50,7 +50,7 @@ def with_operations(**gaps: Gap) -> ScanResult:
     [
         (replace(SOUND, suspicions=(flaky("timeout:db"),)), "flaky:timeout:db"),
         (replace(SOUND, suspicions=(BOTH_SUCCEEDED,)), "suspicious:both_succeeded:POST /orders"),
-        (replace(SOUND, stopped_by=Gap.SERVICE_DOWN), "untested:service_down"),
+        (replace(SOUND, stopped_by=Gap.FLOW_FAILS), "untested:flow_fails"),
         (replace(SOUND, sqlite_files=("app.db",)), "untested:sqlite_file:app.db"),
         (replace(SOUND, may_lack_sqlite_files=True), "untested:sqlite_unknown"),
         (replace(SOUND, undisturbed_dependencies=("redis",)), "untested:no_fault:redis"),
@@ -97,11 +97,12 @@ def test_neither_a_lack_of_time_nor_a_failure_of_the_scan_can_be_accepted(result
     assert "--update-accepted" not in build_scan_report(result).summary
 
 
-def test_damage_that_belongs_to_no_request_cannot_be_accepted() -> None:
-    result = replace(SOUND, stopped_by=Gap.UNEXPLAINED_DAMAGE)
-    former_entry = AcceptedEntry("suspicious:unexplained_damage")
+@pytest.mark.parametrize("ending", sorted(BROKEN_SERVICE_ENDINGS))
+def test_damage_that_belongs_to_no_request_cannot_be_accepted(ending: Gap) -> None:
+    result = replace(SOUND, stopped_by=main_ending(Gap.FLOW_FAILS, ending))
+    entries = [AcceptedEntry(name) for name in (f"suspicious:{ending}", f"untested:{ending}", "untested:flow_fails")]
 
-    assert decide(result, Policy([former_entry])).verdict is Verdict.INCONCLUSIVE
+    assert decide(result, Policy(entries)).verdict is Verdict.INCONCLUSIVE
     assert updated_entries(result, Policy()) == []
 
 
