@@ -25,7 +25,7 @@ from typing import Final
 from raftchaos.scan.databases.cells import Column, ColumnType
 from raftchaos.scan.databases.keys import has_primary_key
 from raftchaos.scan.databases.snapshots import Row, RowVersions, Snapshot, TableSnapshot, differing_rows
-from raftchaos.scan.inputs.openapi.nouns import names_identifier
+from raftchaos.scan.inputs.openapi.nouns import names_identifier, shared_ending, words_of
 from raftchaos.scan.results.left_behind import is_same_table
 
 _TYPES_WITHOUT_KEYS: Final = (ColumnType.TIME, ColumnType.FLAG)
@@ -102,7 +102,8 @@ class ExistingRows:
             if self.late_readings.get(table_key[0], -math.inf) > deletion.first_write_at:
                 pending += _foreign_keys(before)  # The first reading may already show what the run has done to them.
             rows = list(differing_rows(before, table))
-            has_lost_row = any(row.after is None and _may_change_key(row) for row in rows)
+            has_lost_row = any(row.after is None and _may_change_key(table_key[1], before.columns, row) for row in rows)
+            pending += self._dangling_references(table_key[1], rows)
             for row in rows:
                 values = _new_values(table.columns, row)
                 if row.before is not None or has_lost_row:
@@ -117,13 +118,39 @@ class ExistingRows:
             pending += new_values_by_key.pop(value, ())
         return references
 
+    def _dangling_references(self, table_name: str, rows: Sequence[RowVersions]) -> Iterator[str]:
+        """Yield the keys of a table's new rows to which existing rows referred before these rows existed.
 
-def _may_change_key(row: RowVersions) -> bool:
+        SQLite hands out the ID of a deleted row again, and by default leaves the references to it. Only a column that
+        is named after the table counts, because small numbers occur in most columns.
+        """
+        keys = [_key_of(row.key) for row in rows if row.before is None and has_primary_key(row)]
+        new_keys = {key[0] for key in keys if len(key) == 1}
+        if not new_keys:
+            return
+        for table in self.tables.values():
+            for position, column in enumerate(table.columns):
+                if _is_named_after(column, table_name):
+                    yield from new_keys.intersection(_normalized(row[position]) for row in table.rows.values())
+
+
+def _may_change_key(table_name: str, columns: Sequence[Column], row: RowVersions) -> bool:
     """Return whether an update of a row may look like a deletion and an insertion.
 
-    That holds without a primary key, and with a composite one, which usually includes a foreign key.
+    That holds without a primary key, with a composite one, which usually includes a foreign key, and with one that is
+    named after another table.
     """
-    return not has_primary_key(row) or len(_key_of(row.key)) > 1
+    key = _key_of(row.key)
+    if not has_primary_key(row) or len(key) > 1:
+        return True
+    key_columns = [column for column, value in _values_in(columns, row.before or ()) if [value] == key]
+    return all(len(words_of(column.name)) > 1 and not _is_named_after(column, table_name) for column in key_columns)
+
+
+def _is_named_after(column: Column, table_name: str) -> bool:
+    """Return whether a column appears to refer to a table, as `room_id` and `room` do to `rooms`."""
+    words = words_of(column.name)
+    return shared_ending(words[:-1] if names_identifier(column.name) else words, words_of(table_name)) > 0
 
 
 def _new_values(columns: Sequence[Column], row: RowVersions) -> set[str]:

@@ -71,6 +71,30 @@ def test_a_row_whose_key_has_several_parts_may_have_been_moved() -> None:
     assert not ExistingRows(lamps("3")).may_be_deleted_by(ROOM, lamps("3", "7"))
 
 
+def test_a_row_whose_only_key_has_changed_may_have_been_moved() -> None:
+    def door_plates(*rooms: str) -> dict[TableKey, TableSnapshot]:
+        return table("door_plates", "room_id text", *((room, "Sales") for room in rooms))
+
+    assert ExistingRows(door_plates("3")).may_be_deleted_by(ROOM, door_plates("7"))
+    assert not ExistingRows(door_plates("3")).may_be_deleted_by(ROOM, door_plates("3", "7"))
+
+
+@pytest.mark.parametrize("key", ["id", "room_id"])
+def test_a_row_that_is_no_longer_read_does_not_keep_the_new_rows_of_its_table(key: str) -> None:
+    def rooms(room: str) -> dict[TableKey, TableSnapshot]:
+        return table("rooms", f"{key} name", (room, "Sales"), limit=TableLimit.NEWEST_ROWS)
+
+    assert not ExistingRows(rooms("3")).may_be_deleted_by(ROOM, rooms("7"))
+
+
+@pytest.mark.parametrize(("column", "is_kept"), [("room_id", True), ("room", True), ("desk_id", False)])
+def test_an_old_reference_counts_if_the_new_record_has_got_its_id(column: str, is_kept: bool) -> None:
+    lamps = table("lamps", f"id {column}", ("1", "7"))
+    rows = ExistingRows(lamps | table("rooms", "id name"))
+
+    assert rows.may_be_deleted_by(ROOM, lamps | table("rooms", "id name", ("7", "new"))) is is_kept
+
+
 @pytest.mark.parametrize(("read_at", "is_kept"), [(11.0, True), (9.0, False)])
 def test_a_late_first_reading_may_already_show_the_reference(read_at: float, is_kept: bool) -> None:
     rows = ExistingRows(printers("7"), late_readings={"postgresql": read_at})
