@@ -9,7 +9,6 @@ from typing import Final
 from raftchaos.scan import checks as checks_package
 from raftchaos.scan.checks.framework.check import Check, DeploymentCheck, JobCheck
 from raftchaos.scan.checks.framework.registry import built_in_checks
-from raftchaos.scan.model.former_names import FORMER_CHECKS
 
 _HEAD: Final = """# The checks of a scan
 
@@ -19,14 +18,6 @@ A [scan](../guides/scan.md) reports a finding where your service breaks one of t
 `--check NAME` or `--skip-check NAME`, or [add your own](../guides/scan.md#your-own-checks).
 A name such as `unsafe_retry.crash` stands for a part of a check, which you can also select or skip by itself."""
 _TITLES: Final = {Check: "Requests", DeploymentCheck: "Deployments", JobCheck: "Workers"}
-_FORMER_NAMES: Final = """
-## Former names
-
-These checks of 0.1.0 have been merged into others. Their names are errors in `--check`, `--skip-check`, `--replay`
-and files of accepted findings. The error gives the new name or fingerprint.
-
-| former name | now in | its fingerprints end with |
-|---|---|---|"""
 
 
 def checks_page() -> str:
@@ -43,8 +34,4 @@ def checks_page() -> str:
     for name in names:
         module = importlib.import_module(f"{checks_package.__name__}.{name}")
         lines += ["", f"### {name}", "", inspect.getdoc(module) or ""]
-    lines.append(_FORMER_NAMES)
-    lines += [
-        f"| `{name}` | `{former.successor}` | `:{former.cause_suffix}` |" for name, former in FORMER_CHECKS.items()
-    ]
     return "\n".join(lines) + "\n"

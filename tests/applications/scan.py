@@ -13,7 +13,7 @@ import msgspec
 import yaml
 
 from raftchaos.common.subprocesses.ports import free_port
-from raftchaos.scan.model.former_names import matches_request
+from raftchaos.scan.model.request_patterns import matches_request
 from raftchaos.scan.results.scan_result import Finding, ReportWithResult, ScanResult
 from tests.applications import dependencies
 from tests.applications.application import (

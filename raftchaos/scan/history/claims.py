@@ -6,9 +6,9 @@ from enum import Enum, auto
 from http import HTTPStatus
 
 from raftchaos.scan.history.requests import History
-from raftchaos.scan.model.former_names import matches_request
 from raftchaos.scan.model.outcomes import ClientFailure, OutcomeKind
 from raftchaos.scan.model.profiles import RequestProfile
+from raftchaos.scan.model.request_patterns import matches_request
 from raftchaos.scan.model.settings import ScanSettings
 
 

@@ -6,5 +6,5 @@
 - `protocols` lists the properties of each protocol, and `untouched` the reasons why a destination gets no proxy.
 - `harms` gives each kind of harm its severity.
 - `roles` lists the purposes of tables and columns.
-- `settings` has the time limits, and `former_names` the names of earlier releases.
+- `settings` has the time limits, and `request_patterns` the patterns by which a user names requests.
 """

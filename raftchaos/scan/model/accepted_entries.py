@@ -8,12 +8,13 @@ fingerprint alone decides.
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, TypeVar
 
 from raftchaos.experiments.results.scan_report import AcceptedFinding
-from raftchaos.scan.model.former_names import accepting_fingerprints
+
+_Entry = TypeVar("_Entry", bound=AcceptedFinding)
 
 _NAMES_CALL: Final = "duplicate_write:"
 """Such a fingerprint names a call to a dependency, which may have the same method and path as a request."""
@@ -39,8 +40,12 @@ class AcceptedEntry(AcceptedFinding, frozen=True):
 
 def entries_for(fingerprint: str, accepted: Sequence[AcceptedEntry]) -> list[AcceptedEntry]:
     """Return the entries of a weakness, whichever requests they cover."""
-    names = accepting_fingerprints(fingerprint)
-    return [entry for entry in accepted if entry.fingerprint in names]
+    return [entry for entry in accepted if entry.fingerprint == fingerprint]
+
+
+def accepting_entry(fingerprint: str, accepted: Iterable[_Entry]) -> _Entry | None:
+    """Return the entry for a fingerprint, if there is one. It need not cover each request that has the weakness."""
+    return {entry.fingerprint: entry for entry in accepted}.get(fingerprint)
 
 
 def is_accepted_for(fingerprint: str, request: str, accepted: Sequence[AcceptedEntry]) -> bool:

@@ -5,7 +5,7 @@ The data follows the types, as with msgspec, except in these ways:
 - It has no secrets. A scan keeps no bodies, header values or SQL literals in the first place. `Encoder` also removes
   free text, and masks the names that may contain a secret.
 - It outlasts changes of the types. Enumerations are stored by name, a field that no longer exists is ignored, and a new
-  field gets its default. A field that has been renamed is read under its former name too.
+  field gets its default.
 - An `Outcome` includes its content, which is not one of its fields.
 """
 
@@ -28,15 +28,12 @@ from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.model.content import WHOLE_BODY, Content
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.rows import Cell, CellChange, CellKind
-from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.secrets.redaction import Redactor
 
 _T = TypeVar("_T")
 _Adapter = Callable[[Any], Any]
 
 _CONTENT_FIELD: Final = "content"
-_RENAMED_FIELDS: Final[dict[type, dict[str, str]]] = {Trial: {"stage": "impact"}}
-"""The present name of each field that had another one in version 0.2.0."""
 _FIELD_NAME: Final = re.compile(r"[A-Za-z_$-]{0,32}(\[\*\])*")
 """A part of a JSON path that names a field. Any other key may be data, such as an address or a token."""
 _EMAIL_ADDRESS: Final = re.compile(r"(?<![\w.+-])[\w.+-]+(?:@|%40)[A-Za-z][\w-]*(?:\.[\w-]+)+")
@@ -151,11 +148,8 @@ def _adapter(info: inspect.Type) -> _Adapter | None:
 def _object_adapter(info: inspect.StructType | inspect.DataclassType) -> _Adapter:
     names = {field.encode_name for field in info.fields}
     adapters = {field.encode_name: adapt for field in info.fields if (adapt := _adapter(field.type))}
-    new_names = _RENAMED_FIELDS.get(info.cls)
 
     def adapt_fields(data: dict[str, Any]) -> dict[str, Any]:
-        if new_names is not None:
-            data = {new_names.get(name, name): value for name, value in data.items()}
         fields = dict(data) if data.keys() <= names else {name: data[name] for name in names.intersection(data)}
         for name, adapt in adapters.items():
             if name in fields:

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from raftchaos.scan.model.accepted_entries import AcceptedEntry, entries_for
-from raftchaos.scan.model.former_names import accepting_entry, without_damage
+from raftchaos.scan.model.accepted_entries import AcceptedEntry, accepting_entry, entries_for
 from raftchaos.scan.results.scan_result import Finding, Variant
 
 
@@ -54,6 +53,11 @@ def _unaccepted_requests(variant: Variant, fingerprints: Sequence[str], accepted
 
 def _equivalent_fingerprints(variant: Variant, finding: Finding) -> list[str]:
     """Return the fingerprint of a variant, and those in its finding that name other damage of the same race."""
-    race = without_damage(finding.check, variant.fingerprint)
+    race = _without_damage(finding.check, variant.fingerprint)
     fingerprints = (finding.fingerprint, *(other.fingerprint for other in finding.variants))
-    return [fingerprint for fingerprint in fingerprints if without_damage(finding.check, fingerprint) == race]
+    return [fingerprint for fingerprint in fingerprints if _without_damage(finding.check, fingerprint) == race]
+
+
+def _without_damage(check: str, fingerprint: str) -> str:
+    """Return the part of a fingerprint that names its cause. Only that of a race goes on to name its damage."""
+    return fingerprint.rpartition(":")[0] if check == "race_condition" else fingerprint

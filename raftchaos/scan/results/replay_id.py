@@ -11,13 +11,9 @@ import re
 from dataclasses import dataclass
 from typing import Final
 
-import msgspec
-from msgspec.structs import replace
-
 from raftchaos.common.errors import UsageError
-from raftchaos.common.records.record import pack, unpack
+from raftchaos.common.records.record import pack
 from raftchaos.scan.model.cases import AnyTrial, Site
-from raftchaos.scan.model.former_names import FORMER_CHECKS, with_former_step_names, without_damage
 from raftchaos.scan.results.scan_result import Finding
 
 _DIGEST_LENGTH: Final = 4
@@ -27,25 +23,6 @@ _REPLAY_ID: Final = re.compile(r"([\w.]+)-" + 4 * f"([0-9a-f]{{{_DIGEST_LENGTH}}
 
 def _digest(value: object) -> str:
     return hashlib.sha256(pack(value)).hexdigest()[:_DIGEST_LENGTH]
-
-
-def _has_digest(value: object, digest: str) -> bool:
-    """Return whether a value has a digest, or had it in 0.2.0. Accepted findings keep the IDs of that time."""
-    return digest in (_digest(value), _digest(_with_former_names(value)))
-
-
-def _with_former_names(value: object) -> object:
-    match value:
-        case str():
-            return with_former_step_names(value)
-        case Site():
-            return replace(value, request=with_former_step_names(value.request))
-        case bytes():  # The key of a trial is a packed list that has the names of its requests.
-            key = unpack(value, object)
-            if isinstance(key, list):
-                parts = [with_former_step_names(part) if isinstance(part, str) else part for part in key]
-                return msgspec.msgpack.encode(parts)  # `pack` would sort the fields of what have been records.
-    return value
 
 
 @dataclass(frozen=True)
@@ -72,13 +49,7 @@ class Replay:
                 f"found {text!r} for --replay, expected an ID such as timeout-1a2b3c4d5e6f7a8b",
                 hint="copy it from the last line of a finding",
             )
-        name, request_digest, site_digest, trial_digest, cause_digest = match.groups()
-        if (former := FORMER_CHECKS.get(name)) is not None:  # The digest of its cause has changed too.
-            raise UsageError(
-                f"{text} is a replay ID of 0.1.0, whose check {name} is now part of {former.successor}",
-                hint=f"scan with --check {former.successor} to get the finding's new ID",
-            )
-        return cls(name, request_digest, site_digest, trial_digest, cause_digest)
+        return cls(*match.groups())
 
     def __str__(self) -> str:
         return f"{self.check}-{self.trial_id}{self.cause_digest}"
@@ -90,26 +61,24 @@ class Replay:
 
     def selects_request(self, name: str) -> bool:
         """Return whether the trial sends this request."""
-        return _has_digest(name, self.request_digest)
+        return _digest(name) == self.request_digest
 
     def selects_site(self, site: Site) -> bool:
         """Return whether the trial's faults include this site."""
         whole_dependency = Site(site.request, site.dependency, event=site.event)
-        is_included = _has_digest(site, self.site_digest) or _has_digest(whole_dependency, self.site_digest)
-        return self.selects_request(site.request) and is_included
+        return self.selects_request(site.request) and self.site_digest in (_digest(site), _digest(whole_dependency))
 
     def selects_faults(self, trial: AnyTrial) -> bool:
         """Return whether a trial has the same faults and procedure, at any call."""
-        return _has_digest(trial.replay_key, self.trial_digest)
+        return _digest(trial.replay_key) == self.trial_digest
 
     def selects_trial(self, trial: AnyTrial) -> bool:
         """Return whether a trial has the same faults and procedure, at the same site."""
-        return self.selects_faults(trial) and _has_digest(trial.site, self.site_digest)
+        return self.selects_faults(trial) and _digest(trial.site) == self.site_digest
 
     def selects_cause(self, cause: str) -> bool:
         """Return whether a weakness with this cause is the replayed one."""
-        causes = (cause, without_damage(self.check, cause))
-        return any(_has_digest(spelling, self.cause_digest) for spelling in causes)
+        return _digest(cause) == self.cause_digest
 
     def selects_finding(self, finding: Finding) -> bool:
         """Return whether a finding is the replayed one, or has it as a variant."""

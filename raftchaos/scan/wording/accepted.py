@@ -18,7 +18,6 @@ from raftchaos.common.schema.errors import Problems
 from raftchaos.common.schema.yaml_loader import read_yaml
 from raftchaos.experiments.results.scan_report import CaseStatus
 from raftchaos.scan.model.accepted_entries import AcceptedEntry
-from raftchaos.scan.model.former_names import accepting_fingerprints, refuse_former_fingerprints
 from raftchaos.scan.results.replay_id import Replay
 from raftchaos.scan.results.scan_result import Finding, ScanResult
 from raftchaos.scan.results.verdict import REASON_PREFIXES, Policy, decide
@@ -49,9 +48,7 @@ def parse_accepted(text: str, file: str) -> tuple[AcceptedEntry, ...]:
         contents = [msgspec.convert(document.data, _AcceptedFile) for document in documents]
     except msgspec.ValidationError as error:
         raise UsageError(f"{file} is not a valid list of accepted findings: {error}", hint=_REPAIR_HINT) from None
-    entries = tuple(entry for content in contents for entry in content.accepted or ())
-    refuse_former_fingerprints(entries, file)
-    return entries
+    return tuple(entry for content in contents for entry in content.accepted or ())
 
 
 def with_findings(accepted: Sequence[AcceptedEntry], findings: Sequence[Finding]) -> list[AcceptedEntry]:
@@ -97,9 +94,8 @@ def unseen_entries(result: ScanResult, accepted: Sequence[AcceptedEntry]) -> lis
     for finding in result.findings:
         seen += [variant.fingerprint for variant in finding.joined]
     seen += [suspicion.subject for suspicion in result.suspicions if suspicion.severity is not None]
-    names = {name for fingerprint in seen for name in accepting_fingerprints(fingerprint)}
     of_findings = (entry for entry in accepted if not entry.fingerprint.startswith(REASON_PREFIXES))
-    return [entry for entry in of_findings if entry.fingerprint not in names]
+    return [entry for entry in of_findings if entry.fingerprint not in seen]
 
 
 def has_run_trial(result: ScanResult, entry: AcceptedEntry) -> bool:

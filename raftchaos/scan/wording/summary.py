@@ -19,9 +19,8 @@ from raftchaos.experiments.results.scan_report import (
 )
 from raftchaos.experiments.state.statuses import Verdict
 from raftchaos.proxy.results.calls import CallProtocol
-from raftchaos.scan.model.accepted_entries import AcceptedEntry
+from raftchaos.scan.model.accepted_entries import AcceptedEntry, accepting_entry
 from raftchaos.scan.model.cases import Gap, GapKind, kind_of_gap
-from raftchaos.scan.model.former_names import accepting_entry
 from raftchaos.scan.model.settings import MIN_COVERAGE_PERCENT
 from raftchaos.scan.model.untouched import OVERRIDABLE_REASONS
 from raftchaos.scan.results.acceptance import acceptance_of, new_requests, new_variants

@@ -25,8 +25,8 @@ from raftchaos.scan.inputs.plan import (
     SlowStepLeftOut,
 )
 from raftchaos.scan.model.cases import Gap, ScanStopped
-from raftchaos.scan.model.former_names import matches_request
 from raftchaos.scan.model.outcomes import Outcome
+from raftchaos.scan.model.request_patterns import matches_request
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.procedures.learn import Period
 from raftchaos.scan.results.left_behind import not_shown_by_rows

@@ -38,7 +38,6 @@ from raftchaos.scan.inputs.plan import (
 )
 from raftchaos.scan.model.accepted_entries import Acceptance
 from raftchaos.scan.model.cases import Gap
-from raftchaos.scan.model.former_names import refuse_former_fingerprints
 from raftchaos.scan.model.profiles import RequestKind
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.model.traffic import Traffic
@@ -100,7 +99,6 @@ class Scan:
         """The file with the output of the service. It is kept only if there are findings."""
         self.unallowed_traffic: list[Traffic] = []
         """The traffic to other machines that a dry run has seen, and for which a scan would need permission."""
-        refuse_former_fingerprints(plan.accepted, "the accepted findings")
         self._environment = ScanEnvironment(plan)
         self._replay = Replay.parse(plan.replay) if plan.replay else None
         self._shard = plan.shard if self._replay is None else None

@@ -17,7 +17,6 @@ from typing import Final, NamedTuple
 from raftchaos.common.errors import UsageError
 from raftchaos.scan import checks as built_in_package
 from raftchaos.scan.checks.framework.check import BaseCheck, Check, JobCheck
-from raftchaos.scan.model.former_names import FORMER_CHECKS, refuse_former_check
 
 ENTRY_POINT_GROUP: Final = "raftchaos.checks"
 _CHECK_NAME: Final = re.compile(r"[a-z][a-z0-9_]*(\.[a-z_]+)?")
@@ -58,14 +57,13 @@ def select_checks(
     checks: dict[str, BaseCheck] = {}
     for check in (*built_in_checks(), *plugins, *extra):
         # A rule that holds for requests and for jobs has a check of the same name for each.
-        is_taken = check.name in FORMER_CHECKS or (check.name in checks and isinstance(check, kind))
+        is_taken = check.name in checks and isinstance(check, kind)
         if is_taken or not _CHECK_NAME.fullmatch(check.name):
             raise UsageError(f"found a check named {check.name!r}, expected a unique name such as slow_failure")
         if isinstance(check, kind):
             checks[check.name] = check
     known_names = {*checks, *skipped}
     for name in (*only, *skip):
-        refuse_former_check(name)
         if name not in known_names:
             listing = "".join(f"\n  {check.name}: {check.summary}" for check in checks.values())
             raise UsageError(f"this scan has no check {name!r}", hint=f"its checks are:{listing}")

@@ -2,7 +2,7 @@
 
 A name is the step's pattern, such as `PUT /REST/2.0/ticket/*`. Steps with the same pattern are numbered, and name the
 fields of their bodies that tell them apart, as in `PUT /REST/2.0/ticket/* (2, with Cc)`. No name has a value of a
-request, since that may be a secret. `model.former_names` derives the names that the steps had in 0.2.0.
+request, since that may be a secret.
 """
 
 from __future__ import annotations
@@ -14,9 +14,10 @@ from urllib.parse import parse_qsl
 
 from raftchaos.probes.spec.http_requests import SequenceRequest, parse_json_body
 from raftchaos.scan.inputs.declared_requests import MAX_NAME_LENGTH, unique_name
-from raftchaos.scan.model.former_names import API_VERSION
 from raftchaos.scan.workloads.flows.patterns import RequestPattern, StepKey, display_name
 
+_API_VERSION: Final = re.compile(r"[0-9]{1,2}\.[0-9]{1,2}")
+"""A segment of a path that the name of a step keeps, although it has digits."""
 _FIELD_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z_.-]{0,23}")
 """A key that is longer or has a digit may be a value, as in a map of IDs."""
 _MAX_NAMED_FIELDS: Final = 2
@@ -35,7 +36,7 @@ def name_steps(
         taken_names: The names of other requests, which the steps must not have.
     """
     fields = {key: set.intersection(*map(_body_fields, sends)) for key, sends in requests.items()}
-    # The numbers depend neither on versions nor on fields, so that each former name still stands for one step.
+    # The numbers depend neither on versions nor on fields, so that a step keeps its number when these change.
     numbered_names = set(taken_names)
     names = {}
     for key, sends in requests.items():
@@ -59,7 +60,7 @@ def _with_versions(name: str, sends: Sequence[SequenceRequest]) -> str:
     segments = name.split("/")
     for index, (segment, *sent_segments) in enumerate(zip(segments, *paths, strict=False)):
         version = sent_segments[0]
-        if segment == "*" and API_VERSION.fullmatch(version) and set(sent_segments) == {version}:
+        if segment == "*" and _API_VERSION.fullmatch(version) and set(sent_segments) == {version}:
             segments[index] = version
     return "/".join(segments)
 

@@ -7,10 +7,9 @@ from urllib.parse import urlencode
 
 import pytest
 
-from raftchaos.experiments.results.scan_report import AcceptedFinding
 from raftchaos.probes.spec.http_requests import SequenceRequest
 from raftchaos.scan.inputs.declared_requests import DeclaredRequest, is_writing, with_unique_names
-from raftchaos.scan.model.former_names import accepting_entry, matches_request
+from raftchaos.scan.model.request_patterns import matches_request
 from raftchaos.scan.workloads.flows.patterns import RequestPattern
 
 PERSISTED = {"persistedQuery": {"version": 1, "sha256Hash": 56 * "0" + "1a2b3c4d"}}
@@ -80,10 +79,7 @@ def test_a_name_that_the_user_has_chosen_stays_and_equal_calls_are_numbered() ->
 
 @pytest.mark.parametrize(
     ("name", "matches"),
-    [("POST /api (Pay)", True), ("POST /api?Pay", True), ("POST /api", True), ("POST /api (Ship)", False)],
+    [("POST /api (Pay)", True), ("POST /api", True), ("POST /api (Ship)", False)],
 )
-def test_patterns_and_accepted_findings_may_have_the_former_name(name: str, matches: bool) -> None:
+def test_a_pattern_may_leave_out_the_operation(name: str, matches: bool) -> None:
     assert matches_request(name, "POST /api (Pay)") is matches
-    for entry in (f"race_condition:{name}:duplicate orders", f"race_condition:{name}"):
-        accepted = accepting_entry("race_condition:POST /api (Pay):duplicate orders", [AcceptedFinding(entry)])
-        assert (accepted is not None) is matches

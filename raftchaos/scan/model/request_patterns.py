@@ -1,0 +1,15 @@
+"""The patterns by which a user names requests, such as `POST /api/*`."""
+
+from __future__ import annotations
+
+import re
+from fnmatch import fnmatchcase
+from typing import Final
+
+_REMOTE_CALL: Final = re.compile(r" \([A-Za-z_$][^ ()]*\)")
+"""The operation of GraphQL or the method of JSON-RPC in a name such as `POST /api (Pay)`."""
+
+
+def matches_request(pattern: str, name: str) -> bool:
+    """Return whether a pattern names a request. One without an operation names all operations at its path."""
+    return fnmatchcase(name, pattern) or fnmatchcase(_REMOTE_CALL.sub("", name), pattern)
