@@ -326,9 +326,9 @@ MUTANTS = (
     Mutant(
         "the faults of a removed node stay listed",
         "cluster.state_machine.apply.nodes:remove_node",
-        "is_first_release_cluster",
+        "mark_node_removed",
         UNCONFIRMED,
-        "True",
+        "_ = reverts.drop_records_of(transaction, node.name)",
     ),
     Mutant(
         "a dismissed fault is not called reverted",

@@ -1,5 +1,5 @@
 # The image of your registry; see docs/guides/kubernetes.md.
-image: raftchaos:0.3.0
+image: raftchaos:0.4.0
 
 # Peers that vote. One is enough to try it; three survive the loss of one.
 voters: 3

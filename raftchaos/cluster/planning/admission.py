@@ -44,8 +44,6 @@ _TASK_ID_PATTERN = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 # and in the functions below, allow for the overhead of the encoding.
 _RUN_BYTES: Final = 440
 """The size of a run, without its effects and without the names of the proxies or other resources that it affects."""
-_FORMER_RUN_BYTES: Final = 320
-"""That size in a task that has the rules of release 0.2.0."""
 _OVERHEAD_BYTES = 512
 """The size of the keys, numbers and statuses in the record of a task or schedule."""
 _HOOK_RESULT_BYTES = MAX_FAILURE_BYTES + 16
@@ -88,14 +86,7 @@ def task_id_problem(task_id: str) -> str | None:
     )
 
 
-def admit(
-    state: ClusterState,
-    task_id: str,
-    orchestration: ResolvedOrchestration,
-    wall_ms: int,
-    *,
-    has_former_rules: bool = False,
-) -> Admission:
+def admit(state: ClusterState, task_id: str, orchestration: ResolvedOrchestration, wall_ms: int) -> Admission:
     """Decide whether to accept an experiment.
 
     A halt, a freeze or the limit on unfinished tasks causes an immediate refusal. Otherwise the result lists every
@@ -140,7 +131,6 @@ def admit(
         submitted_ms=wall_ms,
         deadline_ms=wall_ms + int(orchestration.deadline_seconds * 1000),
         first_stages=tuple(first_stage_by_node.values()),
-        has_former_rules=has_former_rules,
     )
     refusals += _check_blast_radius(task, active_node_count) or _check_redirects(task)
     reserved_bytes = max_task_bytes(task, state.nodes)
@@ -234,8 +224,7 @@ def max_redirect_bytes(task: Task) -> int:
 
 def _run_bytes(task: Task, fault_count: int) -> int:
     name_bytes = 2 * max((len(name) for name in task.targets), default=0)
-    record_bytes = _FORMER_RUN_BYTES if task.has_former_rules else _RUN_BYTES
-    return record_bytes + name_bytes + fault_count * limits.MAX_EFFECT_COUNTERS * (limits.MAX_EFFECT_NAME_LENGTH + 10)
+    return _RUN_BYTES + name_bytes + fault_count * limits.MAX_EFFECT_COUNTERS * (limits.MAX_EFFECT_NAME_LENGTH + 10)
 
 
 def extra_bytes_to_repeat(task: Task, open_runs: Iterable[Run]) -> int:

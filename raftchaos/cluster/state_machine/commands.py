@@ -50,8 +50,8 @@ from raftchaos.proxy.results.scan_obstacles import ScanObstacle
 
 VERSION = 17
 """The format version of commands; see `raftchaos.common.records.formats` for when to raise it."""
-FIRST_RELEASE = "0.1.0"
-"""The first release of raftchaos. Every release supports the commands of this one."""
+FIRST_RELEASE = "0.4.0"
+"""The oldest release whose peers can be in a cluster with this one. All later ones support its commands."""
 
 _NO_CALLER: Final = Raw(record.pack(None))
 
@@ -579,11 +579,6 @@ def kind_of(data: bytes) -> type[Command]:
         KeyError: If the kind is unknown.
     """
     return KINDS[record.unpack(data, _CommandEnvelope).kind]
-
-
-def version_of(data: bytes) -> int:
-    """Return the format version in which a valid command was encoded."""
-    return record.unpack(data, _CommandEnvelope).version
 
 
 def decode(data: bytes) -> Command:

@@ -23,7 +23,6 @@ from raftchaos.cluster.state_machine.commands import (
     SubmitTask,
     UnknownCommandError,
     decode_with_caller,
-    version_of,
 )
 from raftchaos.cluster.state_machine.dedup import ResultCache
 from raftchaos.cluster.state_machine.events import EventLog
@@ -166,7 +165,7 @@ class ReplicatedState:
             self.checkpoint = checkpoint_index, hashlib.sha256(data).hexdigest()
 
     def _execute(self, entry: CommittedEntry, command: Command, caller: Caller | None) -> CommandResult:
-        context = EntryContext(entry.index, entry.wall_ms, entry.term, caller, version_of(entry.command))
+        context = EntryContext(entry.index, entry.wall_ms, entry.term, caller)
         try:
             outcome = apply(self.state, command, context)
         except Exception as error:

@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 import msgspec
 
-from raftchaos.common.errors import DiskFull, HostEnvironmentError
+from raftchaos.common.errors import DiskFull, HostEnvironmentError, UnsupportedFormat
 from raftchaos.common.records.formats import DATA_DIRECTORY_FILES, MAX_HEADER_BYTES, Format
 from raftchaos.common.records.record import unpack
 from raftchaos.common.system.files import corruption_error, read_regular_file, replace_from_reserve, write_atomically
 
 T = TypeVar("T")
+
+_IDENTITY_HEADER_OF_0_3_0: Final = b"raftchaos data-directory 15\n"
 
 
 def write_record(path: Path, file_format: Format, value: Any, *, reserve: Path | None = None) -> None:
@@ -57,12 +59,26 @@ def read_record(path: Path, file_format: Format, value_type: type[T]) -> T | Non
         raise corruption_error(path, str(error)) from error
 
 
+def is_directory_of_0_3_0(data_dir: Path) -> bool:
+    """Return whether release 0.3.0 has written a data directory. Only its undo journal can still be read."""
+    try:
+        return read_regular_file(data_dir / "identity.msgpack", MAX_HEADER_BYTES).startswith(_IDENTITY_HEADER_OF_0_3_0)
+    except OSError:
+        return False
+
+
 def check_format_versions(data_dir: Path) -> None:
     """Raise `UnsupportedFormat` if a file in the data directory has a version that this build of raftchaos cannot read.
 
     No file is changed. Damaged or unreadable files are ignored here, because only the code that uses a file knows
     whether raftchaos can run without that file.
     """
+    if is_directory_of_0_3_0(data_dir):
+        raise UnsupportedFormat(
+            f"found a data directory of raftchaos 0.3.0 in {data_dir}, whose log this release does not apply",
+            hint="run `raftchaos backup FILE` with 0.3.0, and then `raftchaos restore FILE --data-dir DIR --name NAME` "
+            "with this release and an empty folder; the other peers join with empty data directories",
+        )
     for pattern, file_format in DATA_DIRECTORY_FILES.items():
         for path in sorted(data_dir.glob(pattern)):
             try:

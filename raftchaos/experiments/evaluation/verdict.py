@@ -351,7 +351,7 @@ def _first_weak_fault(task: Task, step: ResolvedStep, runs: list[Run]) -> FaultF
                     sources=_miss_sources(run, deficit),
                     pods=pods,
                 )
-        needs_effect = task.has_former_rules or not _had_no_connection_to_end(step, runs, fault_index)
+        needs_effect = not _had_no_connection_to_end(step, runs, fault_index)
         if needs_effect and effect_count(runs, fault_index) <= 0:
             run_reason = next((run.reason for run in runs if run.status in _SELF_ENDED_STATUSES and run.reason), "")
             return FaultAffectedNothing(

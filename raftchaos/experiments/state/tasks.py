@@ -94,12 +94,6 @@ class Task(Record, frozen=True):
     """The summary of a scan's result, once its client has delivered it."""
     redirect: RedirectState | None = None
     """The progress of the task's redirects, or None if none has been planned."""
-    has_former_rules: bool = False
-    """Whether release 0.2.0 or an earlier one has accepted the task.
-
-    An upgraded peer applies its log again, and must reach the same state as one whose snapshot has the task. The task
-    therefore keeps the rules of that release for its reserved space and for its verdict.
-    """
 
     def is_submitted_by(self, name: str, token_id: str) -> bool:
         """Return whether the caller with this name and token has submitted the task."""

@@ -10,13 +10,12 @@ libraries.
 from __future__ import annotations
 
 import contextlib
-import shutil
 from collections.abc import Sequence
 from functools import partial
 from typing import Any, Final
 
 from raftchaos.common.errors import RevertFailed
-from raftchaos.faults.network import netns, nftables, ruleset, sock_diag, tc
+from raftchaos.faults.network import netns, nftables, ruleset, tc
 from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, NetNamespace
 from raftchaos.faults.stress import process_tree
 
@@ -77,21 +76,6 @@ def delete_injection(step: dict[str, Any]) -> dict[str, int]:
     if isinstance(result, RevertFailed):
         raise result
     return result
-
-
-def end_outbound_redirect(step: dict[str, Any]) -> dict[str, int]:
-    """Delete the rules with which release 0.2.0 or earlier redirected a pod's outgoing connections to a proxy.
-
-    The step's `port` is the original destination port of those connections. They would hang without the rules, so they
-    are closed first. The step's `folder`, which holds copies of the pod's TLS keys, is deleted too. Raises
-    `RevertFailed`.
-    """
-    # Delete the rules even if the connections cannot be closed.
-    with contextlib.suppress(RevertFailed, CommandError, NamespaceGoneError):
-        expire_rules(step)
-        netns.call_in(namespace_of_step(step), lambda: sock_diag.close(sock_diag.list_proxied(int(step["port"]))))
-    shutil.rmtree(step["folder"], ignore_errors=True)
-    return delete_injection(step)
 
 
 def expire_rules(step: dict[str, Any]) -> None:

@@ -63,7 +63,7 @@ class RunningSettings(msgspec.Struct, frozen=True):
 
     @classmethod
     def from_environment(cls) -> RunningSettings | None:
-        """Return what the running peer has told the check, or None if its release is 0.2.0, which tells nothing."""
+        """Return what the running peer has told the check, or None if no peer has started the check."""
         text = os.environ.get(RUNNING_SETTINGS_VARIABLE)
         return None if text is None else msgspec.json.decode(text, type=cls)
 
@@ -86,8 +86,6 @@ class Handover:
             message, descriptors, _, _ = socket.recv_fds(channel, _MAX_MESSAGE_BYTES, _MAX_RESERVATIONS)
             while rest := channel.recv(_MAX_MESSAGE_BYTES):
                 message += rest
-        if not message:  # The check was made by release 0.2.0.
-            return cls()
         return cls(json.loads(message), [socket.socket(fileno=descriptor) for descriptor in descriptors])
 
     def has_reserved(self, address: str) -> bool:
@@ -116,7 +114,7 @@ class Handover:
 def send_handover(config: Mapping[str, Any] | None, reservations: Sequence[socket.socket]) -> None:
     """Leave the checked configuration and the reserved ports for the restarted peer. Raises `HostEnvironmentError`."""
     channel = _take_channel()
-    if channel is None:  # The running peer is of release 0.2.0.
+    if channel is None:  # No peer has started the check.
         return
     message = json.dumps(config).encode()
     with channel:

@@ -10,7 +10,6 @@ from msgspec import Struct, field
 
 from raftchaos.common.counters.histogram import LogHistogram
 from raftchaos.probes.traffic.operations import Operations
-from raftchaos.probes.traffic.traffic_bucket import OTHER
 
 PROTOCOLS: Final = ("http", "tls", "http2", "websocket", "tcp")
 BROKEN: Final = "broken"
@@ -55,7 +54,4 @@ class TrafficTotals(Struct):
     @classmethod
     def from_builtins(cls, data: Mapping[str, Any]) -> Self:
         """Rebuild the totals from the result of `to_builtins`, which may come from a process of an earlier release."""
-        latencies = data.get("request_latencies")
-        if isinstance(latencies, list):  # Release 0.2.0 has one histogram for all proxies.
-            data = {**data, "request_latencies": {OTHER: latencies}}
         return msgspec.convert(data, cls, dec_hook=LogHistogram.decode_hook)

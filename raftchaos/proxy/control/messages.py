@@ -72,8 +72,8 @@ class ProcessInfo(ControlMessage, frozen=True):
     """The end time of the lease that the cluster has granted to this node."""
     faults: list[str]
     """The keys of the active faults."""
-    installation: str | None = None
-    """The `installation_id` at the start of the process. Release 0.1.0 reports none."""
+    installation: str
+    """The `installation_id` at the start of the process."""
 
 
 class Telemetry(ControlMessage, frozen=True):

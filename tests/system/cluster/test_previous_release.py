@@ -1,7 +1,8 @@
-"""Tests the documented upgrade of a cluster from the previous release, whose code comes from the repository's history.
+"""Tests the documented upgrades: of a cluster peer by peer, and from 0.3.0 with a backup.
 
-The two releases have different protocols and refuse each other. So the upgraded peers are first a minority that waits,
-and then a majority that takes over from the old leader.
+No earlier release can be upgraded peer by peer yet, so the working tree with a lower version and protocol takes the
+place of the previous release. The two refuse each other. So the upgraded peers are first a minority that waits, and
+then a majority that takes over from the old leader.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from typing import Any, Final, NamedTuple
 import pytest
 
 from raftchaos._version import VERSION
+from raftchaos.common.records.formats import PEER_PROTOCOL
 from raftchaos.common.subprocesses.ports import free_port
 from tests.support.paths import REPOSITORY_ROOT
 from tests.support.processes.cluster_driver import (
@@ -31,14 +33,10 @@ from tests.support.processes.http_traffic import Sampler, Upstream, probe
 from tests.support.processes.installed_peer import InstalledPeer, run
 from tests.support.processes.kept_alive import KeptAliveHttp, Outcome, SteadyTraffic
 
-PREVIOUS_VERSION: Final = "0.2.0"
-PREVIOUS_COMMIT: Final = "19a43fc83"
+PREVIOUS_VERSION: Final = "0.3.99"
+COMMIT_OF_0_3_0: Final = "ebe5307d8"
 WHEEL_SOURCES: Final = ("raftchaos", "cli", "setup.cfg", "pyproject.toml", "README.md", "LICENSE")
 TASK_TIMEOUT_SECONDS: Final = 90.0
-NEW_KIND_OF_TASK: Final = orchestration(
-    "parallel", [outage("outage", 2, parameters={"service": "checkout", "dependency": "payments", "statusCode": 503})]
-)
-"""An experiment with parameters that the previous release does not know."""
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
 
@@ -57,23 +55,40 @@ def build_wheel(source: Path) -> Path:
     return wheel
 
 
-@pytest.fixture
-def wheels(tmp_path: Path) -> Wheels:
-    """The wheels of the previous release's commit, which a shallow clone lacks, and of the working tree."""
-    archive = tmp_path / "previous.tar"
-    previous = tmp_path / "previous"
-    previous.mkdir()
-    run("git", "-C", REPOSITORY_ROOT, "archive", "--output", archive, PREVIOUS_COMMIT, *WHEEL_SOURCES)
-    run("tar", "--extract", "--file", archive, "--directory", previous)
-
-    current = tmp_path / "current"
+def copy_working_tree(target: Path) -> Path:
+    """Copy the sources of the wheel into a new folder, and return that folder."""
     listing = run(
         "git", "-C", REPOSITORY_ROOT, "ls-files", "--cached", "--others", "--exclude-standard", *WHEEL_SOURCES
     )
     for name in listing.splitlines():
-        (current / name).parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy(REPOSITORY_ROOT / name, current / name, follow_symlinks=False)
-    return Wheels(build_wheel(previous), build_wheel(current))
+        (target / name).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(REPOSITORY_ROOT / name, target / name, follow_symlinks=False)
+    return target
+
+
+def export_commit(commit: str, target: Path) -> Path:
+    """Copy the sources of a commit's wheel into a new folder, and return that folder. A shallow clone lacks them."""
+    archive = target.with_suffix(".tar")
+    target.mkdir()
+    run("git", "-C", REPOSITORY_ROOT, "archive", "--output", archive, commit, *WHEEL_SOURCES)
+    run("tar", "--extract", "--file", archive, "--directory", target)
+    return target
+
+
+def replace_text(file: Path, old: str, new: str) -> None:
+    text = file.read_text()
+    assert old in text
+    file.write_text(text.replace(old, new))
+
+
+@pytest.fixture(scope="module")
+def wheels(tmp_path_factory: pytest.TempPathFactory) -> Wheels:
+    folder = tmp_path_factory.mktemp("wheels")
+    previous = copy_working_tree(folder / "previous")
+    replace_text(previous / "raftchaos" / "_version.py", f'"{VERSION}"', f'"{PREVIOUS_VERSION}"')
+    formats = previous / "raftchaos" / "common" / "records" / "formats.py"
+    replace_text(formats, f"PEER_PROTOCOL: Final = {PEER_PROTOCOL}", f"PEER_PROTOCOL: Final = {PEER_PROTOCOL - 1}")
+    return Wheels(build_wheel(previous), build_wheel(copy_working_tree(folder / "current")))
 
 
 class UpgradedCluster:
@@ -165,13 +180,11 @@ def assert_refused(result: subprocess.CompletedProcess[str], fragment: str) -> N
 
 
 def assert_old_majority_works(system: UpgradedCluster, upgraded: InstalledPeer, old: list[InstalledPeer]) -> None:
-    """Assert that two old peers run tasks for both command lines, and refuse what they do not know."""
+    """Assert that two old peers run tasks for both command lines."""
     assert system.cluster.leader(among=[*old]).status()["version"] == PREVIOUS_VERSION
     for command_line in (old[0], upgraded):
         assert system.run_task(old[0], command_line=command_line) == {peer.name for peer in old}
     assert_refused(upgraded.try_to_type("node", "uncordon", upgraded.name), "no quorum")
-    assert_refused(upgraded.try_to_type("objective", "list", to=old[0]), "there is no /api/v1/objectives in this API")
-    assert_refused(upgraded.try_to_type("run", system.write(NEW_KIND_OF_TASK), to=old[0]), "unknown parameter")
 
 
 def assert_new_majority_works(system: UpgradedCluster, upgraded: list[InstalledPeer], old: InstalledPeer) -> None:
@@ -244,6 +257,35 @@ def test_an_upgrade_peer_by_peer_loses_no_request_and_no_task(
     assert cluster.submit(system.document(), last, id="before") == "before"
     assert_history_is_intact(system)
     for peer in order:
-        assert 'raftchaos_latency_observed_seconds_count{proxy="other"}' in peer.get("/metrics")
         assert " ERROR " not in peer.output()
         assert "Traceback" not in peer.output()
+
+
+def test_a_cluster_of_0_3_0_refuses_a_reload_and_continues_from_its_backup(
+    wheels: Wheels, cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delenv("PYTHONPATH", raising=False)
+    backup = tmp_path / "cluster.backup"
+    with contextlib.ExitStack() as stack:
+        system = UpgradedCluster(cluster, build_wheel(export_commit(COMMIT_OF_0_3_0, tmp_path / "old")), stack)
+        first, *others = system.peers
+        system.wait_task(cluster.submit(system.document(), first, id="before"), first)
+        first.type("backup", str(backup), "--strong")
+        first.install(wheels.current)
+        assert_refused(first.try_to_type("reload"), "raftchaos backup FILE")
+        assert first.status()["version"] == "0.3.0"
+
+        for peer in system.peers:
+            assert peer.stop() == 0
+            peer.install(wheels.current)
+        assert first.start().wait_exit() == 5
+        for peer in system.peers:
+            peer.data.rename(peer.data.with_name(f"{peer.name}-before-upgrade"))
+        run(first.programs / "raftchaos", "restore", backup, "--data-dir", first.data, "--name", first.name)
+        wait_until(first.start().ready, 120, "the restored peer is ready")
+        for peer in others:
+            wait_until(peer.start(first.api).ready, 120, f"{peer.name} has joined")
+        cluster.wait_ready()
+
+        assert first.get("/api/v1/tasks/before")["verdict"] == system.ended_tasks["before"]["verdict"]
+        assert system.run_task(first, command_line=first) == set(cluster.peers)

@@ -29,7 +29,9 @@ from tests.support.processes.http_traffic import Sampler
 
 DATA = Path(__file__).parents[2] / "data"
 NEXT_RELEASE = Path(__file__).with_name("next_release.py")
-RELEASES = sorted(path.parent.name for path in DATA.glob("*/expected.json"))
+RELEASES = sorted(path.parent.name for path in DATA.glob("*/snapshot"))
+"""The releases from whose data directories a peer continues."""
+BACKUP_RELEASES = sorted(path.parent.name for path in DATA.glob("*/cluster.backup"))
 
 INSECURE = ("--insecure",)
 """The peers of that release had no certificates."""
@@ -70,7 +72,7 @@ def test_a_peer_continues_from_the_data_directory_of_that_release(
     assert cluster.wait_task(task, 30)["verdict"] == "observed"
 
 
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("release", BACKUP_RELEASES)
 def test_a_backup_of_that_release_is_restored(cluster: Cluster, tmp_path: Path, release: str) -> None:
     peer = cluster.peers["new"] = PeerProcess("new", tmp_path)
     arguments = ("restore", str(DATA / release / "cluster.backup"), "--data-dir", str(peer.data), "--name", "new")

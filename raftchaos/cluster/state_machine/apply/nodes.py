@@ -178,8 +178,7 @@ def node_failed(transaction: Transaction, command: commands.NodeFailed) -> Comma
             continue
         if run.live:
             transaction.transition_run(run, command.kind, RunStatus.INTERRUPTED, reason=run_reasons.NODE_FAILED)
-            if not reverts.is_first_release_cluster(transaction):
-                reverts.record_lost_run(transaction, run)
+            reverts.record_lost_run(transaction, run)
         elif run.status is RunStatus.PLANNED:
             skip_reason = run_reasons.NODE_DRAINED if node.drained else run_reasons.NODE_FAILED
             transaction.transition_run(run, command.kind, RunStatus.SKIPPED, reason=skip_reason)
@@ -242,10 +241,7 @@ def remove_node(transaction: Transaction, command: commands.RemoveNode) -> Comma
         return results.refuse(results.REFUSED, f"{node.name} is the last node", hint="stop its peer instead")
     transaction.nodes.drop(node.name)
     revoke_node(transaction, node.name, node.data_directory_id)
-    if reverts.is_first_release_cluster(transaction):
-        reverts.drop_records_of(transaction, node.name)
-    else:
-        reverts.mark_node_removed(transaction, node.name)
+    reverts.mark_node_removed(transaction, node.name)
     for run_id in sorted(transaction.runs):
         run = transaction.runs[run_id]
         if run.node == node.name and run.status is RunStatus.PLANNED:

@@ -16,7 +16,6 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from raftchaos.cluster.state_machine import task_summary
-from raftchaos.cluster.state_machine.apply.reverts import is_first_release_cluster
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
 from raftchaos.cluster.state_machine.commands import NoticesDelivered
 from raftchaos.cluster.state_machine.notices import Notice, NoticeKind
@@ -105,8 +104,6 @@ def _notice_kind(event: Event) -> NoticeKind | None:
 
 def _unconfirmed_nodes(transaction: Transaction, task: str) -> NameSample | None:
     """Return the nodes on which a task has left faults behind, or None if there are none."""
-    if is_first_release_cluster(transaction):
-        return None
     names = node_names(left_behind(unconfirmed_faults(transaction.commit(), task=task)))
     return NameSample.from_names(names) if names else None
 

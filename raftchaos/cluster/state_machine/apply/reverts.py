@@ -25,20 +25,9 @@ MAX_OLD_DISMISSALS: Final = 20
 _UNKNOWN_CALLER: Final = "an unknown caller"
 
 
-def is_first_release_cluster(transaction: Transaction) -> bool:
-    """Return whether the command was first applied by release 0.1.0, which kept fewer records.
-
-    After an upgrade, each peer applies the log again from its own latest snapshot. All peers reach the same state only
-    if the old commands have their old effect.
-    """
-    versions = {node.version for node in transaction.base.nodes.values() if node.incarnation}
-    return versions == {commands.FIRST_RELEASE}
-
-
 def record_failed_revert(transaction: Transaction, run: Run) -> None:
     """Record that a run has ended because its node could not revert it."""
-    fault_types = () if is_first_release_cluster(transaction) else transaction.base.fault_types_of(run.id)
-    transaction.unreverted_runs.put(run.id, UnrevertedRun(run, fault_types))
+    transaction.unreverted_runs.put(run.id, UnrevertedRun(run, transaction.base.fault_types_of(run.id)))
 
 
 def record_lost_run(transaction: Transaction, live_run: Run) -> None:

@@ -48,8 +48,6 @@ If the task has more target nodes than this, the number of target nodes is the l
 """
 WIND_DOWN_STATUSES = frozenset({TaskStatus.FAILED, TaskStatus.ABORTED, TaskStatus.REVERT_FAILED})
 """The final statuses that the planner may give a task that it winds down."""
-_FORMER_RULES_VERSION = 15
-"""The version of the commands of release 0.2.0. See `Task.has_former_rules`."""
 _EMPTY_EVALUATION = Evaluation()
 _FINISHABLE_STATUSES = (TaskStatus.RUNNING, TaskStatus.REVERTING, TaskStatus.RECOVERING)
 
@@ -70,10 +68,7 @@ def submit_task(
     if existing_result is not None:
         return existing_result
     context = transaction.context
-    has_former_rules = context.command_version <= _FORMER_RULES_VERSION
-    decision = admission.admit(
-        transaction.base, command.id, orchestration, context.wall_ms, has_former_rules=has_former_rules
-    )
+    decision = admission.admit(transaction.base, command.id, orchestration, context.wall_ms)
     task = decision.accepted
     if task is None:
         refusal = dict(decision.refusals[0])

@@ -12,7 +12,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from raftchaos.cluster.planning import admission
-from raftchaos.cluster.state_machine import commands
 from raftchaos.cluster.state_machine.apply import transitions
 from raftchaos.cluster.state_machine.notices import Notice
 from raftchaos.cluster.state_machine.objectives import StoredObjective
@@ -43,8 +42,6 @@ class EntryContext(Struct, frozen=True):
     """The term of that leader."""
     caller: Caller | None = None
     """The API caller that sent the command, or None if raftchaos issued the command itself."""
-    command_version: int = commands.VERSION
-    """The format version in which the command was written, before any migration."""
 
 
 class CopyOnWriteDict(Mapping[K, V], Generic[K, V]):

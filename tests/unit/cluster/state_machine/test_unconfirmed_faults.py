@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-import msgpack
 import pytest
 
 from raftchaos.cluster.planning.blast_radius import runs_in_blast_radius
@@ -147,21 +146,3 @@ def test_a_restored_cluster_lists_the_faults_of_the_old_one() -> None:
         (RUN, True, True),
         ("u/1/0/n2/1", True, True),
     ]
-
-
-@pytest.mark.parametrize("failure", [lose_node, fail_revert])
-def test_the_log_of_the_first_release_gives_the_same_state_as_its_snapshot(failure: Failure) -> None:
-    driver = StateMachineDriver(2)
-    for name, node in driver.nodes.items():
-        node.incarnation += 1
-        driver.must(driver.registration(name, version=c.FIRST_RELEASE, notifiers=["pager"]))
-    after_failure(failure, driver)
-    # That release stored only the runs whose revert had failed, and nothing else about them.
-    old_snapshot = msgpack.unpackb(driver.machine.snapshot(), strict_map_key=False)
-    old_snapshot[1] = 14
-    old_snapshot[9] = [record["run"] for record in old_snapshot[9] if record["run"][1] == "revertFailed"]
-    for notice in old_snapshot[18]:
-        del notice["unconfirmedNodes"]
-    assert snapshot.unpack(msgpack.packb(old_snapshot)).state == driver.state
-    driver.must(c.RemoveNode("n1"))
-    assert listed(driver) == []

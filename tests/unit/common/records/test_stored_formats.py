@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import contextlib
+import fcntl
 import os
 import shutil
 import signal
 import subprocess
 import sys
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
 
@@ -18,8 +20,6 @@ import pytest
 from raftchaos._version import VERSION
 from raftchaos.analytics.recording import storage
 from raftchaos.analytics.results.recorded_metrics import RECORDING_FILE_NAME
-from raftchaos.cluster.consensus.entries import APPLY_COMMAND, Call
-from raftchaos.cluster.consensus.storage import bootstrap
 from raftchaos.cluster.state_machine import commands
 from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.common.errors import DataCorrupt, UnsupportedFormat
@@ -27,21 +27,18 @@ from raftchaos.common.records import checksummed, formats
 from raftchaos.common.records.files import read_record, write_record
 from raftchaos.common.records.formats import Format
 from raftchaos.common.records.migrations import MIGRATIONS, Migration
-from raftchaos.experiments.results.scan_report import ScanReport
 from raftchaos.faults.journal.offline_revert import revert_all
-from raftchaos.faults.process.procfs import read_process
+from raftchaos.faults.process.procfs import ProcessStatus, read_process
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.peer.agent.data_directory import DataDirectory
 from raftchaos.peer.lifecycle.recovery import force_new_cluster, read_backup
 from raftchaos.peer.lifecycle.upgrade import check_upgrade
 from raftchaos.proxy.runtime.cluster_endpoints import ClusterPortMap, ClusterSpec
-from raftchaos.scan.wording.summary import build_scan_report
 from tests.stored_schemas import Schema, current_schemas, describe, pinned_schema, unversioned_changes
-from tests.support.report.scan_results import RESULT
 
 DATA = Path(__file__).parents[3] / "data"
 SNAPSHOT_TASKS = 7
-"""The position of the unfinished tasks in a snapshot of 0.1.0."""
+"""The position of the unfinished tasks in a snapshot of 0.3.0."""
 
 
 def later(file_format: Format) -> Format:
@@ -55,12 +52,17 @@ def contents(folder: Path) -> dict[Path, tuple[int, bytes]]:
 
 
 @pytest.fixture
-def old_directory(tmp_path: Path) -> Path:
-    """A data directory whose version precedes that of the first release."""
-    folder = shutil.copytree(DATA / "0.1.0" / "log", tmp_path / "data")
+def directory_of_0_3_0(tmp_path: Path) -> Path:
+    folder = shutil.copytree(DATA / "0.3.0" / "log", tmp_path / "data")
     folder.chmod(0o700)
-    write_record(folder / "identity.msgpack", replace(formats.DATA_DIRECTORY, version=12), {})
     return folder
+
+
+@pytest.fixture
+def old_directory(directory_of_0_3_0: Path) -> Path:
+    """A data directory whose version precedes that of 0.3.0."""
+    write_record(directory_of_0_3_0 / "identity.msgpack", replace(formats.DATA_DIRECTORY, version=14), {})
+    return directory_of_0_3_0
 
 
 # ---- Schemas
@@ -151,7 +153,7 @@ def test_reports_and_recordings_of_another_version_do_not_close_a_data_directory
     DataDirectory(tmp_path).close()
 
 
-@pytest.mark.parametrize("file", sorted(DATA.glob("*/log/recording")), ids=lambda file: file.parents[1].name)
+@pytest.mark.parametrize("file", sorted(DATA.glob("*/snapshot/recording")), ids=lambda file: file.parents[1].name)
 def test_the_recording_of_a_release_is_migrated_and_not_set_aside(tmp_path: Path, file: Path) -> None:
     shutil.copy(file, tmp_path)
     assert storage.load(tmp_path).proxies() == ["web"]
@@ -204,7 +206,7 @@ def test_a_snapshot_or_command_without_a_migration_is_refused(monkeypatch: pytes
 # ---- The data of releases. `tests/system/cluster/test_upgrade.py` also starts peers on it.
 
 
-@pytest.mark.parametrize("release", sorted({VERSION, *(file.parent.name for file in DATA.glob("*/expected.json"))}))
+@pytest.mark.parametrize("release", sorted({VERSION, *(folder.parent.name for folder in DATA.glob("*/snapshot"))}))
 def test_the_data_of_every_release_can_be_opened(tmp_path: Path, release: str) -> None:
     ReplicatedState().restore(read_backup(DATA / release / "cluster.backup").state)
     for kind in ("log", "snapshot"):
@@ -236,15 +238,6 @@ def test_a_file_is_read_through_an_unbroken_chain_of_migrations(
     assert contents(tmp_path) == before
 
 
-def test_the_findings_of_a_scan_of_the_first_release_get_the_numbers_that_its_reports_had() -> None:
-    scan = msgspec.to_builtins(build_scan_report(RESULT))
-    for finding in scan["findings"]:
-        del finding["number"]
-    migrated = msgpack.unpackb(MIGRATIONS["task-report", 15](msgpack.packb({"scan": scan})))
-    findings = msgspec.convert(migrated["scan"], ScanReport).findings
-    assert [finding.number for finding in findings] == list(range(1, len(RESULT.findings) + 1))
-
-
 def test_a_command_is_migrated(monkeypatch: pytest.MonkeyPatch) -> None:
     def rename_field(data: bytes) -> bytes:
         version, kind, fields = msgpack.unpackb(data)
@@ -267,7 +260,7 @@ def test_a_snapshot_is_migrated(monkeypatch: pytest.MonkeyPatch) -> None:
 # ---- Files of an earlier build
 
 
-@pytest.mark.parametrize("header", [b"raftchaos backup 13\n", b"raftchaos record 1\n"])
+@pytest.mark.parametrize("header", [b"raftchaos backup 15\n", b"raftchaos record 1\n"])
 def test_a_backup_of_an_earlier_build_is_refused(tmp_path: Path, header: bytes) -> None:
     (tmp_path / "cluster.backup").write_bytes(checksummed.seal(header, b"content"))
     with pytest.raises(UnsupportedFormat, match=r"cluster\.backup was written by an earlier build"):
@@ -275,7 +268,7 @@ def test_a_backup_of_an_earlier_build_is_refused(tmp_path: Path, header: bytes) 
 
 
 def test_a_task_that_a_release_has_kept_from_an_earlier_build_is_refused_and_not_called_damaged() -> None:
-    snapshot = msgpack.unpackb(read_backup(DATA / "0.1.0" / "cluster.backup").state)
+    snapshot = msgpack.unpackb(read_backup(DATA / "0.3.0" / "cluster.backup").state)
     (task,) = snapshot[SNAPSHOT_TASKS]
     task["orchestration"]["load"] = [{"name": "mail", "parameters": {"requestsPerSecond": 5.0}}]
     with pytest.raises(UnsupportedFormat, match="the load 'mail'") as refusal:
@@ -283,56 +276,89 @@ def test_a_task_that_a_release_has_kept_from_an_earlier_build_is_refused_and_not
     assert refusal.value.hint == formats.EARLIER_BUILD_HINT
 
 
-def test_a_peer_refuses_the_data_directory_of_an_earlier_build_and_leaves_it_untouched(old_directory: Path) -> None:
-    # Make it look as if the peer had been killed.
-    (old_directory / "undo" / "main").write_text(f"{2**22} 1\n")
-    before = contents(old_directory)
-    command = [sys.executable, "-m", "raftchaos.cli.main", "peer", "--name", "node-1", "--data-dir", str(old_directory)]
+def refusal_of_peer(data_dir: Path) -> str:
+    """Start a peer that must refuse its data directory, and return its output in one line."""
+    command = [sys.executable, "-m", "raftchaos.cli.main", "peer", "--name", "node-1", "--data-dir", str(data_dir)]
     # A reaper would inherit stderr, so this would also wait for whatever that writes to the directory.
     peer = subprocess.run(command, capture_output=True, text=True, timeout=100, check=False)
     assert peer.returncode == 5, peer.stderr
-    message = " ".join(peer.stderr.split())
-    assert "was written by an earlier build" in message
-    assert "raftchaos fault revert --all" in message
-    assert contents(old_directory) == before
+    return " ".join(peer.stderr.split())
 
 
-def test_a_directory_that_a_release_has_taken_over_from_an_earlier_build_is_not_converted(tmp_path: Path) -> None:
-    folder = shutil.copytree(DATA / "0.1.0" / "log", tmp_path / "data")
+@contextlib.contextmanager
+def process_paused_by_fault(data_dir: Path) -> Iterator[Callable[[], bool]]:
+    """Pause a process, and record that as a killed peer would have. Yield a function that says whether it is paused."""
+    (data_dir / "undo" / "main").write_text(f"{2**22} 1\n")
+    with subprocess.Popen(["sleep", "600"]) as victim:
+
+        def read_victim() -> ProcessStatus:
+            process = read_process(victim.pid)
+            assert process is not None
+            return process
+
+        try:
+            victim.send_signal(signal.SIGSTOP)
+            os.waitpid(victim.pid, os.WUNTRACED)
+            step = {"do": "processes.resume", "pid": victim.pid, "start": read_victim().start_ticks}
+            entry = {"t": "open", "run": "old/1/0/a/1", "epoch": 0, "kind": "continuous", "plan": [step], "holder": ""}
+            with (data_dir / "undo" / "journal").open("ab") as journal:
+                journal.write(checksummed.encode_record(msgpack.packb(entry)))
+            yield lambda: read_victim().is_stopped
+        finally:
+            victim.kill()
+
+
+def test_a_peer_leaves_the_directory_of_an_earlier_build_to_the_command_that_it_names(old_directory: Path) -> None:
+    with process_paused_by_fault(old_directory) as is_paused:
+        before = contents(old_directory)
+        message = refusal_of_peer(old_directory)
+        assert "was written by an earlier build" in message
+        assert "raftchaos fault revert --all" in message
+        assert contents(old_directory) == before
+
+        assert revert_all(old_directory).reverted == ("old/1/0/a/1",)
+        assert not is_paused()
+
+
+def test_a_directory_of_0_3_0_without_faults_is_refused_and_left_untouched(directory_of_0_3_0: Path) -> None:
+    before = contents(directory_of_0_3_0)
+    assert "`raftchaos backup FILE` with 0.3.0" in refusal_of_peer(directory_of_0_3_0)
+    assert contents(directory_of_0_3_0) == before
+
+
+def test_a_peer_reverts_the_faults_in_a_directory_of_0_3_0_and_changes_nothing_else(directory_of_0_3_0: Path) -> None:
+    def other_contents() -> dict[Path, tuple[int, bytes]]:
+        undo = directory_of_0_3_0 / "undo"
+        return {path: state for path, state in contents(directory_of_0_3_0).items() if not path.is_relative_to(undo)}
+
+    with process_paused_by_fault(directory_of_0_3_0) as is_paused:
+        before = other_contents()
+        assert "reverted run=old/1/0/a/1" in refusal_of_peer(directory_of_0_3_0)
+        assert not is_paused()
+        assert other_contents() == before
+
+
+def test_the_faults_of_a_running_peer_of_0_3_0_stay_active(directory_of_0_3_0: Path) -> None:
+    with process_paused_by_fault(directory_of_0_3_0) as is_paused, (directory_of_0_3_0 / "lock").open() as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        refusal_of_peer(directory_of_0_3_0)
+        assert is_paused()
+
+
+def test_a_directory_whose_log_has_no_migration_is_not_converted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    folder = shutil.copytree(DATA / VERSION / "log", tmp_path / "data")
     folder.chmod(0o700)
-    journal = bootstrap.open_journal(folder, cluster_id=None, name="node-1")
-    old_command = msgpack.packb([13, "resume", {"halts": []}])
-    journal.add(Call(APPLY_COMMAND, "old:1:1", 0, old_command).encode(), journal.last_index + 1, journal.term)
-    journal.close()
+    next_format = later(formats.DATA_DIRECTORY)
+    monkeypatch.setitem(MIGRATIONS, (next_format.name, next_format.version - 1), lambda data: data)
+    monkeypatch.setattr("raftchaos.peer.lifecycle.upgrade.DATA_DIRECTORY", next_format)
+    monkeypatch.setattr(commands, "VERSION", commands.VERSION + 1)
     before = (contents(folder / "raft"), (folder / "identity.msgpack").read_bytes())
-    command = [sys.executable, "-m", "raftchaos.cli.main", "peer", "--name", "node-1", "--data-dir", str(folder)]
 
-    peer = subprocess.run(command, capture_output=True, text=True, timeout=100, check=False)
-
-    assert (peer.returncode, "cannot be upgraded" in " ".join(peer.stderr.split())) == (5, True), peer.stderr
     with pytest.raises(UnsupportedFormat, match="cannot be upgraded"):
         force_new_cluster(folder)
     assert (contents(folder / "raft"), (folder / "identity.msgpack").read_bytes()) == before
-
-
-def test_a_fault_in_the_undo_journal_of_an_earlier_build_can_be_reverted(old_directory: Path) -> None:
-    with subprocess.Popen(["sleep", "600"]) as victim:
-        try:
-            running = read_process(victim.pid)
-            assert running is not None
-            victim.send_signal(signal.SIGSTOP)
-            os.waitpid(victim.pid, os.WUNTRACED)
-            step = {"do": "processes.resume", "pid": running.pid, "start": running.start_ticks}
-            entry = {"t": "open", "run": "old/1/0/a/1", "epoch": 0, "kind": "continuous", "plan": [step], "holder": ""}
-            with (old_directory / "undo" / "journal").open("ab") as journal:
-                journal.write(checksummed.encode_record(msgpack.packb(entry)))
-
-            assert revert_all(old_directory).reverted == ("old/1/0/a/1",)
-            resumed = read_process(victim.pid)
-            assert resumed is not None
-            assert not resumed.is_stopped
-        finally:
-            victim.kill()
 
 
 def test_an_undo_journal_of_a_later_version_is_not_called_damaged(tmp_path: Path) -> None:
