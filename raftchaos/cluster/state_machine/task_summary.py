@@ -239,7 +239,7 @@ def decode_summary(data: bytes) -> FinishedTask:
 
 
 def encode_again(data: bytes) -> bytes:
-    """Return an earlier release's summary in the bytes that this release gets when it applies that release's log.
+    """Return an earlier release's summary in the bytes in which this release would have stored it.
 
     Raises:
         ValueError: If the bytes are invalid.

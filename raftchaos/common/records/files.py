@@ -76,8 +76,8 @@ def check_format_versions(data_dir: Path) -> None:
     if is_directory_of_0_3_0(data_dir):
         raise UnsupportedFormat(
             f"found a data directory of raftchaos 0.3.0 in {data_dir}, whose log this release does not apply",
-            hint="run `raftchaos backup FILE` with 0.3.0, and then `raftchaos restore FILE --data-dir DIR --name NAME` "
-            "with this release and an empty folder; the other peers join with empty data directories",
+            hint="move the folder away. To keep the cluster's state, run `raftchaos backup FILE` while a peer of 0.3.0 "
+            "runs, and then `raftchaos restore FILE --data-dir DIR --name NAME` with this release and an empty folder",
         )
     for pattern, file_format in DATA_DIRECTORY_FILES.items():
         for path in sorted(data_dir.glob(pattern)):

@@ -114,8 +114,8 @@ class Format:
 DATA_DIRECTORY: Final = Format(
     "data-directory",
     16,
-    "revert any faults left there with `raftchaos fault revert --all --data-dir DIR` and start with an empty data "
-    "directory",
+    "let that build revert any faults left there with `raftchaos fault revert --all --data-dir DIR`, and start with an "
+    "empty data directory",
     header_checksum_since=12,
 )
 """The format of the peer's identity file. Its version serves as the version of the whole data directory.

@@ -16,6 +16,9 @@ from typing import Any, Final
 
 Migration = Callable[[bytes], bytes]
 
+_SNAPSHOT_16_TASKS: Final = 7
+"""The position of the unfinished tasks."""
+
 
 def _unchanged(data: bytes) -> bytes:
     """Migrate a format whose version was raised only because it contains, or stands for, another format."""
@@ -33,7 +36,9 @@ def _rewrite(data: bytes, convert: Callable[[Any], Any]) -> bytes:
 
 
 def _snapshot_from_16(snapshot: list[Any]) -> list[Any]:
-    """Migrate the state in a backup of 0.3.0. Version 17 only adds to what can be stored."""
+    """Migrate the state in a backup of 0.3.0."""
+    for task in snapshot[_SNAPSHOT_16_TASKS]:
+        task.pop("hasFormerRules", None)
     magic, _version, *content = snapshot
     return [magic, 17, *content]
 

@@ -34,7 +34,7 @@ RELEASES = sorted(path.parent.name for path in DATA.glob("*/snapshot"))
 BACKUP_RELEASES = sorted(path.parent.name for path in DATA.glob("*/cluster.backup"))
 
 INSECURE = ("--insecure",)
-"""The peers of that release had no certificates."""
+"""The stored data directories have no keys."""
 
 
 def expected_history(release: str) -> dict[str, Any]:

@@ -24,6 +24,6 @@ def test_monitoring_is_told_from_the_service() -> None:
     assert traffic.service == (Destination("fd00::1", 5432), Destination("shop.example", 80, "/cart"))
 
 
-def test_a_step_is_encoded_as_in_release_0_2() -> None:
+def test_a_step_keeps_the_encoding_on_which_stored_digests_depend() -> None:
     encoded = pack(ResolvedStep("c", "p", (ResolvedFault("p", {}),), 10.0))
     assert hashlib.md5(encoded, usedforsecurity=False).hexdigest() == "5780d6e84bfed8c8d8ad47cdc64e7e00"

@@ -7,11 +7,10 @@ import signal
 import pytest
 
 from raftchaos.common import limits
-from raftchaos.common.counters.histogram import RELATIVE_ERROR, LogHistogram
+from raftchaos.common.counters.histogram import RELATIVE_ERROR
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.probes.traffic.call_log import MAX_SLOTS, CallSlot
 from raftchaos.probes.traffic.traffic_bucket import BucketTimings, TrafficBucket
-from raftchaos.probes.traffic.traffic_totals import TrafficTotals
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.measurement.aggregator import TrafficAggregator
@@ -431,10 +430,3 @@ async def test_the_buckets_say_when_a_fault_affected_a_call(world: ProxyProcessD
 
     await until(has_affected_calls)
     assert [at_ms in period_ms for at_ms in affected_ms] == [True]
-
-
-def test_the_totals_of_a_process_of_release_0_2_0_are_read() -> None:
-    latencies = LogHistogram()
-    latencies.add(12.0)
-    totals = TrafficTotals.from_builtins({"request_latencies": latencies.pack()})
-    assert totals.request_latencies["other"].pack() == latencies.pack()

@@ -6,13 +6,11 @@ import re
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
 from raftchaos.cluster.planning import admission
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.common import limits
 from raftchaos.common.node_selection import TargetRule
-from raftchaos.common.records.record import pack
 from raftchaos.experiments.reasons.execution import FaultNotReverted
 from raftchaos.experiments.state.resolved import SafetyLimits
 from raftchaos.faults.spec.resolved import ResolvedFault
@@ -217,11 +215,6 @@ def test_a_reason_keeps_both_its_ends_if_the_state_is_full(monkeypatch: pytest.M
     driver.must(c.RunFinished(run, "n1", 1, "failed", f"the subject {'x' * 400}: the cause; the remedy", []))
     assert re.fullmatch("the subject x+…x+: the cause; the remedy", driver.run(run).reason)
     assert admission.used_bytes(driver.state) == limits.MAX_ACTIVE_STATE_BYTES
-
-
-def test_a_report_from_the_log_of_release_0_2_0_has_the_reason_that_that_release_stored() -> None:
-    command = c.RunFinished("t/1/0/n1/1", "n1", 1, "failed", "r" * 200)
-    assert c.decode(pack((15, command.kind, command, None))) == replace(command, reason="r" * 93 + "…")
 
 
 def test_a_degraded_node_keeps_the_cause_of_its_problem() -> None:

@@ -208,13 +208,20 @@ def test_a_snapshot_or_command_without_a_migration_is_refused(monkeypatch: pytes
 
 @pytest.mark.parametrize("release", sorted({VERSION, *(folder.parent.name for folder in DATA.glob("*/snapshot"))}))
 def test_the_data_of_every_release_can_be_opened(tmp_path: Path, release: str) -> None:
-    ReplicatedState().restore(read_backup(DATA / release / "cluster.backup").state)
     for kind in ("log", "snapshot"):
         folder = shutil.copytree(DATA / release / kind, tmp_path / kind)
         folder.chmod(0o700)
         check_upgrade(folder)
         with contextlib.closing(DataDirectory(folder)) as directory:
             assert directory.identity is not None
+
+
+@pytest.mark.parametrize("file", sorted(DATA.glob("*/cluster.backup")), ids=lambda file: file.parent.name)
+def test_the_backup_of_every_release_has_its_finished_and_unfinished_tasks(file: Path) -> None:
+    machine = ReplicatedState()
+    machine.restore(read_backup(file).state)
+    assert list(machine.state.tasks) == ["paused"]
+    assert sorted(machine.state.finished_tasks) == ["cancelled", "done", "halted", "nobody"]
 
 
 # ---- Migrations
@@ -322,7 +329,7 @@ def test_a_peer_leaves_the_directory_of_an_earlier_build_to_the_command_that_it_
 
 def test_a_directory_of_0_3_0_without_faults_is_refused_and_left_untouched(directory_of_0_3_0: Path) -> None:
     before = contents(directory_of_0_3_0)
-    assert "`raftchaos backup FILE` with 0.3.0" in refusal_of_peer(directory_of_0_3_0)
+    assert "`raftchaos backup FILE`" in refusal_of_peer(directory_of_0_3_0)
     assert contents(directory_of_0_3_0) == before
 
 

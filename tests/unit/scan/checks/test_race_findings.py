@@ -144,15 +144,15 @@ def test_a_lost_update_may_join_those_of_other_requests_only_if_its_table_is_kno
     assert weakness.damage.origins == ("POST /checkout", f"POST /checkout: UPDATE {table}", *columns)
 
 
-def test_the_entry_and_the_replay_of_an_earlier_version_stand_for_all_races_of_their_request() -> None:
+def test_an_entry_or_a_replay_that_names_no_damage_stands_for_no_race() -> None:
     findings = findings_of(race_at([READ, ORDER, CLOSE], ORDER), race_at([READ, SHIPMENT, CLOSE], SHIPMENT))
     entry, other = (AcceptedEntry(f"race_condition:POST /{path}") for path in ("checkout", "check"))
 
     report = build_scan_report(ScanResult(findings=findings), accepted=[entry, other])
 
-    assert [finding.accepted for finding in report.findings] == [entry.as_reported()] * 2
-    assert report.untested_findings == (other.as_reported(),)
-    assert all(map(Replay.of("race_condition", TRIALS[0], "POST /checkout").selects_finding, findings))
+    assert [finding.accepted for finding in report.findings] == [None, None]
+    assert report.untested_findings == (entry.as_reported(), other.as_reported())
+    assert not any(map(Replay.of("race_condition", TRIALS[0], "POST /checkout").selects_finding, findings))
 
 
 def test_an_accepted_unused_row_does_not_accept_the_second_order_but_the_reverse_holds(tmp_path: Path) -> None:
