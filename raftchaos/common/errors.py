@@ -102,6 +102,10 @@ class NotFound(RaftchaosError):
     spec = ErrorSpec("not-found", 404, 2, True, "check the name against the existing ones")
 
 
+class TargetNoLongerExists(NotFound):
+    """A pod, process or network namespace that was chosen as the target of a fault has ended since."""
+
+
 class Conflict(RaftchaosError):
     """The request conflicts with existing state: a name is taken, or a task id belongs to another document."""
 

@@ -23,7 +23,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Generic, TypeVar
 
-from raftchaos.common.errors import InjectionFailed, NotFound, Refused, RevertFailed
+from raftchaos.common.errors import InjectionFailed, NotFound, Refused, RevertFailed, TargetNoLongerExists
 from raftchaos.common.schema.fault_type import FaultType
 from raftchaos.common.system.threads import Batcher, run_blocking
 from raftchaos.faults.base import CatalogFault, EndedInjections, Host, NodeContext, TargetGone, check_discovered_target
@@ -461,7 +461,7 @@ class NftFault(CatalogFault[P], Generic[P]):
         try:
             await operation
         except NamespaceGoneError as error:
-            raise NotFound(str(error)) from None
+            raise TargetNoLongerExists(str(error)) from None
         except CommandError as error:
             raise InjectionFailed(f"nftables rejected the rules: {error}") from None
 

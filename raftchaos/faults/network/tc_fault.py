@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Generic, TypeVar
 
-from raftchaos.common.errors import InjectionFailed, NotFound, Refused
+from raftchaos.common.errors import InjectionFailed, NotFound, Refused, TargetNoLongerExists
 from raftchaos.common.schema.fault_type import FaultType
 from raftchaos.common.system.threads import run_blocking
 from raftchaos.faults.base import EndedInjections, Host
@@ -124,7 +124,7 @@ class TcFault(NftFault[P], Generic[P]):
             await run_blocking(self.install_classes, injection.location.namespace, interface, parameters)
             injection.uses_qdisc = True
         except NamespaceGoneError as error:
-            raise NotFound(str(error)) from None
+            raise TargetNoLongerExists(str(error)) from None
         except ForeignQdiscError as error:
             raise _foreign_qdisc_refusal(interface, error) from None
         except CommandError as error:

@@ -12,7 +12,7 @@ import re
 from pathlib import Path
 from typing import Final
 
-from raftchaos.common.errors import NotFound
+from raftchaos.common.errors import NotFound, TargetNoLongerExists
 from raftchaos.common.hints import InspectWith
 from raftchaos.faults.process.containers import read_cgroup_file
 from raftchaos.faults.process.procfs import oldest_pid
@@ -44,13 +44,15 @@ def parse_container_name(mounts: str, uid: str) -> str | None:
 
 
 def pod_pids(pod: Pod) -> frozenset[int]:
-    """Return the PIDs of the processes in `pod.container`. Raises `NotFound` if there are none on this node."""
+    """Return the PIDs of the processes in `pod.container`. Raises `TargetNoLongerExists` if none is on this node."""
     all_pids = [int(name) for name in os.listdir("/proc") if name.isdigit()]
     pids_in_pod = [pid for pid in all_pids if _pod_of_process(pid) == pod.uid]
     pids = frozenset(pid for pid in pids_in_pod if _container_of_process(pid, pod.uid) == pod.container)
     if not pids:
         reason = f"no process runs in its container {pod.container}" if pids_in_pod else "it is no longer on this node"
-        raise NotFound(f"the pod {pod}: {reason}", hint=InspectWith("kubectl get pods", "its current status"))
+        raise TargetNoLongerExists(
+            f"the pod {pod}: {reason}", hint=InspectWith("kubectl get pods", "its current status")
+        )
     return pids
 
 

@@ -27,7 +27,15 @@ from functools import partial
 from typing import Final, Protocol
 
 from raftchaos.common import limits
-from raftchaos.common.errors import ApiServerFailed, Conflict, InjectionFailed, NotFound, RaftchaosError, Refused
+from raftchaos.common.errors import (
+    ApiServerFailed,
+    Conflict,
+    InjectionFailed,
+    NotFound,
+    RaftchaosError,
+    Refused,
+    TargetNoLongerExists,
+)
 from raftchaos.common.system.clock import Clock
 from raftchaos.common.text import join_names
 from raftchaos.faults import build_fault
@@ -359,7 +367,7 @@ class FaultExecutor:
         if missing or not injections:
             if not missing:
                 raise NotFound("the node had no target for the step when the run was granted")
-            raise NotFound(f"these targets are no longer on this node: {join_names(missing)}")
+            raise TargetNoLongerExists(f"these targets are no longer on this node: {join_names(missing)}")
         return tuple(injections)
 
     def _create_injection(

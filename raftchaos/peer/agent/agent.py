@@ -23,7 +23,7 @@ from raftchaos.cluster.planning.blast_radius import fault_keys
 from raftchaos.cluster.state_machine.commands import RunActive, RunFinished, StartRun
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
 from raftchaos.common import limits
-from raftchaos.common.errors import ApiServerFailed, NotFound, RaftchaosError, Refused
+from raftchaos.common.errors import ApiServerFailed, NotFound, RaftchaosError, Refused, TargetNoLongerExists
 from raftchaos.common.runs import RunId, RunStatus
 from raftchaos.common.system import logs
 from raftchaos.common.system.clock import Backoff
@@ -360,7 +360,7 @@ class Agent:
         if replicated_run is not None and replicated_run.status is RunStatus.REVERTING:
             return RunStatus.INTERRUPTED, replicated_run.reason or str(InterruptReason.CANCEL)
         # During a rolling update, a pod can end between the request for the run and the injection.
-        if isinstance(error, NotFound) and step is not None and step.may_move_to_new_pods(local.id.attempt):
+        if isinstance(error, TargetNoLongerExists) and step is not None and step.may_move_to_new_pods(local.id.attempt):
             return RunStatus.INTERRUPTED, early_end_reasons.TARGET_REPLACED
         if isinstance(error, InjectionTimedOut):
             return RunStatus.FAILED, early_end_reasons.NOT_ACTIVE_IN_TIME

@@ -12,7 +12,7 @@ import pytest
 from raftchaos.cluster.messages.faults import ActiveFault
 from raftchaos.cluster.state_machine.commands import CancelTask, NodeFailed, PauseTask, PlanRuns
 from raftchaos.common import limits
-from raftchaos.common.errors import NotFound, Refused
+from raftchaos.common.errors import NotFound, Refused, TargetNoLongerExists
 from raftchaos.common.runs import RunStatus
 from raftchaos.experiments.state.statuses import CoordinationMode
 from raftchaos.faults.journal.store import UndoJournal
@@ -240,17 +240,26 @@ async def test_a_retargeted_run_waits_for_the_replacement_of_its_target(
 
 
 @pytest.mark.parametrize(
-    ("retarget", "status", "reason"),
-    [(True, INTERRUPTED, early_end_reasons.TARGET_REPLACED), (False, RunStatus.FAILED, "the pod is gone")],
+    ("retarget", "error", "status", "reason"),
+    [
+        (True, TargetNoLongerExists("the pod is gone"), INTERRUPTED, early_end_reasons.TARGET_REPLACED),
+        (False, TargetNoLongerExists("the pod is gone"), RunStatus.FAILED, "the pod is gone"),
+        (True, NotFound("it has no such volume"), RunStatus.FAILED, "it has no such volume"),
+    ],
 )
 async def test_a_pod_that_ends_just_before_the_injection_is_replaced_if_the_step_allows_it(
-    cluster: AgentCluster, monkeypatch: pytest.MonkeyPatch, retarget: bool, status: RunStatus, reason: str
+    cluster: AgentCluster,
+    monkeypatch: pytest.MonkeyPatch,
+    retarget: bool,
+    error: NotFound,
+    status: RunStatus,
+    reason: str,
 ) -> None:
-    async def is_gone(*_: object) -> None:
-        raise NotFound("the pod is gone")
+    async def fail(*_: object) -> None:
+        raise error
 
     node = await cluster.add("a")
-    monkeypatch.setattr(node.executor, "start", is_gone)
+    monkeypatch.setattr(node.executor, "start", fail)
     run = await cluster.task(retarget=retarget, pods=(Pod("shop", "web-1", "uid-1", "web", "a"),))
     await until(status_is(node, run, INTERRUPTED, RunStatus.FAILED))
     assert (node.run_of(run).status, node.run_of(run).reason) == (status, reason)
