@@ -168,6 +168,8 @@ def cli() -> None:
 def run_and_exit() -> NoReturn:
     """Run `main` and exit. Interpreter finalization is skipped, because it noticeably slows down a short command."""
     code = main()
+    if logging := sys.modules.get("logging"):  # A thread may still be writing the last lines of a peer's log.
+        logging.shutdown()
     for stream in (sys.stdout, sys.stderr):
         # Flushing fails if the stream is closed or has no reader.
         with contextlib.suppress(OSError, ValueError, AttributeError):

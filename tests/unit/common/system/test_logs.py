@@ -197,3 +197,27 @@ def test_task_lines_are_summarized_under_steady_load(monkeypatch: pytest.MonkeyP
     assert sum(map(len, messages)) * 100 < 50_000_000
     monkeypatch.setattr(logging.getLogger(), "level", logging.DEBUG)
     assert all(limiter.allow(line, 0.0) for line in lines * 2_000)
+
+
+def test_the_last_lines_reach_a_file_before_the_command_exits(tmp_path: Path) -> None:
+    script = """
+import logging, os, time
+from raftchaos.cli import main
+from raftchaos.common.system import logs
+
+def write_slowly(descriptor, data, write=os.write):
+    time.sleep(0.05)
+    return write(descriptor, data)
+
+def command():
+    logs.set_up_child("main")
+    logging.warning("the last line")
+    return 0
+
+os.write = write_slowly
+main.main = command
+main.run_and_exit()
+"""
+    with (tmp_path / "log").open("w") as log:
+        subprocess.run([sys.executable, "-c", script], stderr=log, check=True, timeout=100)
+    assert "the last line" in (tmp_path / "log").read_text()
