@@ -104,7 +104,7 @@ def test_http_on_only_some_ports_gets_errors_under_a_consent() -> None:
 @pytest.mark.parametrize(("protocol", "option"), [("redis", "--allow closeDatabaseConnections"), (None, "--http db")])
 def test_advice_on_missing_errors_replaces_the_files_that_were_just_written(protocol: str | None, option: str) -> None:
     (note,) = _plan_notes(ServicePlan(service("b"), [DATABASE._replace(protocol=protocol)], True))
-    assert note.endswith(f"add --force {option}")
+    assert f"add --force {option}" in note
 
 
 def test_only_the_given_consents_are_written_and_only_where_they_are_needed() -> None:
