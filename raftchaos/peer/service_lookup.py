@@ -75,7 +75,7 @@ def with_service_nodes(
         if instances and instances[0].kind is ServiceKind.WORKLOAD:
             workloads[name] = instances[0].name
         has_only_full_names &= bool(instances) and instances[0].name == name
-        candidates &= {node for node, found in searched.items() if set(instances) & set(found.services)}
+        candidates &= {node for node, inventory in searched.items() if set(instances) & set(inventory.services)}
     # On a node that has not listed its services, an alias could stand for another service.
     can_do_without_unknown = has_only_full_names and (bool(workloads) or _are_enough(candidates, orchestration))
     if unknown and not can_do_without_unknown:
@@ -134,7 +134,9 @@ def _no_target(
     all_services = [service for inventory in inventories.values() for service in inventory.services]
     places = []
     for name in orchestration.services:
-        running = [node for node, found in inventories.items() if any(local.has_name(name) for local in found.services)]
+        running = [
+            node for node, inventory in inventories.items() if any(local.has_name(name) for local in inventory.services)
+        ]
         if not running:
             other_environments = _other_environments(nodes.values(), orchestration.environment)
             return unknown_name(f"no node runs the service {name}", name, all_services, other_environments)

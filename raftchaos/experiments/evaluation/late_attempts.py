@@ -1,6 +1,6 @@
 """Judges whether a service has suffered from a *late* attempt, whose faults were not active in time.
 
-A part of those faults may have acted, and nobody knows which or for how long. The attempt can therefore neither pass
+A part of those faults may have acted, and it is unknown which or how long. The attempt can therefore neither pass
 nor fail. It may only be repeated if nothing happened, because a second attempt that passes would hide what did.
 """
 

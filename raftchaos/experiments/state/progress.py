@@ -44,7 +44,7 @@ ASSIGNED_MODES: Final = frozenset({CoordinationMode.LEADER_ASSIGNED, Coordinatio
 _MEASURED_FROM_FIRST_FAULT: Final = frozenset(
     {AssertionKind.MAX_DETECTION_SECONDS, AssertionKind.MAX_BREAKER_TRIP_SECONDS, AssertionKind.MAX_RETRY_AMPLIFICATION}
 )
-"""The assertions that need to know when the faults began, which nobody does after a late attempt.
+"""The assertions that need to know when the faults began, which is unknown after a late attempt.
 
 That attempt may already have set off the alert or the circuit breaker, or have added retries to the baseline.
 """

@@ -88,9 +88,9 @@ def join_inventories(
             client = _client_of(call, network)
             for server in index.find_servers(call.destination, network):
                 if _is_dependency(client, call, server):
-                    shown = _seen_from_node(network.node, server, call.destination, environments or {})
-                    link_key = (client, shown.name, shown.kind, shown.port)
-                    calls_by_link[link_key].append(_ResolvedCall(network.node, call, shown))
+                    visible_server = _seen_from_node(network.node, server, call.destination, environments or {})
+                    link_key = (client, visible_server.name, visible_server.kind, visible_server.port)
+                    calls_by_link[link_key].append(_ResolvedCall(network.node, call, visible_server))
     links = [_describe_link(client, calls) for (client, *_), calls in calls_by_link.items()]
     links.sort(key=lambda link: (link.service is None, link.service, link.dependency, link.port))
     return ServiceMap(

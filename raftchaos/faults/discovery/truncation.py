@@ -1,6 +1,6 @@
 """Limit the size of an inventory that leaves its node. Nothing here performs I/O.
 
-Any user can start any number of programs and listeners. The users therefore share the room fairly, as in fair queuing,
+Any user can start any number of programs and listeners. The users therefore share the space fairly, as in fair queuing,
 so that one of them cannot displace the services of the others. The result says which names it may lack.
 """
 
@@ -21,9 +21,9 @@ from raftchaos.faults.results.inventory import (
 )
 
 MAX_SERVICE_BYTES: Final = 768 * 1024
-"""The room for the services with their namespaces and calls, as JSON. It holds about two thousand ordinary ones."""
+"""The size limit of the services with their namespaces and calls, as JSON. About two thousand ordinary ones fit."""
 MAX_TRANSLATION_BYTES: Final = 2 * 1024 * 1024
-"""The room for the translations, as JSON. With the services, they must fit into one message between peers."""
+"""The size limit of the translations, as JSON. With the services, they must fit into one message between peers."""
 MAX_OMITTED_NAMES: Final = 32_768
 _MAX_UNOWNED_LISTENERS: Final = 1_024
 """The limit for each namespace. Only a peer without root has more than a few."""
@@ -36,25 +36,25 @@ def truncate_inventory(inventory: NodeInventory) -> NodeInventory:
         for namespace in inventory.namespaces
     )
     inventory = replace(inventory, namespaces=namespaces)
-    kept = _fair_selection(inventory)
-    has_room_for_translations = _size(inventory.translations) <= MAX_TRANSLATION_BYTES
-    services = tuple(service for service in inventory.services if _key(service) in kept)
-    omitted = [service for service in inventory.services if _key(service) not in kept]
-    if not omitted and has_room_for_translations:
+    selected_keys = _fair_selection(inventory)
+    translations_fit = _size(inventory.translations) <= MAX_TRANSLATION_BYTES
+    services = tuple(service for service in inventory.services if _key(service) in selected_keys)
+    omitted = [service for service in inventory.services if _key(service) not in selected_keys]
+    if not omitted and translations_fit:
         return inventory
     checksums = {name_checksum(name) for service in omitted for name in (service.name, *service.aliases)}
-    can_list_omissions = has_room_for_translations and len(checksums) <= MAX_OMITTED_NAMES
+    can_list_omissions = translations_fit and len(checksums) <= MAX_OMITTED_NAMES
     inodes = {service.namespace for service in services} | {local.inode for local in namespaces if local.is_host}
     calls = tuple(
         call
         for call in inventory.calls
-        if (call.namespace, call.service) in kept or (call.service is None and call.namespace in inodes)
+        if (call.namespace, call.service) in selected_keys or (call.service is None and call.namespace in inodes)
     )
     return replace(
         inventory,
         services=services,
         namespaces=tuple(namespace for namespace in namespaces if namespace.inode in inodes),
-        translations=inventory.translations if has_room_for_translations else (),
+        translations=inventory.translations if translations_fit else (),
         calls=calls,
         omitted_names=tuple(sorted(checksums)) if can_list_omissions else None,
         gaps=(*inventory.gaps, DiscoveryGap(DiscoveryGapKind.TRUNCATED, ("services",))),
@@ -62,7 +62,7 @@ def truncate_inventory(inventory: NodeInventory) -> NodeInventory:
 
 
 def _fair_selection(inventory: NodeInventory) -> set[tuple[int, str]]:
-    """Return the services that fit if the user who has had the least room always adds the next one."""
+    """Return the services that fit if the user who has had the least space always adds the next one."""
     sizes = _sizes(inventory)
     bytes_by_starters = Counter[frozenset[int | None]]()
     finish_by_service = {}
@@ -70,13 +70,13 @@ def _fair_selection(inventory: NodeInventory) -> set[tuple[int, str]]:
         starters = frozenset(program.starter for program in service.programs)
         bytes_by_starters[starters] += sizes[_key(service)]
         finish_by_service[_key(service)] = bytes_by_starters[starters]
-    kept = set()
+    selected_keys = set()
     free_bytes = MAX_SERVICE_BYTES
     for key in sorted(finish_by_service, key=finish_by_service.__getitem__):
         if sizes[key] <= free_bytes:
-            kept.add(key)
+            selected_keys.add(key)
             free_bytes -= sizes[key]
-    return kept
+    return selected_keys
 
 
 def _sizes(inventory: NodeInventory) -> Counter[tuple[int, str]]:

@@ -260,11 +260,6 @@ def _renewal_messages(live_set: bytes, timeout: float) -> list[NetlinkMessage]:
     ]
 
 
-def expire(table: str, name: str) -> None:
-    """Deactivate an injection as if it had expired. A missing injection is not an error."""
-    netlink.transact([[(_DELETE_ELEMENT, 0, _live_set_attributes(table, name) + _live_elements(b""))]])
-
-
 def forward_classes(owner: socket.socket, table: str, interface: str, device_index_by_class: Mapping[int, int]) -> None:
     """Create a table that passes the packets of some traffic classes to other devices as they leave an interface.
 

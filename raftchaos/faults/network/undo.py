@@ -78,15 +78,6 @@ def delete_injection(step: dict[str, Any]) -> dict[str, int]:
     return result
 
 
-def expire_rules(step: dict[str, Any]) -> None:
-    """Deactivate an injection's rules without deleting them. Raises `RevertFailed`."""
-    try:
-        with contextlib.suppress(NamespaceGoneError):
-            netns.call_in(namespace_of_step(step), partial(nftables.expire, str(step["table"]), str(step["name"])))
-    except CommandError as error:
-        raise RevertFailed(f"the rules {step['name']} cannot be deactivated: {error}") from None
-
-
 def kill_delay_worker(step: dict[str, Any]) -> dict[str, int]:
     """Kill the process with the step's `token`, whose TUN devices and tables end with it. Raises `RevertFailed`."""
     if survivors := process_tree.kill_stressor(str(step["token"]), _KILL_TIMEOUT_SECONDS):

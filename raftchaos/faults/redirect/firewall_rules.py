@@ -163,7 +163,7 @@ def _property_of_expression(expression: bytes) -> SocketProperty | None:
 
 
 class _LegacyFirewall(NamedTuple):
-    """What differs between the two IP versions."""
+    """The properties of legacy iptables that differ between the two IP versions."""
 
     program: str
     names_file: str

@@ -133,7 +133,7 @@ class RedirectPlan:
 
     @property
     def access(self) -> TrafficAccess:
-        """What the redirect does to its traffic, whichever faults it has."""
+        """The access to its traffic that the redirect needs, whichever faults it has."""
         return TrafficAccess(
             connections=self.connections_label,
             readable_addresses=frozenset(str(endpoint.address) for endpoint in self.destinations),

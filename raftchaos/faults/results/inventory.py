@@ -67,7 +67,7 @@ class ServiceListener(ApiObject, frozen=True):
 
 
 class RelatedProcesses(ApiObject, frozen=True, kw_only=True):
-    """Those processes of a service that the same user has started, such as a master and its workers."""
+    """The processes of a service that the same user has started, such as a master and its workers."""
 
     starter: int | None
     """That user, or null for the system's units and containers, which only an administrator can set up."""

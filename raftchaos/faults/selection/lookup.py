@@ -21,7 +21,7 @@ _ADMINISTRATORS: Final = (None, 0)
 
 
 class OtherNodes(NamedTuple):
-    """What is known of the other nodes, from the view of one environment."""
+    """The facts about the other nodes, from the view of one environment."""
 
     inventories: Sequence[NodeInventory] = ()
     """The inventories of its nodes that have not failed."""

@@ -37,7 +37,7 @@ NOT_HTTP_HINT: Final = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TrafficAccess:
-    """What a fault does to the traffic of one target, beyond the failure that it imitates.
+    """The effects of a fault on the traffic of one target, beyond the failure that it imitates.
 
     The default stands for a fault that can neither read nor change traffic, such as one that drops or delays packets.
     """

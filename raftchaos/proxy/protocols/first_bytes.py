@@ -25,7 +25,7 @@ _SETTINGS_FRAME_HEADER: Final = re.compile(rb"\x00..\x04\x00\x00\x00\x00\x00", r
 
 
 class ShownProtocol(Enum):
-    """What the first bytes of a connection show."""
+    """The protocol that the first bytes of a connection show."""
 
     HTTP = auto()
     TLS = auto()

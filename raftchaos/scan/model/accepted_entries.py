@@ -77,7 +77,7 @@ class Acceptance:
         """Return the scope of a weakness that has been confirmed in a request.
 
         If nothing is accepted, further requests with the same weakness would not change the verdict. Otherwise a
-        finding must not keep the scan from testing a request for which nobody has accepted it.
+        finding must not keep the scan from testing a request for which it is not accepted.
         """
         if not (self.entries or self.accepts_all):
             return FindingScope()

@@ -59,5 +59,5 @@ def _equivalent_fingerprints(variant: Variant, finding: Finding) -> list[str]:
 
 
 def _without_damage(check: str, fingerprint: str) -> str:
-    """Return the part of a fingerprint that names its cause. Only that of a race goes on to name its damage."""
+    """Return the part of a fingerprint that names its cause. Only that of a race also names its damage."""
     return fingerprint.rpartition(":")[0] if check == "race_condition" else fingerprint
