@@ -134,7 +134,12 @@ def status_parts(status: ClusterStatus) -> list[Any]:
 
 def status_notes(status: ClusterStatus) -> list[Any]:
     """Return a line for each halt, problem and warning, and each fault that is active here or was left behind."""
+    from raftchaos.cluster.state_difference import describe_difference, difference_remedy
+
     parts: list[Any] = []
+    if (difference := status.state_difference) is not None:
+        parts.append(f"[red]error[/] {escape(describe_difference(difference))}")
+        parts.append(f"To repair it, {escape(difference_remedy(difference))}.")
     parts += [
         f"[red]halt[/] {escape(halt.id)} (received by {escape(halt.origin)}): {escape(halt.reason)}"
         for halt in status.halts

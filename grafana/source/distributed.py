@@ -34,12 +34,6 @@ NAME: Final = "raftchaos-distributed"
 PURPOSE: Final = "The cluster itself: nodes, leader, quorum, Raft log, and the tasks that it coordinates."
 VARIABLES: Final = ("node", "task")
 
-_HASHES: Final = (
-    f'count_values by (job, instance) ("index", {selector("raftchaos_raft_state_hash_index")}) '
-    f"* on (job, instance) group_left () {selector('raftchaos_raft_state_hash')}"
-)
-"""The hash of each peer's state, with its log index as a label."""
-
 _HEALTH_ROW: Final = Row(
     "Is the cluster healthy?",
     (
@@ -204,9 +198,9 @@ _AGREEMENT: Final = Row(
     "Do the peers agree, and reach each other?",
     (
         number(
-            "Different states at one index",
-            "Does the replicated state of two peers differ at the same index?",
-            Query(f"max(max by (job, index) ({_HASHES}) - min by (job, index) ({_HASHES}))"),
+            "Peers whose state differs",
+            "How many peers have another replicated state than the others at the same index?",
+            Query(f"sum({selector('raftchaos_raft_state_differs')})"),
             thresholds=BAD_IF_ANY,
             height=8,
         ),

@@ -58,6 +58,7 @@ _SAFE: Final = " * ".join(
         _never(f"({_SERVICE_HEALTH}) < {MIN_HEALTHY_SCORE}"),
         _never(f"{selector('raftchaos_limit_warning')} == {WarningLevel.IMMINENT}"),
         _never(f"{selector('raftchaos_analyst_stuck')} == 1"),
+        _never(f"{selector('raftchaos_raft_state_differs')} == 1"),
         _never(_UNKNOWN_OBJECTIVES),
     )
 )
@@ -69,8 +70,8 @@ ROWS: Final = (
             number(
                 "Safe to start",
                 "Is there one leader, a quorum, no halt, failed node, active fault, unconfirmed revert, stuck analyst, "
-                "unknown objective or warning about the next hour, and no node with traffic and a health below "
-                f"{MIN_HEALTHY_SCORE}?",
+                "differing state, unknown objective or warning about the next hour, and no node with traffic and a "
+                f"health below {MIN_HEALTHY_SCORE}?",
                 Query(f"min({_SAFE})"),
                 thresholds=GOOD_IF_ONE,
                 texts=YES_IS_GOOD,

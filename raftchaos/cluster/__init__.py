@@ -10,7 +10,7 @@ reads that state and proposes the next commands.
 - `reverts` decides whether faults may be called reverted.
 - `log_clock` supplies timestamps that do not jump during a task.
 - `client` calls the API of a cluster, and `messages` has the requests and responses.
-- `no_quorum` words the error for a request that found no quorum.
+- `no_quorum` words the error for a request that found no quorum, and `state_difference` that for unequal states.
 
 `state_machine`, `planning` and `leases` are deterministic and do no I/O, so the copies stay identical and a new leader
 continues where the old one stopped. DESIGN.md gives the reasons for the design.

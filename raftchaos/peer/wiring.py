@@ -42,6 +42,7 @@ from raftchaos.peer.agent.registration import Registration
 from raftchaos.peer.agent.revert_check import RevertChecker
 from raftchaos.peer.agent.scans import ScanRelay
 from raftchaos.peer.agent.scheduler import Scheduler
+from raftchaos.peer.agent.state_comparison import StateComparison
 from raftchaos.peer.api.auth import ListenerPolicy
 from raftchaos.peer.api.backend import PeerBackend
 from raftchaos.peer.api.events import EventFeed
@@ -170,6 +171,7 @@ class Peer:
             keep_result=monitoring.report_store.keep_scan,
         )
         self.membership = MembershipManager(peer_context)
+        self.state_comparison = StateComparison(peer_context)
         self.capability_checker = CapabilityChecker(peer_context, self.executor)
         self.readiness = ReadinessMonitor(
             directory,
@@ -204,6 +206,7 @@ class Peer:
             ),
             proxy_manager=self.proxies,
             membership=self.membership,
+            state_comparison=self.state_comparison,
             capability_checker=self.capability_checker,
             service_lookup=self.service_lookup,
             discovery=Discovery(containers),
@@ -357,6 +360,7 @@ class Peer:
                 self.scheduler.run(),
                 self.pod_replacements.run(),
                 self.membership.run(),
+                self.state_comparison.run(),
                 self.readiness.run(),
                 self.drift_checker.run(),
                 self.reporting.run(),

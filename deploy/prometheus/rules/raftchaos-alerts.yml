@@ -54,6 +54,14 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} is full: its proxies relay, but it does not vote or run faults."
           runbook_url: https://raftchaos.example/docs/guides/runbooks/disk-full.md
+      - alert: RaftchaosStateDiffers
+        # If a voter is too slow for one comparison, the others may lack a majority, and are all named until the next.
+        expr: raftchaos_raft_state_differs == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "The replicated state of {{ $labels.instance }} differs from that of other peers of {{ $labels.job }}."
+          runbook_url: https://raftchaos.example/docs/guides/runbooks/state-differs.md
       - alert: RaftchaosRevertFailed
         expr: sum by (job, instance, fault) (increase(raftchaos_revert_failures_total[5m])) > 0
         labels: {severity: critical}

@@ -169,6 +169,28 @@ tests:
             exp_annotations:
               summary: "Node n3 of j does not answer."
               runbook_url: https://raftchaos.example/docs/guides/runbooks/node-failed.md
+  - name: the state of one peer differs until it is replaced, and another is named for one comparison
+    interval: 5s
+    input_series:
+      - {series: 'raftchaos_raft_state_differs{job="j", instance="a"}', values: "0x5 1x17 0x24"}
+      - {series: 'raftchaos_raft_state_differs{job="j", instance="b"}', values: "0x13 1x1 0x32"}
+    alert_rule_test:
+      - {eval_time: 15s, alertname: RaftchaosStateDiffers, exp_alerts: []}
+      - eval_time: 75s
+        alertname: RaftchaosStateDiffers
+        exp_alerts:
+          - exp_labels: {severity: critical, job: j, instance: a}
+            exp_annotations:
+              summary: "The replicated state of a differs from that of other peers of j."
+              runbook_url: https://raftchaos.example/docs/guides/runbooks/state-differs.md
+      - {eval_time: 180s, alertname: RaftchaosStateDiffers, exp_alerts: []}
+  - name: all peers have the same state
+    interval: 5s
+    input_series:
+      - {series: 'raftchaos_raft_state_differs{job="j", instance="a"}', values: "0x43"}
+    alert_rule_test:
+      - {eval_time: 120s, alertname: RaftchaosStateDiffers, exp_alerts: []}
+
   - name: a disk is full for a minute
     interval: 5s
     input_series:

@@ -77,6 +77,17 @@ class NotificationCounts(ApiObject, frozen=True):
     """The number of notifications that were discarded undelivered because the queue was full."""
 
 
+class StateDifference(ApiObject, frozen=True):
+    """The nodes whose replicated states differ although they have applied the same log."""
+
+    index: int
+    """The log index at which the difference was first seen."""
+    nodes: tuple[str, ...]
+    """The nodes whose state differs from the majority's. Without a majority, these are all nodes that were compared."""
+    majority: tuple[str, ...]
+    """The voters that have the same state, if they are a majority. Otherwise it is empty."""
+
+
 class ClusterStatus(ApiResponse, frozen=True):
     """A summary of the responding peer and its cluster."""
 
@@ -143,6 +154,8 @@ class ClusterStatus(ApiResponse, frozen=True):
     """The faults that may be active on any node, including removed ones. The field is omitted if there are none."""
     incompatible_voters: tuple[str, ...] = ()
     """The voters whose release has another protocol, if the peer can reach no majority because of them."""
+    state_difference: StateDifference | None = None
+    """The result of the leader's latest comparison of the peers' states. The field is omitted if none differs."""
 
     def with_reachability(self, nodes: Iterable[NodeView]) -> tuple[NodeView, ...]:
         """Return the nodes, with those that did not answer for this status marked as not reachable.

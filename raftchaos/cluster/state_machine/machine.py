@@ -1,9 +1,6 @@
 """The replicated state machine, which applies committed Raft entries and publishes the resulting state.
 
 Each entry is decoded into a command, and repeated requests are deduplicated.
-
-A *checkpoint* is a hash of the state at some log index. Peers compare checkpoints to detect whether their states have
-diverged.
 """
 
 from __future__ import annotations
@@ -36,8 +33,6 @@ from raftchaos.common.text import shorten_message
 
 MAX_INTERNAL_ERRORS = 100
 """The number of messages about internal errors that are kept."""
-MIN_CHECKPOINT_INTERVAL = 16
-"""The smallest number of log entries between two checkpoints. A large state uses a longer interval."""
 
 
 class ReplicatedState:
@@ -66,12 +61,9 @@ class ReplicatedState:
         """
         self.internal_errors: deque[str] = deque(maxlen=MAX_INTERNAL_ERRORS)
         """Messages about internal errors (bugs in raftchaos), oldest first, for the peer to log and count."""
-        self.checkpoint: tuple[int, str] = (0, "")
-        """The log index and the state hash of the latest checkpoint.
-
-        The index is 0 until the first checkpoint. The interval between checkpoints grows with the size of the state, so
-        the cost per entry stays low.
-        """
+        self.kept_state: ClusterState | None = None
+        """The state that `keep_state_at` has asked for, or None if this peer cannot know it."""
+        self._kept_index = 0
         self.wall_ms = 0
         """The timestamp of the newest entry. It never decreases while a task is unfinished."""
         self._requests = ResultCache()
@@ -86,7 +78,6 @@ class ReplicatedState:
             # The restored snapshot already includes this entry.
             unknown_outcome = results.refuse(results.OUTCOME_UNKNOWN, f"the log entry {entry.index} was applied before")
             return unknown_outcome if cached_result is None else {**cached_result, "repeated": True}
-        self._update_checkpoint(entry.index - 1)
         if self.state.tasks:  # A new leader's clock may be slightly behind its predecessor's.
             entry = entry._replace(wall_ms=max(entry.wall_ms, self.wall_ms))
         self.wall_ms = entry.wall_ms
@@ -96,6 +87,7 @@ class ReplicatedState:
             self.incompatibility_reason = (
                 f"entry {entry.index} of the log is unknown to this release: {error}; {error.hint}"
             )
+            self.kept_state = None
             return results.refuse(results.INTERNAL, self.incompatibility_reason)
         except UsageError as error:
             self.applied_index = entry.index
@@ -134,6 +126,7 @@ class ReplicatedState:
         self.last_audited_index = restored.last_audited_index
         self.wall_ms = restored.wall_ms
         self._cached_hash = None
+        self.keep_state_at(self._kept_index)
         self.events.reset(restored.applied_index)
 
     def state_hash(self) -> str:
@@ -146,23 +139,13 @@ class ReplicatedState:
         self._cached_hash = (self.applied_index, digest)
         return digest
 
-    def _update_checkpoint(self, index: int) -> None:
-        """Take a checkpoint if one is due at or before the log index `index`.
+    def keep_state_at(self, index: int) -> None:
+        """Let `kept_state` follow the state up to the log index `index`, and no further.
 
-        The caller must ensure that no entry after `applied_index`, up to and including `index`, changes the state.
+        Once the log is applied up to that index, `kept_state` is the state at it, even if later entries have followed.
         """
-        previous_index, _ = self.checkpoint
-        if index < previous_index + MIN_CHECKPOINT_INTERVAL:
-            return
-        state = self.state
-        record_count = len(state.nodes) + len(state.tasks) + len(state.runs) + len(state.finished_tasks)
-        # The interval is a power of two, so that peers with different intervals still have some checkpoint indexes in
-        # common.
-        interval = max(MIN_CHECKPOINT_INTERVAL, 1 << record_count.bit_length())
-        checkpoint_index = index - index % interval
-        if checkpoint_index >= max(self.applied_index, previous_index + 1):
-            data = snapshot.pack(snapshot.Snapshot(checkpoint_index, state, ResultCache()))
-            self.checkpoint = checkpoint_index, hashlib.sha256(data).hexdigest()
+        self._kept_index = index
+        self.kept_state = self.state if self.applied_index <= index and not self.incompatibility_reason else None
 
     def _execute(self, entry: CommittedEntry, command: Command, caller: Caller | None) -> CommandResult:
         context = EntryContext(entry.index, entry.wall_ms, entry.term, caller)
@@ -191,6 +174,8 @@ class ReplicatedState:
         self.previous_state = self.state
         self.state = outcome.state
         self.applied_index = entry.index
+        if entry.index <= self._kept_index:
+            self.kept_state = self.state
         result: dict[str, Any] = outcome.result
         if not self._requests.contains(entry.request_id):
             self._requests.remember(entry.request_id, result)

@@ -8,6 +8,7 @@ A *halt* is an emergency stop of all faults, and a *freeze* is a period during w
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Iterable, Mapping
 from typing import Annotated, Any, Final, NamedTuple
 
@@ -158,6 +159,14 @@ def pack(snapshot: Snapshot) -> bytes:
             objectives=_values_sorted_by_key(state.objectives),
         )
     )
+
+
+def hash_state(state: ClusterState) -> str:
+    """Return the SHA-256 hash of a state's canonical encoding, in hexadecimal.
+
+    Cached results are left out. They contain messages, which a peer words anew if it applies its log after an upgrade.
+    """
+    return hashlib.sha256(pack(Snapshot(0, state, ResultCache()))).hexdigest()
 
 
 def unpack(data: bytes) -> Snapshot:

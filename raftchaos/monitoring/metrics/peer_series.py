@@ -20,12 +20,6 @@ from raftchaos.monitoring.metrics.counts import PeerCounters
 from raftchaos.monitoring.metrics.families import Family, by_label, family, histogram, unlabeled
 from raftchaos.monitoring.metrics.source import MetricsSource, ProcessUsage
 
-HASH_DIGITS = 12
-"""The number of leading hexadecimal digits of the state hash that are exported.
-
-Prometheus stores values as float64, which can hold this many digits exactly.
-"""
-
 
 def coordination_families(source: MetricsSource, counts: PeerCounters, now: float) -> Iterator[Family]:
     """Yield the families for the nodes, the leader and this peer's lease.
@@ -87,10 +81,8 @@ def raft_families(source: MetricsSource, counts: PeerCounters) -> Iterator[Famil
     yield histogram("raftchaos_raft_snapshot_seconds", counts.snapshot_durations)
     yield histogram("raftchaos_raft_tick_lag_seconds", counts.tick_delays)
     yield unlabeled("raftchaos_raft_election_timeout_seconds", replica_metrics.election_timeout)
-    # The checkpoint is the Raft index at which the replicated state was last hashed, and the resulting hash.
-    index, digest = source.checkpoint
-    yield unlabeled("raftchaos_raft_state_hash_index", index)
-    yield unlabeled("raftchaos_raft_state_hash", int(digest[:HASH_DIGITS] or "0", 16))
+    difference = source.state_difference
+    yield unlabeled("raftchaos_raft_state_differs", difference is not None and source.name in difference.nodes)
 
 
 def reporting_families(source: MetricsSource, counts: PeerCounters) -> Iterator[Family]:

@@ -11,6 +11,7 @@ from raftchaos.analytics.results.collection import CollectionState
 from raftchaos.analytics.results.objectives import ObjectiveAnalysis
 from raftchaos.analytics.results.views import HealthScore
 from raftchaos.cluster.leases.interface import Lease
+from raftchaos.cluster.messages.cluster import StateDifference
 from raftchaos.cluster.messages.faults import ActiveFault
 from raftchaos.cluster.replicated_log import ReplicaMetrics, ReplicaStatus
 from raftchaos.cluster.state_machine.state import ClusterState, HaltRecord
@@ -52,8 +53,8 @@ class MetricsSource(Protocol):
     def state(self) -> ClusterState: ...
 
     @property
-    def checkpoint(self) -> tuple[int, str]:
-        """The Raft index at which the replicated state was last hashed, and the resulting hash."""
+    def state_difference(self) -> StateDifference | None:
+        """The nodes whose replicated states differ, according to the leader's latest comparison."""
         ...
 
     @property

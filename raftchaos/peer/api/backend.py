@@ -19,7 +19,7 @@ from raftchaos.analytics.results.collection import CollectionState
 from raftchaos.analytics.results.objectives import ObjectiveAnalysis
 from raftchaos.cluster.consensus.replica import Replica
 from raftchaos.cluster.leases.interface import Lease
-from raftchaos.cluster.messages.cluster import JoinBody, JoinResponse
+from raftchaos.cluster.messages.cluster import JoinBody, JoinResponse, StateDifference
 from raftchaos.cluster.planning.admission import admit
 from raftchaos.cluster.replicated_log import ProposalResult
 from raftchaos.cluster.state_machine.apply.tasks import existing_task_result
@@ -45,6 +45,7 @@ from raftchaos.peer.agent.membership import MembershipManager
 from raftchaos.peer.agent.proxy_manager import ProxyManager
 from raftchaos.peer.agent.revert_check import RevertChecker
 from raftchaos.peer.agent.scans import ScanRelay
+from raftchaos.peer.agent.state_comparison import StateComparison
 from raftchaos.peer.api.events import EventFeed
 from raftchaos.peer.api.fanout import PeerFanout
 from raftchaos.peer.api.interface import ProxyRecord, raise_for_result
@@ -83,6 +84,7 @@ class PeerBackend:
     revert_checker: RevertChecker
     proxy_manager: ProxyManager
     membership: MembershipManager
+    state_comparison: StateComparison
     capability_checker: CapabilityChecker
     service_lookup: ServiceLookup
     executor: FaultExecutor
@@ -153,9 +155,9 @@ class PeerBackend:
         return self.collector.states()
 
     @property
-    def checkpoint(self) -> tuple[int, str]:
-        """The log index and state hash of the state machine's latest checkpoint."""
-        return self.peer.machine.checkpoint
+    def state_difference(self) -> StateDifference | None:
+        """The nodes whose replicated states differ, according to the leader's latest comparison."""
+        return self.state_comparison.difference
 
     @property
     def traffic(self) -> TrafficTotals:

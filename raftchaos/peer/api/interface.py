@@ -24,7 +24,7 @@ from raftchaos.analytics.results.objectives import ObjectiveAnalysis
 from raftchaos.analytics.results.views import HealthScore
 from raftchaos.analytics.spec.objective import PrometheusSource
 from raftchaos.cluster.messages.access import AuditLine, IssuedToken
-from raftchaos.cluster.messages.cluster import HaltResponse, JoinBody, JoinResponse
+from raftchaos.cluster.messages.cluster import HaltResponse, JoinBody, JoinResponse, StateDifference
 from raftchaos.cluster.messages.faults import ActiveFault
 from raftchaos.cluster.messages.reverts import RevertConfirmation
 from raftchaos.cluster.messages.temporary_proxies import TemporaryProxyBody
@@ -434,6 +434,11 @@ class PeerServices(Protocol):
 
     def state_hash(self) -> str:
         """Return the hexadecimal hash of `state`, which is the same on all peers at the same index."""
+        ...
+
+    @property
+    def state_difference(self) -> StateDifference | None:
+        """The nodes whose replicated states differ, according to the leader's latest comparison."""
         ...
 
     def status(self) -> ReplicaStatus:

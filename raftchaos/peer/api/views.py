@@ -62,6 +62,8 @@ def status_view(services: PeerServices, survey: Survey, envelope_fields: Envelop
     unsafe_reasons = list(_unsafe_reasons(state, replica, faults, survey, halted=bool(halts)))
     if health.is_expected_by_other_cluster:
         unsafe_reasons.append("another cluster takes this peer for one of its members")
+    if services.state_difference is not None:
+        unsafe_reasons.append(f"the replicated state differs at {format_names(services.state_difference.nodes)}")
     return ClusterStatus(
         name=services.name,
         version=VERSION,
@@ -93,6 +95,7 @@ def status_view(services: PeerServices, survey: Survey, envelope_fields: Envelop
         last_term=replica.last_term,
         last_index=replica.last_index,
         state_hash=services.state_hash(),
+        state_difference=services.state_difference,
         warnings=survey.warnings,
         objectives=survey.objectives(state.objectives.values()),
         unchecked_nodes=survey.unchecked_nodes,

@@ -13,7 +13,7 @@ from raftchaos.analytics.results.collection import CollectionState
 from raftchaos.analytics.results.objectives import ObjectiveAnalysis
 from raftchaos.analytics.results.views import HealthScore
 from raftchaos.cluster.leases.node_lease import NodeLease
-from raftchaos.cluster.messages.cluster import Quorum
+from raftchaos.cluster.messages.cluster import Quorum, StateDifference
 from raftchaos.cluster.messages.faults import ActiveFault
 from raftchaos.cluster.replicated_log import CommittedEntry, ReplicaMetrics, ReplicaStatus
 from raftchaos.cluster.state_machine import commands
@@ -62,15 +62,12 @@ class FakeMetricsSource:
     analyses: dict[str, ObjectiveAnalysis] = field(default_factory=dict)
     collection: dict[str, CollectionState] = field(default_factory=dict)
     traffic: TrafficTotals = field(default_factory=TrafficTotals)
+    state_difference: StateDifference | None = None
     members_behind: dict[str, int] = field(default_factory=dict)
 
     @property
     def state(self) -> ClusterState:
         return self.machine.state
-
-    @property
-    def checkpoint(self) -> tuple[int, str]:
-        return self.machine.checkpoint
 
     def status(self) -> ReplicaStatus:
         quorum = Quorum(("node-1", "node-2", "node-3"), ("node-1", "node-2"), True, 0)

@@ -247,6 +247,10 @@ class FakePeer:
     def applied_index(self) -> int:
         return self.machine.applied_index
 
+    @property
+    def state_difference(self) -> None:
+        return None
+
     def state_hash(self) -> str:
         return self.machine.state_hash()
 

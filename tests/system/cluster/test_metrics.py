@@ -27,6 +27,7 @@ UNCHANGED: Final = {
     "raftchaos_node_drained": "nobody drains a node here",
     "raftchaos_halted": "nobody halts",
     "raftchaos_raft_disk_full": "no disk fills up",
+    "raftchaos_raft_state_differs": "all peers have the same state",
     "raftchaos_insecure": "the peers have certificates",
     "raftchaos_oldest_request_age_seconds": "0 unless one is open when a second ends",
     "raftchaos_raft_observers": "all three vote",

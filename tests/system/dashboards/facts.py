@@ -111,7 +111,7 @@ DISTRIBUTED: Final[dict[str, Fact]] = {
     ),
     "Event loop lag": lambda data, record: len(data.series) == NODES and data.peak <= 1,
     "Heartbeats": lambda data, record: data.names("node", 0.5) == NODE_NAMES,
-    "Different states at one index": lambda data, record: set(data.values) == {0},
+    "Peers whose state differs": lambda data, record: set(data.values) == {0},
     "Links between voters": lambda data, record: (
         len(data.series) == NODES * (NODES - 1) and data.of(peer=record.killed).least == 0
     ),

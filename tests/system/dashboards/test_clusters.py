@@ -133,9 +133,9 @@ def test_it_is_not_safe_to_start_while_there_is_a_warning(check_panels: Callable
 
 
 def test_two_clusters_are_kept_separate(check_panels: Callable[..., None]) -> None:
-    """Both are healthy and have different states at the same index. One has used up its blast radius."""
-    east = {**HEALTHY, "raft_state_hash_index": 60, "raft_state_hash": 111, "leader_changes_total": 1}
-    west = {**HEALTHY, "raft_state_hash_index": 60, "raft_state_hash": 222, "leader_changes_total": 1}
+    """Both are healthy. One has used up its blast radius."""
+    east = {**HEALTHY, "raft_state_differs": 0, "leader_changes_total": 1}
+    west = {**HEALTHY, "raft_state_differs": 0, "leader_changes_total": 1}
     check_panels(
         peer_series("east", 3, blast_radius_nodes=2, blast_radius_limit_nodes=2, **east)
         | peer_series("west", 5, blast_radius_nodes=0, blast_radius_limit_nodes=5, **west),
@@ -143,16 +143,18 @@ def test_two_clusters_are_kept_separate(check_panels: Callable[..., None]) -> No
             ("overview", "Safe to start"): {"{}": 1},
             ("distributed", "Leaders"): {'{job="east"}': 1, '{job="west"}': 1},
             ("distributed", "Active nodes"): {"{}": 8},
-            ("distributed", "Different states at one index"): {"{}": 0},
+            ("distributed", "Peers whose state differs"): {"{}": 0},
             ("orchestration", "Blast radius used"): {"{}": 1},
         },
     )
 
 
 def test_diverging_states_are_shown(check_panels: Callable[..., None]) -> None:
-    peers = peer_series("east", 3, raft_state_hash_index=60, raft_state_hash=111)
-    peers['raftchaos_raft_state_hash{job="east", instance="east-2"}'] = "115x60"
-    check_panels(peers, {("distributed", "Different states at one index"): {"{}": 4}})
+    peers = peer_series("east", 3, raft_state_differs=0, **HEALTHY)
+    peers['raftchaos_raft_state_differs{job="east", instance="east-2"}'] = "1x60"
+    check_panels(
+        peers, {("distributed", "Peers whose state differs"): {"{}": 1}, ("overview", "Safe to start"): {"{}": 0}}
+    )
 
 
 def test_a_voter_that_is_cut_off_does_not_speak_for_the_cluster(check_panels: Callable[..., None]) -> None:

@@ -16,6 +16,7 @@ from raftchaos.analytics.results.collection import CollectionState, CollectionSt
 from raftchaos.analytics.results.objectives import ObjectiveAnalysis, SeriesAnalysis
 from raftchaos.analytics.results.views import Crossing, Insight, InsightStatus, NoInsightReason, Prediction
 from raftchaos.cluster.leases.node_lease import NodeLease
+from raftchaos.cluster.messages.cluster import StateDifference
 from raftchaos.cluster.messages.faults import ActiveFault
 from raftchaos.cluster.state_machine import commands
 from raftchaos.cluster.state_machine.state import HaltRecord
@@ -236,26 +237,12 @@ def test_only_a_leader_reports_lagging_members(source: FakeMetricsSource, metric
     assert scrape(metrics)[key("raftchaos_raft_member_lag_entries", node="node-2")] == 3
 
 
-def test_peers_hash_their_state_at_the_same_index(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
-    other = FakeMetricsSource()
-    start = source.machine.snapshot()
-    for peer in (source, other):
-        peer.machine.restore(start)
-        for number in range(20):
-            peer.submit(f"t-{number}")
-    samples = scrape(metrics)
-    assert samples[key("raftchaos_raft_state_hash_index")] == 16
-    state_hash = samples[key("raftchaos_raft_state_hash")]
-    assert state_hash == int(state_hash) > 0
-    assert other.checkpoint == source.checkpoint
-    third = FakeMetricsSource()
-    third.machine.restore(source.machine.snapshot())
-    third.machine.state = replace(third.state, leader_ms=1)
-    for number in range(20, 60):
-        source.submit(f"t-{number}")
-        third.submit(f"t-{number}")
-    assert third.checkpoint[0] == source.checkpoint[0] > 16
-    assert third.checkpoint[1] != source.checkpoint[1]
+def test_a_peer_reports_only_whether_its_own_state_differs(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
+    assert scrape(metrics)[key("raftchaos_raft_state_differs")] == 0
+    source.state_difference = StateDifference(7, nodes=("node-2",), majority=("node-1", "node-3"))
+    assert scrape(metrics)[key("raftchaos_raft_state_differs")] == 0
+    source.state_difference = StateDifference(7, nodes=("node-1",), majority=("node-2", "node-3"))
+    assert scrape(metrics)[key("raftchaos_raft_state_differs")] == 1
 
 
 def test_wanted_and_observed_faults_are_both_exported(source: FakeMetricsSource, metrics: MetricsExporter) -> None:

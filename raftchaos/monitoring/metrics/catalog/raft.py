@@ -80,16 +80,9 @@ METRICS: Final = (
         "It grows while heartbeats are late or elections recur",
     ),
     Metric(
-        "raftchaos_raft_state_hash_index",
+        "raftchaos_raft_state_differs",
         "gauge",
-        "index",
-        "Index at which this peer last hashed its state; 0 before the first time",
-    ),
-    Metric(
-        "raftchaos_raft_state_hash",
-        "gauge",
-        "48 bits",
-        "The first 48 bits of the state's hash. If peers with the same release and `raftchaos_raft_state_hash_index` "
-        "have different hashes, their states have diverged",
+        "0 or 1",
+        "Whether the leader has found that this peer's replicated state differs from that of others at the same index",
     ),
 )
