@@ -80,7 +80,7 @@ async def answer(replica: Replica, request: dict[str, Any]) -> dict[str, Any]:
 
     match request["do"]:
         case "add":
-            await replica.add_voter(request["name"], request["address"], timeout=TIMEOUT)
+            await replica.membership_changes.add_voter(request["name"], request["address"], timeout=TIMEOUT)
         case "write_once":
             await write(str(time.perf_counter()))
         case "write":

@@ -48,7 +48,7 @@ def command(file: Path, data_dir: Path, name: str | None, raft_listen: str, adve
     """
     from raftchaos.common.system.clock import SystemClock
     from raftchaos.peer.config import check_name, default_name
-    from raftchaos.peer.lifecycle.membership import advertised_address
+    from raftchaos.peer.lifecycle.join import advertised_address
     from raftchaos.peer.lifecycle.recovery import read_backup, restore
 
     peer_name = name or default_name()

@@ -112,8 +112,40 @@ class ReplicaMetrics(NamedTuple):
     """Whether this peer is connected to each other voter, by name."""
 
 
+class MembershipChanger(Protocol):
+    """Changes the members and the leader of a replicated log. `consensus.conf_change` implements it."""
+
+    async def add_voter(self, name: str, raft_address: str, *, timeout: float) -> None:
+        """Add a voter, or promote an observer. Only the leader may call this, for one change at a time.
+
+        Raises:
+            Refused: If there would be more than `limits.MAX_VOTERS` voters.
+        """
+        ...
+
+    async def add_observer(self, name: str, raft_address: str, *, timeout: float) -> None:
+        """Add a member that does not vote. Only the leader may call this, for one change at a time."""
+        ...
+
+    async def remove_member(self, name: str, *, timeout: float) -> None:
+        """Remove a voter or observer. Only the leader may call this.
+
+        A leader that removes itself first hands over leadership.
+        """
+        ...
+
+    async def transfer_leadership(self, *, timeout: float) -> bool:
+        """Transfer leadership to the most up-to-date reachable voter, and return whether it happened in time."""
+        ...
+
+
 class ReplicatedLog(Protocol):
     """The replicated log, as other components use it. All methods are called from the event loop's thread."""
+
+    @property
+    def membership_changes(self) -> MembershipChanger:
+        """The operations that add and remove members, and transfer the leadership."""
+        ...
 
     def status(self) -> ReplicaStatus:
         """Return the current status. The call is cheap."""
@@ -181,33 +213,10 @@ class ReplicatedLog(Protocol):
         """Register a callback for changes of leader, term, connections or quorum."""
         ...
 
-    async def add_voter(self, name: str, raft_address: str, *, timeout: float) -> None:
-        """Add a voter, or promote an observer. Only the leader may call this, for one change at a time.
-
-        Raises:
-            Refused: If there would be more than `limits.MAX_VOTERS` voters.
-        """
-        ...
-
-    async def add_observer(self, name: str, raft_address: str, *, timeout: float) -> None:
-        """Add a member that does not vote. Only the leader may call this, for one change at a time."""
-        ...
-
-    async def remove_member(self, name: str, *, timeout: float) -> None:
-        """Remove a voter or observer. Only the leader may call this.
-
-        A leader that removes itself first hands over leadership.
-        """
-        ...
-
     def replication_lag(self) -> dict[str, int]:
         """Return how many committed entries each other member may lack, or {} if this peer does not lead."""
         ...
 
     def set_address(self, name: str, raft_address: str) -> None:
         """Change the `HOST:PORT` at which a peer is contacted."""
-        ...
-
-    async def transfer_leadership(self, *, timeout: float) -> bool:
-        """Transfer leadership to the most up-to-date reachable voter, and return whether it happened in time."""
         ...

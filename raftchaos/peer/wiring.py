@@ -57,9 +57,10 @@ from raftchaos.peer.health.readiness import ReadinessMonitor
 from raftchaos.peer.kubernetes.orphan_cleanup import revert_for_lost_nodes
 from raftchaos.peer.lifecycle.address_book import keep_address_book
 from raftchaos.peer.lifecycle.handover import Handover
+from raftchaos.peer.lifecycle.join import advertised_address, wait_for_membership
 from raftchaos.peer.lifecycle.join_hint import startup_message
-from raftchaos.peer.lifecycle.membership import PeerReplica, advertised_address, wait_for_membership
 from raftchaos.peer.lifecycle.owned_tasks import cancel_abandoned_tasks
+from raftchaos.peer.lifecycle.peer_replica import PeerReplica
 from raftchaos.peer.lifecycle.reload import Reloader
 from raftchaos.peer.lifecycle.shutdown import ShutdownMonitor
 from raftchaos.peer.observation.probe_manager import Monitoring
@@ -404,7 +405,7 @@ class Peer:
             runs = ", ".join(sorted({fault.run for fault in self.agent.unreverted_faults()}))
             LOGGER.warning("not reverted yet: %s; to try again, run `raftchaos fault revert --all`", runs)
         if self.replica.status().leader_ready:
-            await self.replica.transfer_leadership(timeout=HANDOVER_TIMEOUT)
+            await self.replica.membership_changes.transfer_leadership(timeout=HANDOVER_TIMEOUT)
         # If a fault could not be reverted, the reaper outlives this process and keeps trying.
         await self.data_plane.reaper.stop()
 

@@ -676,7 +676,7 @@ MUTANTS = (
     ),
     Mutant(
         "a removed peer learns of its removal",
-        "cluster.consensus.raft.membership:Membership.follow_log",
+        "cluster.consensus.raft.peer_tracker:PeerTracker.follow_log",
         "is_leader",
         FLOW_CONTROL,
     ),
@@ -709,7 +709,7 @@ MUTANTS = (
     ),
     Mutant(
         "peers detect a forgotten incarnation",
-        "peer.lifecycle.membership:PeerReplica.on_peer_message",
+        "peer.lifecycle.peer_replica:PeerReplica.on_peer_message",
         "previous_incarnation",
         "unit/peer/test_peer_membership.py",
         "is_unknown_start = False",
@@ -763,7 +763,7 @@ MUTANTS = (
     # ---- joining
     Mutant(
         "a new peer does not inherit the membership of its name",
-        "peer.lifecycle.membership:is_admitted",
+        "peer.lifecycle.join:is_admitted",
         "was_admitted",
         "simulation/test_newcomer.py",
         "True",
@@ -841,14 +841,14 @@ MUTANTS = (
     ),
     Mutant(
         "a proposing peer checks the version gate",
-        "peer.lifecycle.membership:PeerReplica.propose",
+        "peer.lifecycle.peer_replica:PeerReplica.propose",
         "version_gate",
         "simulation/test_releases_side_by_side.py",
         "pass",
     ),
     Mutant(
         "the leader checks the version gate",
-        "peer.lifecycle.membership:PeerReplica.propose_as_leader",
+        "peer.lifecycle.peer_replica:PeerReplica.propose_as_leader",
         "version_gate",
         "simulation/test_releases_side_by_side.py",
         "pass",

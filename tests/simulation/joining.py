@@ -1,4 +1,4 @@
-"""Simulated join requests. The product's `raftchaos.peer.lifecycle.membership` handles the responses."""
+"""Simulated join requests. The product's `raftchaos.peer.lifecycle.join` handles the responses."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ POLL_INTERVAL_SECONDS = 0.05
 
 
 class Settings(NamedTuple):
-    """The subset of a peer's settings that `raftchaos.peer.lifecycle.membership` reads."""
+    """The subset of a peer's settings that `raftchaos.peer.lifecycle.join` reads."""
 
     machine: Machine
     name: str
@@ -35,7 +35,7 @@ def _send_join_request(machine: Machine, identity: StoredIdentity, peer: PeerPro
 
     async def call() -> None:
         try:
-            answers.append(await peer.services.join(request))
+            answers.append(await peer.services.admission.admit(request))
         except RaftchaosError as error:
             answers.append(error)
 
@@ -46,7 +46,7 @@ def _send_join_request(machine: Machine, identity: StoredIdentity, peer: PeerPro
 async def request_join_once(settings: Settings, identity: StoredIdentity, keys: None = None) -> dict[str, Any]:
     """Ask a random peer to admit this machine, and raise the error if it refuses.
 
-    This replaces `membership._request_join`. Simulated peers have no keys.
+    This replaces `join._request_join`. Simulated peers have no keys.
     """
     machine = settings.machine
     peers = [peer for peer in machine.cluster.peers() if peer.machine is not machine]

@@ -39,7 +39,8 @@ from raftchaos.peer.agent.sample_reporter import SampleReporter
 from raftchaos.peer.agent.scheduler import Scheduler
 from raftchaos.peer.api.backend import PeerBackend
 from raftchaos.peer.api.survey import Survey
-from raftchaos.peer.lifecycle.membership import PeerReplica, wait_for_membership
+from raftchaos.peer.lifecycle.join import wait_for_membership
+from raftchaos.peer.lifecycle.peer_replica import PeerReplica
 from raftchaos.peer.lifecycle.shutdown import ShutdownMonitor
 from raftchaos.peer.wiring import HANDOVER_TIMEOUT
 from tests.simulation.effects import BURN, STRIKE, BurnFault, RedirectFault, StrikeFault
@@ -315,7 +316,7 @@ class PeerProcess:
         async def leave() -> None:
             await self.agent.stop()
             if self.replica.status().leader_ready:
-                await self.replica.transfer_leadership(timeout=HANDOVER_TIMEOUT)
+                await self.replica.membership_changes.transfer_leadership(timeout=HANDOVER_TIMEOUT)
             self.exit_reason = STOPPED
             self._main_task.cancel()
             await asyncio.wait([self._main_task])

@@ -18,7 +18,7 @@ from raftchaos.cluster.consensus.transport import handshake
 from raftchaos.common.system.threads import ComputeThread
 from raftchaos.faults.journal import plan
 from raftchaos.faults.reaper import main as reaper_main
-from raftchaos.peer.lifecycle import membership
+from raftchaos.peer.lifecycle import join
 from tests.simulation.joining import request_join_once
 from tests.simulation.process_loop import ProcessLoop
 
@@ -93,7 +93,7 @@ def installed(
             mock.patch.object(os, "fsync", sync),
             mock.patch.object(os, "fdatasync", sync),
             mock.patch.object(hard_state, "file_identity", file_identity),
-            mock.patch.object(membership, "_request_join", request_join_once),
+            mock.patch.object(join, "_request_join", request_join_once),
             mock.patch.object(handshake, "time", types.SimpleNamespace(monotonic=lambda: 0.0)),
         ):
             yield

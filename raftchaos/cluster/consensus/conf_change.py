@@ -24,20 +24,28 @@ _REMOVAL_REQUEST_INTERVAL: Final = 0.1
 
 
 class MembershipChanges:
-    """Makes one membership change at a time. `cluster.replicated_log.ReplicatedLog` documents the public methods."""
+    """Makes one membership change at a time. Implements `cluster.replicated_log.MembershipChanger`."""
 
     def __init__(
-        self, node: RaftNode, waiters: Waiters, *, no_quorum: Callable[[str], NoQuorum], is_removed: Callable[[], bool]
+        self,
+        node: RaftNode,
+        waiters: Waiters,
+        *,
+        check_running: Callable[[], None],
+        no_quorum: Callable[[str], NoQuorum],
+        is_removed: Callable[[], bool],
     ) -> None:
         """Create the object that makes the changes for `node`.
 
         Args:
+            check_running: Raises `NoQuorum` if the replica has stopped, or its disk is full.
             no_quorum: Builds the error for a missing quorum, given a sentence that says what was not done.
             is_removed: Returns whether this peer was removed, according to its log or to the other voters.
         """
         self._node = node
         self._state = node.state
         self._waiters = waiters
+        self._check_running = check_running
         self._no_quorum = no_quorum
         self._is_removed = is_removed
         self._in_progress = False
@@ -72,20 +80,22 @@ class MembershipChanges:
 
     # Adding
 
-    async def add_voter(self, name: str, address: str, timeout: float) -> None:
+    async def add_voter(self, name: str, raft_address: str, *, timeout: float) -> None:
         """Add a voter, or promote an observer."""
+        self._check_running()
         voters = self._state.configuration.voters
         if name not in voters and len(voters) >= limits.MAX_VOTERS:
             raise Refused(
                 f"{name} cannot vote: there are {len(voters)} voters, and at most {limits.MAX_VOTERS} are allowed",
                 hint=RunCommand("keep it as an observer, or remove a voter first", "raftchaos node remove NAME"),
             )
-        await self._add(MemberChange(VOTER_CHANGE, "add", name, address), voters.get(name), timeout)
+        await self._add(MemberChange(VOTER_CHANGE, "add", name, raft_address), voters.get(name), timeout)
 
-    async def add_observer(self, name: str, address: str, timeout: float) -> None:
+    async def add_observer(self, name: str, raft_address: str, *, timeout: float) -> None:
         """Add an observer, unless the peer is a member already."""
+        self._check_running()
         existing_address = self._state.configuration.members.get(name)
-        await self._add(MemberChange(OBSERVER_CHANGE, "add", name, address), existing_address, timeout)
+        await self._add(MemberChange(OBSERVER_CHANGE, "add", name, raft_address), existing_address, timeout)
 
     async def _add(self, change: MemberChange, existing_address: str | None, timeout: float) -> None:
         """Let a new member catch up as a learner, then append the change and wait until it is applied."""
@@ -101,7 +111,7 @@ class MembershipChanges:
         term = self._state.term
         entry_index = None
         self._in_progress = True
-        node.membership.add_learner(name, change.address)
+        node.peer_tracker.add_learner(name, change.address)
         try:
             async with asyncio.timeout(timeout):
                 await self._wait_as_leader(term, lambda: self._has_caught_up(name))
@@ -119,7 +129,7 @@ class MembershipChanges:
             ) from None
         finally:
             self._in_progress = False
-            node.membership.remove_learner(name)
+            node.peer_tracker.remove_learner(name)
 
     def _has_caught_up(self, name: str) -> bool:
         state = self._state
@@ -127,8 +137,9 @@ class MembershipChanges:
 
     # Removing
 
-    async def remove_member(self, name: str, timeout: float) -> None:
+    async def remove_member(self, name: str, *, timeout: float) -> None:
         """Remove a voter or an observer."""
+        self._check_running()
         state = self._state
         if name == state.name:
             await self._remove_self(timeout)
@@ -175,7 +186,7 @@ class MembershipChanges:
         if state.is_only_voter:
             raise Refused("the last voter cannot be removed", hint="stop the peer and delete its data directory")
         deadline = asyncio.get_running_loop().time() + timeout
-        if state.is_leader and not await self.transfer_leadership(timeout):
+        if state.is_leader and not await self.transfer_leadership(timeout=timeout):
             raise self._no_quorum(f"{state.name} was not removed: no other voter took over")
         while state.name in state.configuration and asyncio.get_running_loop().time() < deadline:
             if state.leader is not None and not state.is_leader:
@@ -198,8 +209,9 @@ class MembershipChanges:
 
     # Leadership
 
-    async def transfer_leadership(self, timeout: float) -> bool:
+    async def transfer_leadership(self, *, timeout: float) -> bool:
         """Hand the leadership to another voter, and return whether this peer has stopped leading."""
+        self._check_running()
         state = self._state
         successor = self._node.leader.best_successor()
         if not state.is_leader or successor is None:

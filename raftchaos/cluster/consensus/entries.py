@@ -23,7 +23,7 @@ VOTER_CHANGE: Final = b"\x02"
 OBSERVER_CHANGE: Final = b"\x10"
 MEMBER_CHANGES: Final = (VOTER_CHANGE, OBSERVER_CHANGE)
 
-# PySyncObj numbers the `@replicated` methods of `raft.state_machine.ReplicatedCommands` in alphabetical order.
+# PySyncObj numbers the `@replicated` methods of `raft.replicated_commands.ReplicatedCommands` in alphabetical order.
 APPLY_COMMAND: Final = 0
 CONFIRM_RECOVERY: Final = 1
 

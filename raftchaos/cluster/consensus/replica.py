@@ -93,8 +93,12 @@ class Replica:
         )
         self._proposals = Proposals(self.node, self.status)
         self._reads = Reads(self.node, self.waiters, config.incarnation)
-        self._changes = MembershipChanges(
-            self.node, self.waiters, no_quorum=self._no_quorum, is_removed=lambda: self.removed
+        self.membership_changes = MembershipChanges(
+            self.node,
+            self.waiters,
+            check_running=self._check_running,
+            no_quorum=self._no_quorum,
+            is_removed=lambda: self.removed,
         )
 
     # Life cycle
@@ -212,7 +216,7 @@ class Replica:
     @property
     def members(self) -> dict[str, str]:
         """The name and Raft address of every voter."""
-        return self.node.membership.voters
+        return self.node.peer_tracker.voters
 
     @property
     def configuration_index(self) -> int:
@@ -257,7 +261,7 @@ class Replica:
     @property
     def removed(self) -> bool:
         """Whether this peer was removed from the cluster, according to its own log or to the other voters."""
-        return self.node.membership.removal_committed or self.refused
+        return self.node.peer_tracker.removal_committed or self.refused
 
     @property
     def recovering(self) -> bool:
@@ -350,26 +354,6 @@ class Replica:
         return index
 
     # Members
-
-    async def add_voter(self, name: str, raft_address: str, *, timeout: float) -> None:
-        """Send the log to a running peer, and then make that peer a voter."""
-        self._check_running()
-        await self._changes.add_voter(name, raft_address, timeout)
-
-    async def add_observer(self, name: str, raft_address: str, *, timeout: float) -> None:
-        """Send the log to a running peer, and then make that peer an observer."""
-        self._check_running()
-        await self._changes.add_observer(name, raft_address, timeout)
-
-    async def remove_member(self, name: str, *, timeout: float) -> None:
-        """Remove a voter or an observer. To remove itself, a leader first transfers leadership to another voter."""
-        self._check_running()
-        await self._changes.remove_member(name, timeout)
-
-    async def transfer_leadership(self, *, timeout: float) -> bool:
-        """Transfer leadership to the most up-to-date voter, and return whether that happened before the timeout."""
-        self._check_running()
-        return await self._changes.transfer_leadership(timeout)
 
     def set_address(self, name: str, raft_address: str) -> None:
         """Use a new address for future connections to a member. Do nothing if `name` is not a member."""
@@ -466,7 +450,7 @@ class Replica:
             case "read_index_reply":
                 self._reads.on_reply(peer, message)
             case "remove_me":
-                self._changes.on_removal_request(peer)
+                self.membership_changes.on_removal_request(peer)
 
     # Methods that the network calls; see `transport.tcp.NetworkListener`
 

@@ -80,7 +80,7 @@ def replica_metrics(node: RaftNode) -> ReplicaMetrics:
         entries=len(state.journal),
         apply_lag=max(0, commit_index - state.library.applied_index),
         election_timeout=state.timeouts.election_min,
-        links={name: name in state.connected for name in sorted(node.membership.voters) if name != state.name},
+        links={name: name in state.connected for name in sorted(node.peer_tracker.voters) if name != state.name},
     )
 
 
@@ -103,7 +103,7 @@ def replication_lag(node: RaftNode) -> dict[str, int]:
 
 def incompatible_voters(node: RaftNode, refused_by: Mapping[str, Refusal]) -> tuple[str, ...]:
     """Return the sorted names of the voters with another protocol, or nothing if the others are a majority."""
-    voters = node.membership.voters
+    voters = node.peer_tracker.voters
     names = sorted(name for name, refusal in refused_by.items() if name in voters and refusal.is_about_protocol)
     has_majority = len(voters) - len(names) > len(voters) // 2
     return () if has_majority else tuple(names)
@@ -117,7 +117,7 @@ def is_refused_as_member(node: RaftNode, refused_by: Mapping[str, Refusal]) -> b
     """
     if not refused_by:
         return False
-    other_voters = node.membership.voters.keys() - {node.state.name}
+    other_voters = node.peer_tracker.voters.keys() - {node.state.name}
     refusing_voters = [
         name
         for name, refusal in refused_by.items()

@@ -275,7 +275,9 @@ class MembershipManager:
                 f"{name} is not a member yet", hint="wait until `raftchaos node list` shows it as an observer"
             )
         async with self._change_lock:
-            await self._peer.log.add_voter(name, node.raft_address, timeout=_PROMOTION_TIMEOUT_SECONDS)
+            await self._peer.log.membership_changes.add_voter(
+                name, node.raft_address, timeout=_PROMOTION_TIMEOUT_SECONDS
+            )
 
     def _unknown_node_error(self, name: str) -> NotFound:
         names = ", ".join(sorted(self._peer.state.nodes))
@@ -307,7 +309,7 @@ class MembershipManager:
             if name not in _members(self._peer.log.status()):
                 return
             try:
-                await self._peer.log.remove_member(name, timeout=limits.MEMBERSHIP_TIMEOUT)
+                await self._peer.log.membership_changes.remove_member(name, timeout=limits.MEMBERSHIP_TIMEOUT)
             except (Refused, NoQuorum) as error:
                 raise OutcomeUnknown(
                     f"{name} has left the node registry, but is still a Raft member: {error.message}",
@@ -354,7 +356,8 @@ class MembershipManager:
         method, the peer is queued again.
         """
         as_observer = joiner.wants_to_observe or len(self._peer.log.status().quorum.voters) >= limits.MAX_VOTERS
-        add_member = self._peer.log.add_observer if as_observer else self._peer.log.add_voter
+        changes = self._peer.log.membership_changes
+        add_member = changes.add_observer if as_observer else changes.add_voter
         task = asyncio.create_task(add_member(name, joiner.address, timeout=limits.MEMBERSHIP_TIMEOUT))
         self._add_member_task = task
         try:

@@ -19,7 +19,7 @@ from raftchaos.analytics.results.collection import CollectionState
 from raftchaos.analytics.results.objectives import ObjectiveAnalysis
 from raftchaos.cluster.consensus.replica import Replica
 from raftchaos.cluster.leases.interface import Lease
-from raftchaos.cluster.messages.cluster import JoinBody, JoinResponse, StateDifference
+from raftchaos.cluster.messages.cluster import StateDifference
 from raftchaos.cluster.planning.admission import admit
 from raftchaos.cluster.replicated_log import ProposalResult
 from raftchaos.cluster.state_machine.apply.tasks import existing_task_result
@@ -62,8 +62,8 @@ from raftchaos.peer.observation.analytics_feed import AnalyticsFeed
 from raftchaos.peer.observation.probe_manager import ProbeMultiplexer
 from raftchaos.peer.observation.report_store import ReportStore
 from raftchaos.peer.security.access import AccessManager
+from raftchaos.peer.security.admission import Admission
 from raftchaos.peer.security.identity import PeerIdentity
-from raftchaos.peer.security.join import check_reachable
 from raftchaos.peer.service_lookup import ServiceLookup
 from raftchaos.probes.runtime.query_process import QueryProcess
 from raftchaos.probes.traffic.traffic_totals import TrafficTotals
@@ -117,6 +117,7 @@ class PeerBackend:
         self.cluster = self.replica.config.cluster_id
         self.insecure = self.identity is None
         self.access = AccessManager(self.peer, self.identity)
+        self.admission = Admission(self.access, self.replica, self.membership)
         self.peers = PeerFanout(self.peer, self.identity)
         self.status = self.replica.status
         self.replication_lag = self.replica.replication_lag
@@ -283,18 +284,6 @@ class PeerBackend:
         existing_result = existing_task_result(self.state, task, orchestration)
         raise_for_result(existing_result or outcome.result)
         return outcome
-
-    async def join(self, body: JoinBody) -> JoinResponse:
-        """Admit a new peer, and return the cluster's members and the new peer's certificate."""
-        public_key_hash = self.access.validate_join(body)
-        if body.name not in self.replica.members:
-            check_reachable(body.raft_address, self.replica.members.values())
-        if body.token:
-            await self.access.spend_join_token(body)
-        await self.membership.join(body, public_key_hash)
-        certificate, authorities = self.access.sign_join(body) or ("", "")
-        members = {**self.replica.members, body.name: body.raft_address}
-        return JoinResponse(self.cluster, members, certificate, authorities)
 
     async def resume(self, halts: Sequence[str] | None) -> Sequence[str]:
         """Lift the given halts, or all halts if `halts` is None, and return the IDs of the lifted ones.

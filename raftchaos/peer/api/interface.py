@@ -205,6 +205,21 @@ class AccessServices(Protocol):
         ...
 
 
+class AdmissionServices(Protocol):
+    """The admission of joining peers."""
+
+    async def admit(self, body: JoinBody) -> JoinResponse:
+        """Add a new peer to the cluster. The call is idempotent.
+
+        The request must already be authorized: either the new peer has proved that it holds the join token, or the API
+        caller is allowed to admit peers.
+
+        Raises:
+            Conflict: If a peer with a different data directory already has this name.
+        """
+        ...
+
+
 class TemporaryProxyServices(Protocol):
     """The proxies that exist only for as long as their *owner*, a client on this machine, renews them."""
 
@@ -373,6 +388,11 @@ class PeerServices(Protocol):
     @property
     def certificate_expiry(self) -> float:
         """The expiry time of the peer's certificate in seconds since the Unix epoch, or 0 if it has none."""
+        ...
+
+    @property
+    def admission(self) -> AdmissionServices:
+        """The admission of joining peers."""
         ...
 
     @property
@@ -581,17 +601,6 @@ class PeerServices(Protocol):
         Raises:
             NotFound: If there is no such node.
             Refused: If there would be more than `limits.MAX_VOTERS` voters.
-        """
-        ...
-
-    async def join(self, body: JoinBody) -> JoinResponse:
-        """Add a new peer to the cluster. The call is idempotent.
-
-        The request must already be authorized: either the new peer has proved that it holds the join token, or the API
-        caller is allowed to admit peers.
-
-        Raises:
-            Conflict: If a peer with a different data directory already has this name.
         """
         ...
 

@@ -1,7 +1,8 @@
 """The start and the end of a peer.
 
-- `start` locks the data directory and starts the reaper. `main` then runs the event loop and handles signals.
-- `membership` founds or joins a cluster, or reopens the peer's Raft data. `join_hint` builds the startup message.
+- `start` locks the data directory and starts the reaper. `event_loop` then runs the peer and handles signals.
+- `join` founds or joins a cluster, or reopens the peer's Raft data. `join_hint` builds the startup message.
+- `peer_replica` adds the checks that need the node registry to the Raft replica.
 - `address_book` keeps the addresses of the other members up to date.
 - `owned_tasks` cancels the tasks whose owner has ended, and `shutdown` detects when the peer must stop.
 - `upgrade` checks the data of an earlier release before it is converted.

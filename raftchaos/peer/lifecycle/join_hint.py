@@ -10,7 +10,7 @@ from raftchaos.common.errors import NoQuorum, OutcomeUnknown, Refused
 from raftchaos.common.network.address import DEFAULT_API, is_loopback, parse_address
 from raftchaos.peer.api.interface import PeerServices
 from raftchaos.peer.config import PeerSettings, join_command
-from raftchaos.peer.lifecycle.membership import advertised_address
+from raftchaos.peer.lifecycle.join import advertised_address
 
 _RETRY_INTERVAL_SECONDS: Final = 0.2
 

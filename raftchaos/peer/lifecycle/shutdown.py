@@ -7,7 +7,8 @@ import asyncio
 from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.common.errors import Conflict, HostEnvironmentError, RaftchaosError
 from raftchaos.peer.agent.data_directory import DataDirectory
-from raftchaos.peer.lifecycle.membership import PeerReplica, removed_error
+from raftchaos.peer.lifecycle.join import removed_error
+from raftchaos.peer.lifecycle.peer_replica import PeerReplica
 
 
 class ShutdownMonitor:

@@ -109,7 +109,7 @@ def _run_peer(
             # Imports create only long-lived objects, so garbage collection would gain little. Pausing it saves a
             # seventh of the import time.
             gc.disable()
-            from raftchaos.peer.lifecycle.main import run
+            from raftchaos.peer.lifecycle.event_loop import run
             from raftchaos.peer.lifecycle.reload import Invocation, collect_inherited_children
 
             gc.enable()
@@ -160,7 +160,7 @@ def check_reload(settings: PeerSettings, config: Mapping[str, Any] | None, runni
         config: The content of the configuration file from which the settings come, if there is one.
     """
     # A damaged installation or plugin must fail here, while the running peer can still continue.
-    importlib.import_module("raftchaos.peer.lifecycle.main")
+    importlib.import_module("raftchaos.peer.lifecycle.event_loop")
     from raftchaos.faults.plugins import packages
     from raftchaos.peer.lifecycle.reload_check import check_settings
 

@@ -6,8 +6,8 @@ is held only by the voting peers. Alternatively the user supplies certificates f
 
 - `identity` holds this peer's key, certificate and trusted CAs.
 - `cert_rotation` renews the certificate, distributes CA keys, and completes the rotation of a CA.
-- `join` is the client side of joining a cluster with a join token.
-- `access` issues tokens and certificates for the API, and checks the requests of joining peers.
+- `access` issues tokens and certificates for the API.
+- `admission` answers the request of a joining peer.
 
 The cryptographic primitives are in `raftchaos.common.identity`.
 """

@@ -1,10 +1,7 @@
-"""Issues tokens and certificates for the API, and checks the requests of peers that want to join.
+"""Issues tokens and certificates for the API.
 
 A CA is a certificate authority. A *voter* is a peer that takes part in elections; only voters hold the key of the
 cluster's CA.
-
-In a join request (`JoinBody`), `directory` is the ID of the joining peer's data directory, `token` is the ID of its
-join token, and `request` is its certificate signing request, which may be empty.
 """
 
 from __future__ import annotations
@@ -13,12 +10,10 @@ import asyncio
 from dataclasses import dataclass
 
 from raftchaos.cluster.messages.access import IssuedToken
-from raftchaos.cluster.messages.cluster import JoinBody
 from raftchaos.cluster.state_machine.commands import (
     CreateJoinToken,
     CreateToken,
     RevokeToken,
-    SpendJoinToken,
     TrustAuthority,
 )
 from raftchaos.common import limits
@@ -28,9 +23,6 @@ from raftchaos.common.identity.certificates import (
     certificate_to_pem,
     fingerprint_of,
     load_certificates,
-    public_key_digest,
-    public_key_from_csr,
-    subject_alt_names,
 )
 from raftchaos.common.identity.subjects import Subject
 from raftchaos.common.identity.tokens import new_api_token, new_join_token
@@ -103,45 +95,6 @@ class AccessManager:
         await self.peer.write(TrustAuthority(authority.fingerprint, certificate_to_pem(authority.certificate).decode()))
         return authority.fingerprint
 
-    # ---- Joining
-
-    async def spend_join_token(self, body: JoinBody) -> None:
-        """Record the use of a joining peer's token. Raises `Unauthenticated` if the token is not valid."""
-        await self.peer.write(SpendJoinToken(body.token, body.name, body.directory_id))
-
-    def validate_join(self, body: JoinBody) -> str | None:
-        """Validate a join request before the cluster records anything about the joining peer.
-
-        Returns:
-            The hash of the joining peer's public key, or None if that peer requests no certificate.
-
-        Raises:
-            Refused: If the joining peer was removed earlier, if its TLS mode differs from the cluster's, or if the
-                local peer cannot sign certificates.
-            UsageError: If a host name is not valid in a certificate.
-        """
-        if body.directory_id in self.peer.state.access.revoked_directories:
-            raise Refused(
-                f"the data directory of {body.name} belonged to a node that was removed",
-                hint="start the peer with an empty data directory (--data-dir)",
-            )
-        wants_certificate = bool(body.csr)
-        cluster_has_own_ca = self.identity is not None and not self.identity.uses_external_ca
-        if wants_certificate != cluster_has_own_ca:
-            request_phrase = (
-                "requests a certificate from the cluster's CA" if wants_certificate else "requests no certificate"
-            )
-            raise Refused(
-                f"this cluster {self._describe_tls_mode()}, and {body.name} {request_phrase}",
-                hint="start the joining peer with the same --insecure, --tls-cert, "
-                "--tls-key and --tls-ca options as the other peers",
-            )
-        if not wants_certificate:
-            return None
-        self.signing_authority()  # Raises if this peer cannot sign.
-        subject_alt_names(body.hosts)  # Raises if a host name is invalid.
-        return public_key_digest(public_key_from_csr(body.csr.encode()))
-
     def signing_authority(self) -> CertificateAuthority:
         """Return the CA that signs certificates, with its key.
 
@@ -168,18 +121,6 @@ class AccessManager:
                 details={"ask": other_voter_addresses},
             )
         return authority
-
-    def sign_join(self, body: JoinBody) -> tuple[str, str] | None:
-        """Return a joining peer's certificate and the CAs to trust as PEM, or None if it requested no certificate."""
-        if self.identity is None or not body.csr:
-            return None
-        chain = self.identity.sign(self.signing_authority(), body.csr, body.name, body.directory_id, body.hosts)
-        return chain, self.identity.contexts.authorities.decode()
-
-    def _describe_tls_mode(self) -> str:
-        if self.identity is None:
-            return "runs with --insecure"
-        return "uses certificates from an external CA" if self.identity.uses_external_ca else "has a CA of its own"
 
     def _require_identity(self) -> PeerIdentity:
         if self.identity is None:

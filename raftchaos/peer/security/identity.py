@@ -15,7 +15,7 @@ from typing import Final
 
 from cryptography import x509
 
-from raftchaos.common.errors import DataCorrupt, DiskFull, HostEnvironmentError, Refused
+from raftchaos.common.errors import DataCorrupt, DiskFull, HostEnvironmentError, Refused, UsageError
 from raftchaos.common.identity.certificates import (
     CertificateAuthority,
     Validity,
@@ -31,11 +31,10 @@ from raftchaos.common.identity.keystore import Keystore
 from raftchaos.common.identity.private_files import check_private_file
 from raftchaos.common.identity.subjects import PEER, Subject
 from raftchaos.common.identity.tls import PeerTlsContexts
-from raftchaos.common.identity.tokens import JoinToken
+from raftchaos.common.identity.tokens import JoinToken, parse_join_token
 from raftchaos.common.network.address import is_wildcard, parse_address
 from raftchaos.common.system.clock import Clock
 from raftchaos.peer.config import PeerSettings
-from raftchaos.peer.security.join import load_join_token
 
 LOGGER = logging.getLogger(__name__)
 MIN_RENEWAL_INTERVAL_SECONDS: Final = 60.0
@@ -90,8 +89,22 @@ class PeerIdentity:
         return self._clock.wall()
 
     def join_token(self) -> JoinToken | None:
-        """Return the join token that the peer was started with, if any. Raises the errors of `load_join_token`."""
-        return load_join_token(self._settings.token_file, self._token_text)
+        """Return the join token from `--token-file`, or else from the environment, or None if there is none.
+
+        Raises:
+            UsageError: If the file is unreadable or the token is invalid.
+            HostEnvironmentError: If other users can read the file.
+        """
+        file = self._settings.token_file
+        text = self._token_text
+        if file is not None:
+            try:
+                text = file.read_text()
+            except (OSError, ValueError) as error:
+                reason = getattr(error, "strerror", None) or "it is not text"
+                raise UsageError(f"{file} cannot be read: {reason}", hint="check --token-file") from None
+            check_private_file(file)
+        return parse_join_token(text) if text else None
 
     # ---- Startup
 

@@ -99,7 +99,7 @@ class RealCluster:
     async def add(self, name: str) -> Replica:
         leader = await self.leader()
         replica = await self.expect(name, leader.members)
-        await leader.add_voter(name, self.addresses[name], timeout=5)
+        await leader.membership_changes.add_voter(name, self.addresses[name], timeout=5)
         return replica
 
     async def grow(self, *names: str) -> None:
@@ -176,7 +176,7 @@ class InMemoryCluster:
 
     async def add(self, name: str) -> ReplicatedLog:
         replica = await self.grow_without_vote(name)
-        await self.network.leader_replica().add_voter(name, f"127.0.0.1:{free_port()}", timeout=5)
+        await self.network.leader_replica().membership_changes.add_voter(name, f"127.0.0.1:{free_port()}", timeout=5)
         return replica
 
     async def stop(self, name: str) -> None:

@@ -380,7 +380,11 @@ class FakePeer:
     async def remove_node(self, name: str) -> None:
         self.write(commands.RemoveNode(name))
 
-    async def join(self, request: JoinBody) -> JoinResponse:
+    @property
+    def admission(self) -> FakePeer:
+        return self
+
+    async def admit(self, request: JoinBody) -> JoinResponse:
         existing_node = self.machine.state.nodes.get(request.name)
         if existing_node is not None and existing_node.data_directory_id != request.directory_id:
             raise Conflict(f"the name {request.name} belongs to another data directory")

@@ -275,6 +275,11 @@ class InMemoryReplica:
         """See ReplicatedLog."""
         self._change_callbacks.append(callback)
 
+    @property
+    def membership_changes(self) -> InMemoryReplica:
+        """See ReplicatedLog."""
+        return self
+
     def _require_leadership(self) -> None:
         if not self._is_leader():
             leader = self._leader()

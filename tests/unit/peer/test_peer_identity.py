@@ -25,6 +25,7 @@ from raftchaos.common.identity.certificates import (
 from raftchaos.common.identity.tokens import new_join_token
 from raftchaos.peer.lifecycle.start import JOIN_TOKEN_VARIABLE, run_peer
 from raftchaos.peer.security.access import AccessManager
+from raftchaos.peer.security.admission import validate_join
 from tests.support.tls.peer_identities import (
     CLUSTER,
     FakeWallClock,
@@ -174,7 +175,7 @@ def test_a_peer_with_other_certificates_than_the_cluster_is_refused_before_admis
     ):
         access = AccessManager(INITIAL_CONTEXT, identity)
         with pytest.raises(Refused, match=f"this cluster {phrase}, and b requests"):
-            access.validate_join(JoinBody(*join_fields, csr=request))
+            validate_join(JoinBody(*join_fields, csr=request), access)
 
 
 async def test_a_ca_rotation_times_out_if_the_disk_hangs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -227,10 +228,10 @@ def test_a_join_that_cannot_be_signed_is_refused_before_admission(tmp_path: Path
     access = AccessManager(INITIAL_CONTEXT, first)
     valid_fields: dict[str, object] = {"csr": joiner.certificate_request(), "hosts": ("host.example", "10.0.0.1")}
     join_fields = ("b", "b" * 32, "127.0.0.1:1", "127.0.0.1:2")
-    key = access.validate_join(JoinBody(*join_fields, **valid_fields))  # type: ignore[arg-type]
+    key = validate_join(JoinBody(*join_fields, **valid_fields), access)  # type: ignore[arg-type]
     assert key == public_key_digest(joiner.folder.key().public_key())
     with pytest.raises(UsageError):
-        access.validate_join(JoinBody(*join_fields, **{**valid_fields, **wrong}))  # type: ignore[arg-type]
+        validate_join(JoinBody(*join_fields, **{**valid_fields, **wrong}), access)  # type: ignore[arg-type]
 
 
 def test_the_fingerprint_of_a_cluster_is_that_of_its_ca(tmp_path: Path) -> None:

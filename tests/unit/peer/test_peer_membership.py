@@ -18,7 +18,8 @@ from raftchaos.common.system.clock import SystemClock
 from raftchaos.experiments.state.nodes import Node
 from raftchaos.peer.agent.data_directory import DataDirectory, StoredIdentity
 from raftchaos.peer.config import peer_settings
-from raftchaos.peer.lifecycle.membership import PeerReplica, is_admitted, open_replica
+from raftchaos.peer.lifecycle.join import is_admitted, open_replica
+from raftchaos.peer.lifecycle.peer_replica import PeerReplica
 from tests.support.consensus.virtual_cluster import append_entries
 from tests.support.waiting import until
 

@@ -6,7 +6,7 @@ import pytest
 
 from raftchaos.common.errors import Refused
 from raftchaos.peer.config import join_command
-from raftchaos.peer.security.join import check_reachable
+from raftchaos.peer.security.admission import check_reachable
 
 
 def test_a_peer_on_loopback_does_not_join_those_of_other_machines() -> None:

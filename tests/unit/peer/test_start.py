@@ -36,7 +36,7 @@ def run(settings, directory, offered, stop_signals, handover, invocation, usage_
 
 folder = Path(sys.argv[1])
 journal = UndoJournal(folder)
-sys.modules["raftchaos.peer.lifecycle.main"] = types.SimpleNamespace(run=run)
+sys.modules["raftchaos.peer.lifecycle.event_loop"] = types.SimpleNamespace(run=run)
 from raftchaos.peer.lifecycle.start import run_peer
 run_peer(peer_settings({"name": "a", "data-dir": str(folder)}, None))
 """

@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 
 from raftchaos.cluster.consensus.pysyncobj_adapter import Message, now
 from raftchaos.cluster.consensus.raft import corrections
-from raftchaos.cluster.consensus.raft.membership import Membership
+from raftchaos.cluster.consensus.raft.peer_tracker import PeerTracker
 from raftchaos.cluster.consensus.raft.state import LONG_AGO, RaftState
 
 MAX_OBSERVER_MESSAGE_RATE: Final = 2_000
@@ -75,9 +75,9 @@ class Progress:
 class FlowControl:
     """Tracks the followers while this peer leads."""
 
-    def __init__(self, state: RaftState, membership: Membership) -> None:
+    def __init__(self, state: RaftState, peer_tracker: PeerTracker) -> None:
         self._state = state
-        self._membership = membership
+        self._peer_tracker = peer_tracker
         self.progress: dict[str, Progress] = {}
         self.highest_acknowledged: dict[str, int] = {}
         """The highest index that each follower has acknowledged in this term. It survives reconnects."""
@@ -110,7 +110,7 @@ class FlowControl:
     def update_followers(self, next_index: int) -> None:
         """Update the followers after a membership change. New followers are first sent the entry at `next_index`."""
         library = self._state.library
-        followers = {*self._membership.prompt_followers, *self._membership.paced_followers}
+        followers = {*self._peer_tracker.prompt_followers, *self._peer_tracker.paced_followers}
         for name in self.progress.keys() - followers:
             del self.progress[name]
             self.highest_acknowledged.pop(name, None)
@@ -171,14 +171,14 @@ class FlowControl:
             return  # A follower that has lost data may have forgotten a later term, so its reply must not count.
         progress.match_index = max(progress.match_index, index)
         self.highest_acknowledged[name] = max(self.highest_acknowledged.get(name, 0), index)
-        if name in self._membership.prompt_followers:
+        if name in self._peer_tracker.prompt_followers:
             # Even a repeated acknowledgment tells the library that the follower is alive.
             self._count(name, progress)
             state.owner.wake()
 
     def count_acknowledgments(self) -> None:
         """Report to the library the acknowledgments that were held back until this leader had synced its own log."""
-        for name in self._membership.prompt_followers:
+        for name in self._peer_tracker.prompt_followers:
             progress = self.progress[name]
             if corrections.countable_index(self._state.journal, progress.match_index) > progress.counted_index:
                 self._count(name, progress)
@@ -199,7 +199,7 @@ class FlowControl:
     def next_send_at(self) -> float:
         """Return the time at which `replicate` must next be called, unless an event requires it sooner."""
         heartbeat_at = self._heartbeat_at
-        if not self._membership.prompt_followers:
+        if not self._peer_tracker.prompt_followers:
             heartbeat_at += _TICK_INTERVAL_WITHOUT_FOLLOWERS
         return min(heartbeat_at, self._observers_due_at())
 
@@ -243,11 +243,11 @@ class FlowControl:
         # committed often submits its next command in that iteration. One message then carries both the new command and
         # the commit index.
         should_announce_commit = commit_index == self._deferred_commit_index
-        if not should_announce_commit and self._membership.prompt_followers:
+        if not should_announce_commit and self._peer_tracker.prompt_followers:
             self._deferred_commit_index = commit_index
             state.owner.wake()
         due_followers = []
-        for name in self._membership.prompt_followers:
+        for name in self._peer_tracker.prompt_followers:
             progress = self.progress[name]
             lacks_commit = should_announce_commit and progress.sent_commit_index < commit_index
             lacks_entries = progress.sent_index < last_index and not self._must_wait(progress)
@@ -256,14 +256,14 @@ class FlowControl:
         return due_followers
 
     def _observers_due_at(self) -> float:
-        if not self._membership.paced_followers:
+        if not self._peer_tracker.paced_followers:
             return math.inf
         if self._state.library.commit_index > self._observer_commit_index:
             return self._observer_budget_at
         return self._observer_heartbeat_at
 
     def _start_observer_round(self, current_time: float) -> tuple[str, ...]:
-        observers = self._membership.paced_followers
+        observers = self._peer_tracker.paced_followers
         self._observer_budget_at = current_time + len(observers) / MAX_OBSERVER_MESSAGE_RATE
         self._observer_heartbeat_at = current_time + OBSERVER_HEARTBEAT_FACTOR * self._state.timeouts.heartbeat
         self._observer_commit_index = self._state.library.commit_index

@@ -22,11 +22,11 @@ from raftchaos.cluster.consensus.raft.flow_control import FlowControl
 from raftchaos.cluster.consensus.raft.follower import Follower
 from raftchaos.cluster.consensus.raft.full_disk import FullDisk
 from raftchaos.cluster.consensus.raft.leader import Leader
-from raftchaos.cluster.consensus.raft.membership import Membership
+from raftchaos.cluster.consensus.raft.peer_tracker import PeerTracker
 from raftchaos.cluster.consensus.raft.read_index import ReadIndex
+from raftchaos.cluster.consensus.raft.replicated_commands import ReplicatedCommands
 from raftchaos.cluster.consensus.raft.snapshots import Snapshots
 from raftchaos.cluster.consensus.raft.state import Network, RaftOwner, RaftState
-from raftchaos.cluster.consensus.raft.state_machine import ReplicatedCommands
 from raftchaos.cluster.consensus.storage.journal import MemoryJournal
 from raftchaos.cluster.replicated_log import CommittedEntry
 from raftchaos.common import limits
@@ -78,8 +78,8 @@ class RaftNode:
             write_snapshot=self._snapshots.write,
             read_snapshot=self._snapshots.read,
         )
-        self.membership = Membership(state, self._on_followers_change)
-        self.flow_control = FlowControl(state, self.membership)
+        self.peer_tracker = PeerTracker(state, self._on_followers_change)
+        self.flow_control = FlowControl(state, self.peer_tracker)
         self.leader = Leader(state, self.flow_control)
         self.follower = Follower(state, self._snapshots)
         self.election_timer = ElectionTimer(state)
@@ -109,7 +109,7 @@ class RaftNode:
             "later_term": lambda sender, message: None,
         }
         """The handlers of the message types that carry a term."""
-        self.membership.follow_log()
+        self.peer_tracker.follow_log()
 
     @property
     def caught_up(self) -> bool:
@@ -169,7 +169,7 @@ class RaftNode:
         self._forwarding_attempts.clear()
         self.leader.on_library_tick()
         corrections.take_voters_from_log(state)
-        self.membership.follow_log()
+        self.peer_tracker.follow_log()
         self._handle_role_change()
         self.flow_control.restore_library_progress()
         self._snapshots.request_if_due()
@@ -186,8 +186,8 @@ class RaftNode:
             self.state.network.send(leader, *messages)
 
     def _send_as_leader(self) -> None:
-        if self.membership.removed_peers:
-            self.membership.disconnect_removed_peers(self.flow_control.match_index)
+        if self.peer_tracker.removed_peers:
+            self.peer_tracker.disconnect_removed_peers(self.flow_control.match_index)
         self.flow_control.replicate()
         self.leader.continue_transfer()
         self.leader.hand_over_if_disk_is_stalled()
@@ -221,7 +221,7 @@ class RaftNode:
         self.follower.reset()
         if was_leader:
             self.flow_control.end_term()
-            self.membership.end_term()
+            self.peer_tracker.end_term()
             self.leader.end_transfer()
             self.read_index.fail_all()
         if state.is_leader:
@@ -404,7 +404,7 @@ class RaftNode:
         if self._catch_up_index is None:
             self._catch_up_index = message["commit_index"]
         self.follower.on_append_entries(leader, message)
-        self.membership.follow_log()
+        self.peer_tracker.follow_log()
 
     def _on_next_node_idx(self, follower: str, message: Message) -> None:
         self.recovery.on_status(follower, message)

@@ -224,7 +224,7 @@ async def join(context: Context, request: web.Request) -> web.StreamResponse:
     if body.token:
         # Attribute the write to the joining peer, and record which join token it used.
         CALLER.set(Caller(body.name, Role.VIEWER, request.remote or "", f"join-token {body.token}"))
-    join_answer = await await_write(context, context.services.join(body))
+    join_answer = await await_write(context, context.services.admission.admit(body))
     return json_response(replace(join_answer, **context.envelope_after_write))
 
 

@@ -206,16 +206,16 @@ async def test_members_are_added_and_removed_by_the_leader(either: Cluster) -> N
     leader = await either.leader()
     follower = a_follower(either)
     with pytest.raises(Conflict):
-        await follower.add_voter("c", "127.0.0.1:1", timeout=1)
+        await follower.membership_changes.add_voter("c", "127.0.0.1:1", timeout=1)
     await leader.propose("w:1", b"before it came")
     await either.add("c")
     assert leader.status().quorum.voters == ("a", "b", "c")
     await until(lambda: either.machines["c"].commands == ["before it came"])
     name = follower.status().name
-    await leader.remove_member(name, timeout=5)
+    await leader.membership_changes.remove_member(name, timeout=5)
     assert leader.status().quorum.voters == tuple(sorted({"a", "b", "c"} - {name}))
     with pytest.raises(NotFound):
-        await leader.remove_member(name, timeout=1)
+        await leader.membership_changes.remove_member(name, timeout=1)
     await leader.propose("w:2", b"after it left")
 
 
@@ -223,7 +223,7 @@ async def test_a_peer_that_does_not_answer_is_not_added(either: Cluster) -> None
     await either.grow("a")
     leader = await either.leader()
     with pytest.raises(Refused):
-        await leader.add_voter("ghost", "127.0.0.1:9", timeout=0.3)
+        await leader.membership_changes.add_voter("ghost", "127.0.0.1:9", timeout=0.3)
     assert leader.status().quorum.voters == ("a",)
     await leader.propose("w:1", b"it did no harm")
 
@@ -235,11 +235,11 @@ async def test_the_last_voter_and_a_needed_one_are_not_removed(either: Cluster) 
     await either.stop(followers[0])
     await until(lambda: len(leader.status().quorum.reachable) == 2)
     with pytest.raises(Refused):
-        await leader.remove_member(followers[1], timeout=2)
-    await leader.remove_member(followers[0], timeout=2)
-    await leader.remove_member(followers[1], timeout=2)
+        await leader.membership_changes.remove_member(followers[1], timeout=2)
+    await leader.membership_changes.remove_member(followers[0], timeout=2)
+    await leader.membership_changes.remove_member(followers[1], timeout=2)
     with pytest.raises(Refused):
-        await leader.remove_member(leader.status().name, timeout=2)
+        await leader.membership_changes.remove_member(leader.status().name, timeout=2)
 
 
 async def test_a_leader_hands_over_and_may_then_leave(either: Cluster) -> None:
@@ -247,11 +247,11 @@ async def test_a_leader_hands_over_and_may_then_leave(either: Cluster) -> None:
     leader = await either.leader()
     name = leader.status().name
     term = leader.status().term
-    assert await leader.transfer_leadership(timeout=5)
+    assert await leader.membership_changes.transfer_leadership(timeout=5)
     new_leader = await either.leader()
     assert new_leader.status().name != name
     assert new_leader.status().term > term
-    await new_leader.remove_member(new_leader.status().name, timeout=5)
+    await new_leader.membership_changes.remove_member(new_leader.status().name, timeout=5)
     third = await either.leader()
     await until(lambda: third.status().quorum.voters == tuple(sorted({"a", "b", "c"} - {new_leader.status().name})))
-    assert await new_leader.transfer_leadership(timeout=0.1) is False
+    assert await new_leader.membership_changes.transfer_leadership(timeout=0.1) is False

@@ -148,7 +148,7 @@ def test_a_removed_peer_learns_of_its_removal_and_is_then_disconnected(make_clus
     leader = cluster.elect("a")
     leader.node.leader.change_members(leader.state.configuration.removal_of(name))
     cluster.run_until(lambda: name not in leader.addresses, timeout=0.5)
-    assert cluster[name].node.membership.removal_committed
+    assert cluster[name].node.peer_tracker.removal_committed
     cluster.run(3)
     assert cluster.leaders == {1: "a"}
 
@@ -159,7 +159,7 @@ def test_a_reused_name_starts_without_the_progress_of_the_removed_peer(make_clus
     leader.node.leader.change_members(leader.state.configuration.removal_of("c"))
     leader.tick()
     assert leader.node.flow_control.match_index("c") == 5
-    leader.node.membership.add_learner("c", "c:2")
+    leader.node.peer_tracker.add_learner("c", "c:2")
     assert leader.node.flow_control.match_index("c") == 0
 
 

@@ -66,7 +66,7 @@ async def test_old_members_are_refused_and_new_ones_join(tmp_path: Path) -> None
     machine = RecordingStateMachine()
     cluster.replicas["d"] = Replica.join(config, machine, members=replica.members)
     await cluster.replicas["d"].start()
-    await replica.add_voter("d", cluster.addresses["d"], timeout=5)
+    await replica.membership_changes.add_voter("d", cluster.addresses["d"], timeout=5)
     await until(lambda: machine.commands == commands)
     await cluster.close()
 

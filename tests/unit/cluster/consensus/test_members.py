@@ -48,11 +48,11 @@ async def test_a_joiner_waits_to_be_added_and_survives_a_restart_meanwhile(clust
     assert not joiner.node.state.is_voter
     with pytest.raises(NoQuorum):
         await joiner.propose("b:1", b"x", timeout=0.1)
-    await leader.add_voter("b", cluster.addresses["b"], timeout=5)
+    await leader.membership_changes.add_voter("b", cluster.addresses["b"], timeout=5)
     await until(lambda: joiner.status().quorum.voters == ("a", "b"))
-    await leader.add_voter("b", cluster.addresses["b"], timeout=5)  # Adding it again has no effect.
+    await leader.membership_changes.add_voter("b", cluster.addresses["b"], timeout=5)  # Adding it again has no effect.
     with pytest.raises(Conflict):
-        await leader.add_voter("b", "127.0.0.1:1", timeout=5)
+        await leader.membership_changes.add_voter("b", "127.0.0.1:1", timeout=5)
     assert (await joiner.propose("b:2", b"x")).result == {"position": 1}
 
 
@@ -63,10 +63,10 @@ async def test_a_removed_peer_knows_it_and_can_come_back_as_a_new_one(cluster: R
     leaving = cluster.replicas[name]
     changes: list[bool] = []
     leaving.on_change(lambda: changes.append(leaving.removed))
-    await leader.remove_member(name, timeout=5)
+    await leader.membership_changes.remove_member(name, timeout=5)
     await until(lambda: leaving.removed)
     await until(lambda: bool(changes) and changes[-1])
-    await until(lambda: not leader.node.membership.removed_peers)
+    await until(lambda: not leader.node.peer_tracker.removed_peers)
     await cluster.stop(name)
     (cluster.root / name).rename(cluster.root / "old")
     await cluster.add(name)
@@ -80,7 +80,7 @@ async def test_a_peer_that_missed_the_new_member_still_elects_it(cluster: RealCl
     (lagging,) = cluster.followers()
     await cluster.stop(lagging)
     await cluster.expect("c", leader.members)
-    await leader.add_voter("c", cluster.addresses["c"], timeout=5)
+    await leader.membership_changes.add_voter("c", cluster.addresses["c"], timeout=5)
     await leader.propose("w:1", b"with the new one")
     await cluster.stop(leader.name)
     await cluster.restart(lagging)
@@ -97,9 +97,9 @@ async def test_a_peer_that_was_away_when_it_was_removed_learns_it(cluster: RealC
     leader = await cluster.leader()
     name = cluster.followers()[0]
     await cluster.stop(name)
-    await leader.remove_member(name, timeout=5)
+    await leader.membership_changes.remove_member(name, timeout=5)
     if long:  # Wait until the leader stops notifying the removed peer.
-        await until(lambda: not leader.node.membership.removed_peers)
+        await until(lambda: not leader.node.peer_tracker.removed_peers)
     term = leader.status().term
     restarted = await cluster.restart(name)
     await until(lambda: restarted.removed)
@@ -113,9 +113,9 @@ async def test_a_peer_that_had_its_removal_but_not_its_commit_learns_it(cluster:
     leader = await cluster.leader()
     name = cluster.followers()[0]
     await cluster.stop(name)
-    await leader.remove_member(name, timeout=5)
+    await leader.membership_changes.remove_member(name, timeout=5)
     # The leader stops notifying the removed peer.
-    await until(lambda: not leader.node.membership.removed_peers)
+    await until(lambda: not leader.node.peer_tracker.removed_peers)
     machine = cluster.machines[name] = RecordingStateMachine()
     restarted = cluster.replicas[name] = Replica.open(cluster.config(name), machine, rng=random.Random(name))
     removal = leader.configuration_index
@@ -132,7 +132,7 @@ async def test_a_leader_that_leaves_hands_over_first(cluster: RealCluster) -> No
     await cluster.grow("a", "b", "c")
     leader = await cluster.leader()
     follower = cluster.replicas[cluster.followers()[0]]
-    removal_task = asyncio.ensure_future(leader.remove_member(leader.name, timeout=5))
+    removal_task = asyncio.ensure_future(leader.membership_changes.remove_member(leader.name, timeout=5))
     assert (await follower.propose("meanwhile", b"x", timeout=5)).result == {"position": 1}
     await removal_task
     await until(lambda: leader.removed)
@@ -144,10 +144,10 @@ async def test_only_one_of_two_concurrent_membership_changes_is_accepted(cluster
     leader = await cluster.leader()
     for name in ("b", "c"):
         await cluster.expect(name, leader.members)
-    adding = [leader.add_voter(name, cluster.addresses[name], timeout=5) for name in ("b", "c")]
+    adding = [leader.membership_changes.add_voter(name, cluster.addresses[name], timeout=5) for name in ("b", "c")]
     results = await asyncio.gather(*adding, return_exceptions=True)
     assert sorted(type(result) for result in results if result is not None) == [Refused]
-    await leader.add_voter("c", cluster.addresses["c"], timeout=5)
+    await leader.membership_changes.add_voter("c", cluster.addresses["c"], timeout=5)
     await cluster.settled()
 
 
@@ -189,7 +189,7 @@ async def test_the_removed_one_of_two_learns_it(cluster: RealCluster) -> None:
     leader = await cluster.leader()
     (name,) = cluster.followers()
     leaving = cluster.replicas[name]
-    await leader.remove_member(name, timeout=5)
+    await leader.membership_changes.remove_member(name, timeout=5)
     await until(lambda: leaving.removed)
     assert leader.status().quorum.voters == (leader.name,)
     await leader.propose("w:1", b"alone")
@@ -200,7 +200,7 @@ async def test_a_leader_that_stops_does_not_claim_that_a_pending_change_was_not_
     leader = await cluster.leader()
     for name in cluster.followers():
         cluster.replicas[name]._driver.stop()  # They stay connected, and acknowledge nothing.
-    removal = asyncio.create_task(leader.remove_member(cluster.followers()[0], timeout=30))
+    removal = asyncio.create_task(leader.membership_changes.remove_member(cluster.followers()[0], timeout=30))
     await asyncio.sleep(0)
     await cluster.stop(leader.name)
     with pytest.raises(OutcomeUnknown):

@@ -22,7 +22,7 @@ async def add_observer(cluster: Cluster, name: str) -> Any:
         await cluster.grow_without_vote(name)
     else:
         await cluster.expect(name, leader.members)
-    await leader.add_observer(name, cluster.address(name), timeout=5)
+    await leader.membership_changes.add_observer(name, cluster.address(name), timeout=5)
     return cluster.replicas[name]
 
 
@@ -71,11 +71,11 @@ async def test_an_observer_is_promoted_and_votes(either: Cluster) -> None:
     await either.grow("a", "b")
     observer = await add_observer(either, "d")
     leader = await either.leader()
-    await leader.add_voter("d", either.address("d"), timeout=5)
+    await leader.membership_changes.add_voter("d", either.address("d"), timeout=5)
     assert leader.status().quorum.voters == ("a", "b", "d")
     assert leader.status().observers == ()
     await until(lambda: observer.status().role == "follower")
-    await leader.add_observer("d", either.address("d"), timeout=5)  # This does not demote a voter.
+    await leader.membership_changes.add_observer("d", either.address("d"), timeout=5)  # This does not demote a voter.
     assert leader.status().quorum.voters == ("a", "b", "d")
     await either.stop(leader.status().name)
     await either.leader()
@@ -86,10 +86,10 @@ async def test_an_observer_is_removed(either: Cluster) -> None:
     await either.grow("a", "b")
     await add_observer(either, "d")
     leader = await either.leader()
-    await leader.remove_member("d", timeout=5)
+    await leader.membership_changes.remove_member("d", timeout=5)
     assert leader.status().observers == ()
     with pytest.raises(NotFound, match="a, b"):
-        await leader.remove_member("d", timeout=5)
+        await leader.membership_changes.remove_member("d", timeout=5)
 
 
 async def test_no_eighth_voter(either: Cluster) -> None:
@@ -97,7 +97,7 @@ async def test_no_eighth_voter(either: Cluster) -> None:
     await add_observer(either, "h")
     leader = await either.leader()
     with pytest.raises(Refused, match="7 voters, and at most 7"):
-        await leader.add_voter("h", either.address("h"), timeout=5)
+        await leader.membership_changes.add_voter("h", either.address("h"), timeout=5)
     assert leader.status().observers == ("h",)
 
 
@@ -146,9 +146,9 @@ async def test_a_removed_observer_knows_it_also_if_it_was_away(cluster: RealClus
     leader = await cluster.settled()
     await cluster.stop("e")
     for name in ("d", "e"):
-        await leader.remove_member(name, timeout=5)
+        await leader.membership_changes.remove_member(name, timeout=5)
     await until(lambda: online.removed)
-    await until(lambda: not leader.node.membership.removed_peers)
+    await until(lambda: not leader.node.peer_tracker.removed_peers)
     restarted = await cluster.restart("e")
     await until(lambda: restarted.removed)
     assert not offline.removed
@@ -174,4 +174,4 @@ async def test_adding_a_member_again_with_another_address_is_a_conflict(cluster:
     await add_observer(cluster, "d")
     leader = await cluster.leader()
     with pytest.raises(Conflict):
-        await leader.add_observer("d", "127.0.0.1:1", timeout=5)
+        await leader.membership_changes.add_observer("d", "127.0.0.1:1", timeout=5)

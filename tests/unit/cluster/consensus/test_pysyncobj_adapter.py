@@ -17,7 +17,7 @@ import raftchaos
 from raftchaos.cluster.consensus import codec, pysyncobj_adapter
 from raftchaos.cluster.consensus.config import Timeouts
 from raftchaos.cluster.consensus.entries import APPLY_COMMAND, CONFIRM_RECOVERY, NO_OP, VOTER_CHANGE, Call, MemberChange
-from raftchaos.cluster.consensus.raft.state_machine import ReplicatedCommands
+from raftchaos.cluster.consensus.raft.replicated_commands import ReplicatedCommands
 from raftchaos.cluster.consensus.transport.messages import LIBRARY_MESSAGES
 from raftchaos.common.errors import UsageError
 from tests.support.consensus.virtual_cluster import VirtualCluster

@@ -249,7 +249,8 @@ async def busy_cluster(root: Path) -> AsyncIterator[BusyCluster]:
         try:
             await cluster.launch("a", Replica.create)
             founder = await cluster.leader()
-            for name, add in (("b", founder.add_voter), ("c", founder.add_voter), ("o", founder.add_observer)):
+            changes = founder.membership_changes
+            for name, add in (("b", changes.add_voter), ("c", changes.add_voter), ("o", changes.add_observer)):
                 await cluster.launch(name, Replica.join, members=founder.members)
                 await add(name, cluster.address(name), timeout=5)
             cluster.keep_writing(founder)

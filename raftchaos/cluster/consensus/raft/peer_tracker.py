@@ -37,7 +37,7 @@ class _RemovedPeer:
     disconnect_at: float
 
 
-class Membership:
+class PeerTracker:
     """Updates the connections and the lists of followers whenever the configuration changes."""
 
     def __init__(self, state: RaftState, on_followers_change: Callable[[], None]) -> None:

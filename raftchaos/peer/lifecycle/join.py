@@ -1,112 +1,63 @@
-"""Bootstraps a peer's Raft replica by reopening its data directory, joining a cluster, or founding one.
+"""How a starting peer gets into a cluster: it joins one, founds one, or reopens its data directory.
 
-A member of a cluster is either a *voter*, which takes part in elections, or an *observer*, which only receives the log.
-The *registry* is the part of the replicated state that has one record, a *node*, for each peer. An *incarnation* is a
-number that identifies one start of a peer, and grows with each start.
+A join token contains the fingerprint of the cluster's certificate authority (CA), so the joining peer can authenticate
+the server. The joining peer proves that it holds the token by signing its request with the token's secret. The secret
+itself is never sent. `raftchaos.peer.security.admission` is the side that answers.
 """
 
 from __future__ import annotations
 
 import asyncio
+import base64
 import contextlib
 import logging
-import time
+import ssl
 import uuid
-from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
+
+import msgspec
 
 from raftchaos._version import VERSION
 from raftchaos.cluster.client import Client
 from raftchaos.cluster.client.endpoints import Credentials
-from raftchaos.cluster.consensus.replica import Replica, ReplicaConfig
+from raftchaos.cluster.client.http import ConnectError, IncompleteResponseError, PeerConnection
+from raftchaos.cluster.consensus.replica import ReplicaConfig
 from raftchaos.cluster.messages.cluster import JoinBody, JoinResponse
-from raftchaos.cluster.replicated_log import ProposalResult
-from raftchaos.cluster.state_machine import version_gate
 from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.common import limits
-from raftchaos.common.errors import Busy, NoQuorum, OutcomeUnknown, Refused, Unreachable, UsageError
+from raftchaos.common.errors import (
+    Busy,
+    NoQuorum,
+    NotFound,
+    OutcomeUnknown,
+    Refused,
+    Unreachable,
+    UsageError,
+    error_from_problem,
+)
+from raftchaos.common.identity.certificates import certificate_to_pem, fingerprint_of, load_certificates
+from raftchaos.common.identity.joining import HANDSHAKE_TIMEOUT_SECONDS, fetch_pinned_ca
+from raftchaos.common.identity.tls import explain_tls_error, peer_context
+from raftchaos.common.identity.tokens import JoinToken
 from raftchaos.common.identity.unix_socket import find_socket
 from raftchaos.common.network.address import format_address, parse_address
+from raftchaos.common.network.blocking_http import HttpEndpoint
 from raftchaos.common.records.formats import PEER_PROTOCOL
 from raftchaos.common.system.clock import Clock
-from raftchaos.experiments.state.nodes import Node
 from raftchaos.peer.agent.data_directory import DataDirectory, StoredIdentity
 from raftchaos.peer.agent.proxy_config import listen_on
 from raftchaos.peer.config import PeerSettings
 from raftchaos.peer.lifecycle.handover import Handover
+from raftchaos.peer.lifecycle.peer_replica import PeerReplica
 from raftchaos.peer.security.identity import PeerIdentity
-from raftchaos.peer.security.join import join_with_token
 
 _JOIN_RETRY_SECONDS: Final = 3.0  # A peer that has not been admitted by then asks again.
 _LOCAL_PEER_STARTUP_SECONDS: Final = 10.0  # How long to wait for the socket of a peer on the same machine.
 _JOIN_TIMEOUT_SECONDS: Final = 60.0  # A peer that is not a member by then exits with an error.
+_MAX_RESPONSE_BYTES: Final = 1024 * 1024
 
 LOGGER = logging.getLogger(__name__)
-
-
-class PeerReplica(Replica):
-    """A Raft replica with additional checks that are based on the registry.
-
-    The replica detects when its data directory has been replaced by an older copy. It refuses to propose a command if
-    any peer runs a raftchaos version that is too old for that command. It also measures commit latency.
-    """
-
-    nodes: Callable[[], Mapping[str, Node]] = staticmethod(dict)
-    """Returns the registry. The default returns an empty dict, and is replaced when the peer's components are wired up.
-    """
-
-    def on_peer_connected(self, peer: str) -> None:
-        """Tell the connected peer which incarnation the registry records for it.
-
-        That peer can then detect whether its own data directory is outdated.
-        """
-        node = self.nodes().get(peer)
-        if node is not None:
-            message = {"type": "last_start", "directory": node.data_directory_id, "incarnation": node.incarnation}
-            self.network.send(peer, message)
-
-    def on_peer_message(self, peer: str, message: dict[str, Any]) -> None:
-        """Handle a message from another peer.
-
-        A `last_start` message holds this peer's incarnation according to the sender's registry. If the data directory
-        has no record of that incarnation, the directory is an outdated copy. The replica then starts a *recovery*: it
-        stops voting until it has caught up.
-        """
-        if message["type"] != "last_start":
-            super().on_peer_message(peer, message)
-            return
-        config = self.config
-        registered_incarnation = message["incarnation"]
-        is_unknown_start = (
-            registered_incarnation > config.previous_incarnation and registered_incarnation != config.incarnation
-        )
-        # Do not start a second recovery. After the first, a peer whose registry lags may still report the same
-        # incarnation.
-        if is_unknown_start and message["directory"] == config.directory_id and not self.node.recovery.has_recovered:
-            self.report_data_loss(f"{peer} knows of a later incarnation of this peer than the data directory records")
-
-    async def propose(
-        self, request_id: str, command: bytes, *, timeout: float = limits.WRITE_TIMEOUT
-    ) -> ProposalResult:
-        """Propose a command and wait for its outcome. Raises `Refused` if any peer's version is too old for it."""
-        version_gate.check(command, self.nodes())
-        started_at = time.perf_counter()
-        outcome = await super().propose(request_id, command, timeout=timeout)
-        self.meter.committed(time.perf_counter() - started_at)
-        return outcome
-
-    def propose_as_leader(self, request_id: str, command: bytes, term: int) -> bool:
-        """Propose a command without waiting, and return whether it was proposed.
-
-        The command is not proposed if any peer's version is too old for it.
-        """
-        try:
-            version_gate.check(command, self.nodes())
-        except Refused as error:
-            LOGGER.debug("%s", error)
-            return False
-        return super().propose_as_leader(request_id, command, term)
 
 
 def advertised_address(address: str, host: str | None) -> str:
@@ -276,6 +227,87 @@ async def _request_join(
             answer = await client.join(body)
     tls_identity.accept_join(answer.cluster, answer.certificate, answer.authorities)
     return answer
+
+
+async def join_with_token(
+    address: str, token: JoinToken, body: JoinBody, *, now: float, trusted: bytes = b""
+) -> JoinResponse:
+    """Send a join request and return the response. The request goes only to peers of the token's cluster.
+
+    If the contacted peer lacks the CA's key, it refuses and lists the addresses of other peers to ask (in the error
+    detail "ask"). These peers are then tried in turn. An error response from the cluster is raised as the corresponding
+    exception.
+
+    Args:
+        trusted: The CA certificates given with `--tls-ca`, as PEM. If empty, the cluster's CA certificate is fetched
+            from the contacted peer.
+
+    Raises:
+        Refused: If the CA does not match the token, or the cluster refuses the join.
+        Unreachable: If there is no valid response.
+    """
+    host, port = parse_address(address, what="--join")
+    if trusted:
+        ca_pem = _find_token_authority(trusted, token)
+    else:
+        ca_pem = await fetch_pinned_ca(host, port, token.fingerprint, now=now)
+    # The CA identifies the cluster, so any peer with a certificate from this CA is accepted as the server.
+    context = peer_context(ca_pem)
+    try:
+        return await _send_signed_request(format_address(host, port), context, token, body, now)
+    except Refused as error:
+        for other_address in error.details.get("ask", ()):
+            try:
+                return await _send_signed_request(str(other_address), context, token, body, now)
+            except (Unreachable, NotFound):
+                continue
+        raise
+
+
+def _find_token_authority(trusted_pem: bytes, token: JoinToken) -> bytes:
+    """Return the trusted CA that has the token's fingerprint, as PEM. Raises `Refused` if there is none."""
+    for certificate in load_certificates(trusted_pem, "--tls-ca"):
+        if fingerprint_of(certificate) == token.fingerprint:
+            return certificate_to_pem(certificate)
+    raise Refused(
+        f"--tls-ca has no CA with the join token's fingerprint {token.fingerprint[:16]}…",
+        hint="use the CA file of the cluster's other peers",
+    )
+
+
+async def _send_signed_request(
+    address: str, context: ssl.SSLContext, token: JoinToken, body: JoinBody, now: float
+) -> JoinResponse:
+    try:
+        connection = await PeerConnection.open(HttpEndpoint(address, context), HANDSHAKE_TIMEOUT_SECONDS)
+    except ConnectError as error:
+        reason = (
+            explain_tls_error(error.__cause__, now)
+            or getattr(error.__cause__, "strerror", None)
+            or "no response in time"
+        )
+        raise Unreachable(f"{address}: {reason}", hint="--join takes the API address of a live peer") from error
+    try:
+        proof = base64.b64encode(token.sign_request(connection.certificate, body.signed_fields())).decode()
+        payload = msgspec.json.encode(msgspec.structs.replace(body, token=token.id, proof=proof))
+        async with asyncio.timeout(limits.MEMBERSHIP_TIMEOUT + HANDSHAKE_TIMEOUT_SECONDS):
+            status = await connection.send_request(
+                "POST", "/api/v1/join", {"Content-Type": "application/json"}, payload
+            )
+            response = await connection.read(_MAX_RESPONSE_BYTES)
+    except (IncompleteResponseError, TimeoutError) as error:
+        raise Unreachable(
+            f"{address} did not respond to the join request: {explain_tls_error(error.__cause__, now) or error}"
+        ) from error
+    finally:
+        connection.close()
+    try:
+        if status < 400:
+            return msgspec.json.decode(response, type=JoinResponse)
+        remote_error = error_from_problem(response)
+    except ValueError:
+        raise Unreachable(f"{address} sent an invalid response to the join request") from None
+    raise remote_error
 
 
 async def _find_socket(address: str) -> Path:

@@ -30,7 +30,7 @@ from raftchaos.peer.agent.data_directory import DataDirectory
 from raftchaos.peer.agent.wakeups import wait_for_event
 from raftchaos.peer.config import PeerSettings
 from raftchaos.peer.lifecycle.handover import Handover
-from raftchaos.peer.lifecycle.membership import open_replica
+from raftchaos.peer.lifecycle.join import open_replica
 from raftchaos.peer.lifecycle.reload import Invocation, Reloader
 from raftchaos.peer.lifecycle.shutdown import await_unwrapped
 from raftchaos.peer.lifecycle.stop_signals import StopSignals, set_shutdown_deadline
