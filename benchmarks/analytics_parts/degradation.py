@@ -31,7 +31,7 @@ import numpy as np
 from benchmarks.report import show, table
 from raftchaos import AdvancedAnalyticsEngine, ChaosAnalytics
 from raftchaos.analytics.analyst.insight_updater import REFRESH_INTERVAL_SECONDS, is_fit_due
-from raftchaos.analytics.insights.models import fit_all
+from raftchaos.analytics.insights.metric_model import fit_all
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.results.recorded_metrics import TRAFFIC_METRICS
 from raftchaos.analytics.results.views import Insight

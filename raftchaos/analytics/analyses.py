@@ -5,7 +5,6 @@ They are functions of plain data, so that the analyst can run them in another pr
 
 from __future__ import annotations
 
-import math
 from collections.abc import Sequence
 from typing import Final
 
@@ -14,18 +13,16 @@ from msgspec.structs import replace
 
 from raftchaos.analytics.forecasts import wording
 from raftchaos.analytics.forecasts.decomposition import decompose, requested_periods
-from raftchaos.analytics.forecasts.model import ForecastModel, fit_model
-from raftchaos.analytics.forecasts.results import to_decomposition, to_forecast
+from raftchaos.analytics.forecasts.model import fit_model
+from raftchaos.analytics.forecasts.results import predict_metric, steps_ahead, to_decomposition
 from raftchaos.analytics.recording.faults import TimeRange
 from raftchaos.analytics.results.metric_descriptor import MetricDescriptor
-from raftchaos.analytics.results.views import Decomposition, Forecast, ForecastPoint
+from raftchaos.analytics.results.views import Decomposition, Forecast
 from raftchaos.analytics.series import Series
 
 MIN_FORECAST_READINGS: Final = 30
 MIN_FORECAST_STEP: Final = 10
 """The shortest step that is chosen for a forecast, in seconds. The first forecast therefore needs five minutes."""
-_PERCENT_RESOLUTION: Final = 0.1  # The usage of a resource is rounded to this many percentage points.
-_LATENCY_RESOLUTION: Final = 0.02  # Adjacent buckets of a latency histogram differ by this fraction.
 
 
 def forecast_metric(
@@ -40,7 +37,7 @@ def forecast_metric(
     Raises:
         UsageError: See `fit_model`.
     """
-    model = fit_model(series, _steps_ahead(series, start, seconds), requested_periods(series, periods))
+    model = fit_model(series, steps_ahead(series, start, seconds), requested_periods(series, periods))
     forecast = predict_metric(metric, model, series, start, seconds)
     if len(forecast.points) <= len(series):
         return forecast
@@ -48,21 +45,6 @@ def forecast_metric(
     if metric.objective is not None and (last.low95 == last.high95 or not np.ptp(series.readings)):
         forecast = replace(forecast, points=forecast.points[: len(series)])
     return replace(forecast, notes=(*forecast.notes, wording.short_history_note(len(series) * series.step)))
-
-
-def predict_metric(
-    metric: MetricDescriptor, model: ForecastModel, series: Series, start: float, seconds: float
-) -> Forecast:
-    """Return the result of `forecast_metric` from a model that has already been fitted to `series`."""
-    skipped_steps = _steps_ahead(series, start, 0)
-    horizon = _steps_ahead(series, start, seconds)
-    forecast = to_forecast(metric.name, model, model.predict(horizon), metric.bounds)
-    points = tuple(widened_to_resolution(metric, point) for point in forecast.points[skipped_steps:])
-    return replace(forecast, points=points, unit=metric.unit)
-
-
-def _steps_ahead(series: Series, start: float, seconds: float) -> int:
-    return max(0, int((start - series.end) // series.step)) + math.ceil(seconds / series.step)
 
 
 def decompose_metric(
@@ -92,10 +74,3 @@ def decompose_metric(
         unit=metric.unit,
         fault_periods=tuple((since, until) for since, until in faults if until > result.start),
     )
-
-
-def widened_to_resolution(metric: MetricDescriptor, point: ForecastPoint) -> ForecastPoint:
-    """Let the 95 % interval include the adjacent values, since rounding can make a changing metric look constant."""
-    resolution = {"%": _PERCENT_RESOLUTION, "ms": _LATENCY_RESOLUTION * point.value}.get(metric.unit, 0.0)
-    low, high = np.clip([point.value - 1.5 * resolution, point.value + 1.5 * resolution], *metric.bounds).tolist()
-    return replace(point, low95=min(point.low95, low), high95=max(point.high95, high))

@@ -24,7 +24,7 @@ from raftchaos.analytics.impact.baseline import baseline_start, find_disturbance
 from raftchaos.analytics.impact.control_groups import ControlGroups
 from raftchaos.analytics.impact.estimate import impact_by_control, impact_by_time
 from raftchaos.analytics.incident_detector import IncidentDetector
-from raftchaos.analytics.insights.models import fit_all
+from raftchaos.analytics.insights.metric_model import fit_all
 from raftchaos.analytics.insights.tracker import InsightTracker
 from raftchaos.analytics.recording.buckets import RESOLUTIONS, retention_seconds
 from raftchaos.analytics.recording.events import MAX_TIMESTAMP
@@ -115,7 +115,7 @@ class AdvancedAnalyticsEngine:
         self._incident_detector = IncidentDetector(analytics, node)
         self.insight_tracker = InsightTracker(recorded_objectives(parse_objectives(objectives or {})))
         """The current and past insights, and the reason why a metric has none."""
-        self._affected_periods = self._incident_detector.affected_periods
+        self.affected_periods = self._incident_detector.affected_periods
         self._usual_latency_by_proxy: dict[str | None, float] = {}
         # When the usual latency was last computed, in minutes since the epoch.
         self._usual_latency_minute = -1
@@ -161,7 +161,7 @@ class AdvancedAnalyticsEngine:
 
     def history(self) -> History:
         """Return the recording without the traffic that the faults have affected so far."""
-        return History(self.analytics, self._affected_periods.measure())
+        return History.without_faults(self.affected_periods)
 
     def analyze_trend(
         self, metric: str, start: float, end: float, step: int | None = None, periods: Sequence[float] = ()
@@ -468,7 +468,7 @@ class AdvancedAnalyticsEngine:
         if proxy not in self._usual_latency_by_proxy:
             start = max(self.analytics.start_time, present - HEALTH_WINDOW_SECONDS - DAY)
             end = max(start, present - HEALTH_WINDOW_SECONDS)
-            excluded = self._affected_periods.measure()
+            excluded = self.affected_periods.measure()
             # In a short recording, a longer step would reach into the time that is being judged.
             step = MINUTE if end - start < 60 * MINUTE else 5 * MINUTE
             readings = self.analytics.series(

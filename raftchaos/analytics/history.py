@@ -15,6 +15,7 @@ import numpy as np
 
 from raftchaos.analytics.recording.buckets import retention_seconds
 from raftchaos.analytics.recording.faults import TimeRange
+from raftchaos.analytics.recording.recovery import AffectedPeriods
 from raftchaos.analytics.recording.store import ChaosAnalytics
 from raftchaos.analytics.results.recorded_metrics import PER_MINUTE, proxy_of, unit_of
 from raftchaos.analytics.series import Series
@@ -39,6 +40,11 @@ class History:
 
     recording: ChaosAnalytics
     excluded: Sequence[TimeRange] = ()
+
+    @classmethod
+    def without_faults(cls, affected_periods: AffectedPeriods) -> History:
+        """Return the view of a recording without the traffic that faults have affected so far."""
+        return cls(affected_periods.recording, affected_periods.measure())
 
     def read(self, metric: str, start: float, end: float, step: int) -> Series:
         """Return the completed steps from `start` to `end`, in the unit `unit_of(metric)`.

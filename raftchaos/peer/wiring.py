@@ -28,7 +28,6 @@ from raftchaos.common.system.clock import Clock
 from raftchaos.faults.discovery.containers import ContainerReader
 from raftchaos.faults.discovery.inventory import read_inventory
 from raftchaos.monitoring.metrics.counts import PeerCounters
-from raftchaos.monitoring.metrics.exposition import MetricsExporter
 from raftchaos.peer.agent.agent import Agent
 from raftchaos.peer.agent.capability_check import CapabilityChecker
 from raftchaos.peer.agent.context import PeerContext
@@ -215,7 +214,8 @@ class Peer:
             feed=self.feed,
             readiness=self.readiness,
             children=self.processes,
-            capture_metrics=lambda: self.metrics.capture(),
+            clock=clock,
+            counts=self.counts,
             analyst=monitoring.analyst,
             collector=monitoring.collector,
             analytics_feed=monitoring.analytics_feed,
@@ -242,7 +242,6 @@ class Peer:
         self.pod_replacements = PodReplacementFinder(
             peer_context, acting=lambda: self.leader.acting, resolve_pods=self._api_backend.resolve_pods
         )
-        self.metrics = MetricsExporter(self._api_backend, clock, self.counts)
         self.api = ApiServer(self._api_backend, clock)
         self._connect_callbacks()
 

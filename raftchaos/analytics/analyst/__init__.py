@@ -13,6 +13,6 @@ runs in the main process. The two processes exchange framed messages over a sock
 that exits or makes no `progress`. `saved_warnings` carries the warnings over a restart. None of them imports numpy.
 
 In the analyst, `__main__` lowers the priority of the process, `loop` reads the socket and runs the timers, and
-`service` handles the messages. `insight_updater` and `objective_updater` schedule the forecasts, which `model_fitter`
-fits in turn. `statistics_process` runs statsmodels in short-lived child processes, for which the analyst never waits.
+`service` handles the messages. `insight_updater` and `objective_updater` schedule the forecasts.
+`statistics_process` runs statsmodels in short-lived child processes, for which the analyst never waits.
 """

@@ -8,10 +8,11 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Final
 
-from raftchaos.analytics.analyst.model_fitter import FitRequest
-from raftchaos.analytics.engine import AdvancedAnalyticsEngine
+from raftchaos.analytics.analyst.statistics_process import FitRequest
 from raftchaos.analytics.history import History
-from raftchaos.analytics.insights.models import MetricModel, Subject
+from raftchaos.analytics.insights.metric_model import MetricModel, Subject
+from raftchaos.analytics.insights.tracker import InsightTracker
+from raftchaos.analytics.recording.recovery import AffectedPeriods
 from raftchaos.analytics.results.analyst_report import LatestComponents
 from raftchaos.common.errors import AnalystUnavailable, RaftchaosError, UsageError
 
@@ -33,11 +34,11 @@ def is_fit_due(seconds_since_fit: float, *, is_outdated: bool) -> bool:
 
 
 class InsightUpdater:
-    """Keeps the insights of an engine current, and is their source of requests for a `ModelFitter`."""
+    """Keeps the insights of a tracker current, and is their source of requests for a `ModelFitter`."""
 
-    def __init__(self, engine: AdvancedAnalyticsEngine) -> None:
-        self._engine = engine
-        self._tracker = engine.insight_tracker
+    def __init__(self, tracker: InsightTracker, affected_periods: AffectedPeriods) -> None:
+        self._tracker = tracker
+        self._affected_periods = affected_periods
         # What the running update has yet to fit, and its results so far.
         self._unfitted: list[Subject] = []
         self._results: dict[str, MetricModel | RaftchaosError] = {}
@@ -59,7 +60,7 @@ class InsightUpdater:
         """Refresh the insights and start an update, each when due. `now` is in seconds on a monotonic clock."""
         if now - self._checked_at >= PROMPT_REFRESH_INTERVAL_SECONDS:
             self._checked_at = now
-            history = self._engine.history()
+            history = History.without_faults(self._affected_periods)
             if now - self._refreshed_at < REFRESH_INTERVAL_SECONDS and not self._tracker.may_change_suddenly(history):
                 return
             self._refreshed_at = now
@@ -68,7 +69,7 @@ class InsightUpdater:
             is_outdated = self.is_stuck or bool(self._tracker.outdated_metrics)
             if not self._unfitted and is_fit_due(now - self._started_at, is_outdated=is_outdated):
                 self._start(history, now)
-            self.components = self._tracker.latest_components(self._engine.analytics)
+            self.components = self._tracker.latest_components(history.recording)
 
     def next_request(self) -> FitRequest | None:
         """Return the next fit of the running update, if any."""
@@ -100,7 +101,8 @@ class InsightUpdater:
         has_process_failed = any(isinstance(result, AnalystUnavailable) for result in results.values())
         has_fit_ended = any(isinstance(result, MetricModel | UsageError) for result in results.values())
         self.is_stuck = has_process_failed or not has_fit_ended
-        self._tracker.update(results, self._engine.history())
-        self.components = self._tracker.latest_components(self._engine.analytics)
+        history = History.without_faults(self._affected_periods)
+        self._tracker.update(results, history)
+        self.components = self._tracker.latest_components(history.recording)
         self.insight_count += len(self._tracker.current)
         self.failure_counts.update(map(str, self._tracker.missing.values()))

@@ -8,9 +8,9 @@ from functools import partial
 from typing import Final
 
 from raftchaos.analytics.analyst.insight_updater import MIN_UPDATE_INTERVAL_SECONDS, UPDATE_INTERVAL_SECONDS
-from raftchaos.analytics.analyst.model_fitter import FitRequest
 from raftchaos.analytics.analyst.protocol import ObjectiveReport
-from raftchaos.analytics.insights.models import MetricModel
+from raftchaos.analytics.analyst.statistics_process import FitRequest
+from raftchaos.analytics.insights.metric_model import MetricModel
 from raftchaos.analytics.objectives.tracker import Fit, ObjectiveTracker
 from raftchaos.common.errors import AnalystUnavailable, RaftchaosError
 from raftchaos.common.system.clock import Clock

@@ -20,7 +20,6 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from raftchaos.analytics.analyst.insight_updater import InsightUpdater
-from raftchaos.analytics.analyst.model_fitter import ModelFitter
 from raftchaos.analytics.analyst.objective_updater import ObjectiveUpdater
 from raftchaos.analytics.analyst.protocol import (
     ClusterEvent,
@@ -37,7 +36,7 @@ from raftchaos.analytics.analyst.protocol import (
     TrafficUpdate,
 )
 from raftchaos.analytics.analyst.saved_warnings import load_warnings, save_warnings
-from raftchaos.analytics.analyst.statistics_process import Job, StatisticsPool, StatisticsProcess
+from raftchaos.analytics.analyst.statistics_process import Job, ModelFitter, StatisticsPool, StatisticsProcess
 from raftchaos.analytics.engine import AdvancedAnalyticsEngine
 from raftchaos.analytics.objectives.queries import ObjectiveQueries
 from raftchaos.analytics.objectives.tracker import ObjectiveTracker
@@ -102,7 +101,7 @@ class AnalystService:
         self._recording = storage.load(folder, clock)
         self._statistics: StatisticsPool[Query] = StatisticsPool(clock)
         self._engine = AdvancedAnalyticsEngine(self._recording, node, objectives=objectives)
-        self._insight_updater = InsightUpdater(self._engine)
+        self._insight_updater = InsightUpdater(self._engine.insight_tracker, self._engine.affected_periods)
         self._objectives = ObjectiveTracker(node)
         self._objective_updater = ObjectiveUpdater(self._objectives, clock)
         self._fitter = ModelFitter([self._insight_updater.next_request, self._objective_updater.next_request])

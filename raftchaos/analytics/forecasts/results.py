@@ -6,16 +6,43 @@ import math
 from typing import Final
 
 import numpy as np
+from msgspec.structs import replace
 
 from raftchaos.analytics.forecasts import wording
 from raftchaos.analytics.forecasts.decomposition import DecomposedSeries
 from raftchaos.analytics.forecasts.model import ForecastModel, naive_forecast
 from raftchaos.analytics.forecasts.prediction import Prediction
 from raftchaos.analytics.forecasts.preparation import PreparedSeries
+from raftchaos.analytics.results.metric_descriptor import MetricDescriptor
 from raftchaos.analytics.results.views import Decomposition, Forecast, ForecastPoint, Season
-from raftchaos.analytics.series import Floats
+from raftchaos.analytics.series import Floats, Series
 
 UNBOUNDED: Final = (-math.inf, math.inf)
+_PERCENT_RESOLUTION: Final = 0.1  # The usage of a resource is rounded to this many percentage points.
+_LATENCY_RESOLUTION: Final = 0.02  # Adjacent buckets of a latency histogram differ by this fraction.
+
+
+def predict_metric(
+    metric: MetricDescriptor, model: ForecastModel, series: Series, start: float, seconds: float
+) -> Forecast:
+    """Forecast a metric for `seconds` from the step that contains `start`, with a model fitted to `series`."""
+    skipped_steps = steps_ahead(series, start, 0)
+    horizon = steps_ahead(series, start, seconds)
+    forecast = to_forecast(metric.name, model, model.predict(horizon), metric.bounds)
+    points = tuple(widened_to_resolution(metric, point) for point in forecast.points[skipped_steps:])
+    return replace(forecast, points=points, unit=metric.unit)
+
+
+def steps_ahead(series: Series, start: float, seconds: float) -> int:
+    """Return the number of steps from the end of a series until `seconds` after the step that contains `start`."""
+    return max(0, int((start - series.end) // series.step)) + math.ceil(seconds / series.step)
+
+
+def widened_to_resolution(metric: MetricDescriptor, point: ForecastPoint) -> ForecastPoint:
+    """Let the 95 % interval include the adjacent values, since rounding can make a changing metric look constant."""
+    resolution = {"%": _PERCENT_RESOLUTION, "ms": _LATENCY_RESOLUTION * point.value}.get(metric.unit, 0.0)
+    low, high = np.clip([point.value - 1.5 * resolution, point.value + 1.5 * resolution], *metric.bounds).tolist()
+    return replace(point, low95=min(point.low95, low), high95=max(point.high95, high))
 
 
 def to_forecast(

@@ -1,11 +1,11 @@
 """Insights: forecasts that are compared with a limit, and say what to do.
 
 - `thresholds` derives a metric's limits from its objective or its history.
-- `models` fits the forecast and the seasons of a metric's whole history, which takes seconds.
+- `metric_model` fits the forecast and the seasons of a metric's whole history, which takes seconds.
 - `extrapolation` continues the current regime of the latest readings, which takes milliseconds.
 - `transitions` recognizes the start and the end of a sudden breach, from readings of ten seconds.
 - `assessment` decides from all three whether a metric is or will be beyond a limit.
-- `long_range` adds the time to a limit that is hours or days away.
+- `time_to_limit` adds the time to a limit that is hours or days away.
 - `wording` turns that decision into a summary and a recommendation.
 - `tracker` chooses the proxies and endpoints to assess, keeps the current insights, and checks the past ones.
 """

@@ -1,4 +1,6 @@
-"""Decides whether a metric is beyond a limit, or will be within the next half hour. `long_range` looks further.
+"""Decides whether a metric is beyond a limit, or will be within the next half hour.
+
+The module `time_to_limit` looks further ahead.
 
 A warning is about the level of a metric. Single readings beyond a limit are left to the anomaly detectors. The level
 follows a sudden change only after minutes, so until then the short window of the module `transitions` overrides it.
@@ -22,9 +24,9 @@ from msgspec.structs import replace
 from raftchaos.analytics.forecasts.preparation import MIN_READINGS
 from raftchaos.analytics.insights import wording
 from raftchaos.analytics.insights.extrapolation import Extrapolation, extrapolate
-from raftchaos.analytics.insights.long_range import with_long_range
-from raftchaos.analytics.insights.models import MetricModel
+from raftchaos.analytics.insights.metric_model import MetricModel
 from raftchaos.analytics.insights.thresholds import CURRENT_READINGS, Baseline, current_value
+from raftchaos.analytics.insights.time_to_limit import with_long_range
 from raftchaos.analytics.insights.transitions import ShortWindow, reading_noise
 from raftchaos.analytics.results.metric_descriptor import MetricDescriptor
 from raftchaos.analytics.results.views import Crossing, Forecast, ForecastPoint, Insight, InsightStatus, Limit

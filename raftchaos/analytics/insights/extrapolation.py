@@ -13,8 +13,8 @@ from typing import Final
 
 import numpy as np
 
-from raftchaos.analytics.analyses import widened_to_resolution
-from raftchaos.analytics.insights.models import MetricModel
+from raftchaos.analytics.forecasts.results import widened_to_resolution
+from raftchaos.analytics.insights.metric_model import MetricModel
 from raftchaos.analytics.insights.thresholds import CURRENT_READINGS, Baseline
 from raftchaos.analytics.results.views import Crossing, ForecastPoint, Limit
 from raftchaos.analytics.series import Floats, Series

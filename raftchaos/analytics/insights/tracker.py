@@ -22,7 +22,7 @@ from raftchaos.analytics.analyses import MIN_FORECAST_READINGS, MIN_FORECAST_STE
 from raftchaos.analytics.forecasts.preparation import MIN_READINGS
 from raftchaos.analytics.history import History
 from raftchaos.analytics.insights.assessment import assess, has_left_interval, worst_first
-from raftchaos.analytics.insights.models import MetricModel, Subject
+from raftchaos.analytics.insights.metric_model import MetricModel, Subject
 from raftchaos.analytics.insights.thresholds import CURRENT_READINGS, current_value, find_baseline
 from raftchaos.analytics.insights.transitions import SHORT_STEP, ShortWindow
 from raftchaos.analytics.recording.buckets import GAUGE_ARCHIVE

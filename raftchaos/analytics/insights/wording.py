@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftchaos.analytics.insights.models import HORIZON_SECONDS
+from raftchaos.analytics.insights.metric_model import HORIZON_SECONDS
 from raftchaos.analytics.results.recorded_metrics import endpoint_of, format_quantity, mountpoint_of
 from raftchaos.analytics.results.views import Crossing, Insight, InsightStatus, Limit
 from raftchaos.analytics.spec.objective import ObjectiveKind

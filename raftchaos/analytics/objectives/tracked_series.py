@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from raftchaos.analytics.anomalies.monitor import SeriesMonitor
 from raftchaos.analytics.forecasts.preparation import MIN_READINGS
 from raftchaos.analytics.insights.assessment import assess, assess_without_model, has_left_interval
-from raftchaos.analytics.insights.models import MetricModel, Subject
+from raftchaos.analytics.insights.metric_model import MetricModel, Subject
 from raftchaos.analytics.insights.thresholds import baseline_with_limits
 from raftchaos.analytics.insights.transitions import DECISIVE_SHORT_READINGS, ShortWindow
 from raftchaos.analytics.insights.wording import with_wording

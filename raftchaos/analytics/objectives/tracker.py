@@ -16,7 +16,7 @@ import numpy as np
 
 from raftchaos.analytics.analyst.protocol import HISTORY_STEP, ObjectiveReadings
 from raftchaos.analytics.insights.assessment import worst_first
-from raftchaos.analytics.insights.models import MetricModel, Subject
+from raftchaos.analytics.insights.metric_model import MetricModel, Subject
 from raftchaos.analytics.objectives.readings import FaultPeriods, Readings
 from raftchaos.analytics.objectives.tracked_series import MODEL_LIFETIME_SECONDS, TrackedSeries
 from raftchaos.analytics.recording.faults import KnownFault

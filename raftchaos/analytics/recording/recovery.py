@@ -37,18 +37,18 @@ class AffectedPeriods:
     """The periods in which injected faults affected the traffic of a recording."""
 
     def __init__(self, recording: ChaosAnalytics) -> None:
-        self._recording = recording
+        self.recording = recording
         # Finished measurements are kept, because the per-second data behind them expires after an hour.
         self._recovered_at: dict[TimeRange, float] = {}
 
     def measure(self) -> list[TimeRange]:
         """Return the sorted, disjoint periods from the start of each fault until the traffic had recovered."""
-        present = self._recording.present
+        present = self.recording.present
         faults = self._merged_faults(present)
         next_starts = [*(start for start, _ in faults[1:]), present]
         periods: list[TimeRange] = []
         finished = {}
-        sources = self._recording.traffic_sources()
+        sources = self.recording.traffic_sources()
         metrics = [
             "oldest_request_seconds",
             *(with_proxy(name, proxy) for name in TRAFFIC_METRICS for proxy in sources),
@@ -71,7 +71,7 @@ class AffectedPeriods:
 
     def _merged_faults(self, present: float) -> list[TimeRange]:
         merged: list[TimeRange] = []
-        for fault_start, end in sorted(self._recording.faults.intervals(present)):
+        for fault_start, end in sorted(self.recording.faults.intervals(present)):
             start = max(0.0, fault_start - _REPORTING_DELAY_SECONDS)
             if merged and start <= merged[-1][1]:
                 previous_start, previous_end = merged.pop()
@@ -89,10 +89,10 @@ class AffectedPeriods:
         """
         start, end = fault
         baseline_start = max(0.0, start - _BASELINE_SECONDS)
-        step = max(_FINEST_STEP, self._recording.finest_step(max(baseline_start, self._recording.start_time)))
+        step = max(_FINEST_STEP, self.recording.finest_step(max(baseline_start, self.recording.start_time)))
         recent_periods = [period for period in earlier_periods if period[1] > baseline_start]
         deadline = end + MAX_RECOVERY_SECONDS
-        series = self._recording.series(
+        series = self.recording.series(
             metric,
             baseline_start,
             min(observed_until, deadline),

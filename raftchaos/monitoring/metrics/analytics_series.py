@@ -18,7 +18,9 @@ from raftchaos.monitoring.metrics.counts import PeerCounters
 from raftchaos.monitoring.metrics.families import Family, by_label, family, histogram_from_ms, unlabeled
 
 
-def analytics_families(report: AnalystReport, health: HealthScore | None, counts: PeerCounters) -> Iterator[Family]:
+def analytics_families(
+    report: AnalystReport, health: HealthScore | None, counts: PeerCounters, dropped_messages: int
+) -> Iterator[Family]:
     """Yield every analytics family, even if the report is empty because the analyst is down or has not started."""
     yield by_label("raftchaos_chaos_events_total", counts.events)
     anomaly_counts: dict[tuple[str, ...], int] = {
@@ -39,8 +41,8 @@ def analytics_families(report: AnalystReport, health: HealthScore | None, counts
     yield unlabeled("raftchaos_predictions_total", report.predictions)
     yield from _forecast_families(report)
     yield unlabeled("raftchaos_analyst_stuck", report.is_stuck)
-    dropped_by_reason = {reason: report.dropped_events.get(reason, 0) for reason in ("queue", "late", "ahead")}
-    yield by_label("raftchaos_recording_dropped_total", dropped_by_reason)
+    dropped_by_reason = {reason: report.dropped_events.get(reason, 0) for reason in ("late", "ahead")}
+    yield by_label("raftchaos_recording_dropped_total", {"queue": dropped_messages, **dropped_by_reason})
 
 
 def _forecast_families(report: AnalystReport) -> Iterator[Family]:

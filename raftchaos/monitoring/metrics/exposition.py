@@ -45,22 +45,23 @@ class MetricsExporter:
         """
         source = self._source
         counts = self._counts
-        analyses = source.objective_analyses()
+        report = source.analyst.report
+        analyses = dict(source.analyst.objectives)
         # The last results of a stuck analyst keep their alerts firing, but do not show that an objective is assessed.
-        current_analyses = {} if source.analytics.is_stuck else analyses
+        current_analyses = {} if report.is_stuck else analyses
         copied_families = [
             *coordination_families(source, counts, self._clock.boot()),
             *raft_families(source, counts),
             *task_counter_families(counts),
             *fault_families(source, counts),
             *traffic_families(source.traffic),
-            *analytics_families(source.analytics, source.health_score(), counts),
+            *analytics_families(report, source.health_score(), counts, source.dropped_analyst_messages),
             *objective_families(source.state, source.collection_states(), current_analyses),
             *reporting_families(source, counts),
             *process_families(source, counts),
         ]
         now = self._clock.wall()
-        insights = partial(insight_families, source.analytics, analyses, source.state, now)
+        insights = partial(insight_families, report, analyses, source.state, now)
         return partial(self._render, copied_families, insights, source.state, int(now * 1000))
 
     def _render(

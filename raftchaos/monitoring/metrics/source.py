@@ -30,6 +30,20 @@ class ProcessUsage:
     """The start time of the process, in seconds since the epoch."""
 
 
+class AnalystResults(Protocol):
+    """What the analyst has last sent to the main process."""
+
+    @property
+    def report(self) -> AnalystReport:
+        """The latest report on the host and its proxies."""
+        ...
+
+    @property
+    def objectives(self) -> Mapping[str, ObjectiveAnalysis]:
+        """The latest results of this peer's objectives, by name."""
+        ...
+
+
 class MetricsSource(Protocol):
     """The exporter's view of a peer.
 
@@ -63,8 +77,13 @@ class MetricsSource(Protocol):
         ...
 
     @property
-    def analytics(self) -> AnalystReport:
-        """The latest report of the analyst, the child process that detects anomalies and makes forecasts."""
+    def analyst(self) -> AnalystResults:
+        """The analyst, the child process that detects anomalies and makes forecasts."""
+        ...
+
+    @property
+    def dropped_analyst_messages(self) -> int:
+        """The number of messages for the analyst that were dropped, because it or the main process fell behind."""
         ...
 
     @property
@@ -75,10 +94,6 @@ class MetricsSource(Protocol):
     @property
     def drift_report(self) -> DriftReport:
         """The result of the latest drift check, which compares the faults that should be active with those that are."""
-        ...
-
-    def objective_analyses(self) -> Mapping[str, ObjectiveAnalysis]:
-        """Return a copy of the analyst's latest results for this peer's objectives, by name."""
         ...
 
     def collection_states(self) -> Mapping[str, CollectionState]:

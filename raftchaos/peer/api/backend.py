@@ -6,17 +6,13 @@ The cluster state records each peer as a node.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from msgspec.structs import replace
-
 from raftchaos._version import VERSION
 from raftchaos.analytics.analyst.supervisor import AnalystProcess
-from raftchaos.analytics.results.analyst_report import AnalystReport
 from raftchaos.analytics.results.collection import CollectionState
-from raftchaos.analytics.results.objectives import ObjectiveAnalysis
 from raftchaos.cluster.consensus.replica import Replica
 from raftchaos.cluster.leases.interface import Lease
 from raftchaos.cluster.messages.cluster import StateDifference
@@ -31,11 +27,14 @@ from raftchaos.cluster.state_machine.state import ClusterState, HaltRecord
 from raftchaos.common import limits
 from raftchaos.common.errors import NotFound, Refused
 from raftchaos.common.http_server.fair_queue import SingleFlight
+from raftchaos.common.system.clock import Clock
 from raftchaos.experiments.results.tasks import PlannedMetricProbe
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.faults.runtime.interface import DryRunDetails
 from raftchaos.monitoring.audit_file import AuditFile
+from raftchaos.monitoring.metrics.counts import PeerCounters
+from raftchaos.monitoring.metrics.exposition import MetricsExporter
 from raftchaos.monitoring.peer_health import DriftReport
 from raftchaos.peer.agent.agent import Agent
 from raftchaos.peer.agent.capability_check import CapabilityChecker
@@ -91,7 +90,8 @@ class PeerBackend:
     feed: EventFeed
     readiness: ReadinessMonitor
     children: PeerProcesses
-    capture_metrics: Callable[[], Callable[[], str]]
+    clock: Clock
+    counts: PeerCounters
     analyst: AnalystProcess
     collector: Collector
     analytics_feed: AnalyticsFeed
@@ -118,6 +118,7 @@ class PeerBackend:
         self.insecure = self.identity is None
         self.access = AccessManager(self.peer, self.identity)
         self.admission = Admission(self.access, self.replica, self.membership)
+        self.metrics = MetricsExporter(self, self.clock, self.counts)
         self.peers = PeerFanout(self.peer, self.identity)
         self.status = self.replica.status
         self.replication_lag = self.replica.replication_lag
@@ -142,14 +143,9 @@ class PeerBackend:
     # ---- Reads
 
     @property
-    def analytics(self) -> AnalystReport:
-        """The analyst's latest report for the metrics, with the number of messages dropped from its queue added."""
-        report = self.analyst.report
-        return replace(report, dropped_events={**report.dropped_events, "queue": self.analytics_feed.dropped})
-
-    def objective_analyses(self) -> Mapping[str, ObjectiveAnalysis]:
-        """Return a copy of the analyst's latest results for this peer's objectives, by name."""
-        return dict(self.analyst.objectives)
+    def dropped_analyst_messages(self) -> int:
+        """The number of messages for the analyst that were dropped, because it or this process fell behind."""
+        return self.analytics_feed.dropped
 
     def collection_states(self) -> Mapping[str, CollectionState]:
         """Return whether the readings arrive, for the objectives that are assigned to this peer or to none."""

@@ -304,6 +304,14 @@ class AnalystServices(Protocol):
         ...
 
 
+class MetricsServices(Protocol):
+    """The exporter of a peer's metrics."""
+
+    def capture(self) -> Callable[[], str]:
+        """Return a function that renders the present metrics; see `MetricsExporter.capture`."""
+        ...
+
+
 class OtherPeers(Protocol):
     """A client for the APIs of the cluster's other peers."""
 
@@ -534,8 +542,9 @@ class PeerServices(Protocol):
         """
         ...
 
-    def capture_metrics(self) -> Callable[[], str]:
-        """Return a function that renders this peer's present metrics; see `MetricsExporter.capture`."""
+    @property
+    def metrics(self) -> MetricsServices:
+        """The exporter of this peer's metrics."""
         ...
 
     async def execute(self, command: Command) -> ProposalResult:

@@ -8,7 +8,7 @@ from typing import Any
 import numpy as np
 
 from raftchaos.analytics.analyst.protocol import HISTORY_STEP, RECENT_STEPS, ObjectiveReadings
-from raftchaos.analytics.insights.models import fit_all
+from raftchaos.analytics.insights.metric_model import fit_all
 from raftchaos.analytics.objectives.tracker import ObjectiveTracker
 from raftchaos.analytics.series import Floats
 from raftchaos.analytics.spec.objective import Objective, ObjectiveKind, PrometheusSource

@@ -47,6 +47,14 @@ class FixedClock:
 
 
 @dataclass
+class FakeAnalystResults:
+    """Implements `AnalystResults`."""
+
+    report: AnalystReport = field(default_factory=AnalystReport)
+    objectives: dict[str, ObjectiveAnalysis] = field(default_factory=dict)
+
+
+@dataclass
 class FakeMetricsSource:
     """Implements `MetricsSource`."""
 
@@ -58,8 +66,8 @@ class FakeMetricsSource:
     faults: list[ActiveFault] = field(default_factory=list)
     drift_report: DriftReport = field(default_factory=DriftReport)
     halts: list[HaltRecord] = field(default_factory=list)
-    analytics: AnalystReport = field(default_factory=AnalystReport)
-    analyses: dict[str, ObjectiveAnalysis] = field(default_factory=dict)
+    analyst: FakeAnalystResults = field(default_factory=FakeAnalystResults)
+    dropped_analyst_messages: int = 0
     collection: dict[str, CollectionState] = field(default_factory=dict)
     traffic: TrafficTotals = field(default_factory=TrafficTotals)
     state_difference: StateDifference | None = None
@@ -78,9 +86,6 @@ class FakeMetricsSource:
 
     def replication_lag(self) -> Mapping[str, int]:
         return self.members_behind
-
-    def objective_analyses(self) -> Mapping[str, ObjectiveAnalysis]:
-        return self.analyses
 
     def collection_states(self) -> Mapping[str, CollectionState]:
         return self.collection

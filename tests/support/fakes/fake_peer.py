@@ -350,7 +350,11 @@ class FakePeer:
         async with Client([self.state.nodes[node].api_address], credentials=Credentials(insecure=True)) as client:
             return (await client.relay(method, target, None)).body
 
-    def capture_metrics(self) -> Callable[[], str]:
+    @property
+    def metrics(self) -> FakePeer:
+        return self
+
+    def capture(self) -> Callable[[], str]:
         return lambda: "# TYPE raftchaos_is_leader gauge\nraftchaos_is_leader 1.0\n"
 
     async def resolve_pods(self, orchestration: ResolvedOrchestration) -> ResolvedOrchestration:

@@ -12,7 +12,7 @@ from collections.abc import Callable
 import pytest
 
 from raftchaos import AdvancedAnalyticsEngine, ChaosAnalytics
-from raftchaos.analytics.insights.models import fit_all
+from raftchaos.analytics.insights.metric_model import fit_all
 from raftchaos.analytics.insights.tracker import with_outcome
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.results.recorded_metrics import TRAFFIC_METRICS

@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from raftchaos import AdvancedAnalyticsEngine, ChaosAnalytics
-from raftchaos.analytics.insights.models import fit_all
+from raftchaos.analytics.insights.metric_model import fit_all
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.results.recorded_metrics import base_name, parse_objectives
 from raftchaos.analytics.results.views import Insight, InsightStatus, Limit, NoInsightReason

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from raftchaos import AdvancedAnalyticsEngine, ChaosAnalytics
 from raftchaos.analytics.analyst.saved_warnings import WARNINGS_FILE_NAME, load_warnings, save_warnings
 from raftchaos.analytics.forecasts.long_range import fit_long_range
-from raftchaos.analytics.insights.long_range import assess_long_range
+from raftchaos.analytics.insights.time_to_limit import assess_long_range
 from raftchaos.analytics.insights.wording import with_wording
 from raftchaos.analytics.results.recorded_metrics import with_mountpoint
 from raftchaos.analytics.results.views import Crossing, Insight, InsightStatus, Limit, NoInsightReason

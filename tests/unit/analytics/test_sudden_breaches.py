@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from raftchaos import AdvancedAnalyticsEngine, ChaosAnalytics
-from raftchaos.analytics.insights.models import fit_all
+from raftchaos.analytics.insights.metric_model import fit_all
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.results.views import Insight, InsightStatus
 from tests.support.analytics.traffic import START, Traffic, record_traffic

@@ -245,6 +245,13 @@ def test_a_peer_reports_only_whether_its_own_state_differs(source: FakeMetricsSo
     assert scrape(metrics)[key("raftchaos_raft_state_differs")] == 1
 
 
+def test_messages_that_never_reached_the_analyst_count_as_dropped(
+    source: FakeMetricsSource, metrics: MetricsExporter
+) -> None:
+    source.dropped_analyst_messages = 3
+    assert scrape(metrics)[key("raftchaos_recording_dropped_total", reason="queue")] == 3
+
+
 def test_wanted_and_observed_faults_are_both_exported(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
     source.drift_report = DriftReport(
         (
@@ -290,7 +297,7 @@ def test_traffic_is_in_seconds(source: FakeMetricsSource, metrics: MetricsExport
 def test_the_state_of_the_analyst_is_exported(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
     detections = LogHistogram()
     detections.add(70_000)
-    source.analytics = AnalystReport(
+    source.analyst.report = AnalystReport(
         forecast_coverage=0.75, forecast_failures={"modelFailed": 2}, detection_delays=detections.pack(), is_stuck=True
     )
     samples = scrape(metrics)
@@ -334,7 +341,7 @@ def analyze(source: FakeMetricsSource, *series: SeriesAnalysis, alert_on_anomali
     disks = replace(objective("disks"), alert_on_anomalies=alert_on_anomalies)
     source.do(commands.SaveObjectives([disks]))
     source.collection["disks"] = CollectionState(CollectionStatus.OK)
-    source.analyses["disks"] = ObjectiveAnalysis(name="disks", kind=disks.kind, series=series)
+    source.analyst.objectives["disks"] = ObjectiveAnalysis(name="disks", kind=disks.kind, series=series)
 
 
 def test_a_series_has_twelve_values(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
@@ -377,7 +384,7 @@ def test_anomalies_are_marked_for_an_alert_on_request(
 def test_each_file_system_has_its_own_warning(
     source: FakeMetricsSource, metrics: MetricsExporter, insight: Insight, warning: int, seconds: float | None
 ) -> None:
-    source.analytics = AnalystReport(insights=(insight, replace(FILLING, metric='disk_percent{mountpoint="/"}')))
+    source.analyst.report = AnalystReport(insights=(insight, replace(FILLING, metric='disk_percent{mountpoint="/"}')))
     values = values_of(metrics, insight.metric)
     assert (values["limit_warning"], values.get("time_to_limit_seconds")) == (warning, seconds)
 
@@ -398,7 +405,7 @@ def test_an_objective_is_ok_only_while_it_is_collected_and_analyzed(
 ) -> None:
     analyze(source, SERIES)
     assert key("raftchaos_objective_status", objective="disks", status="ok") in scrape(metrics)
-    source.analytics = AnalystReport(is_stuck=True)
+    source.analyst.report = AnalystReport(is_stuck=True)
     assert key("raftchaos_objective_status", objective="disks", status="loading") in scrape(metrics)
     source.collection["disks"] = CollectionState(CollectionStatus.UNREACHABLE)
     assert key("raftchaos_objective_status", objective="disks", status="unreachable") in scrape(metrics)

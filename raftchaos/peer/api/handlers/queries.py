@@ -140,7 +140,7 @@ async def audit(context: Context, request: web.Request) -> web.StreamResponse:
 
 async def metrics(context: Context, request: web.Request) -> web.StreamResponse:
     """Return the metrics for Prometheus."""
-    text = await compute_view(context.services.capture_metrics())
+    text = await compute_view(context.services.metrics.capture())
     return web.Response(body=text.encode(), headers={"Content-Type": METRICS_CONTENT_TYPE})
 
 

@@ -44,7 +44,7 @@ async def test_the_extra_work_for_a_large_state_is_not_done_on_the_loop(
 ) -> None:
     source = FakeMetricsSource()
     exporter = MetricsExporter(source, FixedClock(), PeerCounters())
-    monkeypatch.setattr(served.peers[0], "capture_metrics", exporter.capture)
+    monkeypatch.setattr(served.peers[0], "capture", exporter.capture)
 
     async def fetch(state: ClusterState) -> None:
         served.peers[0].machine.state = state

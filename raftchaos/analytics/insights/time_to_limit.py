@@ -16,7 +16,7 @@ from raftchaos.analytics.forecasts.blocks import DAY, block_medians, steps_in
 from raftchaos.analytics.forecasts.long_range import LongRangeForecast
 from raftchaos.analytics.forecasts.preparation import MIN_READINGS
 from raftchaos.analytics.insights.extrapolation import time_to_level
-from raftchaos.analytics.insights.models import MetricModel
+from raftchaos.analytics.insights.metric_model import MetricModel
 from raftchaos.analytics.insights.thresholds import current_value
 from raftchaos.analytics.results.recorded_metrics import FULL_PERCENT
 from raftchaos.analytics.results.views import Crossing, Insight, InsightStatus, Limit, Prediction

@@ -8,9 +8,9 @@ from typing import Final
 
 import numpy as np
 
-from raftchaos.analytics.analyses import predict_metric
 from raftchaos.analytics.forecasts.blocks import DAY
 from raftchaos.analytics.forecasts.long_range import LongRangeForecast, fit_long_range
+from raftchaos.analytics.forecasts.results import predict_metric
 from raftchaos.analytics.insights.thresholds import Baseline
 from raftchaos.analytics.results.analyst_report import LatestComponents
 from raftchaos.analytics.results.metric_descriptor import MetricDescriptor
