@@ -12,11 +12,11 @@ import threading
 from pathlib import Path
 from typing import Final
 
+from raftchaos.capture.process import ProcessOptions, start_process
+from raftchaos.capture.session import Capture
 from raftchaos.cluster.client import Client
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.peer.local_peer import PeerProcess
-from raftchaos.scan.capture.process import ProcessOptions, start_process
-from raftchaos.scan.capture.session import Capture
 
 _CLIENT: Final = """
 import socket, statistics, sys, time
@@ -59,7 +59,7 @@ async def _measure(folder: Path, rounds: int) -> None:
     await peer.start()
     try:
         await peer.wait_ready()
-        async with Client([peer.listen]) as client, Capture(client) as capture:
+        async with Client([peer.listen]) as client, client.temporary_proxies() as proxies, Capture(proxies) as capture:
             for is_captured in (False, True) * rounds:
                 with tempfile.TemporaryFile() as output:
                     start = capture.start if is_captured else start_process

@@ -22,12 +22,12 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.scan.results.scan_result import ScanResult
-from tests.applications.application import PASSWORD, SECRETS_FOLDER, Application, Deployment
+from tests.applications.application import PASSWORD, Application, Deployment
 from tests.applications.catalog import gitea, kinto
 from tests.applications.client import Client
 from tests.applications.dependencies import DATABASE_USER
 from tests.applications.processes import ProcessGroup, is_listening
-from tests.applications.scan import scanned_document
+from tests.applications.scan import declare_secrets, scanned_document
 from tests.support.docker.images import PYTHON_IMAGE, REDIS_IMAGE, with_host_programs
 from tests.support.docker.projects import RAFTCHAOS, WAIT_SECONDS, ComposeProject, compose_project
 from tests.support.docker.shops import CONTAINER_PORTS, add_shop, start_servers
@@ -97,7 +97,7 @@ def _prepare_shop(project: ComposeProject, language: str, *, is_on_host: bool) -
     if is_on_host:
         command = shop_command(language, ports, repaired=False)
     subject = ["--", *command.arguments] if is_on_host else ["--compose=shop"]
-    return [project.start_peer(), *command.url_options(SHOPS[language].requests), *subject]
+    return [*command.url_options(SHOPS[language].requests), *subject]
 
 
 def _prepare_application(project: ComposeProject, application: Application, *, is_on_host: bool) -> list[str]:
@@ -111,8 +111,8 @@ def _prepare_application(project: ComposeProject, application: Application, *, i
         application.prepare(Client(deployment.port))
         server = processes.stop(application.name)
     (folder / "application.yaml").write_text(json.dumps(scanned_document(application, deployment.base_url)))
-    options = [project.start_peer(secrets=str(folder / SECRETS_FOLDER)), "--application=application.yaml"]
-    options.append(f"--start-timeout={WAIT_SECONDS}")
+    declare_secrets(folder)
+    options = ["--application=application.yaml", f"--start-timeout={WAIT_SECONDS}"]
     command = ["env", *(f"{name}={value}" for name, value in server.environment.items()), *map(str, server.command)]
     if is_on_host:
         return [*options, "--", *command]

@@ -30,7 +30,7 @@ from benchmarks.proxies import listening_process
 from benchmarks.report import cell, machine, quantiles, show, spread, table
 from benchmarks.traffic import REDIS_SET, REQUEST, RESPONSE, close, open_clients
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.peer.agent.proxy_config import listen_on
+from raftchaos.proxy.control.listening import listen_on
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec
 

@@ -25,7 +25,7 @@ from raftchaos.common.network.http_client import http_session
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.common.system.files import write_atomically
-from raftchaos.peer.agent.proxy_config import listen_on
+from raftchaos.proxy.control.listening import listen_on
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec
 

@@ -11,17 +11,16 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from raftchaos.capture.compose.options import ComposeOptions, ComposeStep
+from raftchaos.capture.process import ProcessOptions, SupervisedProcess
+from raftchaos.capture.router import CapturedDependency, CaptureEvent
+from raftchaos.capture.session import Capture
+from raftchaos.capture.supervisor import FORWARDED_SIGNALS, become_subreaper
+from raftchaos.capture.untouched import OVERRIDABLE_REASONS, UntouchedReason, describe_untouched
 from raftchaos.cli.compose_options import STEP_DESCRIPTIONS
+from raftchaos.cli.signals import SIGNAL_EXIT_BASE, cancel_on_signal
 from raftchaos.cluster.client import Client
-from raftchaos.scan.capture.process import ProcessOptions, SupervisedProcess
-from raftchaos.scan.capture.router import CapturedDependency, CaptureEvent
-from raftchaos.scan.capture.session import Capture
-from raftchaos.scan.capture.supervisor import FORWARDED_SIGNALS, become_subreaper
-from raftchaos.scan.compose.options import ComposeOptions, ComposeStep
-from raftchaos.scan.model.untouched import OVERRIDABLE_REASONS, UntouchedReason, describe_untouched
 
-_SIGNAL_EXIT_BASE: Final = 128
-"""Shells report a fatal signal as this plus the signal's number."""
 _UNREMARKABLE_REASONS: Final = (UntouchedReason.OWN_PROCESS, UntouchedReason.RAFTCHAOS)
 
 
@@ -37,7 +36,7 @@ async def run_captured(client: Client, program: Sequence[str], hosts: Sequence[s
     for number in FORWARDED_SIGNALS:
         if signal.getsignal(number) != signal.SIG_IGN:  # As under nohup.
             loop.add_signal_handler(number, signals.put_nowait, number)
-    async with Capture(client, hosts=hosts, on_event=_print_event) as capture:
+    async with client.temporary_proxies() as proxies, Capture(proxies, hosts=hosts, on_event=_print_event) as capture:
         process = await capture.start(program, ProcessOptions(stdin=None, is_foreground=True, ca_files=ca_files))
         forwarding = asyncio.create_task(_forward_signals(signals, process))
         try:
@@ -50,14 +49,14 @@ async def run_compose_service(
     client: Client, options: ComposeOptions, hosts: Sequence[str], ca_files: Sequence[Path]
 ) -> int:
     """Run a Compose service under capture until a signal arrives or it exits for good, and return its exit code."""
-    from raftchaos.cli.runner import cancel_on_signal
-    from raftchaos.scan.compose.project import Project
-    from raftchaos.scan.compose.session import ComposeCapture
-    from raftchaos.scan.compose.volumes import VolumePolicy
+    from raftchaos.capture.compose.project import Project
+    from raftchaos.capture.compose.session import ComposeCapture
+    from raftchaos.capture.compose.volumes import VolumePolicy
 
     async def run() -> int:
-        capture = ComposeCapture(client, await Project.load(options), hosts, ca_files, _print_event, VolumePolicy.KEEP)
-        async with capture.running(checks_health=True):
+        proxies = client.temporary_proxies()
+        capture = ComposeCapture(proxies, await Project.load(options), hosts, ca_files, _print_event, VolumePolicy.KEEP)
+        async with proxies, capture.running(checks_health=True):
             note(f"Starting {options.service}. Each dependency gets a proxy at its first connection. Ctrl-C ends this.")
             return await capture.serve()
 
@@ -81,7 +80,7 @@ def exit_like(code: int) -> int:
     if number != signal.SIGKILL:
         signal.signal(number, signal.SIG_DFL)
     signal.raise_signal(number)
-    return _SIGNAL_EXIT_BASE + number  # The first process of a container is immune to its own signals.
+    return SIGNAL_EXIT_BASE + number  # The first process of a container is immune to its own signals.
 
 
 def note(message: str) -> None:

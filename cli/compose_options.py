@@ -8,8 +8,8 @@ from typing import Final, TypeVar
 
 import click
 
+from raftchaos.capture.compose.options import ComposeOptions, ComposeStep, refuse_compose_up
 from raftchaos.common.errors import UsageError
-from raftchaos.scan.compose.options import ComposeOptions, ComposeStep, refuse_compose_up
 
 F = TypeVar("F", bound=Callable[..., object])
 

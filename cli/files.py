@@ -22,13 +22,12 @@ from raftchaos.common import limits
 from raftchaos.common.errors import InvalidDocument, RaftchaosError, UsageError
 from raftchaos.common.hints import DidYouMean, Hint, RunCommand
 from raftchaos.common.system.files import read_bytes, read_regular_file
-from raftchaos.experiments.report import format_for_path, render_reports
+from raftchaos.reports.formats import format_for_path
 
 if TYPE_CHECKING:
     from raftchaos.experiments.report.junit import MissingReport
     from raftchaos.experiments.results.dependency_matrix import CellPosition
     from raftchaos.experiments.results.report import TaskReport
-    from raftchaos.experiments.results.scan_report import ScanReport
     from raftchaos.experiments.validation.loader import Document
 
 DOCUMENT_SUFFIXES = (".yaml", ".yml", ".json")
@@ -288,20 +287,20 @@ def check_report(file: Path, report_format: str | None = None) -> None:
         raise UsageError(f"{file} cannot be written: it is read-only for this user", hint="name another file")
 
 
-def report_text(reports: Sequence[TaskReport | ScanReport | MissingReport], report_format: str) -> str:
+def report_text(reports: Sequence[TaskReport | MissingReport], report_format: str) -> str:
     """Render reports in the given format. In Markdown, suggested commands get the current `--peer` option."""
+    from raftchaos.experiments.report import render_reports
+
     text = render_reports(*reports, form=report_format)
     return add_peer_option(text) if report_format == "markdown" else text
 
 
-def write_reports(
-    reports: Sequence[TaskReport | ScanReport | MissingReport], file: Path, report_format: str | None = None
-) -> None:
+def write_reports(reports: Sequence[TaskReport | MissingReport], file: Path, report_format: str | None = None) -> None:
     """Write reports to a file. The format defaults to the one that the file's suffix implies.
 
     Only the JUnit format can hold more than one report, or a `MissingReport`.
     """
-    _write_report(report_text(reports, report_format or format_for_path(file)), file)
+    write_report_file(report_text(reports, report_format or format_for_path(file)), file)
 
 
 def write_run_report(
@@ -317,10 +316,11 @@ def write_run_report(
     matrix = cells.build_matrix(positions, [report for report in reports if isinstance(report, TaskReport)])
     report_format = format_for_path(file)
     text = formats.render(matrix, reports, report_format)
-    _write_report(add_peer_option(text) if report_format == "markdown" else text, file)
+    write_report_file(add_peer_option(text) if report_format == "markdown" else text, file)
 
 
-def _write_report(text: str, file: Path) -> None:
+def write_report_file(text: str, file: Path) -> None:
+    """Write a rendered report. Raises `UsageError` if the file cannot be written."""
     try:
         # Control characters are removed because the file may be shown in a terminal.
         file.write_text(sanitize(text), encoding="utf-8")

@@ -18,7 +18,8 @@ from typing import TYPE_CHECKING, Final
 from raftchaos.cli.views.output import print_note, sanitize
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.network.address import describe_address_change
-from raftchaos.experiments.state.statuses import ReasonCategory, Verdict
+from raftchaos.common.verdict import Verdict
+from raftchaos.experiments.state.statuses import ReasonCategory
 from raftchaos.proxy.catalog import PROXY_FAULTS
 from raftchaos.proxy.results.effects import AFFECTED_COUNTER
 

@@ -16,14 +16,14 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 import click
 
+from raftchaos.capture.compose.options import ComposeOptions
 from raftchaos.cli.compose_options import compose_settings
 from raftchaos.cli.init_flows import FlowOptions
 from raftchaos.cli.onboarding.credentials import command_has_credential
 from raftchaos.cli.scan_config import COMMAND_KEY, DEFAULT_CONFIG, read_settings
 from raftchaos.cli.scan_run import print_scan_notes, run_scan
 from raftchaos.cli.views.output import as_yaml, print_note, sanitize, show
-from raftchaos.experiments.results.scan_report import Criticality
-from raftchaos.scan.compose.options import ComposeOptions
+from raftchaos.scan.model.criticality import Criticality
 from raftchaos.scan.results.scan_result import ReportWithResult, ScanResult
 
 if TYPE_CHECKING:
@@ -44,7 +44,6 @@ class ScanOptions(NamedTuple):
     hosts: tuple[str, ...]
     timeout: float
     start_timeout: float | None
-    peers: str
     compose: ComposeOptions | None = None
     allowed_traffic: tuple[str, ...] = ()
     flow_options: FlowOptions = FlowOptions()
@@ -139,7 +138,7 @@ def run_saved_scan(
 
     arguments = ["--config", str(config_file), *options.engine_arguments, "--", *options.program]
     plan = plan_from_arguments(arguments, password)
-    scan, result = run_scan(plan, options.peers, output, findings, show_partial_result)
+    scan, result = run_scan(plan, output, findings, show_partial_result)
     assert result is not None, "only a dry run has no result"
     print_scan_notes(scan)
     return with_result(scan.report(), result), scan.origins[0]
@@ -153,8 +152,7 @@ def called_dependencies(result: ScanResult) -> list[str]:
 
 def scan_arguments(config_file: Path, options: ScanOptions) -> list[str]:
     """Return the arguments with which `raftchaos scan` repeats the scan. Usually there are none."""
-    arguments = ["--peer", options.peers] if _is_typed("peers") else []
-    arguments += options.engine_arguments
+    arguments = options.engine_arguments
     if config_file != DEFAULT_CONFIG or options.has_secret_command:
         arguments += ["--config", str(config_file)]
     return [*arguments, "--", *options.printable_command] if options.has_secret_command else arguments

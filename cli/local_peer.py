@@ -1,11 +1,8 @@
 """The local peer that commands start in the background for a user who has no cluster.
 
 The peer is started only if none is running and the user did not pass `--peer`. It begins as a *temporary* peer, which
-stops by itself when no command uses it (see `raftchaos.common.identity.usage_lock`). A scan leaves it at that. `run`
-and `exec` make a peer that they have started permanent, because the user's service stays connected to its proxies.
-
-A scan whose usual address is taken by someone else starts a *scratch* peer: a temporary one with free ports and a data
-directory that is deleted afterward.
+stops by itself if the command ends during its start (see `raftchaos.common.identity.usage_lock`). Once it is ready, it
+becomes permanent, because the user's service stays connected to its proxies.
 
 The peer's settings may come from someone else's files, which the user may not have reviewed. As a precaution, the peer
 is started only if it listens on loopback addresses alone, has only settings that are known to be safe, and is not part
@@ -19,11 +16,9 @@ import dataclasses
 import importlib
 import os
 import shlex
-import shutil
-import signal
 import socket
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from subprocess import TimeoutExpired
 from typing import TYPE_CHECKING, Any, Final
@@ -38,13 +33,9 @@ from raftchaos.common.identity.unix_socket import (
     choose_peer,
     find_peer_pid,
     find_socket,
-    listener_pid,
     local_peers,
-    server_socket_path,
-    usage_lock_path,
     was_killed,
 )
-from raftchaos.common.identity.usage_lock import UsageLock
 from raftchaos.common.network.address import DEFAULT_API, is_loopback, parse_address, parse_port_range
 from raftchaos.common.subprocesses import spawn
 from raftchaos.common.system.runtime_directory import runtime_directory
@@ -83,53 +74,16 @@ def ensure_peer(
         return peers
     plan = _PeerPlan.read(files)
     with startup_lock(runtime_directory()):
-        if plan.config is None and (address := _permanent_peer(include_projects=True)):
+        if plan.config is None and (address := _permanent_peer()):
             return address
         if no_start_reason is None and (usage_lock := use_temporary_peer(plan.settings.listen)):
             click.get_current_context().call_on_close(usage_lock.close)
         if _is_listening(plan.settings.listen):
             _check_running_peer(plan)
-            if no_start_reason is not None and usage_lock_path(server_socket_path(plan.settings.listen)).exists():
-                raise Unreachable(
-                    f"only the peer of a scan is running, and {no_start_reason}",
-                    hint=f"start one after the scan: {plan.start_command}",
-                )
         else:
             _check_may_start(plan, no_start_reason)
-            with _started_peer(plan, for_run=True) as (process, usage_lock):
-                usage_lock.make_permanent()
-                _announce(plan.settings, process.pid, for_capture)
+            _announce(plan.settings, _start_peer(plan), for_capture)
     return plan.settings.listen
-
-
-@contextlib.contextmanager
-def temporary_peer(peers: str, files: Sequence[Path], *, needs_proxies: bool) -> Iterator[str]:
-    """Yield the API addresses to call, like `ensure_peer`. A peer that this starts stops after its last user.
-
-    Args:
-        needs_proxies: Whether the caller relies on proxies that already exist. If not, it keeps away from the peers of
-            other projects, into whose proxies a scan would inject faults.
-    """
-    if _names_cluster(peers):
-        yield peers
-        return
-    plan = _PeerPlan.read(files)
-    with contextlib.ExitStack() as stack:
-        with startup_lock(runtime_directory()):
-            address = _permanent_peer(include_projects=needs_proxies) if plan.config is None else None
-            address = address or _use_or_start_peer(plan, stack)
-        yield address
-
-
-def keep_peer_after_exec(address: str) -> None:
-    """Make the program that replaces this process a user of the peer at this address, if that peer is temporary."""
-    if find_socket(address) and (usage_lock := use_temporary_peer(address)):
-        usage_lock.make_inheritable()
-
-
-def has_stopped_peer(peers: str) -> bool:
-    """Return whether the user runs no peer and names no cluster, but has the data of an earlier local peer."""
-    return not _names_cluster(peers) and not local_peers() and (_PeerPlan.read(()).settings.data_dir / "raft").exists()
 
 
 def project_secret_dir(files: Sequence[Path]) -> Path:
@@ -144,7 +98,6 @@ class _PeerPlan:
     settings: PeerSettings
     config: Path | None
     config_values: Mapping[str, Any]
-    is_scratch: bool = False
 
     @classmethod
     def read(cls, files: Sequence[Path]) -> _PeerPlan:
@@ -154,24 +107,9 @@ class _PeerPlan:
         config_values = read_config(config) if config is not None else {}
         return cls(peer_settings({}, config_values, config), config, config_values)
 
-    def as_scratch(self) -> _PeerPlan:
-        from raftchaos.common.subprocesses.ports import free_ports
-
-        listen, raft_listen = (f"127.0.0.1:{port}" for port in free_ports(2))
-        settings = dataclasses.replace(self.settings, listen=listen, raft_listen=raft_listen)
-        return dataclasses.replace(self, settings=settings, is_scratch=True)
-
-    @property
-    def scratch_folder(self) -> Path:
-        return self.settings.data_dir / "scratch"
-
     @property
     def arguments(self) -> list[str]:
-        arguments = ["peer"] if self.config is None else ["peer", "--config", str(self.config)]
-        if self.is_scratch:
-            arguments += ["--scratch", str(self.scratch_folder)]
-            arguments += ["--listen", self.settings.listen, "--raft-listen", self.settings.raft_listen]
-        return arguments
+        return ["peer"] if self.config is None else ["peer", "--config", str(self.config)]
 
     @property
     def start_command(self) -> str:
@@ -184,34 +122,15 @@ class _PeerPlan:
         return is_locked(self.settings.data_dir / "lock")
 
 
-def _permanent_peer(*, include_projects: bool) -> str | None:
+def _permanent_peer() -> str | None:
     """Return the address of the running peer for a command outside of a project. Raises `UsageError` if ambiguous."""
-    peers = [
-        peer for peer in local_peers() if not peer.is_temporary and (include_projects or not peer.belongs_to_project)
-    ]
+    peers = [peer for peer in local_peers() if not peer.is_temporary]
     if not peers or was_killed(DEFAULT_API):  # Faults that were meant for a killed peer must not go to another one.
         return None
     return choose_peer(peers)
 
 
-def _use_or_start_peer(plan: _PeerPlan, stack: contextlib.ExitStack) -> str:
-    """Return the address of the project's running peer, or of a new temporary one. It runs until `stack` closes."""
-    with contextlib.ExitStack() as usage:
-        if usage_lock := use_temporary_peer(plan.settings.listen):
-            usage.callback(usage_lock.close)
-        is_address_taken = _is_listening(plan.settings.listen)
-        if is_address_taken and plan.config is not None and plan.is_running():
-            _check_running_peer(plan)
-            stack.enter_context(usage.pop_all())
-            return plan.settings.listen
-    _check_may_start(plan)
-    if is_address_taken or plan.is_running():  # It may run in another network namespace.
-        plan = plan.as_scratch()
-    stack.enter_context(_started_peer(plan, for_run=False))
-    return plan.settings.listen
-
-
-def _check_may_start(plan: _PeerPlan, no_start_reason: str | None = None) -> None:
+def _check_may_start(plan: _PeerPlan, no_start_reason: str | None) -> None:
     """Raise an error if only the user may start this peer."""
     settings = plan.settings
     if was_killed(settings.listen):
@@ -227,14 +146,7 @@ def _check_may_start(plan: _PeerPlan, no_start_reason: str | None = None) -> Non
 def _check_running_peer(plan: _PeerPlan) -> None:
     """Raise `Conflict` if the user's peer at the project's address does not match the project."""
     listen = plan.settings.listen
-    if not find_socket(listen):
-        return
-    if plan.config is None:
-        if any(peer.address == listen and peer.is_temporary and peer.belongs_to_project for peer in local_peers()):
-            raise Conflict(
-                f"the peer at {listen} belongs to the scan of a project",
-                hint=f"wait for the end of that scan, or use its peer anyway with --peer {listen}",
-            )
+    if plan.config is None or not find_socket(listen):
         return
     if not plan.is_running():
         raise Conflict(
@@ -321,70 +233,31 @@ def manual_start_reason(settings: PeerSettings, config_values: Mapping[str, Any]
     return None
 
 
-@contextlib.contextmanager
-def _started_peer(plan: _PeerPlan, *, for_run: bool) -> Iterator[tuple[spawn.Process, UsageLock]]:
-    """Start a temporary peer, wait until it is ready, and be its user during the block.
-
-    Args:
-        for_run: Whether an experiment follows rather than a scan. This decides what is loaded while the peer starts.
+def _start_peer(plan: _PeerPlan) -> int:
+    """Start a peer, wait until it is ready, make it permanent, and return the ID of its process.
 
     Raises:
         HostEnvironmentError: The peer did not start. The message quotes its log.
     """
-
-    from raftchaos.peer.local_peer import becomes_ready, peer_startup_error, start_temporary_peer
+    from raftchaos.peer.local_peer import STOP_TIMEOUT, becomes_ready, peer_startup_error, start_temporary_peer
 
     settings = plan.settings
-    arguments = ["-m", "raftchaos.cli.main", *plan.arguments]
-    if for_run:
-        arguments.append("--for-run")
-    log_path = settings.data_dir / ("scratch-peer.log" if plan.is_scratch else "peer.log")
+    command = spawn.python_command("-m", "raftchaos.cli.main", *plan.arguments, "--for-run")
+    log_path = settings.data_dir / "peer.log"
     log_path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    log_path.unlink(missing_ok=True)  # Another scratch peer may still write to it.
-    _remove_killed_scratch_peers(plan.scratch_folder)
-    process, usage_lock = start_temporary_peer(
-        spawn.python_command(*arguments), settings.listen, log_path, cwd=Path.cwd()
-    )
-    try:
+    log_path.unlink(missing_ok=True)
+    process, usage_lock = start_temporary_peer(command, settings.listen, log_path, cwd=Path.cwd())
+    with contextlib.closing(usage_lock):
         # These imports are slow and are needed as soon as the peer is ready, so they overlap with its startup.
         importlib.import_module("raftchaos.cli.runner")
-        importlib.import_module("raftchaos.cluster.client" if for_run else "raftchaos.scan.workflow.scan")
-
+        importlib.import_module("raftchaos.cluster.client")
         if not becomes_ready(settings.listen, lambda: process.poll() is None):
             process.terminate()
+            with contextlib.suppress(TimeoutExpired):  # The error matters more than the ports that it still holds.
+                process.wait(STOP_TIMEOUT)
             raise peer_startup_error(settings.name, log_path)
-        yield process, usage_lock
-    finally:
-        _leave_peer(process, usage_lock)
-
-
-def _remove_killed_scratch_peers(folder: Path) -> None:
-    """Remove the data of killed scratch peers, and their proxy processes, which hold ports and are never adopted."""
-    from raftchaos.common.system.files import is_locked
-    from raftchaos.faults.reaper.supervisor import reaper_lock_path
-
-    for raft_folder in list(folder.glob("*/raft")):  # A peer creates this folder only after it has taken its lock.
-        data_dir = raft_folder.parent
-        if is_locked(data_dir / "lock"):
-            continue
-        with contextlib.suppress(ProcessLookupError, FileNotFoundError):  # The peer may be cleaning up by itself.
-            if proxy_pid := listener_pid(data_dir / "proxy"):
-                os.kill(proxy_pid, signal.SIGKILL)
-            if not is_locked(reaper_lock_path(data_dir)):  # A reaper needs its journal to revert faults.
-                shutil.rmtree(data_dir)
-
-
-def _leave_peer(process: spawn.Process, usage_lock: UsageLock) -> None:
-    """Release the lock. If that ends the peer, wait for its exit, so that its ports are free afterward."""
-    from raftchaos.peer.local_peer import STOP_TIMEOUT
-
-    with contextlib.closing(usage_lock):
-        is_last_user = not usage_lock.is_permanent and usage_lock.try_exclude()
-    if is_last_user:
-        try:
-            process.wait(STOP_TIMEOUT)
-        except TimeoutExpired:
-            print(f"note: the peer (process {process.pid}) stops when its tasks have ended", file=sys.stderr)
+        usage_lock.make_permanent()
+    return process.pid
 
 
 def _announce(settings: PeerSettings, pid: int, for_capture: bool) -> None:

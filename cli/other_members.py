@@ -129,7 +129,7 @@ def find_stopped_peer(peers: str) -> AbsentPeer | None:
 
 
 def _absent_machine_peer() -> AbsentPeer | None:
-    """Return the peer of this machine if it was killed or is frozen. A scan's temporary peer does not replace it."""
+    """Return the peer of this machine if it was killed or is frozen. A temporary peer does not replace it."""
     permanent_peers = [peer for peer in unix_socket.local_peers() if not peer.is_temporary]
     if len(permanent_peers) > 1:
         return None
@@ -195,7 +195,7 @@ def _own_peers() -> Iterator[AbsentPeer]:
             continue
         if book and book.socket and unix_socket.is_own_socket(book.address, Path(book.socket)):
             socket = Path(book.socket)
-            # A scan's temporary peer may have taken the address.
+            # A temporary peer may have taken the address.
             is_running = unix_socket.is_listening(socket) and not unix_socket.usage_lock_path(socket).exists()
             yield AbsentPeer(data_dir, book, is_running)
 

@@ -11,14 +11,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import signal
 import sys
-import threading
 from collections.abc import AsyncIterator, Awaitable, Coroutine, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 from raftchaos.cli.files import check_report, scenarios_of, write_run_report
+from raftchaos.cli.signals import CLEANUP_GRACE_SECONDS
 from raftchaos.cli.views.output import colorize, escape, print_note, quoted_command, table
 from raftchaos.common.errors import ErrorSpec, RaftchaosError, RevertFailed, Unreachable, UsageError
 from raftchaos.common.hints import RunCommand
@@ -40,10 +39,6 @@ _END_TIMEOUT_SECONDS: Final = 60.0
 """The time to wait for a cancelled task to end after its faults are reverted. Its end hooks may still have to run."""
 _UNCONFIRMED_END_SECONDS: Final = 2.0
 """The same after an incomplete confirmation. It suffices if a node is lost; a failing revert would take a minute."""
-_CLEANUP_GRACE_SECONDS: Final = 2.0
-"""How long cleanup may continue after a second Ctrl-C. This is enough to finish a submission and cancel its task."""
-_SIGNAL_EXIT_BASE: Final = 128
-"""By shell convention, a command killed by a signal exits with this base plus the signal's number."""
 _JUNIT_SUFFIX: Final = ".xml"
 """The suffix of the only report format that can hold several experiments."""
 
@@ -104,44 +99,6 @@ async def watch_task(client: Client, task: str, timeout: float | None, other_tas
         for task_id in (task, *other_tasks):
             print_note(f"the task continues; to end it: `raftchaos task cancel {task_id}`")
         raise
-
-
-async def cancel_on_signal(work: Awaitable[T]) -> T:
-    """Await `work`. On SIGINT, SIGTERM or SIGHUP, cancel it and raise `SystemExit` once it has cleaned up.
-
-    A second Ctrl-C limits the cleanup to `_CLEANUP_GRACE_SECONDS` instead of exiting immediately. Many users press
-    Ctrl-C twice, and an immediate exit would keep the cancellation request from reaching the cluster.
-    """
-    current_asyncio_task = asyncio.current_task()
-    loop = asyncio.get_running_loop()
-    received_signals: list[int] = []
-
-    def cancel(*, repeat: bool) -> None:
-        if current_asyncio_task is not None:
-            current_asyncio_task.cancel()
-            if repeat:
-                loop.call_later(_CLEANUP_GRACE_SECONDS, lambda: cancel(repeat=True))
-
-    def on_signal(signal_number: int) -> None:
-        if not received_signals:
-            cancel(repeat=False)
-        # Only a repeated SIGINT shortens the cleanup, because the `timeout` program always sends SIGTERM twice.
-        elif signal_number == signal.SIGINT:
-            loop.call_later(_CLEANUP_GRACE_SECONDS, lambda: cancel(repeat=True))
-        received_signals.append(signal_number)
-
-    for signal_number in signal.SIGINT, signal.SIGTERM, signal.SIGHUP:
-        is_ignored = signal.getsignal(signal_number) is signal.SIG_IGN  # For example, `nohup` ignores SIGHUP.
-        if not is_ignored and threading.current_thread() is threading.main_thread():
-            loop.add_signal_handler(signal_number, on_signal, signal_number)
-    try:
-        return await work
-    except asyncio.CancelledError:
-        if not received_signals:
-            raise
-        raise SystemExit(_SIGNAL_EXIT_BASE + received_signals[0]) from None
-    finally:
-        current_asyncio_task = None  # The command is ending, so later signals have nothing to cancel.
 
 
 @contextlib.asynccontextmanager
@@ -252,7 +209,7 @@ async def cancel_tasks(client: Client, tasks: Sequence[str], cause: str, *, succ
     try:
         print_note(
             f"cancelling {', '.join(tasks)} and reverting {faults} (Ctrl-C ends the wait within "
-            f"{_CLEANUP_GRACE_SECONDS:g} s)"
+            f"{CLEANUP_GRACE_SECONDS:g} s)"
         )
         try:
             for task in tasks:

@@ -16,9 +16,9 @@ from raftchaos.common.errors import UsageError
 DEFAULT_CONFIG: Final = Path("chaos/scan.yaml")
 COMMAND_KEY: Final = "command"
 _COMMAND_LINE_ONLY: Final = frozenset(
-    {"config", "peer", "insecure", "output", "replay", "shard", "dry-run", "docker-host", "update-accepted"}
+    {"config", "output", "replay", "shard", "dry-run", "docker-host", "update-accepted"}
 )
-"""The options that concern a single run. A saved `peer` could also send the user's token to someone else."""
+"""The options that concern a single run."""
 
 
 class CommandWithConfig(click.Command):

@@ -19,7 +19,7 @@ from raftchaos.cli.scan_run import DEFAULT_APPLICATION
 from raftchaos.common.errors import UsageError
 
 if TYPE_CHECKING:
-    from raftchaos.scan.compose.options import ComposeOptions
+    from raftchaos.capture.compose.options import ComposeOptions
     from raftchaos.scan.inputs.openapi.document import OperationOptions
     from raftchaos.scan.inputs.openapi.security import Credentials
     from raftchaos.scan.inputs.plan import ApplicationFile, ScanPlan, WorkerPlan
@@ -116,7 +116,6 @@ class ScanOptions:
     shard: str | None
     dry_run: bool
     verbose: bool
-    peers: str
     output: str
 
 
@@ -279,13 +278,13 @@ def build_plan(options: ScanOptions, accepted: Sequence[AcceptedEntry], password
     Raises:
         UsageError: An option is invalid, or does not fit the others.
     """
-    from raftchaos.cli.local_peer import project_secret_dir
     from raftchaos.cli.onboarding.http_request import parse_header
-    from raftchaos.experiments.results.scan_report import Severity
     from raftchaos.probes.catalog.base import is_url
     from raftchaos.scan.checks.framework.registry import load_check_file
     from raftchaos.scan.inputs.declared_requests import parse_url_options
     from raftchaos.scan.inputs.plan import ScanPlan
+    from raftchaos.scan.model.harms import Severity
+    from raftchaos.scan.model.named_proxies import parse_named_proxies
     from raftchaos.scan.model.settings import DATABASE_PASSWORD_VARIABLE, ScanSettings
 
     if options.program and is_url(options.program[0]):
@@ -294,6 +293,8 @@ def build_plan(options: ScanOptions, accepted: Sequence[AcceptedEntry], password
         raise UsageError("--header applies only to --url and --openapi")
     if options.hosts and not (options.program or options.compose):
         raise UsageError("--allow-host applies only to the connections of a command", hint="put the command after `--`")
+    if options.proxies and options.compose:
+        raise UsageError("--proxy does not apply to --compose, which finds the dependencies", hint="leave it out")
     if not all(flow.strip() for flow in options.flows):
         raise UsageError("--flow is empty, expected a command")
     if options.flows and not (options.program or options.compose or options.urls or options.application):
@@ -320,7 +321,7 @@ def build_plan(options: ScanOptions, accepted: Sequence[AcceptedEntry], password
         operations=_operation_options(options),
         credentials=_read_credentials(options, password),
         allow_writes=options.allow_writes,
-        secret_dir=None if application is None else project_secret_dir([application.file]),
+        secret_dir=None if application is None else _secret_dir(application),
         verify=verify,
         worker=worker,
         command=options.program,
@@ -330,7 +331,7 @@ def build_plan(options: ScanOptions, accepted: Sequence[AcceptedEntry], password
         hosts=options.hosts,
         allowed_traffic=options.allowed_traffic,
         ca_files=options.ca_files,
-        proxies=options.proxies,
+        proxies=parse_named_proxies(options.proxies),
         settings=ScanSettings(
             timeout_seconds=options.timeout,
             recovery_seconds=options.timeout,
@@ -354,7 +355,7 @@ def build_plan(options: ScanOptions, accepted: Sequence[AcceptedEntry], password
         min_coverage=options.min_coverage,
         finds_source_lines=not options.no_locations,
         reads_rows=not options.no_rows,
-        # It leaves the environment, which the service, the flows and a temporary peer would inherit.
+        # It leaves the environment, which the service and the flows would inherit.
         database_password=os.environ.pop(DATABASE_PASSWORD_VARIABLE, None) or None,
         is_dry_run=options.dry_run,
     )
@@ -370,6 +371,13 @@ def build_plan(options: ScanOptions, accepted: Sequence[AcceptedEntry], password
             "`raftchaos scan --url http://localhost:8000/cart -- uvicorn shop:app`",
         )
     return plan
+
+
+def _secret_dir(application: ApplicationFile) -> Path:
+    """Return the directory of an application's secrets, which the scan shares with the experiments of its project."""
+    from raftchaos.cli.local_peer import project_secret_dir
+
+    return project_secret_dir([application.file])
 
 
 def _is_chosen(parameter: str) -> bool:

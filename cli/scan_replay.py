@@ -75,7 +75,7 @@ def replay_arguments(context: click.Context) -> list[str] | None:
 
 
 def _is_public_value(option: str, value: str) -> bool:
-    if option in ("urls", "peers"):
+    if option == "urls":
         return _PLAIN_REQUEST.fullmatch(value) is not None and mask_tokens(value) == value
     if option == "flows":
         return _PLAIN_PROGRAM.match(value) is not None and _is_public_command(value.split())

@@ -10,13 +10,11 @@ from typing import TYPE_CHECKING, Final, assert_never
 
 import click
 
+from raftchaos.capture.compose.options import ComposeStep
 from raftchaos.cli.compose_options import STEP_DESCRIPTIONS
-from raftchaos.cli.connection import call_peer
 from raftchaos.cli.error_text import format_error
 from raftchaos.cli.options import duration_seconds
 from raftchaos.cli.views.output import print_note
-from raftchaos.common.errors import RaftchaosError, RevertFailed
-from raftchaos.scan.compose.options import ComposeStep
 
 if TYPE_CHECKING:
     from raftchaos.cli.views.scan_findings import FindingsView
@@ -76,72 +74,37 @@ start_timeout_option = click.option(
 
 
 def run_scan(
-    plan: ScanPlan,
-    peers: str,
-    output: str,
-    findings: FindingsView,
-    show_partial_result: Callable[[Scan, ScanResult], object],
+    plan: ScanPlan, output: str, findings: FindingsView, show_partial_result: Callable[[Scan, ScanResult], object]
 ) -> tuple[Scan, ScanResult | None]:
-    """Run a scan with live progress, on a temporary peer if necessary. The result is None after a dry run.
+    """Run a scan with live progress. The result is None after a dry run.
 
     Args:
-        peers: The value of `--peer`.
         output: The value of `--output`.
         findings: Shows each finding as soon as it is confirmed.
-        show_partial_result: Prints the findings so far if the scan is interrupted or a revert is not confirmed.
+        show_partial_result: Prints the findings so far if the scan is interrupted.
     """
-    from raftchaos.cli.local_peer import temporary_peer
+    from raftchaos.cli.views.scan_progress import ScanDisplay
+    from raftchaos.scan.workflow.scan import Scan
 
-    project_files = [] if plan.application is None else [plan.application.file]
-    with temporary_peer(peers, project_files, needs_proxies=bool(plan.proxies) or not plan.starts_program) as addresses:
-        from raftchaos.cli.views.scan_progress import ScanDisplay
-        from raftchaos.scan.workflow.scan import Scan
-
-        scan = Scan(plan)
-        display = ScanDisplay(
-            findings, scan.addresses, scan.untouched_destinations, output=output, accepted=plan.accepted
-        )
-        try:
-            result = _run(scan, addresses, display)
-        except (KeyboardInterrupt, SystemExit):
-            # Many users press Ctrl-C twice, which must not cut the findings short.
-            previous_handler = signal.signal(signal.SIGINT, signal.SIG_IGN)
-            try:
-                print_note("interrupted")
-                if scan.result is not None:
-                    show_partial_result(scan, scan.result)
-                if scan.task_id:
-                    _exit_if_unconfirmed(_revert_problems(scan.task_id, addresses))
-                    print_note("the scan's faults are reverted")
-            finally:
-                signal.signal(signal.SIGINT, previous_handler)
-            raise
-        if result is not None and scan.task_id and (problems := _revert_problems(scan.task_id, addresses)):
-            show_partial_result(scan, result)
-            _exit_if_unconfirmed(problems)
-        return scan, result
-
-
-def _revert_problems(task: str, peers: str) -> list[str]:
-    """Ask the node of a scan to confirm its reverts, and return the lines that say what is missing, if anything."""
-    from raftchaos.cluster.reverts.wording import advise, describe_unconfirmed
-
+    scan = Scan(plan)
+    display = ScanDisplay(findings, scan.addresses, scan.untouched_destinations, output=output, accepted=plan.accepted)
     try:
-        confirmation = call_peer(peers, lambda client: client.confirm_reverts(task), allow_fallback=False)
-    except RaftchaosError as error:
-        return [error.message, "To revert them without the peer, run `raftchaos fault revert --all`."]
-    return [*describe_unconfirmed(confirmation), *advise(confirmation)]
-
-
-def _exit_if_unconfirmed(problems: list[str]) -> None:
-    """Print the problems and exit with 6, if there are any. An error would add a second document to the JSON."""
-    if problems:
-        print_note("\n  ".join(["error: it is not confirmed that the scan's faults are reverted:", *problems]))
-        raise SystemExit(RevertFailed.spec.exit_code)
+        return scan, _run(scan, display)
+    except (KeyboardInterrupt, SystemExit):
+        # Many users press Ctrl-C twice, which must not cut the findings short.
+        previous_handler = signal.signal(signal.SIGINT, signal.SIG_IGN)
+        try:
+            print_note("interrupted")
+            if scan.result is not None:
+                show_partial_result(scan, scan.result)
+            print_note("the scan's faults are reverted")  # They have ended with its proxy process.
+        finally:
+            signal.signal(signal.SIGINT, previous_handler)
+        raise
 
 
 def print_scan_notes(scan: Scan) -> None:
-    """Print why the scan's task has no result, if it has none, and where the command's output is."""
+    """Print why the scan has ended early, if it has, and where the command's output is."""
     if scan.end_error is not None:
         print_note(f"note: {scan.end_error.message}")
     if scan.workload_error is not None:
@@ -151,8 +114,10 @@ def print_scan_notes(scan: Scan) -> None:
         print_note(f"The output of the command is in {scan.log_file}.")
 
 
-def _run(scan: Scan, peers: str, display: ScanDisplay) -> ScanResult | None:
-    from raftchaos.cli.runner import cancel_on_signal
+def _run(scan: Scan, display: ScanDisplay) -> ScanResult | None:
+    import asyncio
+
+    from raftchaos.cli.signals import cancel_on_signal
     from raftchaos.cli.views.scan_question import ask_about_traffic, ask_for_token, can_ask
 
     with display.running():
@@ -162,12 +127,7 @@ def _run(scan: Scan, peers: str, display: ScanDisplay) -> ScanResult | None:
 
         ask = functools.partial(ask_about_traffic, display) if can_ask() else None
         ask_token = functools.partial(ask_for_token, display) if can_ask() else None
-        # The faults must run on this machine, so a stored login for another cluster is no substitute for its peer.
-        return call_peer(
-            peers,
-            lambda client: cancel_on_signal(scan.run(client, display.update, on_notice, ask, ask_token)),
-            allow_fallback=False,
-        )
+        return asyncio.run(cancel_on_signal(scan.run(display.update, on_notice, ask, ask_token)))
 
 
 def _describe_notice(notice: ScanNotice) -> str:
@@ -178,7 +138,7 @@ def _describe_notice(notice: ScanNotice) -> str:
 
     match notice:
         case plan.CaptureSkipped(explanation):
-            return f"note: {explanation}. Only the configured proxies get faults. Other traffic is not checked."
+            return f"note: {explanation}. Only the proxies of --proxy get faults. Other traffic is not checked."
         case plan.StillWaitingForService(origins, timeout_seconds):
             return f"Waiting for {', '.join(origins)}, for at most {timeout_seconds:g} s."
         case plan.RequestStillFails(request, detail, timeout_seconds):
@@ -207,7 +167,7 @@ def _describe_notice(notice: ScanNotice) -> str:
 
 def _describe_operations(notice: OperationsTried) -> str:
     from raftchaos.cli.views.scan_text import one_line
-    from raftchaos.experiments.report.text import count_of
+    from raftchaos.reports.text import count_of
     from raftchaos.scan.wording.coverage import describe_skipped
 
     total = count_of(notice.total_count, "operation")

@@ -19,7 +19,8 @@ import psutil
 from benchmarks.report import machine
 from benchmarks.scan_parts.figures import Figures
 from benchmarks.scan_parts.services import Invocation
-from raftchaos.experiments.state.statuses import Verdict
+from raftchaos.common.system.runtime_directory import RUNTIME_DIR_VARIABLE
+from raftchaos.common.verdict import Verdict
 from raftchaos.scan.results.scan_result import ReportWithResult, ScanResult
 from tests.applications.installation import CACHE_BYTECODE
 from tests.applications.processes import START_TIMEOUT_SECONDS, ProcessGroup, SuiteError, scratch_processes
@@ -32,12 +33,16 @@ _STOP_TIMEOUT_SECONDS = 120.0
 _OWN_COMMAND = re.compile(r" -m raftchaos\.(.*)")
 _ROLE_BY_COMMAND = {
     "cli.main scan": "scan",
+    "capture.supervisor": "supervisors",
+    "scan.proxies.process": "proxy",
+    # The processes of 0.3.0, whose scan starts a peer.
     "scan.capture.supervisor": "supervisors",
     "cli.main peer": "peer",
     "proxy": "proxy",
+    "faults.reaper": "reaper",
 }
 _OTHER_ROLE = "other"
-ROLES = (*_ROLE_BY_COMMAND.values(), _OTHER_ROLE)
+ROLES = (*dict.fromkeys(_ROLE_BY_COMMAND.values()), _OTHER_ROLE)
 _HOME_VARIABLES = ("HOME", "XDG_CONFIG_HOME", "XDG_STATE_HOME", "XDG_RUNTIME_DIR", "TMPDIR")
 
 
@@ -54,7 +59,7 @@ def measure_scan(prepare: Callable[[ProcessGroup], Invocation], output_folder: P
     """Scan a service in a new folder, and return the figures and the wall time in seconds.
 
     Args:
-        prepare: Starts the servers. Its time does not count, but the starts of the service and of a peer do.
+        prepare: Starts the servers. Its time does not count, but the start of the service does.
         output_folder: Receives the scan's report and its output.
 
     Raises:
@@ -85,9 +90,10 @@ def run_scan(
     report_file.unlink(missing_ok=True)
     command = [python, "-m", "raftchaos.cli.main", "scan", f"--report={report_file}"]
     command += [f"--start-timeout={START_TIMEOUT_SECONDS:g}s", f"--max-duration={_MAX_SCAN_SECONDS}s"]
-    # Without the user's settings and home folder, a scan finds no peer, and starts a temporary one.
+    # Without the user's settings and home folder, a scan of 0.3.0 finds no peer, and starts a temporary one.
     environment = {name: value for name, value in os.environ.items() if not name.startswith("RAFTCHAOS_")}
     environment |= dict.fromkeys(_HOME_VARIABLES, str(processes.folder))
+    environment[RUNTIME_DIR_VARIABLE] = str(processes.folder / "run")
     environment |= {**invocation.environment, **CACHE_BYTECODE}
     started_at = time.monotonic()
     with (output_folder / "scan.log").open("w") as log:

@@ -21,9 +21,9 @@ if TYPE_CHECKING:
 
     from raftchaos.analytics.results.views import Forecast
     from raftchaos.cli.demo.demonstration import DemoOutcome
-    from raftchaos.experiments.results.scan_report import ScanReport
     from raftchaos.experiments.results.tasks import TaskView
     from raftchaos.faults.results.service_map import ServiceLink
+    from raftchaos.scan.results.report import ScanReport
 
 
 @click.command("demo")

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
+from raftchaos.capture.compose.options import ComposeOptions, has_compose_file
 from raftchaos.cli.compose_options import parse_compose_options, with_compose_options
 from raftchaos.cli.contexts import credentials_for, require_addresses
 from raftchaos.cli.options import client_options, is_peer_named
@@ -22,7 +23,6 @@ from raftchaos.common.errors import HostEnvironmentError, RaftchaosError, Unreac
 from raftchaos.common.identity.unix_socket import find_socket, local_peers
 from raftchaos.common.network.address import HTTP_PREFIX
 from raftchaos.peer.config import peer_settings, read_config
-from raftchaos.scan.compose.options import ComposeOptions, has_compose_file
 
 if TYPE_CHECKING:
     from raftchaos.cli.onboarding.preflight import PreflightCheck
@@ -102,10 +102,10 @@ def command(config: Path | None, compose: str, compose_options: str, docker_host
 
 async def _check_compose(options: ComposeOptions) -> PreflightCheck:
     """Make the checks that precede a scan with `--compose`. A problem is a failure only if a service is named."""
+    from raftchaos.capture.compose.project import Project
+    from raftchaos.capture.compose.session import running_originals
+    from raftchaos.capture.compose.sidecar_client import check_sidecar, sidecar_image
     from raftchaos.cli.onboarding.preflight import PreflightCheck
-    from raftchaos.scan.compose.project import Project
-    from raftchaos.scan.compose.session import running_originals
-    from raftchaos.scan.compose.sidecar_client import check_sidecar, sidecar_image
 
     name = "Docker Compose"
     try:

@@ -78,10 +78,9 @@ def command(
       raftchaos exec --allow-host api.stripe.com -- npm start
       raftchaos exec --allow-host '*.s3.amazonaws.com' -- python backup.py
     """
+    from raftchaos.capture.unavailable import CaptureUnavailable
     from raftchaos.cli.captured_command import exit_like, note, run_captured, run_compose_service
-    from raftchaos.cli.contexts import credentials_for
-    from raftchaos.cli.local_peer import ensure_peer, keep_peer_after_exec
-    from raftchaos.scan.capture.unavailable import CaptureUnavailable
+    from raftchaos.cli.local_peer import ensure_peer
 
     service = parse_compose_options(compose, compose_options, docker_host, program)
     if service is None and not program:
@@ -99,8 +98,6 @@ def command(
     except CaptureUnavailable as error:
         note(f"{error.message}; only the proxies that you have added are used")
     proxies = call_peer(peers, lambda client: client.proxies(), allow_fallback=False)
-    addresses, _ = credentials_for(peers, allow_fallback=False)
-    keep_peer_after_exec(addresses[0])
     return _exec_without_capture(program, [proxy for proxy in proxies if not proxy.temporary], ca_files)
 
 

@@ -358,7 +358,8 @@ async def _only_node(client: Client) -> tuple[str, ...]:
 
 
 async def _inject(client: Client, document: Json, *, wait: bool) -> TaskView:
-    from raftchaos.cli.runner import cancel_on_signal, submit_and_wait
+    from raftchaos.cli.runner import submit_and_wait
+    from raftchaos.cli.signals import cancel_on_signal
 
     async def submit() -> list[TaskView]:
         return [await _with_short_error_paths(client.submit(document))]

@@ -33,7 +33,8 @@ def command(reason: str, peers: str, output: str) -> int:
 
     Waits up to five seconds for each node to confirm its reverts. If one does not, it is named, and the exit code is 6.
 
-    Unless you name a peer, your scans and pytest runs on this machine are halted too.
+    Unless you name a peer, your pytest runs on this machine are halted too.
+    A scan needs no peer, so end it with Ctrl-C.
 
     Works without a quorum too: the contacted peer reverts its own faults and notifies all peers that it reaches. If the
     network is split, name several peers with --peer. If the peer of this machine is down or frozen, the other members
@@ -49,7 +50,7 @@ def command(reason: str, peers: str, output: str) -> int:
 
     running_peers = [] if is_peer_named(peers) else local_peers()
     addresses = [peer.address for peer in running_peers]
-    # The user has not chosen the addresses of scans and test runs, and may not know them. They are halted in parallel,
+    # The user has not chosen the addresses of test runs, and may not know them. They are halted in parallel,
     # so that no halt waits for the confirmation of another, and even if the choice of the user's peer is ambiguous.
     temporary_addresses = [peer.address for peer in running_peers if peer.is_temporary]
     with ThreadPoolExecutor(max(len(temporary_addresses), 1)) as pool:
@@ -144,21 +145,19 @@ def _with_undo_journal(response: HaltResponse, peer: AbsentPeer) -> HaltResponse
 
 
 def _report_temporary_peer(address: str, halt: Future[HaltResponse]) -> int:
-    """Print the outcome of halting a scan or test run, and return its exit code."""
+    """Print the outcome of halting a test run, and return its exit code."""
     from raftchaos.cluster.reverts.wording import describe_unconfirmed
 
     try:
         reverts = halt.result().reverts
     except RaftchaosError as error:
-        print_note(f"warning: could not halt the scan or test run at {address}: {error.message}")
+        print_note(f"warning: could not halt the test run at {address}: {error.message}")
         return RevertFailed.spec.exit_code
     if exit_code := revert_exit_code(reverts):
         problems = "its peer stopped responding" if reverts is None else "; ".join(describe_unconfirmed(reverts))
-        print_note(
-            f"warning: the scan or test run at {address} is halted, but not every revert is confirmed: {problems}"
-        )
+        print_note(f"warning: the test run at {address} is halted, but not every revert is confirmed: {problems}")
     else:
-        print_note(f"note: halted the scan or test run at {address}")
+        print_note(f"note: halted the test run at {address}")
     return exit_code
 
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import click
 
+from raftchaos.capture.compose.options import ComposeOptions, has_compose_file
 from raftchaos.cli.compose_options import parse_compose_options, with_compose_options
 from raftchaos.cli.init_files import check_application_owner, check_overwrite, has_terminal, print_notes, write_files
 from raftchaos.cli.options import Milliseconds, client_options
@@ -25,7 +26,6 @@ from raftchaos.common.system.files import absolute_path, read_text
 from raftchaos.faults.results.service_map import DEFAULT_WATCH_SECONDS, MAX_WATCH_SECONDS
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.peer.config import load_settings, sanitize_name
-from raftchaos.scan.compose.options import ComposeOptions, has_compose_file
 
 if TYPE_CHECKING:
     from raftchaos.cli.init_application import ApplicationOptions
@@ -35,12 +35,12 @@ if TYPE_CHECKING:
     from raftchaos.cli.onboarding.peer import PlannedPeer
     from raftchaos.cli.onboarding.service import Service
     from raftchaos.cli.views.scan_findings import FindingsView
-    from raftchaos.experiments.spec.application import ApplicationSpec
+    from raftchaos.probes.spec.application import ApplicationSpec
     from raftchaos.probes.spec.resolved import ResolvedProbe
     from raftchaos.scan.results.scan_result import ReportWithResult
 
 _CONFIG_FILE_NAME: Final = "peer.yaml"
-_SERVICE_PARAMETERS: Final = ("objectives", "optional", "http", "consents", "seconds")
+_SERVICE_PARAMETERS: Final = ("objectives", "optional", "http", "consents", "seconds", "peers")
 """The parameters that apply only with --service."""
 _SCAN_PARAMETERS: Final = (
     "flows",
@@ -290,7 +290,6 @@ def command(
         hosts=hosts,
         timeout=timeout,
         start_timeout=start_timeout,
-        peers=peers,
         compose=service,
         allowed_traffic=allowed_traffic,
         flow_options=flow_options,
@@ -313,7 +312,7 @@ def _init_with_scan(
     from raftchaos.cli.init_application import read_init_password
     from raftchaos.cli.init_scan import called_dependencies, run_saved_scan, scan_arguments
     from raftchaos.cli.views.scan_findings import FindingsView
-    from raftchaos.experiments.state.statuses import EXIT_CODES, Verdict
+    from raftchaos.common.verdict import EXIT_CODES, Verdict
 
     flow_options = scan_options.flow_options
     scan_file = folder / DEFAULT_CONFIG.name
@@ -408,8 +407,8 @@ def _probed_dependencies(subject: _Subject, report: ReportWithResult) -> list[st
 
 def _choose_compose_service() -> str | None:
     """Ask which service of this folder's Compose project to scan. Without a terminal, raise `UsageError`."""
+    from raftchaos.capture.compose.project import Project
     from raftchaos.cli.init_prompts import prompt_compose_service
-    from raftchaos.scan.compose.project import Project
 
     try:
         services = list(asyncio.run(Project.load(ComposeOptions())).services)

@@ -6,7 +6,7 @@ import asyncio
 
 import click
 
-from raftchaos.cli.options import is_peer_named, peer_option
+from raftchaos.cli.options import peer_option
 from raftchaos.cli.scan_config import DEFAULT_CONFIG
 from raftchaos.common.errors import UsageError
 
@@ -40,8 +40,7 @@ def command(allow_run: bool, peers: str) -> None:
         ) from None
     packages.load()
     peer_addresses, credentials = credentials_for(peers)
-    peer_options = [f"--peer={peers}"] if is_peer_named(peers) else []
-    scan_tools = ScanTools(DEFAULT_CONFIG, peer_options) if DEFAULT_CONFIG.is_file() else None
+    scan_tools = ScanTools(DEFAULT_CONFIG) if DEFAULT_CONFIG.is_file() else None
 
     async def serve() -> None:
         async with Client(peer_addresses, credentials=credentials) as client:

@@ -11,7 +11,8 @@ from raftchaos.cli.options import output_option
 from raftchaos.cli.scan_run import report_option
 from raftchaos.cli.views.output import show
 from raftchaos.common.errors import UsageError
-from raftchaos.experiments.report import SCAN_FORMATS, format_for_path
+from raftchaos.reports.formats import format_for_path
+from raftchaos.scan.reports import SCAN_FORMATS, render_scan_report
 
 if TYPE_CHECKING:
     from raftchaos.scan.results.scan_result import ReportWithResult
@@ -37,10 +38,10 @@ def command(files: tuple[Path, ...], reports: tuple[Path, ...], verbose: bool, o
     Examples:
       raftchaos merge shard-1.json shard-2.json --report scan.html
     """
-    from raftchaos.cli.files import check_report, write_reports
+    from raftchaos.cli.files import check_report, write_report_file
     from raftchaos.cli.views.scan import scan_parts
     from raftchaos.cli.views.scan_findings import FindingsView
-    from raftchaos.experiments.state.statuses import EXIT_CODES
+    from raftchaos.common.verdict import EXIT_CODES
     from raftchaos.scan.wording.summary import merge_reports
 
     for file in reports:
@@ -52,15 +53,15 @@ def command(files: tuple[Path, ...], reports: tuple[Path, ...], verbose: bool, o
         show(output, report, *scan_parts(report, FindingsView(verbose=verbose)))
     finally:  # The files are written even if standard output is closed.
         for file in reports:
-            write_reports([report], file, format_for_path(file, SCAN_FORMATS))
+            write_report_file(render_scan_report(report, format_for_path(file, SCAN_FORMATS)), file)
     return EXIT_CODES[report.verdict]
 
 
 def _read_shard(file: Path) -> ReportWithResult:
     import msgspec
 
-    from raftchaos.experiments.results.scan_report import FORMAT_VERSION
     from raftchaos.scan.model.cases import Gap
+    from raftchaos.scan.results.report import FORMAT_VERSION
     from raftchaos.scan.results.scan_result import ReportWithResult
 
     try:

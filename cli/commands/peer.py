@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import sys
-import tempfile
 from pathlib import Path
 
 import click
@@ -110,7 +109,6 @@ from raftchaos.peer.config import DEFAULT_RAFT_LISTEN, LOG_FORMATS, LOG_LEVELS, 
 )
 @click.option("--for-run", is_flag=True, hidden=True, help="Set by `raftchaos run`, which submits a task right away.")
 @click.option("--temporary", is_flag=True, hidden=True, help="Stop when unused. Standard input is the usage lock.")
-@click.option("--scratch", hidden=True, help="Use a new data directory in this folder, and delete it at the end.")
 @click.option(
     "--check-reload",
     nargs=3,
@@ -121,7 +119,6 @@ def command(
     config: Path | None,
     for_run: bool,
     temporary: bool,
-    scratch: str | None,
     check_reload: tuple[str, str, str] | None,
     **flags: object,
 ) -> int:
@@ -150,9 +147,6 @@ def command(
         config_values = read_config(config)
     flag_values = {name.replace("_", "-"): value for name, value in flags.items()}
     with contextlib.ExitStack() as cleanup:
-        if scratch:
-            Path(scratch).mkdir(mode=0o700, exist_ok=True)
-            flag_values["data-dir"] = cleanup.enter_context(tempfile.TemporaryDirectory(dir=scratch))
         settings = peer_settings(flag_values, config_values, config)
 
         from raftchaos.common.identity.unix_socket import server_socket_path, usage_lock_path

@@ -11,7 +11,7 @@ from raftchaos.cli.connection import call_peer
 from raftchaos.cli.files import check_report, report_text, write_reports
 from raftchaos.cli.options import peer_option
 from raftchaos.cli.views.output import emit, print_note
-from raftchaos.experiments.report import FORMATS
+from raftchaos.reports.formats import FORMATS
 
 
 @click.command("report")

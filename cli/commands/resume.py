@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
-
 import click
 
 from raftchaos.cli.connection import call_peer
@@ -24,12 +22,7 @@ def command(halts: tuple[str, ...], peers: str, output: str) -> int:
     Example:
       raftchaos resume
     """
-    from raftchaos.cli.local_peer import has_stopped_peer, temporary_peer
-
-    with contextlib.ExitStack() as stack:
-        if has_stopped_peer(peers):  # The peer of a halted scan has stopped, but its halt would refuse the next scan.
-            peers = stack.enter_context(temporary_peer(peers, (), needs_proxies=True))
-        response = call_peer(peers, lambda client: client.resume(list(halts) or None))
+    response = call_peer(peers, lambda client: client.resume(list(halts) or None))
     lifted_halt_ids = response.lifted_halt_ids
     summary = f"lifted: {escape(', '.join(lifted_halt_ids))}" if lifted_halt_ids else "nothing was halted"
     show(output, response, summary, *unconfirmed_parts(response.unconfirmed_faults))

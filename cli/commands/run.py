@@ -107,7 +107,7 @@ def command(
     check_reports(reports, len(immediate_experiments), has_matrix=bool(positions))
     # The peer of the application's project holds the secrets that the application refers to.
     peers = _choose_peers(peers, files if application is None else [application], experiments, scheduled_experiments)
-    from raftchaos.cli.runner import cancel_on_signal
+    from raftchaos.cli.signals import cancel_on_signal
 
     if dry_run:
         return _dry_run(experiments, documents, peers, output)
@@ -206,7 +206,7 @@ def _result_parts(
     from raftchaos.cli.task_reports import report_to_show
     from raftchaos.cli.views.reverts import unconfirmed_parts
     from raftchaos.cli.views.task import diagnosis_parts, task_parts
-    from raftchaos.experiments.state.statuses import Verdict
+    from raftchaos.common.verdict import Verdict
 
     if len(tasks) == 1 and not matrix:
         return task_parts(tasks[0], report_to_show(peers, output, tasks[0]))

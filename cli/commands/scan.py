@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from raftchaos.cli.compose_options import with_repeatable_compose_options
-from raftchaos.cli.options import client_options
+from raftchaos.cli.options import output_option
 from raftchaos.cli.scan_config import DEFAULT_CONFIG, CommandWithConfig
 from raftchaos.cli.scan_options import (
     WORKER_TRIALS,
@@ -35,12 +35,13 @@ from raftchaos.cli.scan_run import (
     timeout_option,
 )
 from raftchaos.cli.views.output import escape, print_note, sanitize, show
-from raftchaos.experiments.report import SCAN_FORMATS, format_for_path
+from raftchaos.reports.formats import format_for_path
+from raftchaos.scan.reports import SCAN_FORMATS, render_scan_report
 
 if TYPE_CHECKING:
     from raftchaos.cli.views.scan_findings import FindingsView
-    from raftchaos.experiments.results.scan_report import ScanReport
     from raftchaos.scan.inputs.plan import ScanPlan
+    from raftchaos.scan.results.report import ScanReport
     from raftchaos.scan.results.scan_result import ScanResult
     from raftchaos.scan.workflow.scan import Scan
 
@@ -239,7 +240,11 @@ class _ScanCommand(CommandWithConfig):
     help="A CA bundle that the command uses for an allowed HTTPS host, instead of the system's. Repeatable.",
 )
 @click.option(
-    "--proxy", "proxies", metavar="NAME", multiple=True, help="Use only these of the configured proxies. Repeatable."
+    "--proxy",
+    "proxies",
+    metavar="'NAME LISTEN UPSTREAM'",
+    multiple=True,
+    help="Relay LISTEN to a dependency during the scan, for a service that you start yourself. Repeatable.",
 )
 @timeout_option
 @click.option(
@@ -335,7 +340,7 @@ class _ScanCommand(CommandWithConfig):
 @click.option(
     "--verbose", is_flag=True, help="Also print full timelines, the code of fixes, and all that was not tested."
 )
-@client_options
+@output_option
 def command(**values: Any) -> int:
     """Find the weaknesses of a service: missing timeouts, duplicate writes, swallowed errors, retry storms and more.
 
@@ -348,7 +353,7 @@ def command(**values: Any) -> int:
     times, and only one of its requests at a time gets faults.
 
     Without requests, COMMAND is a batch job, such as a nightly import, which runs again for each trial. Without
-    COMMAND, the scan repeats the saved one, or else uses the configured proxies of a service that is already running.
+    COMMAND, the scan repeats the saved one, or else scans a running service, which you point at each --proxy.
 
     With --compose, a service of your unchanged Compose project takes the place of COMMAND. Further ones are its
     workers.
@@ -371,7 +376,7 @@ def command(**values: Any) -> int:
     from raftchaos.cli.files import check_report
     from raftchaos.cli.scan_replay import replay_arguments
     from raftchaos.cli.views.scan_findings import FindingsView
-    from raftchaos.experiments.state.statuses import EXIT_CODES
+    from raftchaos.common.verdict import EXIT_CODES
 
     options = ScanOptions(**values)
     if options.config is not None:
@@ -385,7 +390,7 @@ def command(**values: Any) -> int:
     plan = build_plan(options, accepted)
     findings = FindingsView(functools.partial(replay_arguments, click.get_current_context()), verbose=options.verbose)
     show_result = functools.partial(_show_result, options=options, findings=findings)
-    scan, result = run_scan(plan, options.peers, options.output, findings, show_result)
+    scan, result = run_scan(plan, options.output, findings, show_result)
     if result is None:
         _show_dry_run(scan, options.output)
         return 0
@@ -425,7 +430,7 @@ def _show_result(scan: Scan, result: ScanResult, options: ScanOptions, findings:
     """Print the result, write the files that the user asked for, and return the report."""
     from msgspec.structs import replace
 
-    from raftchaos.cli.files import write_reports
+    from raftchaos.cli.files import write_report_file
     from raftchaos.cli.scan_files import find_project_file
     from raftchaos.cli.views.scan import scan_parts
     from raftchaos.scan.wording.summary import with_result
@@ -437,7 +442,7 @@ def _show_result(scan: Scan, result: ScanResult, options: ScanOptions, findings:
         show(options.output, report, *scan_parts(report, findings))
     finally:  # The files are written even if standard output is closed.
         for file in options.reports:
-            write_reports([report], file, format_for_path(file, SCAN_FORMATS))
+            write_report_file(render_scan_report(report, format_for_path(file, SCAN_FORMATS)), file)
     return report
 
 

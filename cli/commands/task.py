@@ -65,7 +65,7 @@ def list_(limit: int, after: str, peers: str, output: str) -> None:
 
 @command.command("show")
 @TASK_ARGUMENT
-@click.option("--verbose", is_flag=True, help="Also show the counters of each fault, or all that a scan did not test.")
+@click.option("--verbose", is_flag=True, help="Also show the counters of each fault.")
 @client_options
 def show_(task: str, verbose: bool, peers: str, output: str) -> None:
     """Show the task TASK with its steps, its runs and what they did.
@@ -74,12 +74,7 @@ def show_(task: str, verbose: bool, peers: str, output: str) -> None:
     Example:
       raftchaos task show checkout-resilience-1a2b3c4d
     """
-
-    async def fetch_with_findings(client: Client) -> TaskView:
-        """Fetch the task. If it is a scan, add its findings."""
-        return await client.with_findings(await with_task_id(client, task, client.task))
-
-    view = call_peer(peers, fetch_with_findings)
+    view = call_peer(peers, lambda client: with_task_id(client, task, client.task))
     show(output, view, *task_parts(view, report_to_show(peers, output, view), verbose=verbose))
 
 

@@ -23,12 +23,13 @@ from raftchaos.cluster.client import Client
 from raftchaos.common.errors import HostEnvironmentError, RaftchaosError, RevertFailed
 from raftchaos.common.runs import RunStatus
 from raftchaos.common.schema.api_body import ApiObject
+from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.results.explanations import explain_verdict
-from raftchaos.experiments.results.scan_report import ScanReport
 from raftchaos.experiments.results.tasks import TaskView
-from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES, Verdict
+from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES
 from raftchaos.faults.results.service_map import ServiceLink
 from raftchaos.peer import local_peer
+from raftchaos.scan.results.report import ScanReport
 
 STEP_SECONDS = 5.0
 PAUSE_BEFORE_STEP_SECONDS = 3.0
@@ -180,8 +181,7 @@ class Demonstration:
 
     async def _run_scan(self, processes: DemoProcesses) -> ScanReport | None:
         await processes.start_payments()
-        peer = next(iter(processes.peers.values()))
-        report = await scan_orders(peer.listen, processes.payments_address, self._on_message)
+        report = await scan_orders(processes.payments_address, self._on_message)
         if report is not None:
             self._on_scan(report)
         return report

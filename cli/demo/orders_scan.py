@@ -7,12 +7,11 @@ from collections.abc import Callable
 from typing import Final
 
 from raftchaos.cli.demo.processes import SHOP_COMMAND
-from raftchaos.cluster.client import Client
 from raftchaos.common.subprocesses.ports import free_port
-from raftchaos.experiments.results.scan_report import ScanReport
 from raftchaos.scan.inputs.declared_requests import parse_url_options
 from raftchaos.scan.inputs.plan import CaptureSkipped, ScanNotice, ScanPlan
 from raftchaos.scan.model.settings import ScanSettings
+from raftchaos.scan.results.report import ScanReport
 from raftchaos.scan.wording.summary import with_result
 from raftchaos.scan.workflow.scan import Scan
 
@@ -22,11 +21,10 @@ _TIMEOUT_SECONDS: Final = 3.0
 """How long a request may wait for the payments service. The usual 10 s would only make the demo longer."""
 
 
-async def scan_orders(peer: str, payments_address: str, on_message: Callable[[str], None]) -> ScanReport | None:
+async def scan_orders(payments_address: str, on_message: Callable[[str], None]) -> ScanReport | None:
     """Start and scan the orders service. Return the report, or None if this machine cannot capture connections.
 
     Args:
-        peer: The API address of the peer that injects the faults.
         payments_address: The true address of the payments service, which the orders service is given.
         on_message: Receives progress messages.
     """
@@ -40,8 +38,7 @@ async def scan_orders(peer: str, payments_address: str, on_message: Callable[[st
     on_message(f"raftchaos scan --url '{request}' -- python {' '.join(SHOP_COMMAND)} orders ...")
     scan = Scan(plan)
     try:
-        async with Client([peer]) as client:
-            result = await scan.run(client, on_notice=_require_capture)
+        result = await scan.run(on_notice=_require_capture)
     except _NoCaptureError as error:
         on_message(f"the scan is left out: {error}")
         return None
@@ -53,7 +50,7 @@ async def scan_orders(peer: str, payments_address: str, on_message: Callable[[st
 
 
 class _NoCaptureError(Exception):
-    """The connections of the orders service cannot be captured, and it uses no configured proxy."""
+    """The connections of the orders service cannot be captured."""
 
 
 def _require_capture(notice: ScanNotice) -> None:

@@ -1,6 +1,6 @@
 """The tools with which an assistant runs the project's saved scan, and verifies a fix.
 
-They run `raftchaos scan` as the user would, so its peer, its credentials and its checks of the settings are the same.
+They run `raftchaos scan` as the user would, so its credentials and its checks of the settings are the same.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from pydantic import Field
 from raftchaos.common.errors import Conflict, RaftchaosError, Refused
 from raftchaos.common.subprocesses import spawn
 from raftchaos.common.system.files import read_text
-from raftchaos.experiments.state.statuses import EXIT_CODES, Verdict
+from raftchaos.common.verdict import EXIT_CODES, Verdict
 
 _PROGRESS_INTERVAL_SECONDS: Final = 2.0
 _MAX_ERROR_BYTES: Final = 4_000
@@ -38,11 +38,10 @@ class ScanAnswer:
 class ScanTools:
     """The docstring of each public method is the description that the assistant reads."""
 
-    def __init__(self, settings_file: Path, options: Sequence[str]) -> None:
-        """Remember the saved settings. `options` are added to each `raftchaos scan`."""
+    def __init__(self, settings_file: Path) -> None:
+        """Remember the saved settings."""
         self._settings_file = settings_file
         self._settings = read_text(settings_file)
-        self._options = options
         self._running = asyncio.Lock()
 
     async def scan(self, context: Context[Any]) -> ScanAnswer:
@@ -66,7 +65,7 @@ class ScanTools:
         async with self._running:
             with tempfile.TemporaryDirectory(prefix="raftchaos-mcp-") as folder:
                 report_file = Path(folder, "scan.md")
-                exit_code, output = await _run_scan([*self._options, *options, f"--report={report_file}"], context)
+                exit_code, output = await _run_scan([*options, f"--report={report_file}"], context)
                 if not await asyncio.to_thread(report_file.exists):
                     raise RaftchaosError(f"the scan ended without a report: {output}")
                 return ScanAnswer(_VERDICTS.get(exit_code, Verdict.INCONCLUSIVE), read_text(report_file))

@@ -37,12 +37,12 @@ from raftchaos.cli.mcp.answers import (
 from raftchaos.cli.mcp.scans import ScanTools
 from raftchaos.cluster.client import Client
 from raftchaos.common.errors import InvalidDocument, NotFound, RaftchaosError, UsageError
+from raftchaos.common.verdict import Verdict
 from raftchaos.experiments import scenarios
 from raftchaos.experiments.report import render_reports
 from raftchaos.experiments.results.unconfirmed import describe_faults
 from raftchaos.experiments.spec.templates import TEMPLATES
 from raftchaos.experiments.spec.variables import VariableOverrides
-from raftchaos.experiments.state.statuses import Verdict
 from raftchaos.experiments.validation.document import referenced_documents, top_level_experiments
 from raftchaos.experiments.validation.loader import Document, load_files
 from raftchaos.faults.spec.catalog_text import fault_type_to_dict

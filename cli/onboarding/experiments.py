@@ -9,8 +9,8 @@ from msgspec import ValidationError, convert
 from raftchaos.cli.onboarding.http_request import Json
 from raftchaos.common.errors import UsageError
 from raftchaos.common.schema.values import StatusPattern
-from raftchaos.experiments.spec.application import EVERY_REQUEST
 from raftchaos.peer.config import sanitize_name
+from raftchaos.probes.spec.application import EVERY_REQUEST
 
 APPLICATION_FILE_NAME: Final = "application.yaml"
 """The name of the Application document's file, which is beside the folder of the experiments."""

@@ -12,7 +12,8 @@ from raftchaos.cli.onboarding.application import ApplicationDraft
 from raftchaos.cli.onboarding.browser import Browser
 from raftchaos.cli.onboarding.http_request import HttpRequest, Json
 from raftchaos.common.errors import Unreachable
-from raftchaos.faults.results.inventory import ServiceKind, TcpAddress
+from raftchaos.common.network.tcp_address import TcpAddress
+from raftchaos.faults.results.inventory import ServiceKind
 from raftchaos.faults.results.service_map import MappedService
 
 _TIMEOUT_SECONDS: Final = 5.0

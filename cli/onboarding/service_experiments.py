@@ -19,12 +19,12 @@ from raftchaos.cli.onboarding.http_request import Json
 from raftchaos.common import limits
 from raftchaos.common.schema.fault_type import SPEAKS_HTTP_PARAMETER
 from raftchaos.experiments.results.dependency_matrix import CellPosition, FaultKind
-from raftchaos.experiments.spec.application import EVERY_REQUEST
 from raftchaos.experiments.spec.documents import API_VERSION
 from raftchaos.faults.results.inventory import OWN_SERVICE, ServiceKind
 from raftchaos.faults.results.service_map import DependencyKind, MappedService, ServiceLink, ServiceMap
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.peer.config import sanitize_name
+from raftchaos.probes.spec.application import EVERY_REQUEST
 
 STEP_SECONDS: Final = 15
 """The usual length of a fault: three times the outage that a probe tolerates, so that a longer one is certain."""

@@ -17,17 +17,18 @@ from raftchaos.cli.views.output import (
 )
 from raftchaos.cli.views.scan_findings import FindingsView
 from raftchaos.cli.views.scan_text import COLUMN_GAP, first_destinations, one_line, text_width, wrap
-from raftchaos.experiments.report.scan.findings import acceptance_notes, new_findings, suspicion_notes
-from raftchaos.experiments.report.text import count_of
-from raftchaos.experiments.results.scan_report import Criticality, MatrixRow
-from raftchaos.experiments.state.statuses import Verdict
+from raftchaos.common.verdict import Verdict
+from raftchaos.reports.text import count_of
+from raftchaos.scan.model.criticality import Criticality
+from raftchaos.scan.reports.findings import acceptance_notes, new_findings, suspicion_notes
+from raftchaos.scan.results.report import MatrixRow
 from raftchaos.scan.results.scan_result import ReportWithResult
 from raftchaos.scan.wording.coverage import describe_gaps, describe_limits
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-    from raftchaos.experiments.results.scan_report import DependencyMatrix, ScanReport, TrialTable
+    from raftchaos.scan.results.report import DependencyMatrix, ScanReport, TrialTable
 
 _GAP_LINES: Final = 5
 _MAX_MATRIX_ROWS: Final = 8

@@ -14,11 +14,12 @@ from typing import Final
 
 from raftchaos.cli.views.output import escape
 from raftchaos.cli.views.scan_text import one_line, wrap
-from raftchaos.experiments.report.scan.details import fix_code_lines, location_lines, trial_lines
-from raftchaos.experiments.report.scan.excerpts import excerpt
-from raftchaos.experiments.report.scan.findings import fix_text, replay_advice, status_label
-from raftchaos.experiments.results.finding_details import FindingDetails, details_of
-from raftchaos.experiments.results.scan_report import ReportedFinding, Severity
+from raftchaos.scan.model.harms import Severity
+from raftchaos.scan.reports.details import fix_code_lines, location_lines, trial_lines
+from raftchaos.scan.reports.excerpts import excerpt
+from raftchaos.scan.reports.findings import fix_text, replay_advice, status_label
+from raftchaos.scan.results.finding_details import FindingDetails, details_of
+from raftchaos.scan.results.report import ReportedFinding
 
 _SENTENCE_BREAK: Final = re.compile(r"(?<=\.) ")
 _SEVERITY_STYLES: Final = {Severity.HIGH: "red", Severity.MEDIUM: "yellow", Severity.LOW: "cyan"}

@@ -25,8 +25,8 @@ from raftchaos.cli.views.progress import progress_bar
 from raftchaos.cli.views.scan_findings import FindingsView
 from raftchaos.cli.views.scan_text import COLUMN_GAP, first_destinations, one_line, wrap
 from raftchaos.common.schema.errors import spelling_hint
-from raftchaos.experiments.report.scan.findings import check_label, status_label
-from raftchaos.experiments.report.text import count_of, format_duration
+from raftchaos.reports.text import count_of, format_duration
+from raftchaos.scan.reports.findings import check_label, status_label
 from raftchaos.scan.results import progress
 from raftchaos.scan.wording.coverage import describe_destinations
 from raftchaos.scan.wording.sentences import describe_damage, site_label
@@ -36,9 +36,9 @@ if TYPE_CHECKING:
     from rich.console import RenderableType
     from rich.live import Live
 
-    from raftchaos.experiments.results.scan_report import ReportedFinding
+    from raftchaos.capture.untouched import UntouchedDestination
     from raftchaos.scan.model.accepted_entries import AcceptedEntry
-    from raftchaos.scan.model.untouched import UntouchedDestination
+    from raftchaos.scan.results.report import ReportedFinding
     from raftchaos.scan.results.scan_result import Dependency, NeededRestart
 
 SILENCE_SECONDS: Final = 20

@@ -11,8 +11,8 @@ from typing import Final
 
 import click
 
+from raftchaos.capture.traffic import Traffic
 from raftchaos.cli.views.scan_progress import ScanDisplay
-from raftchaos.scan.model.traffic import Traffic
 from raftchaos.scan.wording.traffic import allowing_options, describe_traffic
 
 _MAX_LINE_BYTES: Final = 4096

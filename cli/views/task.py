@@ -15,6 +15,7 @@ from raftchaos.cli.views.output import colorize, escape, format_age, table
 from raftchaos.cli.views.reverts import unconfirmed_exit_code, unconfirmed_parts
 from raftchaos.common.runs import RunId
 from raftchaos.common.text import format_names
+from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.results.explanations import (
     explain_run,
     explain_task,
@@ -27,7 +28,6 @@ from raftchaos.experiments.state.statuses import (
     InterruptReason,
     RedirectPhase,
     TaskStatus,
-    Verdict,
     exit_code,
 )
 from raftchaos.proxy.results.coverage import Coverage
@@ -115,20 +115,11 @@ def task_parts(view: TaskView, report: TaskReport | None = None, *, verbose: boo
 
     Args:
         report: The report of the finished task. Without it, only the probes' stored totals can be shown.
-        verbose: Whether the table of runs includes all counters of each fault, and a scan all of its report.
+        verbose: Whether the table of runs includes all counters of each fault.
     """
     heading = f"[bold]{escape(view.id)}[/]{mode_suffix(view)}: {colorize(status_label(view))}"
     if view.status not in FINAL_TASK_STATUSES and (activity := current_activity(view)):
         heading += f" ({escape(activity)})"
-    if report is not None and report.scan is not None:
-        from raftchaos.cli.views.scan import scan_parts
-        from raftchaos.cli.views.scan_findings import FindingsView
-
-        return [
-            heading,
-            *scan_parts(report.scan, FindingsView(verbose=verbose)),
-            *unconfirmed_parts(view.unconfirmed_faults),
-        ]
     numeric_columns = ["iteration", "attempt", "seconds", "affected", "not matched", "could not be affected"]
     has_iterations = any(run.iteration > 1 for _, run in runs_of(view))
     has_retries = any(run.attempt > 1 for _, run in runs_of(view))

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from raftchaos.common.schema.base import SpecModel, document_fields
-from raftchaos.experiments.spec.application import ApplicationRequest, ApplicationSpec
 from raftchaos.experiments.spec.assertions import Assertion
 from raftchaos.experiments.spec.documents import Metadata, OrchestrationSpec, ScenarioSpec
 from raftchaos.experiments.spec.hooks import Hook
@@ -17,6 +16,7 @@ from raftchaos.experiments.spec.schedule import ScheduleSpec
 from raftchaos.experiments.spec.steps import ScenarioFault, Step
 from raftchaos.experiments.spec.targets import TargetNodes, TargetPods, TargetService
 from raftchaos.faults.spec.catalog_text import render_field_table
+from raftchaos.probes.spec.application import ApplicationRequest, ApplicationSpec
 from raftchaos.probes.spec.write_audit import WriteAuditSpec
 
 _HEAD: Final = """# Experiments

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from enum import StrEnum
 from typing import Any, ClassVar, Final, NamedTuple
 
 from raftchaos.common.hints import Hint, RunCommand, decode_hint, encode_hint
@@ -233,35 +232,6 @@ class FaultRefused(Refused):
     """
 
     spec = ErrorSpec("fault-refused", 409, 5, True, "the message says why; nothing was changed")
-
-
-class ScanEndCause(StrEnum):
-    """The reason why the task of a scan has ended."""
-
-    FINISHED = "finished"
-    """The client has delivered the result."""
-    HALTED = "halted"
-    CANCELLED = "cancelled"
-    DEADLINE = "deadline"
-    CLIENT_LOST = "clientLost"
-    """The client did not renew the scan in time."""
-    TRACE_LOST = "traceLost"
-    """The proxy process has restarted, and the calls that it had recorded are lost."""
-    DISTURBED = "disturbed"
-    """A fault that does not belong to the scan was active on one of its proxies."""
-    INTERRUPTED = "interrupted"
-    """The peer has stopped, lost its lease, or become unreachable."""
-
-
-class ScanEnded(RaftchaosError):
-    """The task of a scan has ended, so it injects no more faults. `details["cause"]` is a `ScanEndCause`."""
-
-    spec = ErrorSpec("scan-ended", 409, 4, True, "run the scan again")
-
-    @property
-    def cause(self) -> ScanEndCause:
-        """The reason why the task has ended."""
-        return ScanEndCause(self.details["cause"])
 
 
 class ProxyUnavailable(RaftchaosError):

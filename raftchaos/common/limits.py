@@ -425,7 +425,9 @@ POLL_TIMEOUT: Final = 1.5
 
 # ---- scans, which inject one fault at each call that a service makes
 
-SCAN_LEASE: Final = 5.0
-"""A scan whose client has not renewed it for this long loses its faults, and its task ends."""
-SCAN_START_TIMEOUT: Final = 10.0
-"""The longest wait for the start of an accepted scan. It includes the time that a new peer needs to get a lease."""
+SCAN_LEASE: Final = 2.5
+"""A fault or a lock of a scan ends this long after its last renewal, and so within three seconds of a freeze."""
+SCAN_RENEWAL_INTERVAL: Final = SCAN_LEASE / 5
+"""Several renewals in a row may be late on a busy machine without ending a fault."""
+MAX_SQLITE_WAIT: Final = 5.0
+"""A reading or a hold suspends a step of SQLite for at most this long, even if the scan keeps renewing its lease."""

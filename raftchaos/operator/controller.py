@@ -33,9 +33,10 @@ from raftchaos.common.errors import (
     UsageError,
 )
 from raftchaos.common.system.clock import Clock
+from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.results.tasks import TaskRow
 from raftchaos.experiments.results.unconfirmed import summarize_reverts
-from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES, TaskStatus, Verdict
+from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES, TaskStatus
 from raftchaos.operator.api_client import ApiServerClient
 from raftchaos.operator.authorization import ExperimentAuthorizer
 from raftchaos.operator.documents import format_refusal, prepare_submission, to_document

@@ -13,8 +13,8 @@ from typing import Final
 from raftchaos.cluster.client import Client
 from raftchaos.cluster.messages.schedules import ScheduleView
 from raftchaos.common.errors import InvalidDocument, NotFound, Refused, UsageError
+from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.results.tasks import TaskRow
-from raftchaos.experiments.state.statuses import Verdict
 from raftchaos.operator.api_client import ApiServerClient
 from raftchaos.operator.authorization import ExperimentAuthorizer
 from raftchaos.operator.documents import format_refusal, prepare_submission

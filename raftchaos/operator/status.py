@@ -13,10 +13,10 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from raftchaos.common.schema.base import SchemaOverride, SpecModel
+from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.results.explanations import explain_task, explain_verdict
 from raftchaos.experiments.results.tasks import TaskRow
 from raftchaos.experiments.results.unconfirmed import node_names, of_ended_runs
-from raftchaos.experiments.state.statuses import Verdict
 
 # Progress is rounded down to a multiple of this. Otherwise each experiment would cause one status write per second.
 _PROGRESS_STEP_PERCENT: Final = 5

@@ -122,11 +122,6 @@ class PeerSettings:
         return self.secrets or self.data_dir / "secrets"
 
     @property
-    def belongs_to_project(self) -> bool:
-        """Whether the data directory is that of a project (see `default_data_dir`)."""
-        return self.data_dir.name.startswith(f"{self.name}@")
-
-    @property
     def proxy_socket(self) -> Path:
         """The control socket of the proxy process."""
         return self.data_dir / "proxy"

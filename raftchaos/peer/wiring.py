@@ -39,7 +39,6 @@ from raftchaos.peer.agent.membership import MembershipManager
 from raftchaos.peer.agent.pod_replacements import PodReplacementFinder
 from raftchaos.peer.agent.registration import Registration
 from raftchaos.peer.agent.revert_check import RevertChecker
-from raftchaos.peer.agent.scans import ScanRelay
 from raftchaos.peer.agent.scheduler import Scheduler
 from raftchaos.peer.agent.state_comparison import StateComparison
 from raftchaos.peer.api.auth import ListenerPolicy
@@ -163,13 +162,6 @@ class Peer:
         self.halts = LocalHalts(data_dir, peer_context)
         self.agent = Agent(peer_context, lease=self.lease_renewer.lease, executor=self.executor, halts=self.halts)
         self.leader = Leader(peer_context)
-        self.scan_relay = ScanRelay(
-            peer_context,
-            data_plane.proxy,
-            is_halted=lambda: self.halts.halted,
-            proxies_with_own_certificate=self.proxies.names_with_own_certificate,
-            keep_result=monitoring.report_store.keep_scan,
-        )
         self.membership = MembershipManager(peer_context)
         self.state_comparison = StateComparison(peer_context)
         self.capability_checker = CapabilityChecker(peer_context, self.executor)
@@ -227,7 +219,6 @@ class Peer:
             records=monitoring.report_store,
             probes=monitoring.probe_multiplexer,
             queries=monitoring.queries,
-            scans=self.scan_relay,
             reloader=reloader,
         )
         self._certificate_manager = None if tls_identity is None else CertificateManager(tls_identity, peer_context)
@@ -330,7 +321,6 @@ class Peer:
             await self.api.start_local(server_socket_path(self._settings.listen), replace(access_policy, local=True))
             describe_peer(
                 self._settings.listen,
-                belongs_to_project=self._settings.belongs_to_project,
                 data_dir=self._settings.data_dir,
             )
         # Any local user can cause this error by occupying the socket's path in /tmp, so the error is not fatal.
@@ -356,7 +346,6 @@ class Peer:
                 self.agent.run(),
                 self.lease_renewer.run(),
                 self.leader.run(),
-                self.scan_relay.run(),
                 self.scheduler.run(),
                 self.pod_replacements.run(),
                 self.membership.run(),

@@ -22,7 +22,7 @@
 
 Each folder imports only from those further down in this list, which `setup.cfg` enforces:
 
-- `workflow` is a whole scan: it starts the target and a task on the peer, and runs the engine.
+- `workflow` is a whole scan: it starts the proxies and the target, and runs the engine.
 - `engine` is the loop that screens batches of trials, and confirms their suspects.
 - `recording` stores what a scan has observed, so that the checks can judge it again.
 - `workloads` give the target its work, and `procedures` carry out the trials.
@@ -30,14 +30,13 @@ Each folder imports only from those further down in this list, which `setup.cfg`
 - `targets` start, watch and stop the program under test.
 - `databases` reads the rows that the target has stored.
 - `secrets` finds the user's credentials, and keeps them out of reports.
-- `inputs` is what the user asks for. `proxies` switches faults at the peer, and receives the calls that it saw.
-- `compose` routes the connections of a Compose service through the proxies, and `capture` those of a program.
+- `inputs` is what the user asks for. `proxies` runs the proxies, switches their faults, and receives their calls.
 
 The others only compute:
 
 - `checks` has one module for each check, and their interface in `checks.framework`.
-- `wording` builds the report, with the `evidence` for each finding and the `advice` on how to fix it. Its formats, such
-  as SARIF, JUnit and HTML, are in `raftchaos.experiments.report.scan`, because a peer renders stored reports too.
+- `wording` builds the report, with the `evidence` for each finding and the `advice` on how to fix it.
+- `reports` renders it as HTML, Markdown, JSON, JUnit or SARIF.
 - `planning` keeps the knowledge of a scan, and derives trials from it.
 - `results` is the output of a scan as data.
 - `history` holds the events of a trial, and works out what they have stored.
@@ -51,12 +50,12 @@ The names in `__all__` are public: `Scan` runs a scan, and the others serve to w
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from raftchaos.experiments.results.scan_report import Severity
     from raftchaos.scan.checks.framework.check import Check, Evidence, JobCheck, Judgment, Plan, Weakness
     from raftchaos.scan.history.requests import History
     from raftchaos.scan.inputs.declared_requests import parse_url_options
     from raftchaos.scan.inputs.plan import ScanPlan
     from raftchaos.scan.model.cases import GapKind, NotApplicable, NotTested
+    from raftchaos.scan.model.harms import Severity
     from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
     from raftchaos.scan.planning import faults
     from raftchaos.scan.planning.knowledge import Knowledge
@@ -105,7 +104,7 @@ _LAZY_IMPORTS = {
     "RequestProfile": "raftchaos.scan.model.profiles",
     "Scan": "raftchaos.scan.workflow.scan",
     "ScanPlan": "raftchaos.scan.inputs.plan",
-    "Severity": "raftchaos.experiments.results.scan_report",
+    "Severity": "raftchaos.scan.model.harms",
     "Weakness": "raftchaos.scan.checks.framework.check",
     "faults": "raftchaos.scan.planning",
     "parse_url_options": "raftchaos.scan.inputs.declared_requests",

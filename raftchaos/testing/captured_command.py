@@ -1,4 +1,4 @@
-"""A blocking handle for a program whose connections are captured; see `raftchaos.scan.capture`.
+"""A blocking handle for a program whose connections are captured; see `raftchaos.capture`.
 
 The capture runs on an event loop in its own thread, so that the program can connect while the test is busy.
 """
@@ -10,12 +10,12 @@ import contextlib
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
+from raftchaos.capture.process import ProcessOptions, SupervisedProcess
+from raftchaos.capture.router import CapturedDependency
+from raftchaos.capture.session import Capture
+from raftchaos.capture.untouched import UntouchedDestination
 from raftchaos.cluster.client import Client
 from raftchaos.common.errors import NotFound
-from raftchaos.scan.capture.process import ProcessOptions, SupervisedProcess
-from raftchaos.scan.capture.router import CapturedDependency
-from raftchaos.scan.capture.session import Capture
-from raftchaos.scan.model.untouched import UntouchedDestination
 from raftchaos.testing.injection import FaultInjector, Proxy, background_loop, run_on
 
 _POLL_INTERVAL_SECONDS: Final = 0.01
@@ -95,7 +95,8 @@ def run_captured(
 
     async def start() -> CapturedCommand:
         client = await resources.enter_async_context(Client([injector.peer]))
-        capture = await resources.enter_async_context(Capture(client, hosts=hosts))
+        proxies = await resources.enter_async_context(client.temporary_proxies())
+        capture = await resources.enter_async_context(Capture(proxies, hosts=hosts))
         return CapturedCommand(injector, asyncio.get_running_loop(), capture, await capture.start(command, options))
 
     with background_loop() as loop:

@@ -10,8 +10,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from raftchaos.scan.capture.process import ProcessOptions, Stream
-from raftchaos.scan.capture.unavailable import CaptureUnavailable
+from raftchaos.capture.process import ProcessOptions, Stream
+from raftchaos.capture.unavailable import CaptureUnavailable
 from raftchaos.testing.captured_command import CapturedCommand, run_captured
 from raftchaos.testing.injection import Fault, FaultInjector, NoEffectWarning, Proxy, ProxyFault
 from raftchaos.testing.shared_peer import Member

@@ -43,7 +43,7 @@ class Deployment:
         return Client(self.port)
 
     def add_secret(self, name: str, value: str) -> None:
-        """Store a secret on the peer, so that documents can refer to it with `valueFrom`."""
+        """Store a secret, so that documents can refer to it with `valueFrom`."""
         file = self.processes.folder / SECRETS_FOLDER / f"127.0.0.1:{self.port}" / name
         file.parent.mkdir(parents=True, exist_ok=True)
         file.touch(0o600)

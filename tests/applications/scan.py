@@ -30,7 +30,6 @@ from tests.applications.processes import START_TIMEOUT_SECONDS, ProcessGroup, Se
 from tests.support.live_scans import live_scan
 from tests.support.paths import REPOSITORY_ROOT
 
-_RAFTCHAOS = Path(sys.executable).with_name("raftchaos")
 _FLOWS = Path(__file__).with_name("flows")
 _PASSED = 0
 _FAILED = 1
@@ -91,6 +90,11 @@ def check_findings(application: FlowApplication, findings: Sequence[Finding]) ->
         raise SuiteError("The scan has missed these weaknesses:\n" + "\n".join(missed))
 
 
+def declare_secrets(folder: Path) -> None:
+    """Write the project's settings, which tell the scan of an application file in this folder where its secrets are."""
+    (folder / "peer.yaml").write_text(yaml.safe_dump({"secrets": str(folder / SECRETS_FOLDER)}))
+
+
 def prepare_flows(application: FlowApplication, deployment: Deployment) -> tuple[ServerCommand, list[str]]:
     """Prepare an application's data, and return its command and the options that name its flows."""
     python = ["env", f"PYTHONPATH={REPOSITORY_ROOT}", sys.executable]
@@ -114,7 +118,7 @@ def _prepare_pages(application: Application, deployment: Deployment) -> tuple[Se
 
 
 class PreparedApplication:
-    """An application with its data, its servers and a peer. Each scan starts the application itself."""
+    """An application with its data and its servers. Each scan starts the application itself."""
 
     def __init__(
         self, application: Application | FlowApplication, processes: ProcessGroup, options: Sequence[str]
@@ -124,6 +128,7 @@ class PreparedApplication:
         server_ports = {name: dependencies.STARTERS[name](processes) for name in application.dependencies}
         deployment = Deployment(processes, application.install(), free_port(), server_ports)
         (processes.folder / SECRETS_FOLDER).mkdir()
+        declare_secrets(processes.folder)
         if isinstance(application, FlowApplication):
             self._server, request_options = prepare_flows(application, deployment)
         else:
@@ -131,7 +136,7 @@ class PreparedApplication:
         # The home folder is private, so that the user's own logins and settings have no effect.
         folder_variables = ("HOME", "XDG_CONFIG_HOME", "XDG_STATE_HOME", "XDG_RUNTIME_DIR")
         self._environment = dict.fromkeys(folder_variables, str(processes.folder))
-        self._options = [*request_options, *options, "--peer", self._start_peer(application.name)]
+        self._options = [*request_options, *options]
 
     def scan(self, name: str, report_file: Path) -> ScanResult:
         """Run the live scan of this name, and print its output. Raise `SuiteError` if it ends without a result."""
@@ -146,22 +151,6 @@ class PreparedApplication:
     def replay(self, finding: Finding) -> None:
         """Replay a finding, and raise `SuiteError` if it does not occur again."""
         self._run(f"--replay={finding.replay}", (_FAILED,))
-
-    def _start_peer(self, name: str) -> str:
-        """Start a peer, and return its address."""
-        folder = self._processes.folder
-        address = f"127.0.0.1:{free_port()}"
-        settings = {
-            "name": name,
-            "listen": address,
-            "raft-listen": f"127.0.0.1:{free_port()}",
-            "data-dir": str(folder / "peer"),
-            "secrets": str(folder / SECRETS_FOLDER),
-        }
-        (folder / "peer.yaml").write_text(yaml.safe_dump(settings))
-        self._processes.start("peer", [_RAFTCHAOS, "peer", "--config", "peer.yaml"], self._environment)
-        self._processes.run([_RAFTCHAOS, "status", "--wait", "--peer", address], self._environment)
-        return address
 
     def _run(self, option: str, exit_codes: Sequence[int], name: str | None = None) -> str:
         with live_scan(name) as command:

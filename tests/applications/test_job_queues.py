@@ -13,7 +13,6 @@ from __future__ import annotations
 import os
 import shlex
 import shutil
-import sys
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -22,11 +21,9 @@ from typing import NamedTuple
 
 import msgspec
 import pytest
-import yaml
 from redis import Redis
 
-from raftchaos.common.subprocesses.ports import free_port
-from raftchaos.experiments.state.statuses import Verdict
+from raftchaos.common.verdict import Verdict
 from raftchaos.scan.history.jobs import ScannedWorker
 from raftchaos.scan.results.scan_result import ReportWithResult
 from tests.applications import dependencies
@@ -39,7 +36,6 @@ from tests.support.services.rabbitmq import rabbitmq
 pytestmark = [pytest.mark.servers, pytest.mark.timeout(3600)]  # The scan has a shorter limit of its own.
 
 _EXAMPLES = REPOSITORY_ROOT / "examples" / "workers"
-_RAFTCHAOS = Path(sys.executable).with_name("raftchaos")
 _RABBITMQ = "rabbitmq"
 _EXIT_CODES_WITH_REPORT = (0, 1, 4)
 _SCAN_TIMEOUT_SECONDS = 1500.0
@@ -164,18 +160,8 @@ def _start_server(server: str, processes: ProcessGroup) -> str:
     return f"redis://127.0.0.1:{port}" if server == dependencies.REDIS else dependencies.database_url(port)
 
 
-def _start_peer(processes: ProcessGroup, environment: dict[str, str]) -> str:
-    """Start a peer, and return its address."""
-    address = f"127.0.0.1:{free_port()}"
-    settings = {"listen": address, "raft-listen": f"127.0.0.1:{free_port()}", "data-dir": f"{processes.folder}/peer"}
-    (processes.folder / "peer.yaml").write_text(yaml.safe_dump(settings))
-    processes.start("peer", [_RAFTCHAOS, "peer", "--config", "peer.yaml"], environment)
-    processes.run([_RAFTCHAOS, "status", "--wait", "--peer", address], environment)
-    return address
-
-
 def scan(name: str, queue: Queue, options: Sequence[str], *, is_tuned: bool) -> Outcome:
-    """Scan an example that has a server and a peer of its own, and assert that this gives a report."""
+    """Scan an example that has a server of its own, and assert that this gives a report."""
     with scratch_processes("job-queues") as processes:
         folder = processes.folder
         shutil.copytree(_EXAMPLES, folder, dirs_exist_ok=True, ignore=shutil.ignore_patterns("node_modules", ".*"))
@@ -192,12 +178,11 @@ def scan(name: str, queue: Queue, options: Sequence[str], *, is_tuned: bool) -> 
         environment["TUNED"] = "1" if is_tuned else ""
         if queue.setup:
             processes.run(shlex.split(queue.setup), environment)
-        peer = _start_peer(processes, environment)
         producer = shlex.join(["sh", "-c", f"tee enqueued.log | {queue.producer}"])
         worker = shlex.split(queue.worker.replace("$QUEUE_URL", url))
         if is_tuned:
             worker += shlex.split(queue.tuned_worker_options)
-        arguments = ["--peer", peer, "--report", "scan.json", "--enqueue", producer, "--done", "done.log", *options]
+        arguments = ["--report", "scan.json", "--enqueue", producer, "--done", "done.log", *options]
         with live_scan(name) as command:
             output = processes.run(
                 [*command, *arguments, "--", *worker],

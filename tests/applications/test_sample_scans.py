@@ -14,16 +14,15 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.experiments.results.finding_details import SourceLine
 from raftchaos.proxy.results.calls import CallKind
 from raftchaos.scan.advice.catalog import CATALOG
+from raftchaos.scan.results.finding_details import SourceLine
 from raftchaos.scan.results.scan_result import Finding, Problem, ScanResult
 from tests.support.error_budgets import CountMistakes, ErrorBudget
-from tests.support.processes.cluster_driver import PeerProcess
 from tests.support.services.data_services.catalog import SERVICES, SOURCES, DataService, data_dependencies
 from tests.support.services.data_services.pairs import PAIR_SAMPLES, PairSample, recording_providers
 from tests.support.services.sample_shops.catalog import SCAN_TIMEOUT_SECONDS
-from tests.support.services.sample_shops.scans import run_scan, running_peer
+from tests.support.services.sample_shops.scans import run_scan
 
 pytestmark = [pytest.mark.servers, pytest.mark.timeout(3600)]  # Each scan and replay has a limit of its own.
 
@@ -81,12 +80,11 @@ def _find_mistakes(service: DataService, before: ScanResult, after: ScanResult) 
 
 @dataclass(frozen=True)
 class Sample:
-    """A service with running dependencies and a peer."""
+    """A service with running dependencies."""
 
     service: DataService
     folder: Path
     ports: dict[str, int]
-    peer: PeerProcess
 
     def scan(self, *options: str, repaired: bool, is_inconclusive: bool = False) -> ScanResult:
         """Scan one version of the service."""
@@ -111,14 +109,19 @@ class Sample:
         arguments = self.service.scan_arguments(self.folder, self.ports, repaired=repaired)
         timeout_seconds = _ADVICE_TIMEOUT_SECONDS if self.service.advice else SCAN_TIMEOUT_SECONDS
         return run_scan(
-            self.peer, *options, *arguments, timeout_seconds=timeout_seconds, is_inconclusive=is_inconclusive, name=name
+            self.folder,
+            *options,
+            *arguments,
+            timeout_seconds=timeout_seconds,
+            is_inconclusive=is_inconclusive,
+            name=name,
         )
 
 
 @pytest.fixture
 def sample(service: DataService, tmp_path: Path) -> Iterator[Sample]:
-    with data_dependencies(tmp_path, service.needed_protocol) as ports, running_peer(tmp_path) as peer:
-        yield Sample(service, tmp_path, ports, peer)
+    with data_dependencies(tmp_path, service.needed_protocol) as ports:
+        yield Sample(service, tmp_path, ports)
 
 
 def _service_cases(services: Iterable[DataService]) -> list[object]:

@@ -8,14 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.experiments.state.statuses import Verdict
+from raftchaos.common.verdict import Verdict
 from raftchaos.scan.results.scan_result import ScanResult
 from raftchaos.scan.wording.summary import build_scan_report
-from tests.support.processes.cluster_driver import PeerProcess
 from tests.support.requirements import require
 from tests.support.services.sample_shops.catalog import SHOPS, SampleShop
 from tests.support.services.sample_shops.deployment import JARS, running_dependencies, shop_command
-from tests.support.services.sample_shops.scans import find_mistakes, run_scan, running_peer
+from tests.support.services.sample_shops.scans import find_mistakes, run_scan
 
 pytestmark = [pytest.mark.servers, pytest.mark.timeout(3600)]  # Each scan and replay has a limit of its own.
 
@@ -25,25 +24,25 @@ CHECKS_THAT_MAY_NEED_NO_TRIAL = ("duplicate_write", "latency_amplification")
 
 @dataclass(frozen=True)
 class Deployment:
-    """A shop with running dependencies and a peer."""
+    """A shop with running dependencies."""
 
     shop: SampleShop
     ports: dict[str, int]
-    peer: PeerProcess
+    folder: Path
 
     def scan(self, *options: str, repaired: bool, name: str | None = None) -> ScanResult:
         """Scan all requests of the shop, which the scan starts."""
         command = shop_command(self.shop.language, self.ports, repaired=repaired)
         urls = command.url_options(self.shop.requests)
-        return run_scan(self.peer, *options, *urls, "--", *command.arguments, name=name)
+        return run_scan(self.folder, *options, *urls, "--", *command.arguments, name=name)
 
 
 @pytest.fixture(params=[name if name == "python" else pytest.param(name, marks=pytest.mark.release) for name in SHOPS])
 def deployment(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Deployment]:
     if request.param == "java":
         require(all(map(Path.exists, JARS)), "the packages libpostgresql-jdbc-java and libhikaricp-java")
-    with running_dependencies(tmp_path) as ports, running_peer(tmp_path) as peer:
-        yield Deployment(SHOPS[request.param], ports, peer)
+    with running_dependencies(tmp_path) as ports:
+        yield Deployment(SHOPS[request.param], ports, tmp_path)
 
 
 def test_a_weak_shop_has_exactly_the_planted_findings(deployment: Deployment, replays_findings: bool) -> None:

@@ -17,7 +17,7 @@ from raftchaos.scan.results.verdict import Policy, decide
 from tests.applications.catalog import django_wiki
 from tests.applications.django_project import write_project
 from tests.applications.flows import django_wiki_page
-from tests.support.services.sample_shops.scans import run_scan, running_peer
+from tests.support.services.sample_shops.scans import run_scan
 
 pytestmark = [pytest.mark.servers, pytest.mark.timeout(900)]
 
@@ -28,21 +28,20 @@ THREADS = "--threads=4"
 
 def scan_wiki(folder: Path, journal: str, server_option: str, **database: object) -> ScanResult:
     installation = django_wiki.APPLICATION.install()
-    with running_peer(folder) as peer:
-        database |= {"ENGINE": "django.db.backends.sqlite3", "NAME": "wiki.db"}
-        write_project(peer.root, database, django_wiki.wiki_settings(peer.root), django_wiki.URLS)
-        environment = ["env", "DJANGO_SETTINGS_MODULE=settings"]
-        for arguments in (["migrate", "--skip-checks"], ["shell", "--command", django_wiki.SEED]):
-            command = [*environment, installation / "python", "-m", "django", *arguments]
-            subprocess.run(command, cwd=peer.root, check=True, capture_output=True, timeout=SET_UP_SECONDS)
-        with contextlib.closing(sqlite3.connect(peer.root / "wiki.db")) as connection:
-            connection.execute(f"PRAGMA journal_mode = {journal}")
-        port = free_port()
-        flow = ["env", f"PYTHONPATH={REPOSITORY}", sys.executable, "-m", django_wiki_page.__name__, str(port)]
-        server = [str(installation / "gunicorn"), f"--bind=127.0.0.1:{port}", server_option, "--no-control-socket"]
-        options = [f"--flow={shlex.join(flow)}", "--check=race_condition", "--check=unsafe_retry"]
-        application = "django.core.wsgi:get_wsgi_application()"
-        return run_scan(peer, *options, "--", *environment, *server, application, timeout_seconds=None)
+    database |= {"ENGINE": "django.db.backends.sqlite3", "NAME": "wiki.db"}
+    write_project(folder, database, django_wiki.wiki_settings(folder), django_wiki.URLS)
+    environment = ["env", "DJANGO_SETTINGS_MODULE=settings"]
+    for arguments in (["migrate", "--skip-checks"], ["shell", "--command", django_wiki.SEED]):
+        command = [*environment, installation / "python", "-m", "django", *arguments]
+        subprocess.run(command, cwd=folder, check=True, capture_output=True, timeout=SET_UP_SECONDS)
+    with contextlib.closing(sqlite3.connect(folder / "wiki.db")) as connection:
+        connection.execute(f"PRAGMA journal_mode = {journal}")
+    port = free_port()
+    flow = ["env", f"PYTHONPATH={REPOSITORY}", sys.executable, "-m", django_wiki_page.__name__, str(port)]
+    server = [str(installation / "gunicorn"), f"--bind=127.0.0.1:{port}", server_option, "--no-control-socket"]
+    options = [f"--flow={shlex.join(flow)}", "--check=race_condition", "--check=unsafe_retry"]
+    application = "django.core.wsgi:get_wsgi_application()"
+    return run_scan(folder, *options, "--", *environment, *server, application, timeout_seconds=None)
 
 
 def test_without_transactions_an_edit_races_and_a_retry_doubles_it(tmp_path: Path) -> None:

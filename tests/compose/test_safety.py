@@ -12,10 +12,10 @@ import time
 
 import pytest
 
+from raftchaos.capture.compose.options import ComposeOptions
+from raftchaos.capture.compose.project import Project
+from raftchaos.capture.compose.session import running_originals
 from raftchaos.common.errors import UsageError
-from raftchaos.scan.compose.options import ComposeOptions
-from raftchaos.scan.compose.project import Project
-from raftchaos.scan.compose.session import running_originals
 from raftchaos.scan.model.cases import Gap
 from tests.support.docker.images import PYTHON_IMAGE, REDIS_IMAGE
 from tests.support.docker.projects import RAFTCHAOS, WAIT_SECONDS, Background, ComposeProject
@@ -23,7 +23,7 @@ from tests.support.docker.scripted_shop import ScriptedShop
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.services import outbound_service
 
-WATCHDOG = "raftchaos.scan.compose.watchdog"
+WATCHDOG = "raftchaos.capture.compose.watchdog"
 
 
 def start_scan(shop: ScriptedShop) -> Background:
@@ -104,7 +104,7 @@ def test_the_lease_and_the_undo_record_outlast_the_watchdog(shop: ScriptedShop) 
     capture.process.kill()
 
     shop.wait_for("ping(timeout=1)", "+PONG")  # Only the kernel is left to end the redirect.
-    project.run(RAFTCHAOS, "scan", shop.peer, *shop.scan_options, "--dry-run")
+    project.run(RAFTCHAOS, "scan", *shop.scan_options, "--dry-run")
     assert project.engine_state() == before
 
 
@@ -174,10 +174,8 @@ def test_problems_are_reported_before_anything_changes(shop: ScriptedShop) -> No
         ([f"RAFTCHAOS_SIDECAR_IMAGE={REDIS_IMAGE}"], "shop", "the sidecar cannot run"),
         ([f"PATH={project.folder}:{os.environ['PATH']}"], "shop", "cannot redirect connections"),
     ]:
-        for command in (["scan", f"--url={shop.url}"], ["doctor", "--output=json"]):
-            assert problem in project.run(
-                "env", *variables, RAFTCHAOS, *command, peer, f"--compose={service}", codes=(2, 5)
-            )
+        for command in (["scan", f"--url={shop.url}"], ["doctor", peer, "--output=json"]):
+            assert problem in project.run("env", *variables, RAFTCHAOS, *command, f"--compose={service}", codes=(2, 5))
     project.run(RAFTCHAOS, "doctor", peer, "--compose=shop")
     assert project.engine_state() == before
     assert shop.evaluate("'FIRST_RUN' in os.environ")
@@ -239,7 +237,7 @@ def test_during_a_build_the_project_is_locked_and_new_volumes_are_the_users(shop
         shop.sections["volumes"] = {"data": {}}
         shop.services["cache"]["volumes"] = ["data:/data"]
         shop.write(build={"context": ".", "network": "host"})
-        command = (RAFTCHAOS, "scan", project.start_peer(), *shop.scan_options, "--dry-run")
+        command = (RAFTCHAOS, "scan", *shop.scan_options, "--dry-run")
         scan = project.start(*command)
         with server.accept()[0]:
             project.compose("run", "--rm", "cache", "redis-cli", "--version")

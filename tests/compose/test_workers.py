@@ -7,13 +7,13 @@ import shutil
 
 import pytest
 
-from raftchaos.cluster.client import Client
+from raftchaos.capture.compose.options import ComposeOptions
+from raftchaos.capture.compose.project import Project
+from raftchaos.capture.untouched import LeftOutService
 from raftchaos.common.subprocesses.ports import free_port
-from raftchaos.scan.compose.options import ComposeOptions
-from raftchaos.scan.compose.project import Project
 from raftchaos.scan.inputs.plan import ScanPlan
 from raftchaos.scan.model.cases import Gap
-from raftchaos.scan.results.scan_result import LeftOutService
+from raftchaos.scan.proxies.local import running_proxies
 from raftchaos.scan.targets.compose_service import ComposeService
 from tests.support.docker import queued_shop
 from tests.support.docker.images import PYTHON_IMAGE, REDIS_IMAGE
@@ -182,8 +182,7 @@ async def test_the_entry_ports_are_those_of_the_service_and_of_all_in_front_of_i
     shop.write()
     monkeypatch.chdir(shop.project.folder)
     monkeypatch.setenv("XDG_STATE_HOME", str(shop.project.folder))
-    peer = shop.project.start_peer().removeprefix("--peer=")
     project = await Project.load(ComposeOptions("shop"))
-    async with Client([peer]) as client, ComposeService(client, project, ScanPlan(), lambda _: None) as service:
+    async with running_proxies() as proxies, ComposeService(proxies, project, ScanPlan(), lambda _: None) as service:
         await service.start()
         assert await service.entry_ports() == {shop.port, ports["nginx"], ports["edge"]}

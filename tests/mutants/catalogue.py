@@ -50,9 +50,10 @@ SHAPES = "unit/probes/test_response_baseline.py"
 REDIRECTS = "unit/cluster/planning/test_redirects.py"
 SAFEGUARDS = "system/faults/network/test_safeguards.py"
 SELECTION = "unit/faults/test_selection.py"
-SCAN_TASKS = "unit/cluster/state_machine/test_scan_tasks.py"
-SCAN_FAULT = "unit/proxy/test_scan_fault.py"
-SCAN_PEER = "system/scan/test_scan_tasks.py"
+SCAN_LEASE = "unit/scan/proxies/test_trial_host.py"
+SCAN_SESSION = "unit/scan/proxies/test_session.py"
+SCAN_VERDICT = "unit/scan/results/test_verdict.py"
+FROZEN_COMMAND = "unit/scan/targets/test_frozen_command.py"
 OBSERVERS = f"{TRANSCRIPT}[observers_follow_the_next_leader]"
 REPLACED = f"{TRANSCRIPT}[a_removed_node_comes_back_as_a_new_member]"
 
@@ -950,78 +951,81 @@ MUTANTS = (
     # ---- scans
     Mutant(
         "the faults of a scan expire",
-        "proxy.faults.scan:Scan.parts_on",
-        "_expires_at",
-        SCAN_FAULT,
+        "scan.proxies.trial_host:TrialHost.expire",
+        "now _lease_end",
+        SCAN_LEASE,
     ),
     Mutant(
         "an expired scan is never renewed",
-        "proxy.faults.scan:Scan.renew",
-        "now _expires_at",
-        SCAN_FAULT,
+        "scan.proxies.trial_host:TrialHost.execute",
+        "has_expired",
+        SCAN_LEASE,
     ),
     Mutant(
-        "a scan does not continue after a restart of the proxy process",
-        "proxy.faults.scan:Scan.renew",
-        "is_first",
-        SCAN_FAULT,
+        "the lease of a scan counts from the sending of its renewal",
+        "scan.proxies.trial_host:TrialHost.execute",
+        "sent_at",
+        SCAN_LEASE,
+        "self._lease_end = now + limits.SCAN_LEASE",
     ),
     Mutant(
-        "another fault ends a scan",
-        "proxy.faults.scan:Scan.on_other_fault",
+        "the faults of a scan end without a command",
+        "scan.proxies.process:TrialServer._update_proxies",
+        "call_later",
+        SCAN_SESSION,
+        "pass",
+    ),
+    Mutant(
+        "a scan ends when its faults have expired",
+        "scan.proxies.session:ProxySession._send",
+        "has_expired",
+        SCAN_SESSION,
+    ),
+    Mutant(
+        "a scan ends after a long pause",
+        "scan.proxies.session:ProxySession._send",
+        "MAX_PAUSE_SECONDS",
+        SCAN_SESSION,
+    ),
+    Mutant(
+        "a scan that has ended injects nothing",
+        "scan.proxies.session:ProxySession._send",
+        "end_error",
+        SCAN_SESSION,
+    ),
+    Mutant(
+        "a scan reverts its faults at its end",
+        "scan.proxies.session:ProxySession.__aexit__",
+        "revert_all",
+        SCAN_SESSION,
+        "pass",
+    ),
+    Mutant(
+        "a command that a frozen scan has suspended is resumed",
+        "capture.supervisor:Supervisor",
+        "SIGCONT _resume_at monotonic",
+        FROZEN_COMMAND,
+        "pass",
+    ),
+    Mutant(
+        "a named proxy without a connection prevents a pass",
+        "scan.workflow.scan:Scan._unused_proxies",
         "",
-        SCAN_FAULT,
-        "return None",
-    ),
-    Mutant(
-        "a scan shares its proxies with no other run",
-        "cluster.planning.blast_radius:faults_conflict",
-        "",
-        SCAN_TASKS,
-        "return not keys.isdisjoint(other_keys)",
-    ),
-    Mutant(
-        "only its submitter finishes a scan",
-        "cluster.state_machine.apply.scans:finish_scan",
-        "is_submitter",
-        SCAN_TASKS,
-    ),
-    Mutant(
-        "an interrupted scan accepts no result",
-        "cluster.state_machine.apply.scans:finish_scan",
-        "ACTIVE",
-        SCAN_TASKS,
+        "unit/scan/workflow/test_named_proxy_scans.py",
+        "return []",
     ),
     Mutant(
         "an incomplete scan does not pass",
-        "experiments.evaluation.scan_verdict:ScanCounts.verdict",
+        "scan.results.report:ScanCounts.verdict",
         "is_complete",
-        SCAN_TASKS,
+        SCAN_VERDICT,
     ),
     Mutant(
         "a scan that tested nothing does not pass",
-        "experiments.evaluation.scan_verdict:ScanCounts.verdict",
+        "scan.results.report:ScanCounts.verdict",
         "passed_cases",
-        SCAN_TASKS,
+        SCAN_VERDICT,
         "True",
-    ),
-    Mutant(
-        "only its submitter drives a scan",
-        "peer.agent.scans:ScanRelay._authorize",
-        "is_submitted_by",
-        SCAN_PEER,
-    ),
-    Mutant(
-        "a scan ends without its client",
-        "peer.agent.scans:ScanRelay.run",
-        "scan_counts",
-        SCAN_PEER,
-    ),
-    Mutant(
-        "a scan cannot be rerun",
-        "peer.api.handlers.mutations:rerun",
-        "is_scan",
-        SCAN_PEER,
     ),
     # ---- proxy transparency
     Mutant(
@@ -1362,9 +1366,9 @@ MUTANTS = (
     ),
     Mutant(
         "a volume that the user has created is never removed",
-        "scan.compose.volumes:_is_reported",
+        "capture.compose.volumes:_is_reported",
         "",
-        "unit/scan/compose/test_volumes.py",
+        "unit/capture/compose/test_volumes.py",
         "return True",
     ),
     Mutant(

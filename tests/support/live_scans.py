@@ -37,6 +37,11 @@ def live_scan(name: str | None = None) -> Iterator[list[str]]:
         yield [_RAFTCHAOS, "scan", *options]
 
 
+def reserved_core() -> contextlib.AbstractContextManager[None]:
+    """Reserve a core during the block, for a test that must know when its `live_scan` begins."""
+    return _CORES.reserved()
+
+
 class Cores:
     """A counting semaphore that all processes with the same `group` share.
 

@@ -12,12 +12,12 @@ from typing import Any
 import psycopg
 import pymysql
 
-from raftchaos.proxy.spec.trials import Trace
 from raftchaos.scan.databases.passwords import Passwords
 from raftchaos.scan.databases.scanned_databases import ScannedDatabases
 from raftchaos.scan.databases.server import ServerAddress
 from raftchaos.scan.databases.snapshots import TableSnapshot
 from raftchaos.scan.inputs.plan import ScanNotice
+from raftchaos.scan.model.trace import Trace
 from tests.applications.installation import install_server
 from tests.support.proxy.recording_proxy import RecordingProxy
 from tests.support.services import real_servers

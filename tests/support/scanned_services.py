@@ -7,8 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import itertools
-import socket
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -16,27 +14,24 @@ from typing import Any
 import aiohttp
 from msgspec.structs import replace
 
+from raftchaos.common import limits
 from raftchaos.common.network.http_client import http_session
-from raftchaos.common.subprocesses.ports import free_port
-from raftchaos.experiments.validation.trial_faults import parse_trial_fault
-from raftchaos.proxy.control.scan_messages import ScanCommand
-from raftchaos.proxy.runtime.data_plane import DataPlane
-from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec, encode_for_proxy
-from raftchaos.proxy.spec.trials import Trace, TrialFault
+from raftchaos.proxy.spec.proxy_spec import encode_for_proxy
 from raftchaos.scan.checks.framework.check import BaseCheck, Check
 from raftchaos.scan.checks.framework.registry import select_checks
 from raftchaos.scan.engine.engine import Engine
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import RequestKind
 from raftchaos.scan.model.settings import ScanSettings
+from raftchaos.scan.model.trace import Trace, TrialFault
 from raftchaos.scan.procedures.request import IdenticalCopies, ResponseListener
-from raftchaos.scan.proxies.session import ScanSession
+from raftchaos.scan.proxies.session import ScanSession, parse_trial_fault
 from raftchaos.scan.results.scan_result import ScanResult
 from raftchaos.scan.results.verdict import Policy, decide
 from raftchaos.scan.targets.base import Target
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
+from tests.support.hosted_trials import HostedTrials
 
-RUN = "s/1/0/n1/1#0"
 SETTINGS = ScanSettings(timeout_seconds=1.0, recovery_seconds=2.0)
 CLIENT_TIMEOUT_SECONDS = 0.2
 
@@ -44,11 +39,9 @@ CLIENT_TIMEOUT_SECONDS = 0.2
 class Dependencies:
     """The HTTP dependencies "a" and "b" behind the proxies of a data plane, and a scan session on that data plane."""
 
-    def __init__(self, plane: DataPlane, client: aiohttp.ClientSession) -> None:
-        self._plane = plane
+    def __init__(self, trials: HostedTrials, client: aiohttp.ClientSession) -> None:
+        self._trials = trials
         self._client = client
-        self._addresses: dict[str, str] = {}
-        self._sequence = itertools.count(1)
         self.faults: Sequence[TrialFault] = ()
 
     async def open(self, upstream: str) -> None:
@@ -57,35 +50,24 @@ class Dependencies:
 
     async def add(self, name: str, upstream: str) -> str:
         """Add a dependency, and return the address of its proxy."""
-        # A socket that is bound to port 0 loses its port when the proxy refuses connections.
-        listener = socket.create_server(("127.0.0.1", free_port()))
-        listener.setblocking(False)
-        self._addresses[name] = await self._plane.add_proxy(ProxySpec(name, "127.0.0.1:0", upstream), listener)
-        self._plane.inject(FaultSpec(f"{RUN}@{name}", "scan", name, {}, 1, self._plane.clock.boot() + 1000))
-        self._plane.exchange_scan(ScanCommand(RUN, self._plane.clock.boot(), True))
-        return self._addresses[name]
+        return await self._trials.add_proxy(name, upstream)
 
     async def keep_lease(self) -> None:
         """Renew the lease until this is cancelled, as a real session does."""
         while True:
-            await asyncio.sleep(1.0)
-            self._plane.exchange_scan(ScanCommand(RUN, self._plane.clock.boot()))
+            await asyncio.sleep(limits.SCAN_RENEWAL_INTERVAL)
+            self._trials.renew()
 
     async def exchange(self, faults: Sequence[TrialFault], sought_values: Sequence[str] = ()) -> Trace:
         self.faults = tuple(replace(fault, parameters=encode_for_proxy(parse_trial_fault(fault))) for fault in faults)
-        command = ScanCommand(
-            RUN,
-            self._plane.clock.boot(),
-            sequence=next(self._sequence),
-            faults=self.faults,
-            sought_values=tuple(sought_values),
-        )
-        return self._plane.exchange_scan(command).trace
+        reply = self._trials.exchange(*self.faults, sought_values=sought_values)
+        assert not self._trials.host.has_expired
+        return reply.trace
 
     async def call(self, name: str, timeout: float | None = CLIENT_TIMEOUT_SECONDS, query: str = "") -> bool:
         """Call a dependency once, and return whether that succeeded."""
         async with asyncio.TaskGroup() as tasks:
-            call = tasks.create_task(self._post(f"http://{self._addresses[name]}/items{query}"))
+            call = tasks.create_task(self._post(f"http://{self._trials.addresses[name]}/items{query}"))
             await asyncio.wait([call], timeout=timeout)
             call.cancel()
         return not call.cancelled() and call.result()
@@ -93,7 +75,10 @@ class Dependencies:
     async def connect(self, name: str) -> bool:
         """Call a dependency on a new connection, as a service does at its start. Return whether that succeeded."""
         with contextlib.suppress(aiohttp.ClientError):
-            async with http_session() as session, session.get(f"http://{self._addresses[name]}/setup") as response:
+            async with (
+                http_session() as session,
+                session.get(f"http://{self._trials.addresses[name]}/setup") as response,
+            ):
                 return response.ok
         return False
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import re
 import socket
@@ -15,9 +16,10 @@ import psutil
 import pytest
 
 from raftchaos.common.identity.unix_socket import remove_stale_socket
+from raftchaos.common.network.address import parse_address
 from raftchaos.common.subprocesses.ports import free_port
-from raftchaos.peer.local_peer import responds_ok
 from tests.support.processes.cluster_driver import wait_until
+from tests.support.processes.http_traffic import probe
 
 _PEER_PORTS = ("7480", "7481", "7482", "7483", "7484", "7485")
 _SERVICE_PORTS = ("8080", "9000", "9001", "9101")
@@ -53,6 +55,12 @@ class UserTerminal:
     def here(self, text: str) -> str:
         """Return the text with each documented port replaced by the port of this terminal."""
         return re.sub(rf"\b(?:{'|'.join(DOCUMENTED_PORTS)})\b", lambda match: self.ports[match[0]], text)
+
+    def write_peer_settings(self, *proxies: dict[str, str]) -> None:
+        """Give the project's peer the ports of this terminal. Other tests expect none at the default address."""
+        addresses = {"listen": self.here("127.0.0.1:7480"), "raft-listen": self.here("127.0.0.1:7481")}
+        (self.folder / "chaos").mkdir(exist_ok=True)
+        (self.folder / "chaos" / "peer.yaml").write_text(json.dumps({"name": "shop", **addresses, "proxies": proxies}))
 
     def start(self, line: str) -> None:
         """Start a command in the background, with its output in a log file."""
@@ -130,8 +138,8 @@ def start_and_wait(terminal: UserTerminal, line: str) -> None:
     terminal.start(line)
     listen = re.search(r" --listen (\S+)", line)
     if listen:
-        address = terminal.here(listen[1])
-        wait_until(lambda: responds_ok(address, "/readyz"), 30, f"{line} is ready")
+        _, api_port = parse_address(terminal.here(listen[1]))
+        wait_until(lambda: probe(api_port, "/readyz")[2] == 200, 30, f"{line} is ready")
     else:
         (port,) = re.findall(r"(?:http\.server|--port) (\d+)", line)
         wait_until(lambda: accepts_connections(terminal.ports[port]), 20, f"{line} listens")

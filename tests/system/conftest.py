@@ -9,8 +9,6 @@ import pytest
 
 from tests.support.processes.cluster_driver import Cluster, Shop
 from tests.support.processes.http_traffic import Upstream
-from tests.system.debian.checks import checking
-from tests.system.debian.machine import DebianMachine
 
 SLOWEST = (
     *("test_table", "test_unconfirmed", "test_sample_shops", "test_tiers", "test_killed_leader", "test_refusals"),
@@ -41,13 +39,6 @@ def shop(cluster: Cluster, upstream: Upstream) -> Iterator[Shop]:
     new_shop = Shop(cluster, upstream)
     yield new_shop
     new_shop.close()
-
-
-@pytest.fixture(scope="session")
-def debian(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DebianMachine]:
-    """Provide the virtual machine that runs the tests in `debian`."""
-    with checking(tmp_path_factory.mktemp("debian")) as machine:
-        yield machine
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

@@ -17,7 +17,6 @@ Responses are instances of the classes in `raftchaos.cluster.messages`, `raftcha
 - This module defines `Client`, with the methods for the cluster, its nodes, halts, faults and proxies.
 - `tasks`, `schedules`, `objectives`, `discovery`, `access` and `analytics` add the other methods as mixins of `base`.
 - `temporary_proxies` creates and renews the proxies of a program whose connections are captured.
-- `scans` has the session through which a scan injects faults and observes calls.
 - `transport` implements failover and retries.
 - `endpoints` chooses how to reach a peer: by Unix socket, TLS or plain HTTP.
 - `http` provides pooled connections.
@@ -30,11 +29,11 @@ import math
 import os
 from collections.abc import Coroutine, Iterable, Mapping, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from raftchaos.cluster.client.access import AccessCalls
 from raftchaos.cluster.client.analytics import AnalyticsCalls
-from raftchaos.cluster.client.base import OWN_STATUS_QUERY, READ_TIMEOUT_SECONDS, Json, path_segment, random_id
+from raftchaos.cluster.client.base import OWN_STATUS_QUERY, READ_TIMEOUT_SECONDS, Json, path_segment
 from raftchaos.cluster.client.discovery import DiscoveryCalls
 from raftchaos.cluster.client.endpoints import Credentials
 from raftchaos.cluster.client.objectives import ObjectiveCalls
@@ -62,11 +61,6 @@ from raftchaos.cluster.reverts.confirmation import merge
 from raftchaos.common import limits
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.faults.results.observed_faults import ObservedFault
-
-# `start_scan` imports this when it is called, because `status` and `halt` must start quickly.
-if TYPE_CHECKING:
-    from raftchaos.cluster.client.scans import ScanSession
-
 
 HALT_GRACE_SECONDS = 1.0
 """The time that `Client.halt` waits for the remaining peers after the first peer has responded."""
@@ -313,44 +307,6 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls, ObjectiveCal
         # must not fail over.
         target_peer = peer or (None if node else self.peers[0])
         return (await self._get("/faults/active", ObservedFaults, {"node": node}, peer=target_peer)).faults
-
-    async def start_scan(
-        self,
-        proxies: Sequence[str] = (),
-        name: str = "scan",
-        deadline_seconds: float = limits.DEFAULT_DEADLINE,
-        *,
-        owner: str = "",
-        environment: str = "",
-    ) -> ScanSession:
-        """Start a scan on the first of the client's peers, and return once its proxies record calls.
-
-        Enter the session at once, as in `async with await client.start_scan(["redis"]) as session`.
-
-        Args:
-            proxies: The names of the proxies that take part.
-            name: The name of the task, a DNS label.
-            deadline_seconds: The time after which the task ends even without a result.
-            owner: An owner of temporary proxies. All of its proxies take part, including those that it creates later.
-            environment: The environment that the scan is meant for, as in an experiment.
-
-        Raises:
-            Halted: An emergency stop is in force.
-            Refused: The cluster does not accept the scan, or another task has a fault on one of the proxies.
-            ScanEnded: The task was ended while it was starting.
-        """
-        from raftchaos.cluster.client.scans import ScanSession
-        from raftchaos.cluster.messages.scans import ScanBody
-
-        body = ScanBody(
-            name=name,
-            proxies=tuple(proxies),
-            owner=owner,
-            deadline_seconds=deadline_seconds,
-            environment=environment,
-            id=random_id(name),
-        )
-        return await ScanSession.start(self._transport, body)
 
     # ---- Proxies. Each proxy belongs to one peer, so these methods do not fail over.
 

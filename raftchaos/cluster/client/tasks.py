@@ -19,11 +19,11 @@ from raftchaos.cluster.client.transport import (
 )
 from raftchaos.cluster.messages.reverts import RevertConfirmation
 from raftchaos.common import limits
-from raftchaos.common.errors import Busy, OutcomeUnknown, RaftchaosError, Unreachable
+from raftchaos.common.errors import Busy, OutcomeUnknown, Unreachable
 from raftchaos.common.hints import InspectWith
 from raftchaos.common.identity.impersonation import Impersonation
 from raftchaos.common.network.sse import ServerSentEvent
-from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES, TaskStatus
+from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES
 
 # The methods import these when they are called, because `status` and `halt` need none of them and must start quickly.
 if TYPE_CHECKING:
@@ -241,21 +241,7 @@ class TaskCalls(ClientBase):
                 listener.cancel()
                 # A stuck stream must not delay Ctrl-C.
                 await asyncio.wait([listener], timeout=FINAL_EVENTS_TIMEOUT_SECONDS)
-        return await self.with_findings(view)
-
-    async def with_findings(self, task: TaskView) -> TaskView:
-        """Return a finished scan with its result, which is taken from the report if necessary.
-
-        The result of a scan is kept only by the node on which it ran. The task is returned unchanged if nothing is
-        missing, or if its report is unavailable.
-        """
-        lacks_scan_result = task.is_scan and task.scan is None and task.status is TaskStatus.COMPLETED
-        if not lacks_scan_result:
-            return task
-        try:
-            return (await self.report(task.id)).task
-        except RaftchaosError:
-            return task
+        return view
 
     async def _signal_changes(self, task: str, after: str, changed: asyncio.Event) -> None:
         """Set `changed` at every event of the task, until the task has ended."""

@@ -3,21 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import logging
 from typing import Final, Self
 
 from raftchaos.cluster.client.base import ClientBase, path_segment, random_id
 from raftchaos.cluster.client.transport import Transport
 from raftchaos.cluster.messages.cluster import RemovalResponse
-from raftchaos.cluster.messages.faults import ProxyView
-from raftchaos.cluster.messages.temporary_proxies import (
-    DatabaseProtocol,
-    OwnedProxies,
-    RedirectBody,
-    TemporaryProxyBody,
-)
+from raftchaos.cluster.messages.faults import Proxies, ProxyView
+from raftchaos.cluster.messages.temporary_proxies import OwnedProxies, RedirectBody, TemporaryProxyBody
 from raftchaos.common import limits
 from raftchaos.common.errors import RaftchaosError
+from raftchaos.proxy.spec.temporary import ProxyEndpoint, ProxyRequest
 
 _RENEWAL_INTERVAL_SECONDS: Final = limits.TEMPORARY_PROXY_LEASE / 10
 """Several renewals in a row may be late on a busy machine, and a proxy that the peer has lost is noticed soon."""
@@ -30,6 +27,8 @@ log = logging.getLogger(__name__)
 class TemporaryProxies(ClientBase):
     """The temporary proxies of one owner on the local peer.
 
+    It implements `raftchaos.capture.proxies.ProxyProvider`, which documents its methods and their errors.
+
     This is an asynchronous context manager. It renews the proxies in the background, and releases them on exit.
     """
 
@@ -38,7 +37,7 @@ class TemporaryProxies(ClientBase):
         self._peer = transport.peers[0]
         self.owner = random_id("owner")
         """The ID by which the peer knows these proxies."""
-        self._proxies_by_upstream: dict[str, ProxyView] = {}
+        self._proxies_by_upstream: dict[str, ProxyEndpoint] = {}
         self._has_requested_proxy = False
 
     async def __aenter__(self) -> Self:
@@ -56,64 +55,64 @@ class TemporaryProxies(ClientBase):
         except (RaftchaosError, TimeoutError) as error:
             log.debug("the temporary proxies were not released, so they will expire: %r", error)
 
-    def get(self, upstream: str) -> ProxyView | None:
+    @property
+    def peer_address(self) -> str:
+        """The `HOST:PORT` of the peer's API."""
+        return self._peer.rpartition("/")[2]
+
+    async def configured(self) -> list[ProxyEndpoint]:
+        """Return the proxies that the user has added to the peer."""
+        # Any local user can create a proxy through the toxiproxy API, and must not get a program's connections.
+        return [
+            _to_endpoint(proxy)
+            for proxy in await self._all_proxies()
+            if proxy.upstream and not (proxy.temporary or proxy.managed_by_toxiproxy)
+        ]
+
+    def temporary(self) -> list[ProxyEndpoint]:
+        """Return the proxies of this owner that the peer still has."""
+        return list(self._proxies_by_upstream.values())
+
+    def get(self, upstream: str) -> ProxyEndpoint | None:
         """Return the proxy for an upstream, or None if there is none or the peer has lost it."""
         return self._proxies_by_upstream.get(upstream)
 
-    def upstream_of(self, name: str) -> str | None:
-        """Return the address to which one of these proxies now connects, or None if there is no such proxy."""
-        return next((proxy.upstream for proxy in self._proxies_by_upstream.values() if proxy.name == name), None)
+    async def open(self, request: ProxyRequest) -> ProxyEndpoint:
+        """Return the proxy for an upstream, and create it unless it exists.
 
-    async def open(
-        self,
-        name: str,
-        upstream: str,
-        *,
-        database: DatabaseProtocol = "",
-        smtp_host: str = "",
-        forward_proxy: str = "",
-        ca_files: tuple[str, ...] = (),
-    ) -> ProxyView:
-        """Return the proxy for an upstream, and create it unless it exists. `TemporaryProxyBody` has the details.
-
-        A proxy for a Unix socket listens on a Unix socket, whose `unix:/PATH` is in `listen`. Any other proxy listens
-        on the loopback addresses in `listen` and, if the machine has IPv6, in `listen_ipv6`.
-
-        Args:
-            name: The preferred name. The result has the actual one.
-            upstream: `HOST:PORT`, `https://HOST[:PORT]`, `unix:/PATH`, or `unix:@NAME` for an abstract socket.
-
-        Raises:
-            Forbidden: The caller is on another machine, or asks for a Unix socket and is not the peer's OS user.
-            Refused: The upstream belongs to the peer, or the peer has too many proxies.
+        Only a caller on the peer's machine may do this, and for a Unix socket only the peer's OS user.
         """
-        if (proxy := self.get(upstream)) is None:
+        if (proxy := self.get(request.upstream)) is None:
             self._has_requested_proxy = True
-            body = TemporaryProxyBody(
-                owner=self.owner,
-                name=name,
-                upstream=upstream,
-                database=database,
-                smtp_host=smtp_host,
-                forward_proxy=forward_proxy,
-                ca_files=ca_files,
-            )
-            proxy = await self._post("/temporary-proxies", ProxyView, body, peer=self._peer)
-            self._proxies_by_upstream[upstream] = proxy
+            body = TemporaryProxyBody(owner=self.owner, **dataclasses.asdict(request))
+            proxy = _to_endpoint(await self._post("/temporary-proxies", ProxyView, body, peer=self._peer))
+            self._proxies_by_upstream[request.upstream] = proxy
         return proxy
 
-    async def redirect(self, name: str, upstream: str) -> ProxyView:
-        """Send the new connections of a proxy to another upstream of the same kind (TCP or Unix socket).
-
-        Raises:
-            NotFound: This owner has no such proxy.
-            Refused: The upstream is of another kind, or belongs to the peer.
-        """
+    async def redirect(self, name: str, upstream: str) -> ProxyEndpoint:
+        """Send the new connections of a proxy to another upstream of the same kind."""
         path = f"/temporary-proxies/{path_segment(name)}/redirect"
-        proxy = await self._post(path, ProxyView, RedirectBody(self.owner, upstream), peer=self._peer)
+        proxy = _to_endpoint(await self._post(path, ProxyView, RedirectBody(self.owner, upstream), peer=self._peer))
         self._forget({name})
         self._proxies_by_upstream[upstream] = proxy
         return proxy
+
+    async def is_running(self, proxy: ProxyEndpoint) -> bool:
+        """Return whether the peer has the proxy at the same address, and its proxy process is up."""
+        return any(
+            (current.name, current.listen) == (proxy.name, proxy.listen) and current.stats is not None
+            for current in await self._all_proxies()
+        )
+
+    async def certificates_for(self, upstream: str) -> str:
+        """Return the certificates (PEM) that clients must trust for an `https://` upstream."""
+        # This proxy has another owner, because a host that is never called must not appear as a dependency.
+        async with TemporaryProxies(self._transport) as other_proxies:
+            proxy = await other_proxies.open(ProxyRequest("certificate", upstream))
+        return proxy.generated_certificate
+
+    async def _all_proxies(self) -> tuple[ProxyView, ...]:
+        return (await self._get("/proxies", Proxies, peer=self._peer)).proxies
 
     async def _renew_regularly(self) -> None:
         while True:
@@ -135,3 +134,15 @@ class TemporaryProxies(ClientBase):
         self._proxies_by_upstream = {
             upstream: proxy for upstream, proxy in self._proxies_by_upstream.items() if proxy.name not in names
         }
+
+
+def _to_endpoint(proxy: ProxyView) -> ProxyEndpoint:
+    return ProxyEndpoint(
+        name=proxy.name,
+        listen=proxy.listen,
+        upstream=proxy.upstream,
+        is_temporary=proxy.temporary,
+        listen_ipv6=proxy.listen_ipv6,
+        terminates_tls=bool(proxy.certificate),
+        generated_certificate=proxy.generated_certificate,
+    )

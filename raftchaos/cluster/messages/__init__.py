@@ -5,7 +5,7 @@ A class whose name ends in `Body` is a request. The bodies for tasks are in `raf
 
 - `cluster` covers the status of the cluster, its nodes and its halts.
 - `faults` covers faults and proxies, and `reverts` the confirmation that faults are reverted.
-- `scans` and `temporary_proxies` cover scans and the proxies of captured programs.
+- `temporary_proxies` covers the proxies of captured programs.
 - `objectives` covers objectives.
 - `schedules` covers schedules and freezes, and `scenarios` the built-in experiments.
 - `access` covers tokens, certificates and the audit trail.

@@ -6,15 +6,13 @@ A *temporary proxy* is created for one destination of a program whose connection
 
 from __future__ import annotations
 
-from typing import Annotated, Literal
+from typing import Annotated
 
 from msgspec import Meta
 
 from raftchaos.cluster.messages.faults import FilePath
 from raftchaos.common.schema.api_body import ApiRequestBody, ApiResponse, Name
-
-DatabaseProtocol = Literal["", "postgresql", "mysql", "smtp"]
-"""A protocol that negotiates TLS within the connection, or an empty string for any other."""
+from raftchaos.proxy.spec.temporary import DatabaseProtocol, ProxyRequest
 
 _Upstream = Annotated[
     str, Meta(max_length=1024, description="HOST:PORT, https://HOST[:PORT], unix:/PATH or unix:@NAME")
@@ -44,6 +42,18 @@ class TemporaryProxyBody(ApiRequestBody, frozen=True):
     smtp_host: Annotated[str, Meta(max_length=253, description="a host name or an IP address")] = ""
     forward_proxy: Annotated[str, Meta(max_length=1024, description="http://[USER:PASSWORD@]HOST[:PORT]")] = ""
     ca_files: Annotated[tuple[FilePath, ...], Meta(max_length=32, description="a list of at most 32 paths")] = ()
+
+    @property
+    def request(self) -> ProxyRequest:
+        """The request without its owner."""
+        return ProxyRequest(
+            name=self.name,
+            upstream=self.upstream,
+            database=self.database,
+            smtp_host=self.smtp_host,
+            forward_proxy=self.forward_proxy,
+            ca_files=self.ca_files,
+        )
 
 
 class RedirectBody(ApiRequestBody, frozen=True):

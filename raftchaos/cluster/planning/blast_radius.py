@@ -17,7 +17,6 @@ from raftchaos.experiments.state.runs import Run
 from raftchaos.experiments.state.statuses import CoordinationMode, TaskStatus
 from raftchaos.experiments.state.tasks import Task
 from raftchaos.faults.spec.resolved import ResolvedFault
-from raftchaos.proxy.catalog import SCAN
 
 
 def runs_in_blast_radius(state: ClusterState) -> list[Run]:
@@ -49,8 +48,8 @@ def fault_keys(state: ClusterState, run: Run) -> frozenset[str]:
 
 
 def faults_conflict(keys: frozenset[str], other_keys: frozenset[str]) -> bool:
-    """Return whether runs with these conflict keys must not share a target. A scan may inject any type of fault."""
-    return SCAN in keys or SCAN in other_keys or not keys.isdisjoint(other_keys)
+    """Return whether runs with these conflict keys must not share a target."""
+    return not keys.isdisjoint(other_keys)
 
 
 def _key_with_matcher(fault: ResolvedFault) -> str:
@@ -100,7 +99,6 @@ class BlastRadius:
 
         - The number of nodes and pods that may have faults stays within the limits of every running task.
         - No two runs inject a fault with the same type and matcher into the same target.
-        - A scan shares its targets with no other run.
         - A sequential task is on one node at a time.
         - A node has at most one live run of each step.
         """

@@ -73,8 +73,6 @@ def next_commands(round_: PlanningRound, progress: Progress) -> list[Command]:
     last stage.
     """
     task = progress.task
-    if task.orchestration.is_scan:
-        return _plan_scan(round_, progress)
     commands = _MODE_PLANNERS[task.orchestration.mode](round_, progress)
     if commands is not None:
         return commands
@@ -84,18 +82,6 @@ def next_commands(round_: PlanningRound, progress: Progress) -> list[Command]:
     if not _rollout_may_advance(round_, progress):
         return []
     return _MODE_PLANNERS[task.orchestration.mode](round_, progress.for_iteration(progress.iteration + 1)) or []
-
-
-def _plan_scan(round_: PlanningRound, progress: Progress) -> list[Command]:
-    """Plan the only run of a scan, and finish the task as soon as that run has ended.
-
-    The run is never repeated, because the client would miss the calls in between. The client has already evaluated the
-    service, so the task waits neither for samples nor for a recovery.
-    """
-    task = progress.task
-    if not progress.runs:
-        return _plan_attempts(round_, progress, [(0, node, node) for node in task.targets])
-    return [FinishTask(round_.state.term, task.id)] if progress.all_ended else []
 
 
 def _rollout_may_advance(round_: PlanningRound, progress: Progress) -> bool:

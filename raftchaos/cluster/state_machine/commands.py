@@ -33,7 +33,6 @@ from raftchaos.common.identity.roles import ASSIGNABLE_ROLES
 from raftchaos.common.records import migrations, record
 from raftchaos.common.records.formats import EARLIER_BUILD_HINT, UPGRADE_HINT
 from raftchaos.common.records.record import Count, Finite, Integer, Record
-from raftchaos.experiments.evaluation.scan_verdict import ScanCounts
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.steady_state import SteadyStateReason
 from raftchaos.experiments.state.evaluation import BreachLocation, Evaluation
@@ -46,7 +45,6 @@ from raftchaos.faults.results.target_loss import TargetLoss
 from raftchaos.faults.spec.resolved import Pod
 from raftchaos.probes.results.probe_failures import ProbeFailure
 from raftchaos.probes.results.response_shapes import TaskBaselines
-from raftchaos.proxy.results.scan_obstacles import ScanObstacle
 
 VERSION = 17
 """The format version of commands; see `raftchaos.common.records.formats` for when to raise it."""
@@ -285,20 +283,6 @@ class RecordSwitch(LeaderCommand, frozen=True):
     id: str
     at_end: bool
     outcome: SwitchOutcome
-
-
-class FinishScan(Command, frozen=True):
-    """Record the summary of a scan's result, and revert its faults. The caller must be the scan's submitter."""
-
-    id: str
-    counts: ScanCounts
-
-
-class AbandonScan(Command, frozen=True):
-    """End a scan without a result, because its node cannot continue it."""
-
-    id: str
-    obstacle: ScanObstacle
 
 
 class WatchRecovery(LeaderCommand, frozen=True):

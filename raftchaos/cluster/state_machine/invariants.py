@@ -23,7 +23,6 @@ from raftchaos.experiments.state.progress import Progress, slot_of
 from raftchaos.experiments.state.runs import ANY_NODE, Run
 from raftchaos.experiments.state.statuses import CoordinationMode, TaskStatus
 from raftchaos.experiments.state.tasks import Task
-from raftchaos.proxy.catalog import SCAN
 
 _STARTED_STATUSES = (RunStatus.GRANTED, RunStatus.ACTIVE)
 
@@ -34,7 +33,6 @@ def check(state: ClusterState) -> list[str]:
         *check_integrity(state),
         *_check_live_runs(state),
         *_check_blast_radius(state),
-        *_check_scans(state),
         *_check_tasks(state),
         *_check_halts(state),
         *_check_objectives(state),
@@ -145,15 +143,6 @@ def _check_blast_radius(state: ClusterState) -> Iterator[str]:
             first_run_id = run_by_injection.setdefault((run.node, target, fault), str(run.id))
             if first_run_id != str(run.id):
                 yield f"both {first_run_id} and {run.id} inject {fault} into {target} of {run.node}"
-
-
-def _check_scans(state: ClusterState) -> Iterator[str]:
-    """Check that no scan shares a target with another run."""
-    runs = sorted(_runs_under_limits(state), key=lambda run: run.id)
-    scan_runs = [run for run in runs if SCAN in fault_keys(state, run)]
-    for scan_run, run in product(scan_runs, runs):
-        if run.id != scan_run.id and run.node == scan_run.node and not set(run.targets).isdisjoint(scan_run.targets):
-            yield f"the scan {scan_run.id} shares a target with {run.id}"
 
 
 def _check_tasks(state: ClusterState) -> Iterator[str]:

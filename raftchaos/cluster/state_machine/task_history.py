@@ -50,7 +50,6 @@ from raftchaos.experiments.results.report import (
     TrafficPeriod,
     TrafficPhase,
 )
-from raftchaos.experiments.results.scan_report import ScanReport
 from raftchaos.experiments.state.runs import Run
 from raftchaos.experiments.state.tasks import Task
 from raftchaos.probes.catalog import prometheus, traffic
@@ -291,8 +290,6 @@ class TaskRecord(Record, frozen=True):
     proxy_calls: tuple[RecordedOperation, ...] = ()
     """The totals of each proxy. The name of each entry is a `CallUnit`."""
     clients: tuple[RecordedClient, ...] = ()
-    scan: ScanReport | None = None
-    """The result of a scan. Only the node on which the scan ran has it."""
 
 
 def build_record(

@@ -23,6 +23,7 @@ from raftchaos.common import limits
 from raftchaos.common.records.record import Count, Finite, Record, pack, unpack
 from raftchaos.common.runs import RunId, RunStatus
 from raftchaos.common.text import clip
+from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.evaluation.causes.confinement import confining_namespaces
 from raftchaos.experiments.evaluation.verdict import Conclusion
 from raftchaos.experiments.reasons.explanation import Explanation
@@ -33,9 +34,8 @@ from raftchaos.experiments.state.evaluation import Evaluation
 from raftchaos.experiments.state.progress import Progress
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.experiments.state.runs import ANY_NODE, Effect, Run
-from raftchaos.experiments.state.statuses import CoordinationMode, TaskStatus, Verdict
+from raftchaos.experiments.state.statuses import CoordinationMode, TaskStatus
 from raftchaos.faults.results.target_loss import TargetLoss
-from raftchaos.proxy.catalog import SCAN
 from raftchaos.proxy.results.effects import AFFECTED_COUNTER, AWAY_MS_COUNTER
 
 NOT_REACHED: Final = "notReached"
@@ -153,11 +153,6 @@ class FinishedTask(Record, frozen=True, omit_defaults=True):
     def reason(self) -> str:
         """The explanation as one line of text, as it appears in API responses and notifications."""
         return describe_explanation(self.explanation)
-
-    @property
-    def is_scan(self) -> bool:
-        """Whether the task was a scan. Its result is not in the summary, but in the record of the scan's node."""
-        return any(SCAN in step.faults for step in self.steps)
 
     @property
     def nodes_omitted(self) -> int:

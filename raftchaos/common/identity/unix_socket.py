@@ -42,7 +42,6 @@ class _Description(Record, frozen=True):
     """The content of the file that `describe_peer` writes."""
 
     address: str
-    belongs_to_project: bool
     data_dir: str | None = None
 
 
@@ -51,7 +50,6 @@ class LocalPeer(NamedTuple):
 
     address: str
     is_temporary: bool
-    belongs_to_project: bool
 
 
 def _socket_file_name(address: str) -> str:
@@ -132,12 +130,12 @@ def publish_socket(temporary_path: Path, socket_path: Path) -> None:
     _update_alias(_alias_path(socket_path))
 
 
-def describe_peer(address: str, *, belongs_to_project: bool, data_dir: Path | None = None) -> None:
+def describe_peer(address: str, *, data_dir: Path | None = None) -> None:
     """Record what the name of a published socket does not tell. Raises HostEnvironmentError."""
     file = server_socket_path(address).with_suffix(_DESCRIPTION_SUFFIX)
     host, port = parse_address(address)
     stored_dir = None if data_dir is None else str(data_dir.absolute())
-    description = _Description(format_address(_canonical_host(host), port), belongs_to_project, stored_dir)
+    description = _Description(format_address(_canonical_host(host), port), stored_dir)
     try:
         file.write_bytes(pack(description))
     except OSError as error:
@@ -271,7 +269,7 @@ def _descriptions() -> Iterator[tuple[Path, _Description]]:
 def local_peers() -> list[LocalPeer]:
     """Return this user's running peers in this network namespace, sorted by address."""
     return sorted(
-        LocalPeer(description.address, usage_lock_path(socket_path).exists(), description.belongs_to_project)
+        LocalPeer(description.address, usage_lock_path(socket_path).exists())
         for socket_path, description in _descriptions()
         if find_socket(description.address) == socket_path
     )

@@ -67,10 +67,6 @@ class UsageLock:
         os.write(self._descriptor, b"permanent")
         self.remove()
 
-    def make_inheritable(self) -> None:
-        """Keep the lock when this process executes another program."""
-        os.set_inheritable(self._descriptor, True)
-
     def remove(self) -> None:
         """Remove the file, unless that of a later peer has taken its place."""
         if not self.is_removed:

@@ -1,6 +1,7 @@
 """Network helpers that know nothing of experiments.
 
 - `address` parses addresses, `own_addresses` recognizes a peer's own, and `well_known_services` common servers.
+- `socket_table` reads the sockets of a network namespace, each with its `tcp_address`.
 - `http_client` and `blocking_http` are HTTP clients, and `forward_proxy` supports the proxies of company networks.
 - `kubernetes` and `container_engine` call the APIs of Kubernetes and of Docker or Podman.
 - `redirect` describes the redirect of outbound connections, and `netlink_codec` the messages of the kernel's netlink.

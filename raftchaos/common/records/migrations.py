@@ -16,8 +16,14 @@ from typing import Any, Final
 
 Migration = Callable[[bytes], bytes]
 
+# The positions of some fields in a snapshot of version 16.
 _SNAPSHOT_16_TASKS: Final = 7
-"""The position of the unfinished tasks."""
+_SNAPSHOT_16_RUNS: Final = 8
+_SNAPSHOT_16_UNREVERTED_RUNS: Final = 9
+_SNAPSHOT_16_FINISHED_TASKS: Final = 10
+_SNAPSHOT_16_NOTICES: Final = 18
+_SCAN_16: Final = "scan"
+"""In version 16, the type of the only fault of a scan, and the beginning of the codes of its reasons."""
 
 
 def _unchanged(data: bytes) -> bytes:
@@ -37,10 +43,51 @@ def _rewrite(data: bytes, convert: Callable[[Any], Any]) -> bytes:
 
 def _snapshot_from_16(snapshot: list[Any]) -> list[Any]:
     """Migrate the state in a backup of 0.3.0."""
+    _drop_scans_from_16(snapshot)
     for task in snapshot[_SNAPSHOT_16_TASKS]:
         task.pop("hasFormerRules", None)
+        task.pop("scanCounts", None)
     magic, _version, *content = snapshot
     return [magic, 17, *content]
+
+
+def _drop_scans_from_16(snapshot: list[Any]) -> None:
+    """Remove the tasks that were scans, and their runs and notices. Their faults have ended with their leases."""
+    import msgpack
+
+    scan_ids = set()
+    tasks = []
+    for task in snapshot[_SNAPSHOT_16_TASKS]:
+        if task["orchestration"]["steps"][0]["faults"][0]["type"] == _SCAN_16:
+            scan_ids.add(task["id"])
+        else:
+            tasks.append(task)
+    finished_tasks = []
+    for encoded_summary in snapshot[_SNAPSHOT_16_FINISHED_TASKS]:
+        summary = msgpack.unpackb(encoded_summary, strict_map_key=False)
+        if any(_SCAN_16 in step["faults"] for step in summary["steps"]):
+            scan_ids.add(summary["id"])
+        else:
+            finished_tasks.append(encoded_summary)
+
+    def is_run_of_scan(run: list[Any]) -> bool:
+        task_id, *_ = run[0]
+        return task_id in scan_ids
+
+    def is_notice_of_scan(notice: dict[str, Any]) -> bool:
+        _category, reasons = notice["explanation"]
+        # An undelivered notice may outlive the summary of its task.
+        return notice["task"] in scan_ids or any(code.startswith(_SCAN_16) for code, *_ in reasons)
+
+    snapshot[_SNAPSHOT_16_TASKS] = tasks
+    snapshot[_SNAPSHOT_16_FINISHED_TASKS] = finished_tasks
+    snapshot[_SNAPSHOT_16_RUNS] = [run for run in snapshot[_SNAPSHOT_16_RUNS] if not is_run_of_scan(run)]
+    snapshot[_SNAPSHOT_16_UNREVERTED_RUNS] = [
+        record for record in snapshot[_SNAPSHOT_16_UNREVERTED_RUNS] if _SCAN_16 not in record.get("faultTypes", ())
+    ]
+    snapshot[_SNAPSHOT_16_NOTICES] = [
+        notice for notice in snapshot[_SNAPSHOT_16_NOTICES] if not is_notice_of_scan(notice)
+    ]
 
 
 MIGRATIONS: Final[dict[tuple[str, int], Migration]] = {

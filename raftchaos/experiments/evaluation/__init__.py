@@ -31,5 +31,5 @@ The main modules, in the order in which data flows:
 
 `assertions` evaluates a task's assertions, with the help of `retry_analysis` and `write_audit`. `bisection` finds the
 strength at which a fault breaks a service. `active_intervals` and `response_times` compute when faults were active and
-how fast the service responded. `scan_verdict` has the verdict of a scan.
+how fast the service responded.
 """

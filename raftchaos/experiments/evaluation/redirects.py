@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from raftchaos.common import limits
+from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.evaluation.probe_series import ProbeSeries
 from raftchaos.experiments.evaluation.recovery import CONFIRMATION_SECONDS, evaluate_recovery
 from raftchaos.experiments.evaluation.slo import worst_status
@@ -24,7 +25,7 @@ from raftchaos.experiments.reasons.redirect import (
 from raftchaos.experiments.state import run_reasons
 from raftchaos.experiments.state.redirects import RedirectState, SwitchOutcome
 from raftchaos.experiments.state.runs import Run, Survival
-from raftchaos.experiments.state.statuses import ReasonCategory, Verdict
+from raftchaos.experiments.state.statuses import ReasonCategory
 from raftchaos.experiments.state.tasks import Task
 from raftchaos.faults.results.early_end_reasons import TARGET_REPLACED
 from raftchaos.probes.spec.resolved import ProbePhase

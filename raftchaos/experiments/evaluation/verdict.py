@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 
 from raftchaos.common.runs import RunStatus
 from raftchaos.common.schema.reason import NameSample
+from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.evaluation import bisection
 from raftchaos.experiments.evaluation.exposure import (
     affected_pods,
@@ -28,7 +29,6 @@ from raftchaos.experiments.evaluation.redirects import (
     verdict_with_switches,
     were_intact_at,
 )
-from raftchaos.experiments.reasons import scan
 from raftchaos.experiments.reasons.execution import (
     AmountNotReached,
     ContinuedWithoutNodes,
@@ -52,7 +52,7 @@ from raftchaos.experiments.state.evaluation import Evaluation
 from raftchaos.experiments.state.progress import FAILING_STATES, Progress, SlotState, may_have_happened, slot_of
 from raftchaos.experiments.state.resolved import AssertionKind
 from raftchaos.experiments.state.runs import ANY_NODE, Run
-from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus, Verdict
+from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus
 from raftchaos.experiments.state.tasks import Task
 from raftchaos.faults.spec.redirect_steps import selection_of
 from raftchaos.faults.spec.resolved import ResolvedStep
@@ -130,36 +130,12 @@ def _conclude(progress: Progress, evaluation: Evaluation) -> Conclusion:
     early_end_status = progress.task.final_status
     if early_end_status is not None:
         return Conclusion(early_end_status, *_verdict_after_early_end(progress, evaluation))
-    if progress.task.orchestration.is_scan:
-        return _conclude_scan(progress)
     if failure := first_failure(progress):
         explanation = Explanation.of(
             None, failure, late_attempt_harm(progress.task, failure), progress.rollout_position
         )
         return Conclusion(TaskStatus.FAILED, Verdict.INCONCLUSIVE, explanation)
     return Conclusion(TaskStatus.COMPLETED, *_verdict(progress, evaluation))
-
-
-def _conclude_scan(progress: Progress) -> Conclusion:
-    """Return the conclusion of a scan from the result that its client has delivered, if any."""
-    counts = progress.task.scan_counts
-    if counts is None:
-        run_reason = next((run.reason for run in progress.runs), "")
-        return Conclusion(
-            TaskStatus.FAILED, Verdict.INCONCLUSIVE, Explanation.of(None, scan.ScanInterrupted(run_reason))
-        )
-    incomplete = None if counts.is_complete else scan.ScanIncomplete()
-    if counts.verdict is Verdict.FAILED:
-        explanation = Explanation.of(
-            None, scan.ScanFoundWeaknesses(counts.new_findings, counts.accepted_findings), incomplete
-        )
-    elif counts.verdict is Verdict.PASSED:
-        explanation = Explanation.of(
-            None, scan.ScanPassed(counts.passed_cases, counts.accepted_findings, counts.untested_cases)
-        )
-    else:
-        explanation = Explanation.of(ReasonCategory.NO_EVIDENCE, incomplete or scan.ScanTestedNothing())
-    return Conclusion(TaskStatus.COMPLETED, counts.verdict, explanation)
 
 
 def aborted_for_steady_state(task: Task) -> bool:

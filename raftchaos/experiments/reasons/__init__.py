@@ -12,7 +12,6 @@ of reasons is in `raftchaos.common.schema.reason`.
 | `assertions` | what was measured for an assertion |
 | `execution` | how the steps were executed, and who or what ended the task |
 | `redirect` | what the start and the end of a redirect did to the service |
-| `scan` | the result of a scan, or why it has none |
 | `explanation` | the union of all reasons, and the explanation of a task |
 | `sentences` | the English text for each reason; no other module formats reasons |
 

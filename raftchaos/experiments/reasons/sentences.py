@@ -15,7 +15,7 @@ from collections.abc import Iterable
 from typing import Final, assert_never
 
 from raftchaos.common.schema.reason import Abridged, NameSample
-from raftchaos.experiments.reasons import assertions, execution, observations, redirect, scan, steady_state
+from raftchaos.experiments.reasons import assertions, execution, observations, redirect, steady_state
 from raftchaos.experiments.reasons.explanation import AnyReason, Explanation
 from raftchaos.experiments.results.explanations import CATEGORY_HEADINGS, explain_run_reason
 from raftchaos.experiments.state import run_reasons
@@ -30,7 +30,6 @@ from raftchaos.experiments.state.statuses import (
 from raftchaos.probes.results.probe_failure_text import describe_failure
 from raftchaos.proxy.catalog import PROXY_FAULTS, proxy_fault_type
 from raftchaos.proxy.results.coverage_text import describe_misses
-from raftchaos.proxy.results.scan_obstacles import ScanClientLost, ScanDisturbed, ScanTraceLost
 
 _SHORTEST_MENTIONED_MS: Final = 1000
 """The minimum duration of an outage that a summary mentions."""
@@ -86,9 +85,7 @@ def describe(reason: AnyReason | None, *, plain: bool = False) -> str:
         return _assertion(reason)
     if isinstance(reason, execution.ExecutionReason):
         return _execution(reason, plain)
-    if isinstance(reason, redirect.RedirectReason):
-        return _redirect(reason, plain)
-    return _scan(reason, plain)
+    return _redirect(reason, plain)
 
 
 def _categorized(category: ReasonCategory | None, reasons: Iterable[AnyReason], plain: bool) -> str:
@@ -711,34 +708,6 @@ def _run_reason(run_reason: str, plain: bool) -> str:
     if not run_reason:
         return "unknown reason"
     return explain_run_reason(run_reason) if plain else run_reason
-
-
-# ---- Scans
-
-
-def _scan(reason: scan.ScanReason, plain: bool) -> str:
-    match reason:
-        case scan.ScanFoundWeaknesses(new_findings, accepted_findings):
-            accepted = f", and {_count(accepted_findings, 'accepted one')}" if accepted_findings else ""
-            return f"the scan has {_count(new_findings, 'new finding')}{accepted}"
-        case scan.ScanPassed(passed_cases, accepted_findings, untested_cases):
-            accepted = f", with {_count(accepted_findings, 'accepted finding')}" if accepted_findings else ""
-            untested = f"; the scan did not test {_count(untested_cases, 'case')}" if untested_cases else ""
-            return f"the service passed {_count(passed_cases, 'case')}{accepted}{untested}"
-        case scan.ScanIncomplete():
-            return "the scan could not try all faults"
-        case scan.ScanTestedNothing():
-            return "the scan could not complete any check"
-        case scan.ScanInterrupted(run_reason):
-            return f"the scan was interrupted: {_run_reason(run_reason, plain)}"
-        case ScanClientLost():
-            return "the program that was running the scan stopped responding"
-        case ScanTraceLost():
-            return "the proxy process restarted during the scan, so the recorded calls are incomplete"
-        case ScanDisturbed(proxy):
-            return f"another fault was active on the proxy {_quoted(proxy)} during the scan"
-        case _:
-            assert_never(reason)
 
 
 # ---- Names and numbers

@@ -10,70 +10,29 @@ pure function of a `TaskReport`, the object that the API returns.
 
 The formats share these modules:
 
-- `text`: the formatting of numbers, durations and table rows.
+- `text`: phrases and table rows.
 - `tables`: the tables of what clients saw, and of the calls to each dependency. The command line shows them too.
 - `diagnosis` derives from the evidence why a service failed, and `diagnosis_text` words the result.
 - `moved_text` words the metrics that moved, and `moved_html` draws them.
-- `advice`: the suggested next steps for each verdict. `fixes`: how to fix each kind of weakness of a service.
+- `advice`: the suggested next steps for each verdict.
 
-The package `scan` has the same formats for the report of a scan, and `matrix` for the dependency matrix.
+The package `matrix` has the same formats for the dependency matrix.
 """
 
 from __future__ import annotations
 
 import importlib
-from collections.abc import Mapping
-from pathlib import Path
-from typing import TYPE_CHECKING, Final
-
-from raftchaos.common.errors import UsageError
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from raftchaos.experiments.report.junit import MissingReport
     from raftchaos.experiments.results.report import TaskReport
-    from raftchaos.experiments.results.scan_report import ScanReport
-
-FORMATS: Final = {
-    "html": ".html",
-    "json": ".json",
-    "junit": ".xml",
-    "markdown": ".md",
-}
-"""The file name extension of each format."""
-SCAN_FORMATS: Final = {**FORMATS, "sarif": ".sarif"}
-"""The formats of `raftchaos scan`. SARIF needs source locations, which no peer has."""
 
 
-def render_reports(*reports: TaskReport | ScanReport | MissingReport, form: str) -> str:
+def render_reports(*reports: TaskReport | MissingReport, form: str) -> str:
     """Render the reports in the format named `form`, a key of `FORMATS`.
 
-    Only `junit` accepts more than one report, or a `MissingReport`. The report of a scan must be the only one.
+    Only `junit` accepts more than one report, or a `MissingReport`.
     """
-    from raftchaos.experiments.results.report import TaskReport
-    from raftchaos.experiments.results.scan_report import ScanReport
-
-    module_name = f"raftchaos.experiments.report.{form}"
-    # JSON is the report as it was given, so a task's report has the same schema whether or not the task is a scan.
-    if len(reports) == 1 and form != "json":
-        scan_report = reports[0].scan if isinstance(reports[0], TaskReport) else reports[0]
-        if isinstance(scan_report, ScanReport):
-            module_name = f"raftchaos.experiments.report.scan.{form}"
-            reports = (scan_report,)
-    text: str = importlib.import_module(module_name).render(*reports)
+    text: str = importlib.import_module(f"{__name__}.{form}").render(*reports)
     return text
-
-
-def format_for_path(path: Path, formats: Mapping[str, str] = FORMATS) -> str:
-    """Return the format that the extension of a file name selects.
-
-    Raises:
-        UsageError: No format has that extension.
-    """
-    matches = [
-        (len(extension), format_name) for format_name, extension in formats.items() if path.name.endswith(extension)
-    ]
-    if not matches:
-        expected = ", ".join(f"{extension} ({format_name})" for format_name, extension in formats.items())
-        raise UsageError(f"unknown report format for {path.name!r}: expected a name that ends with {expected}")
-    _, format_name = max(matches)  # The longest matching extension wins.
-    return format_name

@@ -1,6 +1,6 @@
 """Suggest next steps to the reader of a report, based on the task's verdict and the kind of reason for that verdict.
 
-How to fix the service is the subject of `raftchaos.experiments.report.fixes`.
+How to fix the service is the subject of `raftchaos.reports.fixes`.
 
 A task's *steady state* is the set of health checks (*probes*) that the service must pass.
 """
@@ -10,15 +10,19 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from raftchaos.common.runs import RunStatus
-from raftchaos.experiments.report import fixes
+from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.report import text as report_text
 from raftchaos.experiments.report.broken_requirements import BrokenRecovery, broken_requirements
 from raftchaos.experiments.results.report import TaskReport
 from raftchaos.experiments.results.unconfirmed import left_behind
 from raftchaos.experiments.state.resolved import AssertionKind
 from raftchaos.experiments.state.run_reasons import FIRST_ATTEMPT_LATE
-from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus, Verdict
+from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus
 from raftchaos.faults.results.early_end_reasons import NOT_ACTIVE_IN_TIME
+from raftchaos.reports import fixes
+from raftchaos.reports.text import (
+    format_timestamp,
+)
 
 _ADVICE_BY_FAILED_CLAIM: Final = {
     AssertionKind.MIN_SUCCESS_RATE: "Check the service's logs for the times when the probe failed.",
@@ -56,8 +60,6 @@ def advice_for(report: TaskReport) -> list[Advice]:
     task = report.task
     if left_behind(task.unconfirmed_faults):
         return [Advice("A fault may still be active. See which, where, and what to do.", "raftchaos fault list")]
-    if task.is_scan:
-        return [Advice("This scan has no stored result. Run the scan again.")]
     return _advice_for_outcome(report)
 
 
@@ -130,10 +132,10 @@ def _advice_for_failure(report: TaskReport) -> list[str]:
     for requirement in broken_requirements(report):
         if not isinstance(requirement, BrokenRecovery):
             probes = [probe for probe in report.probes if probe.name in requirement.probes and probe.failures]
-            since = f" from {report_text.format_timestamp(probes[0].failures[0].at_ms)} on" if probes else ""
+            since = f" from {format_timestamp(probes[0].failures[0].at_ms)} on" if probes else ""
             return [f"Check the service's logs{since}."]
         if requirement.is_main_reason and report.faults_ended_ms:
-            ended_at = report_text.format_timestamp(report.faults_ended_ms)
+            ended_at = format_timestamp(report.faults_ended_ms)
             return [f"Check the service's logs from {ended_at} on, when the faults ended."]
     return ["Check the service's logs."]
 

@@ -23,9 +23,10 @@ from msgspec.structs import replace
 
 from raftchaos.common.text import format_names
 from raftchaos.experiments.report.markup import Markup, join, tag
-from raftchaos.experiments.report.text import UNKNOWN_TIME, all_runs, format_duration
+from raftchaos.experiments.report.text import UNKNOWN_TIME, all_runs
 from raftchaos.experiments.results.report import ProbeState, TaskReport
 from raftchaos.experiments.results.tasks import RunView
+from raftchaos.reports.text import format_duration
 
 _CHART_HEIGHT_PX: Final = 100
 _LANE_HEIGHT_PX: Final = 16

@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.report.broken_requirements import (
     BrokenRecovery,
     BrokenRequirement,
@@ -33,7 +34,7 @@ from raftchaos.experiments.results.report import (
     TaskReport,
 )
 from raftchaos.experiments.results.tasks import DependencyCalls
-from raftchaos.experiments.state.statuses import TaskStatus, Verdict
+from raftchaos.experiments.state.statuses import TaskStatus
 from raftchaos.probes.results import probe_failures as failures
 from raftchaos.probes.results.probe_failures import ProbeFailure
 from raftchaos.probes.spec.resolved import ProbePhase
@@ -89,9 +90,9 @@ class _Evidence(NamedTuple):
 
 
 def diagnose(report: TaskReport) -> tuple[Diagnosis, ...]:
-    """Return the diagnoses of a failed task, the most important first. Scans have none."""
+    """Return the diagnoses of a failed task, the most important first."""
     task = report.task
-    if task.verdict is not Verdict.FAILED or task.status is TaskStatus.REVERT_FAILED or task.is_scan:
+    if task.verdict is not Verdict.FAILED or task.status is TaskStatus.REVERT_FAILED:
         return ()
     all_diagnoses = (
         diagnosis

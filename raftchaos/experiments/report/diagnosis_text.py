@@ -9,11 +9,11 @@ from http import HTTPStatus
 from typing import assert_never
 
 from raftchaos.common.text import format_names
-from raftchaos.experiments.report import fixes
 from raftchaos.experiments.results import diagnosis as diagnoses
 from raftchaos.experiments.results.diagnosis import Diagnosis, ReportedDiagnosis
 from raftchaos.experiments.results.report import SERVER_ERROR_CLASS
 from raftchaos.probes.results.probe_failure_text import describe_failure
+from raftchaos.reports import fixes
 
 
 def describe_diagnosis(diagnosis: Diagnosis) -> ReportedDiagnosis:

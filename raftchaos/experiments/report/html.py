@@ -10,6 +10,7 @@ import msgspec
 import yaml
 
 from raftchaos.common.text import format_names
+from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.report import charts, tables
 from raftchaos.experiments.report import text as report_text
 from raftchaos.experiments.report.advice import advice_for
@@ -25,7 +26,13 @@ from raftchaos.experiments.report.markup import Markup, tag
 from raftchaos.experiments.report.moved_html import moved_section
 from raftchaos.experiments.results.explanations import explain_run
 from raftchaos.experiments.results.report import ProbeState, ReportedProbe, TaskReport
-from raftchaos.experiments.state.statuses import Verdict
+from raftchaos.reports.text import (
+    VERDICT_SYMBOLS,
+    format_count,
+    format_duration,
+    format_timestamp,
+    time_of_day,
+)
 
 _NOT_REACHED: Final = "notReached"
 """The status of a step that never began."""
@@ -86,18 +93,18 @@ def _header(report: TaskReport) -> Iterable[Markup | None]:
     if any(run.granted_ms and run.has_ended_without_revert for _, run in report_text.all_runs(report)):
         fault_duration = f"for {report_text.UNKNOWN_TIME}"
     elif report.faults_ended_ms and task.started_ms:
-        fault_duration = report_text.format_duration((report.faults_ended_ms - task.started_ms) / 1000)
+        fault_duration = format_duration((report.faults_ended_ms - task.started_ms) / 1000)
     fault_names = ", ".join(faults)
     time_to_recovery_ms = task.service.time_to_recovery_ms if task.service else None
     facts = {
-        "When": report_text.format_timestamp(task.started_ms or task.submitted_ms),
+        "When": format_timestamp(task.started_ms or task.submitted_ms),
         "Faults were active": fault_duration,
         "What was broken": f"{format_names(targets)} ({fault_names})" if targets else fault_names,
         "Where": format_names(places),
         "First failure": report_text.format_time_to_breach(report),
         "Detected after": report_text.format_time_to_detection(report),
         "Faults stopped": report_text.format_time_to_stop(report),
-        "Recovered after": report_text.format_duration(time_to_recovery_ms / 1000) if time_to_recovery_ms else "",
+        "Recovered after": format_duration(time_to_recovery_ms / 1000) if time_to_recovery_ms else "",
     }
     yield definition_list(facts)
 
@@ -133,8 +140,7 @@ def _assertions_section(report: TaskReport) -> Markup | None:
     if not results:
         return None
     entries = (
-        tag("li", tag("b", report_text.VERDICT_SYMBOLS[outcome], title=outcome), text, class_=outcome)
-        for outcome, text in results
+        tag("li", tag("b", VERDICT_SYMBOLS[outcome], title=outcome), text, class_=outcome) for outcome, text in results
     )
     return section("What was asserted", tag("ul", *entries, class_="signs"))
 
@@ -209,7 +215,7 @@ def _steady_state_section(report: TaskReport) -> Markup | None:
             probe.name,
             probe.type,
             # The counts are all checks, the failed checks, and the attempts in which the probe could not run.
-            *map(report_text.format_count, (probe.total, probe.failed, probe.not_run)),
+            *map(format_count, (probe.total, probe.failed, probe.not_run)),
             _first_failure(probe),
         ]
         for probe in report.probes
@@ -222,7 +228,7 @@ def _first_failure(probe: ReportedProbe) -> str:
     failures = probe.failures
     if not failures:
         return ""
-    return f"{report_text.time_of_day(failures[0].at_ms)}: {failures[0].text}"
+    return f"{time_of_day(failures[0].at_ms)}: {failures[0].text}"
 
 
 def _runs_section(report: TaskReport) -> Markup:
@@ -242,7 +248,7 @@ def _runs_section(report: TaskReport) -> Markup:
     ]
     hints = [f"The report has no data from {node.name}: {node.reason}." for node in report.missing_nodes]
     if omitted_count:
-        hints.insert(0, f"{report_text.format_count(omitted_count)} more runs are in the JSON form of this report.")
+        hints.insert(0, f"{format_count(omitted_count)} more runs are in the JSON form of this report.")
     table = data_table(["Node", "Step", "Target", "Fault", "Ended as", "Active for", "Touched", "Why"], rows)
     if table and len(rows) > _MAX_EXPANDED_RUNS:
         table = tag("details", tag("summary", f"{len(rows)} runs"), table, class_="runs")
@@ -254,8 +260,8 @@ def _experiment_section(report: TaskReport) -> Markup:
     """Return the section with the steps, the metadata and, in a collapsed element, the complete experiment."""
     facts = {
         "Task": report.task.id,
-        "Submitted": report_text.format_timestamp(report.task.submitted_ms),
-        "Ended": report_text.format_timestamp(report.task.ended_ms),
+        "Submitted": format_timestamp(report.task.submitted_ms),
+        "Ended": format_timestamp(report.task.ended_ms),
         "Recorded by": "; ".join(
             f"{format_names([node.name for node in report.nodes if node.version == version])} (raftchaos {version})"
             for version in sorted({node.version for node in report.nodes})
@@ -265,7 +271,7 @@ def _experiment_section(report: TaskReport) -> Markup:
         [
             step.name,
             "; ".join(report_text.format_fault(fault) for fault in step.faults),
-            report_text.format_duration(step.duration_seconds),
+            format_duration(step.duration_seconds),
             step.status,
         ]
         for step in report.task.steps

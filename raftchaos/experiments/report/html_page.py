@@ -12,10 +12,10 @@ from pathlib import Path
 from typing import Final
 
 from raftchaos._version import VERSION
+from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.report import charts
 from raftchaos.experiments.report.markup import Markup, tag
-from raftchaos.experiments.report.text import VERDICT_SYMBOLS
-from raftchaos.experiments.state.statuses import Verdict
+from raftchaos.reports.text import VERDICT_SYMBOLS
 
 _SCRIPT: Final = Markup(Path(__file__).with_name("page.js").read_text())
 

@@ -17,13 +17,13 @@ from xml.etree import ElementTree as XML
 
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.runs import RunStatus
+from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.report import moved_text, tables
 from raftchaos.experiments.report import text as report_text
 from raftchaos.experiments.results.explanations import explain_run_reason
 from raftchaos.experiments.results.report import ReportedProbe, TaskReport
 from raftchaos.experiments.results.tasks import StepView
 from raftchaos.experiments.results.unconfirmed import describe_faults, left_behind
-from raftchaos.experiments.state.statuses import Verdict
 
 _INVALID_XML_CHARACTERS: Final = re.compile("[^\t\n\r\u0020-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 CaseOutcome = tuple[str | None, str]

@@ -12,6 +12,11 @@ from raftchaos.experiments.report import text as report_text
 from raftchaos.experiments.report.advice import advice_for
 from raftchaos.experiments.results.explanations import explain_run
 from raftchaos.experiments.results.report import TaskReport
+from raftchaos.reports.text import (
+    VERDICT_SYMBOLS,
+    format_count,
+    format_timestamp,
+)
 
 _SPECIAL_CHARACTERS: Final = re.compile(r"([\\`*_{}\[\]<>#|~&])")
 
@@ -37,7 +42,7 @@ def _lines(report: TaskReport) -> Iterator[str]:
         for assertion in assertions:
             verdict = report_text.VERDICT_BY_ASSERTION_RESULT[assertion.passed]
             description = assertion.message
-            yield f"- {report_text.VERDICT_SYMBOLS[verdict]} {escape(description)}"
+            yield f"- {VERDICT_SYMBOLS[verdict]} {escape(description)}"
     yield from _totals_lines("Calls through the proxies", tables.dependencies_table(report))
     if report.moved_metrics is not None:
         yield from _moved_lines(report.moved_metrics)
@@ -61,7 +66,7 @@ def _lines(report: TaskReport) -> Iterator[str]:
         yield from ("", "## The steady state", "")
         probe_rows = [
             # The counts are all checks, the failed checks, and the attempts in which the probe could not run.
-            [probe.name, probe.type, *map(report_text.format_count, (probe.total, probe.failed, probe.not_run))]
+            [probe.name, probe.type, *map(format_count, (probe.total, probe.failed, probe.not_run))]
             for probe in report.probes
         ]
         yield from table_lines(["probe", "type", "checks", "failed", "could not run"], probe_rows)
@@ -74,7 +79,7 @@ def _lines(report: TaskReport) -> Iterator[str]:
     yield from ("", "## What to do next", "")
     for suggestion in advice_for(report):
         yield f"- {escape(suggestion.text)}" + (f" `{suggestion.command}`" if suggestion.command else "")
-    yield from ("", f"Task `{task.id}`, {report_text.format_timestamp(task.started_ms or task.submitted_ms)}.")
+    yield from ("", f"Task `{task.id}`, {format_timestamp(task.started_ms or task.submitted_ms)}.")
     for node in report.missing_nodes:
         yield from ("", f"The report has no data from {escape(node.name)}: {escape(node.reason)}.")
 

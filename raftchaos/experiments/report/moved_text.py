@@ -12,7 +12,7 @@ from raftchaos.analytics.moved.comparison import MIN_HISTORY_READINGS, RELIABLE_
 from raftchaos.analytics.results.moved import MovedMetric, MovedMetrics, Quantity, ReturnState, SearchProblem
 from raftchaos.common import limits
 from raftchaos.common.text import format_names, join_names
-from raftchaos.experiments.report.text import format_count, format_duration, time_of_day
+from raftchaos.reports.text import format_count, format_duration, time_of_day
 
 TITLE: Final = "Metrics that moved"
 VALUE_HEADERS: Final = ("before", "under faults", "latest")

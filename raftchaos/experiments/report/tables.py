@@ -10,13 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from raftchaos.experiments.report.text import (
-    PHASE_LABELS,
-    format_count,
-    format_duration,
-    format_latency,
-    format_percentage,
-)
+from raftchaos.common.verdict import Verdict
+from raftchaos.experiments.report.text import PHASE_LABELS
 from raftchaos.experiments.results.report import (
     ClientKind,
     PeriodTotals,
@@ -26,8 +21,8 @@ from raftchaos.experiments.results.report import (
 )
 from raftchaos.experiments.results.tasks import DependencyCalls
 from raftchaos.experiments.state.dependency_calls import DependencyUse
-from raftchaos.experiments.state.statuses import Verdict
 from raftchaos.probes.traffic.call_units import CallUnit
+from raftchaos.reports.text import format_count, format_duration, format_latency, format_percentage
 
 PERCENTILE_HEADERS: Final = ("p50", "p95")
 _DETAIL_HEADER: Final = "most frequent failure"

@@ -1,4 +1,4 @@
-"""The results of experiments and scans, as the HTTP API presents them. Nothing here performs I/O.
+"""The results of experiments, as the HTTP API presents them. Nothing here performs I/O.
 
 The API server uses these classes to decode requests and encode responses. The Python client returns them, so their
 fields are part of the public interface. `openapi.json` is generated from them, so their docstrings appear in the API
@@ -7,8 +7,7 @@ reference. Field names are converted to camelCase in JSON.
 A class whose name ends in `Body` is a request. A *view* is the public form of something that the cluster stores.
 
 - `tasks` covers validating, previewing, submitting and inspecting tasks, and `report` covers a task's report.
-- `diagnosis` defines the causes of a failure that a report can name, and `scan_report` the report of a scan.
-- `finding_details` has the parts of a finding that stay on the user's machine.
+- `diagnosis` defines the causes of a failure that a report can name.
 - `unconfirmed` has the faults that may still be active, and the sentences about them.
 - `explanations` explains a finished task in plain language.
 - `redaction` removes secrets from experiments before they are shown, and `request_names` names their requests.

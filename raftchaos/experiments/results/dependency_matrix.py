@@ -12,7 +12,7 @@ from typing import Final, Self
 
 from raftchaos.common.errors import UsageError
 from raftchaos.common.schema.api_body import ApiObject
-from raftchaos.experiments.state.statuses import Verdict
+from raftchaos.common.verdict import Verdict
 
 _SERVICE_ANNOTATION: Final = "raftchaos.io/service"
 _DEPENDENCY_ANNOTATION: Final = "raftchaos.io/dependency"

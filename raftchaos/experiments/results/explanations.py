@@ -11,15 +11,9 @@ from __future__ import annotations
 
 from typing import Final
 
+from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.results.tasks import RunView, TaskRow
-from raftchaos.experiments.state.statuses import (
-    NODE_DRAINED,
-    NODE_REMOVED,
-    InterruptReason,
-    ReasonCategory,
-    TaskStatus,
-    Verdict,
-)
+from raftchaos.experiments.state.statuses import NODE_DRAINED, NODE_REMOVED, InterruptReason, ReasonCategory, TaskStatus
 
 _RUN_REASON_TEXTS: Final[dict[str, str]] = {
     InterruptReason.STEADY_STATE: "the service failed",

@@ -19,7 +19,6 @@ from raftchaos.faults.spec.resolved import ResolvedStep
 from raftchaos.probes.catalog import probe_type
 from raftchaos.probes.spec.load_parameters import LoadParameters
 from raftchaos.probes.spec.resolved import ResolvedProbe
-from raftchaos.proxy.catalog import SCAN
 
 
 def fault_view(type_: str, parameters: Mapping[str, Any], one_shot: bool = False) -> FaultView:
@@ -32,8 +31,6 @@ def fault_view(type_: str, parameters: Mapping[str, Any], one_shot: bool = False
 
 def _redact_fault_parameters(type_: str, parameters: Mapping[str, Any]) -> dict[str, Any]:
     """Redact a fault's parameters. If the fault's plug-in is not installed here, all parameters count as secret."""
-    if type_ == SCAN:
-        return dict(parameters)
     if type_ not in FAULTS:
         return dict.fromkeys(parameters, HIDDEN)
     return redact_secrets(FAULTS[type_].parameters, parameters)

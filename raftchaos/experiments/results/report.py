@@ -19,7 +19,6 @@ from raftchaos.analytics.results.moved import MovedMetrics
 from raftchaos.analytics.results.views import Anomaly
 from raftchaos.common.schema.api_body import ApiObject, ApiResponse, MissingNode
 from raftchaos.experiments.results.diagnosis import ReportedDiagnosis
-from raftchaos.experiments.results.scan_report import ScanReport
 from raftchaos.experiments.results.tasks import TaskView
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.probes.results.probe_failures import ProbeFailure
@@ -242,5 +241,3 @@ class TaskReport(ApiResponse, frozen=True, kw_only=True):
     """Why the service failed, and what to change. It is empty unless the verdict is `failed`."""
     moved_metrics: MovedMetrics | None = None
     """The metrics in Prometheus that moved during the faults. It is absent if no Prometheus is known."""
-    scan: ScanReport | None = None
-    """The findings of a scan, or null if the task is not a scan or has no result."""

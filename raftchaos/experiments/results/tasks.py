@@ -15,7 +15,7 @@ from raftchaos.common import limits
 from raftchaos.common.identity.impersonation import Impersonation
 from raftchaos.common.runs import RunStatus
 from raftchaos.common.schema.api_body import ApiObject, ApiRequestBody, ApiResponse, Reason
-from raftchaos.experiments.results.scan_report import ScanReport
+from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.results.unconfirmed import UnconfirmedFault
 from raftchaos.experiments.state.dependency_calls import DependencyUse
 from raftchaos.experiments.state.runs import Effect
@@ -25,7 +25,6 @@ from raftchaos.experiments.state.statuses import (
     ReasonCategory,
     RedirectPhase,
     TaskStatus,
-    Verdict,
 )
 from raftchaos.faults.spec.common_parameters import CommonParameters
 from raftchaos.proxy.results.coverage import Coverage
@@ -425,9 +424,6 @@ class TaskView(TaskRow, frozen=True, kw_only=True):
     steps: tuple[StepView, ...]
     now_ms: int
     """The wall-clock time of the responding peer."""
-    is_scan: bool = False
-    scan: ScanReport | None = None
-    """The result of a finished scan. Only the node on which the scan ran has it, but the report always includes it."""
 
 
 class Tasks(ApiResponse, frozen=True):

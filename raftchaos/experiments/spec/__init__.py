@@ -5,7 +5,6 @@ several sections are in `raftchaos.experiments.validation`. Users see the docstr
 descriptions of their fields, in JSON schemas, Kubernetes CRDs and reference pages.
 
 - `documents` defines the kinds of document: ChaosOrchestration, ChaosScenario and Application. Start reading here.
-- `application` defines the address, login and requests of the application under test.
 - `steps` defines which faults are injected, and `targets` on which nodes or pods.
 - `conditions` evaluates the `when` of a step, and `ramp` expands a step into several of increasing strength.
 - `rollouts` repeats the steps on a growing number of nodes.

@@ -16,7 +16,6 @@ from raftchaos.common import limits
 from raftchaos.common.schema.base import Constraint, SpecModel, Validator
 from raftchaos.common.schema.values import Description, Duration, Name, fits_variable_limit
 from raftchaos.common.schema.violations import Violation
-from raftchaos.experiments.spec.application import ApplicationReference, ApplicationSpec
 from raftchaos.experiments.spec.assertions import Assertion
 from raftchaos.experiments.spec.hooks import Hook
 from raftchaos.experiments.spec.load import Load
@@ -29,6 +28,7 @@ from raftchaos.experiments.spec.targets import TargetNodes, TargetPods, TargetSe
 from raftchaos.experiments.spec.variables import VARIABLE_RULE, is_variable_name, validate_has_value
 from raftchaos.experiments.state.resolved import DEFAULT_RECOVERY_TIMEOUT_SECONDS
 from raftchaos.faults.spec.resolved import MAX_SEED
+from raftchaos.probes.spec.application import ApplicationReference, ApplicationSpec
 
 API_VERSION: Final = "raftchaos.io/v1"
 

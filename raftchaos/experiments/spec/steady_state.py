@@ -12,8 +12,8 @@ from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.schema.base import UNIQUE_ITEMS, ErrorMessage, SpecModel
 from raftchaos.common.schema.values import Label, Name, StepName
 from raftchaos.common.schema.violations import FieldConflict, Violation
-from raftchaos.experiments.spec.application import RequestReference
 from raftchaos.probes.catalog import ProbeName
+from raftchaos.probes.spec.application import RequestReference
 from raftchaos.probes.spec.resolved import DEFAULT_MAX_OUTAGE_SECONDS, SourcePolicy
 
 _Threshold = Annotated[int, Meta(ge=1, le=100)]

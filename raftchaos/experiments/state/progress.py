@@ -227,7 +227,7 @@ class Progress:
             return all(other.reason != run_reasons.FIRST_ATTEMPT_LATE for other in related_runs)
         has_one_shot_fault = any(fault.one_shot for fault in orchestration.steps[run.id.step].faults)
         has_overlapping_steps = orchestration.steps_in_parallel and len(orchestration.steps) > 1
-        if has_one_shot_fault or has_overlapping_steps or orchestration.is_scan or run.survival is not None:
+        if has_one_shot_fault or has_overlapping_steps or run.survival is not None:
             return False
         if any(assertion.kind in _MEASURED_FROM_FIRST_FAULT for assertion in orchestration.assertions):
             return False

@@ -29,7 +29,6 @@ from raftchaos.faults.spec.redirect_steps import redirect_steps
 from raftchaos.faults.spec.resolved import MAX_SEED, DelaySeconds, ResolvedStep
 from raftchaos.faults.spec.verdict_traffic import find_verdict_traffic
 from raftchaos.probes.spec.resolved import BoundedName, ResolvedLoad, ResolvedProbe
-from raftchaos.proxy.catalog import SCAN
 
 DEFAULT_RECOVERY_TIMEOUT_SECONDS: Final = 60.0
 
@@ -195,11 +194,6 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
     def has_step_of(self, run: RunId) -> bool:
         """Return whether the experiment has the step or the redirect that a run's ID names."""
         return 0 <= run.step < len(self.redirects if run.is_redirect else self.steps)
-
-    @property
-    def is_scan(self) -> bool:
-        """Whether this is a scan. It has a single step, in which a client chooses the faults from moment to moment."""
-        return self.steps[0].faults[0].type == SCAN
 
     @property
     def targets_pods(self) -> bool:

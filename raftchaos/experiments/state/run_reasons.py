@@ -44,8 +44,6 @@ NODE_REMOVED: Final = statuses.NODE_REMOVED
 """The node was removed from the cluster."""
 NOT_REQUESTED: Final = statuses.NOT_REQUESTED
 """The run was planned, but no node asked to start it in time."""
-SCAN_FINISHED: Final = "the scan has finished"
-"""The client of a scan has delivered the result. The scan's run lasts until then, and has then succeeded."""
 REDIRECT_ENDED: Final = "the task no longer needs the redirect"
 """The cluster has ended a redirect. Its run lasts until then, and has then succeeded."""
 NO_TARGET: Final = "it found no target there"

@@ -1,11 +1,13 @@
-"""The modes, statuses and verdicts of tasks, with the values that the API uses.
+"""The modes and statuses of tasks, with the values that the API uses.
 
-This module imports only the standard library, so that clients can use it.
+This module needs no library, so that clients can use it.
 """
 
 from __future__ import annotations
 
 from enum import StrEnum
+
+from raftchaos.common.verdict import EXIT_CODES, Verdict
 
 
 class CoordinationMode(StrEnum):
@@ -68,22 +70,6 @@ class RedirectPhase(StrEnum):
     STARTING = "starting"
     ACTIVE = "active"
     ENDING = "ending"
-
-
-class Verdict(StrEnum):
-    """The conclusion of a finished task about the service."""
-
-    PASSED = "passed"
-    """The service survived every fault, and recovered."""
-    FAILED = "failed"
-    """The service did not survive a fault, or did not recover."""
-    INCONCLUSIVE = "inconclusive"
-    """The evidence is insufficient: a fault had no effect, a step did not run, or the service was not observed."""
-    OBSERVED = "observed"
-    """Every fault had an effect, but the experiment did not check the health of the service."""
-
-
-EXIT_CODES = {Verdict.PASSED: 0, Verdict.OBSERVED: 0, Verdict.FAILED: 1, Verdict.INCONCLUSIVE: 4}
 
 
 def exit_code(status: TaskStatus, verdict: Verdict | None) -> int:

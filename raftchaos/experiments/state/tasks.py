@@ -9,7 +9,6 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from raftchaos.common.records.record import Count, Record
-from raftchaos.experiments.evaluation.scan_verdict import ScanCounts
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.state.evaluation import Evaluation
 from raftchaos.experiments.state.redirects import RedirectState
@@ -90,8 +89,6 @@ class Task(Record, frozen=True):
     """In a rollout, the first stage in which each of the `targets` takes part. Each stage is one iteration."""
     response_baselines: TaskBaselines | None = None
     """The shapes of the good HTTP responses before the first fault, or None if none have been recorded."""
-    scan_counts: ScanCounts | None = None
-    """The summary of a scan's result, once its client has delivered it."""
     redirect: RedirectState | None = None
     """The progress of the task's redirects, or None if none has been planned."""
 

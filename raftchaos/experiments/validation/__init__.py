@@ -14,7 +14,6 @@ structural error has no model. `loader` is the public entry point, and raises th
 - `faults` resolves the faults of scenarios and steps, and defines `ValidationContext`.
 - `probes` resolves probes and hooks, and checks assertions.
 - `steps` handles conditions, nested experiments and pod targets.
-- `trial_faults` applies the rules for faults to those that a scan injects. Like `loader`, it raises errors.
 - `default_pods` supplies the default target in a Kubernetes resource.
 - `unsupported_formats` recognizes the documents of other chaos tools.
 """

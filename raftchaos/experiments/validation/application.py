@@ -20,7 +20,7 @@ from raftchaos.common import limits
 from raftchaos.common.schema.errors import Location, Origin, Path, Problems, format_value
 from raftchaos.common.schema.violations import InvalidValue, UnknownReference
 from raftchaos.common.schema.yaml_loader import RawDocument
-from raftchaos.experiments.spec.application import EVERY_REQUEST
+from raftchaos.probes.spec.application import EVERY_REQUEST
 
 _URL_PLACEHOLDER: Final = "{{ url }}"
 """The URL with which the built-in scenarios stand for the user's service."""

@@ -5,7 +5,7 @@ A node's *inventory* lists its services with their processes and addresses. Faul
 
 - `naming` decides to which service a process belongs.
 - `containers` asks Docker or Kubernetes for names and forwarded addresses. `workloads` interprets the latter's answers.
-- `inventory` reads the processes, and `sockets` the socket tables and addresses of their network namespaces.
+- `inventory` reads the processes, with the socket tables and addresses of their network namespaces.
 - `watch` adds the connections of some seconds. It learns of short ones from `tracepoint`.
 - `http_observer` tells `watch` on which connections HTTP responses arrive.
 - `truncation` limits the size of an inventory that is sent to another node.

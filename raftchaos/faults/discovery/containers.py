@@ -11,16 +11,11 @@ from typing import Final
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.network.container_engine import COMPOSE_PROJECT_LABEL, RunningContainer
 from raftchaos.common.network.kubernetes import Json, Kubernetes, in_cluster_url, kubelet_uid
+from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.faults.discovery import workloads
 from raftchaos.faults.discovery.naming import NO_CONTAINERS, ContainerCatalog, ServiceName
 from raftchaos.faults.process.containers import engine_sockets, running_containers
-from raftchaos.faults.results.inventory import (
-    AddressTranslation,
-    DiscoveryGap,
-    DiscoveryGapKind,
-    ServiceKind,
-    TcpAddress,
-)
+from raftchaos.faults.results.inventory import AddressTranslation, DiscoveryGap, DiscoveryGapKind, ServiceKind
 
 _KUBERNETES_CACHE_SECONDS: Final = 2.0
 """Limits the load on the API server, which every node asks for as long as a fault follows a service."""

@@ -26,9 +26,9 @@ from enum import IntEnum
 from functools import partial
 from typing import Final, NamedTuple
 
-from raftchaos.faults.discovery.sockets import unpack_address
+from raftchaos.common.network.socket_table import unpack_address
+from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.faults.network import netns
-from raftchaos.faults.results.inventory import TcpAddress
 
 MAX_CONNECTIONS_PER_SERVER: Final = 128
 """The number of connections from one namespace after which a server's responses are dropped."""

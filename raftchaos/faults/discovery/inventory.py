@@ -20,9 +20,10 @@ from ipaddress import ip_address
 from typing import Final
 
 from raftchaos.common.errors import HostEnvironmentError
+from raftchaos.common.network import socket_table as sockets
+from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.common.network.well_known_services import service_for_server
 from raftchaos.common.system import portability
-from raftchaos.faults.discovery import sockets
 from raftchaos.faults.discovery.naming import (
     NO_CONTAINERS,
     CgroupMembership,
@@ -43,7 +44,6 @@ from raftchaos.faults.results.inventory import (
     RelatedProcesses,
     ServiceKind,
     ServiceListener,
-    TcpAddress,
 )
 
 _STATUS: Final = re.compile(

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from ipaddress import ip_address, ip_network
 from typing import Final, NamedTuple
 
+from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.common.network.well_known_services import SERVICES_BY_PORT
 from raftchaos.common.schema.api_body import MissingNode
 from raftchaos.faults.results.inventory import (
@@ -21,7 +22,6 @@ from raftchaos.faults.results.inventory import (
     LocalService,
     NodeInventory,
     OutboundCall,
-    TcpAddress,
 )
 from raftchaos.faults.results.service_map import (
     DependencyKind,

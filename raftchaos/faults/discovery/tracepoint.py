@@ -20,9 +20,9 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Final, NamedTuple
 
+from raftchaos.common.network.socket_table import unpack_address
+from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.common.system import syscalls
-from raftchaos.faults.discovery.sockets import unpack_address
-from raftchaos.faults.results.inventory import TcpAddress
 
 _FORMAT_PATH: Final = "events/sock/inet_sock_set_state/format"
 _FIELD: Final = re.compile(r"(\w+)(?:\[\d+\])?;\s+offset:(\d+);")

@@ -15,11 +15,12 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from raftchaos.common.network.socket_table import ClientSocket, read_socket_table
+from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.faults.discovery.containers import ContainerReader
 from raftchaos.faults.discovery.http_observer import CallConnections, HttpObserver, has_received_http
 from raftchaos.faults.discovery.inventory import NamespaceSnapshot, NodeReader, ServiceProcess, add_sockets
 from raftchaos.faults.discovery.naming import ServiceName, program_name
-from raftchaos.faults.discovery.sockets import ClientSocket, read_socket_table
 from raftchaos.faults.discovery.tracepoint import (
     Connected,
     ConnectionTrace,
@@ -30,14 +31,7 @@ from raftchaos.faults.discovery.tracepoint import (
 )
 from raftchaos.faults.discovery.truncation import truncate_inventory
 from raftchaos.faults.network.netns import NetNamespace
-from raftchaos.faults.results.inventory import (
-    DiscoveryGap,
-    DiscoveryGapKind,
-    LocalService,
-    NodeInventory,
-    OutboundCall,
-    TcpAddress,
-)
+from raftchaos.faults.results.inventory import DiscoveryGap, DiscoveryGapKind, LocalService, NodeInventory, OutboundCall
 
 MAX_CALLS: Final = 4096
 """The maximum number of pairs of a client and a destination in an inventory."""

@@ -12,8 +12,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from raftchaos.common.network.kubernetes import Json, controller_of, long_running_containers
+from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.faults.discovery.naming import ServiceName
-from raftchaos.faults.results.inventory import AddressTranslation, ServiceKind, TcpAddress
+from raftchaos.faults.results.inventory import AddressTranslation, ServiceKind
 
 _SERVICE_NAME_LABEL: Final = "kubernetes.io/service-name"
 _SCHEDULED_MINUTE: Final = re.compile(r"-\d{8}$")

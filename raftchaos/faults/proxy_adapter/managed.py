@@ -34,9 +34,8 @@ from raftchaos.faults.selection.model import Selection
 from raftchaos.faults.spec.catalog_text import explain_protocol_mismatch
 from raftchaos.faults.spec.safeguards import SELF_HARM
 from raftchaos.faults.spec.traffic_access import NOT_HTTP_HINT, TrafficAccess
-from raftchaos.proxy.catalog import REDIRECT, SCAN, proxy_fault_type
+from raftchaos.proxy.catalog import REDIRECT, proxy_fault_type
 from raftchaos.proxy.catalog.redirect import RedirectParameters
-from raftchaos.proxy.catalog.scan import is_proxy_group
 from raftchaos.proxy.control.interface import ProxyControl
 from raftchaos.proxy.results.coverage import MissCause
 from raftchaos.proxy.results.effects import PROXY_TARGET_PREFIX
@@ -121,7 +120,7 @@ class ProxyFault(CatalogFault[ProxyParameters]):
                 "upstream), or use a TCP-level fault",
             )
         member_proxies = (member for name in selected for member in self._upstream_cluster_proxies().get(name, ()))
-        names = {*selected, *member_proxies, *parameters.target_groups()}
+        names = {*selected, *member_proxies}
         if not names:
             raise NotFound(
                 f"it has no proxy, and {self.type} needs one",
@@ -206,9 +205,8 @@ class ProxyFault(CatalogFault[ProxyParameters]):
     async def inject(self, key: str, target: str, parameters: ProxyParameters, seed: int, lease_end: float) -> None:
         """Start the fault in the data plane, which enforces the end of the lease by itself."""
         proxy_name = target.removeprefix(self.target_prefix)
-        # A scan judges only the calls that it has seen, so it need not spend time on looking for other clients.
         # Only Linux tells when a connection was last used.
-        if self.type != SCAN and portability.IS_LINUX and (route := self._host.proxy_route(proxy_name)):
+        if portability.IS_LINUX and (route := self._host.proxy_route(proxy_name)):
             # Identify the clients first, because the fault may close their connections.
             detector = BypassDetector(*route, self._host.own_pids)
             await detector.start()
@@ -224,8 +222,7 @@ class ProxyFault(CatalogFault[ProxyParameters]):
             lease_end=lease_end,
             exempt_probes=exempt_probes,
             must_be_http=bool(parameters.speaks_http),
-            # A scan's group has the proxies of a program that the scan's own user has started.
-            forbids_link_local=not (self._host.allows_link_local or is_proxy_group(proxy_name)),
+            forbids_link_local=not self._host.allows_link_local,
         )
         if plan := self._redirect_plans.get(target):
             self._redirects[key, target] = self._share_redirect(self._plan_for(plan, parameters))

@@ -18,8 +18,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from raftchaos.common.network import socket_table as sockets
 from raftchaos.common.system import syscalls
-from raftchaos.faults.discovery import sockets
 from raftchaos.faults.discovery.naming import parse_cgroups
 from raftchaos.faults.network import netns
 from raftchaos.faults.network.netns import NamespaceGoneError, NetNamespace

@@ -5,8 +5,9 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import Final
 
+from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.common.schema.api_body import ApiObject, ApiResponse, MissingNode
-from raftchaos.faults.results.inventory import DiscoveryGap, ServiceKind, TcpAddress
+from raftchaos.faults.results.inventory import DiscoveryGap, ServiceKind
 
 DEFAULT_WATCH_SECONDS: Final = 5
 MAX_WATCH_SECONDS: Final = 300

@@ -12,9 +12,10 @@ from ipaddress import ip_address
 from typing import Final
 
 from raftchaos.common.errors import NotFound
+from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.common.text import join_names
 from raftchaos.faults.network.sock_diag import Endpoint
-from raftchaos.faults.results.inventory import AddressTranslation, LocalService, NodeInventory, TcpAddress
+from raftchaos.faults.results.inventory import AddressTranslation, LocalService, NodeInventory
 from raftchaos.faults.selection.lookup import OtherNodes, find_instances, unknown_name
 
 _LOOPBACK_HOSTS: Final = ("127.0.0.1", "127.0.1.1", "::1")

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import PurePosixPath
 
+from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.common.text import join_names
-from raftchaos.faults.results.inventory import TcpAddress
 from raftchaos.faults.selection.model import Client, Selection, Traffic
 
 

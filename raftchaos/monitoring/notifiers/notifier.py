@@ -20,7 +20,7 @@ from raftchaos.common.errors import HostEnvironmentError
 from raftchaos.common.identity.private_files import check_private_file
 from raftchaos.common.system.clock import Clock
 from raftchaos.common.system.files import absolute_path, read_regular_file
-from raftchaos.experiments.state.statuses import Verdict
+from raftchaos.common.verdict import Verdict
 from raftchaos.monitoring.notifiers.config import SLACK, URL_RULE, NotifierSettings, is_secure_url
 from raftchaos.monitoring.notifiers.payloads import (
     ID_HEADER,

@@ -10,8 +10,7 @@ to this node with the runs that are in progress here, and injects or reverts fau
   cluster's node registry, `lease_renewer` renews the lease, and `halts` handles emergency stops. `sample_reporter`
   sends the results of health checks to the leader, and `call_timing` adds when requests and calls took place. `hooks`
   performs the HTTP requests and commands that a task triggers. `proxy_config` and `proxy_manager` maintain the node's
-  proxies, and `temporary_proxies` those of programs whose connections are captured. `scans` connects the node's scans
-  to their clients.
+  proxies, and `temporary_proxies` those of programs whose connections are captured.
 - On the leader only: `leader` grants leases and advances the tasks, for which `term_planner` computes in threads.
   `scheduler` starts scheduled tasks, and `pod_replacements` finds new Kubernetes pods for tasks that are in progress.
 - Between peers: `capability_check` asks nodes whether they can run a task, `revert_check` whether they have reverted

@@ -20,10 +20,8 @@ from raftchaos.cluster.replicated_log import ReplicaStatus
 from raftchaos.cluster.state_machine.commands import LeaderStarted, encode
 from raftchaos.common import limits
 from raftchaos.common.errors import NoQuorum
-from raftchaos.common.runs import RunStatus
 from raftchaos.experiments.evaluation.samples import SampleAck, SampleBatch
 from raftchaos.experiments.state.nodes import NodeStatus
-from raftchaos.experiments.state.statuses import TaskStatus
 from raftchaos.peer.agent.context import PeerContext
 from raftchaos.peer.agent.term_planner import Planner, ReceivedSamples, TermPlanner
 from raftchaos.peer.agent.wakeups import wait_for_event
@@ -233,24 +231,8 @@ class Leader:
             if leadership.leases.has_waiting:
                 self._round_wanted.set()
             state = self._peer.state
-            has_work = bool(self._has_timed_work() or due_commands or leadership.proposed_at)
+            has_work = bool(state.tasks or due_commands or leadership.proposed_at)
             self._is_idle = not has_work and leadership.leases.is_quiet_until(now + _IDLE_TICK_SECONDS, state)
-
-    def _has_timed_work(self) -> bool:
-        """Return whether a task may need a command before the next idle tick, even if no entry is applied.
-
-        A running scan has no steady state and no further steps, so time brings only its deadline.
-        """
-        state = self._peer.state
-        next_idle_tick_ms = int(1000 * (self._peer.clock.wall() + _IDLE_TICK_SECONDS))
-        for task in state.tasks.values():
-            if not task.orchestration.is_scan or task.deadline_ms <= next_idle_tick_ms:
-                return True
-            if task.status is not TaskStatus.RUNNING:
-                return True
-            if [run.status for run in state.runs_of(task.id)] != [RunStatus.ACTIVE]:
-                return True
-        return False
 
     def _propose_due(self, leadership: _LeaderTerm, now: float, commands: list[bytes]) -> bool:
         """Propose the encoded commands that were not proposed recently, and return whether this call proposed any.
@@ -280,7 +262,7 @@ class Leader:
             if (leadership := self._acting_leadership()) is not None:
                 await self._plan_next(leadership)
                 leadership.is_planner_idle = not (self._peer.state.tasks or leadership.proposed_at)
-                has_work = self._has_timed_work() or leadership.proposed_at
+                has_work = self._peer.state.tasks or leadership.proposed_at
                 timeout = LEADER_TICK_INTERVAL if has_work else _IDLE_TICK_SECONDS
             await wait_for_event(self._plan_wanted, timeout)
             self._plan_wanted.clear()

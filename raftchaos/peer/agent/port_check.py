@@ -18,7 +18,8 @@ import psutil
 
 from raftchaos.common.errors import HostEnvironmentError
 from raftchaos.common.network.address import format_address
-from raftchaos.peer.agent.proxy_config import ProxyConfig, reserve_address, resolve_listen_address
+from raftchaos.peer.agent.proxy_config import ProxyConfig
+from raftchaos.proxy.control.listening import reserve_address, resolve_listen_address
 
 
 class ListenAddress(NamedTuple):

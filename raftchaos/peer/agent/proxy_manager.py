@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import hashlib
 import logging
 from collections.abc import Callable, Collection, Iterable
@@ -43,22 +44,20 @@ from raftchaos.common.records import formats
 from raftchaos.common.records.files import read_record, write_record
 from raftchaos.common.system.clock import Clock, SystemClock
 from raftchaos.peer.agent.port_check import ListenAddress, proxy_listeners, reserve_ports
-from raftchaos.peer.agent.proxy_config import (
-    ProxyConfig,
+from raftchaos.peer.agent.proxy_config import ProxyConfig, parse_configured_proxy, validate_proxy, validate_proxy_names
+from raftchaos.peer.agent.temporary_proxies import TemporaryProxyManager, socket_prefix
+from raftchaos.peer.api.interface import ProxyRecord
+from raftchaos.probes.traffic.traffic_bucket import BucketArrivals
+from raftchaos.proxy.control.interface import HasFileno, ProxyControl
+from raftchaos.proxy.control.listening import (
     bound_address,
     bound_port,
     call_resolving,
     format_socket_address,
     listen_on,
-    parse_configured_proxy,
     resolve_listen_address,
-    validate_proxy,
-    validate_proxy_names,
 )
-from raftchaos.peer.agent.temporary_proxies import PeerResources, TemporaryProxyManager
-from raftchaos.peer.api.interface import ProxyRecord
-from raftchaos.probes.traffic.traffic_bucket import BucketArrivals
-from raftchaos.proxy.control.interface import HasFileno, ProxyControl
+from raftchaos.proxy.control.temporary_pool import PoolResources, TemporaryProxyPool
 from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.spec.proxy_spec import AUTO_CERTIFICATE, AnnouncedServers, ClusterSpec, ProxySpec, TlsFiles
 from raftchaos.proxy.tls.mitm_ca import ensure_host_certificates
@@ -107,24 +106,26 @@ class ProxyManager:
         self._from_config_file: dict[str, ProxyConfig | None] = {}
         self._sockets: dict[str, HasFileno] = {}
         self._lock = asyncio.Lock()
-        resources = PeerResources(
-            data_dir,
-            self._certificates,
-            control,
-            self._lock,
+        resources = PoolResources(
+            process=control,
+            data_dir=data_dir,
+            certificates=self._certificates,
+            socket_prefix=functools.partial(socket_prefix, data_dir),
             own_ports=self._forbidden_ports,
-            all_names=self.names,
+            configured_names=self._stored_names,
             configured_addresses=self._listen_addresses,
-            in_use=in_use,
-            on_change=on_change,
         )
-        self.temporary = TemporaryProxyManager(resources, clock or SystemClock())
+        self.temporary = TemporaryProxyManager(
+            TemporaryProxyPool(resources), clock or SystemClock(), lock=self._lock, in_use=in_use, on_change=on_change
+        )
         """The proxies of captured programs. Of the methods here, only those that list proxies include them."""
 
     def names(self) -> tuple[str, ...]:
         """Return the sorted names of all proxies, including server proxies and temporary proxies."""
-        stored_names = (name for config in self._configs.values() for name in (config.name, *config.server_proxies))
-        return tuple(sorted((*stored_names, *self.temporary.names())))
+        return tuple(sorted((*self._stored_names(), *self.temporary.names())))
+
+    def _stored_names(self) -> list[str]:
+        return [name for config in self._configs.values() for name in (config.name, *config.server_proxies)]
 
     def _listen_addresses(self) -> list[str]:
         configs = self._configs.values()
@@ -378,7 +379,7 @@ class ProxyManager:
     def _refuse_temporary(self, name: str) -> None:
         if name in self.temporary.names():
             raise Refused(
-                f"the proxy {name} belongs to a running `raftchaos exec` or `raftchaos scan`",
+                f"the proxy {name} belongs to a running `raftchaos exec` or test run",
                 hint="it is removed when that command ends",
             )
 

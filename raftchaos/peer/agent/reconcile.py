@@ -429,7 +429,7 @@ def _has_run_of_step(view: View, offer: Run) -> bool:
 def _are_targets_free(view: View, run: Run) -> bool:
     """Return whether no conflicting fault may be active on the run's targets.
 
-    Two faults conflict if they have the same type and select the same traffic, or if one of them is a scan.
+    Two faults conflict if they have the same type and select the same traffic.
     """
     conflict_keys = fault_keys(view.state, run)
     busy_targets = {

@@ -20,5 +20,5 @@ the types of views are defined in `raftchaos.cluster.messages`, `raftchaos.exper
 - `forward` passes a request to another peer.
 - `fanout` queries the other peers, and `survey` collects their warnings and health scores.
 - `objective_anomalies` collects the anomalies of their objectives.
-- `interface` and `scan_interface` declare what the API needs from its peer, and `backend` provides it.
+- `interface` declares what the API needs from its peer, and `backend` provides it.
 """

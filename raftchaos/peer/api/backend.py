@@ -43,7 +43,6 @@ from raftchaos.peer.agent.halts import LocalHalts
 from raftchaos.peer.agent.membership import MembershipManager
 from raftchaos.peer.agent.proxy_manager import ProxyManager
 from raftchaos.peer.agent.revert_check import RevertChecker
-from raftchaos.peer.agent.scans import ScanRelay
 from raftchaos.peer.agent.state_comparison import StateComparison
 from raftchaos.peer.api.events import EventFeed
 from raftchaos.peer.api.fanout import PeerFanout
@@ -106,7 +105,6 @@ class PeerBackend:
     """The stored data from which reports are built."""
     probes: ProbeMultiplexer
     queries: QueryProcess
-    scans: ScanRelay
     reloader: Reloader
     discovery: Discovery
 

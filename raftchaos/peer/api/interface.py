@@ -42,7 +42,6 @@ from raftchaos.faults.results.inventory import NodeInventory
 from raftchaos.faults.results.observed_faults import ObservedFault
 from raftchaos.faults.runtime.interface import DryRunDetails
 from raftchaos.monitoring.peer_health import PeerHealth
-from raftchaos.peer.api.scan_interface import ScanServices
 from raftchaos.probes.runtime.query_process import QueryProcess
 from raftchaos.probes.traffic.traffic_totals import TrafficTotals
 from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
@@ -441,11 +440,6 @@ class PeerServices(Protocol):
     @property
     def records(self) -> TaskRecords:
         """This peer's observations of tasks."""
-        ...
-
-    @property
-    def scans(self) -> ScanServices:
-        """The scans that run on this node."""
         ...
 
     # Reads

@@ -67,7 +67,7 @@ async def find_moved_metrics(
     """
     services = context.services
     sources = list(_known_sources(task, services.state, context.now_ms()))
-    if view.is_scan or not sources:
+    if not sources:
         return None
     try:
         start, end = fault_period(view, view.ended_ms)

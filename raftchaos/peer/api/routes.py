@@ -17,7 +17,6 @@ from raftchaos.analytics.results.objectives import ObjectiveAnalysisResponse
 from raftchaos.cluster.messages import access as access_types
 from raftchaos.cluster.messages import cluster, faults
 from raftchaos.cluster.messages import objectives as objective_types
-from raftchaos.cluster.messages import scans as scan_types
 from raftchaos.cluster.messages import scenarios as scenario_types
 from raftchaos.cluster.messages import schedules as schedule_types
 from raftchaos.cluster.messages.reverts import DismissalBody, DismissalResponse, RevertConfirmation
@@ -42,7 +41,6 @@ from raftchaos.peer.api.handlers import (
     objectives,
     queries,
     reports,
-    scans,
     scenarios,
     schedules,
     temporary_proxies,
@@ -162,17 +160,6 @@ ROUTES: Final[tuple[Route, ...]] = (
     _api("POST", "/tasks/{id}/pause", Role.OPERATOR, mutations.pause, tasks.TaskView),
     _api("POST", "/tasks/{id}/resume", Role.OPERATOR, mutations.resume_task, tasks.TaskView),
     _api("POST", "/tasks/{id}/approve", Role.OPERATOR, mutations.approve, tasks.TaskView),
-    _api("POST", "/scans", Role.OPERATOR, scans.start, tasks.TaskView, body=scan_types.ScanBody),
-    _api(
-        "POST",
-        "/scans/{id}/exchange",
-        Role.OPERATOR,
-        scans.exchange,
-        scan_types.ExchangeResponse,
-        body=scan_types.ExchangeBody,
-    ),
-    _api("POST", "/scans/{id}/renew", Role.OPERATOR, scans.renew, scan_types.RenewalResponse),
-    _api("POST", "/scans/{id}/finish", Role.OPERATOR, scans.finish, tasks.TaskView, body=scan_types.FinishScanBody),
     _api("GET", "/schedules", Role.VIEWER, schedules.schedules, schedule_types.Schedules, query=_CONSISTENCY_QUERY),
     _api("POST", "/schedules", Role.OPERATOR, schedules.save, schedule_types.ScheduleView, body=tasks.PreviewBody),
     _api(

@@ -175,7 +175,6 @@ def _unfinished_view(task: Task, runs: Sequence[Run], now_ms: int) -> TaskView:
         **asdict(_unfinished_row(task, runs, now_ms)),
         steps=tuple(steps),
         now_ms=now_ms,
-        is_scan=task.orchestration.is_scan,
     )
 
 
@@ -207,7 +206,7 @@ def _summary_view(task: FinishedTask, now_ms: int) -> TaskView:
         )
         for step in task.steps
     ]
-    return TaskView(**asdict(_summary_row(task)), steps=tuple(steps), now_ms=now_ms, is_scan=task.is_scan)
+    return TaskView(**asdict(_summary_row(task)), steps=tuple(steps), now_ms=now_ms)
 
 
 def _summary_row(task: FinishedTask) -> TaskRow:

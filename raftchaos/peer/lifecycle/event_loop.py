@@ -186,11 +186,8 @@ async def _run(
             stop_requested, open_replica(settings, directory, state_machine, tls_identity, log_clock, handover=handover)
         )
         peer = Peer(settings, directory, replica, state_machine, clock, log_clock, tls_identity, requests.reloader)
-        if usage_lock is None:
+        if usage_lock is None or not owners.is_enabled:  # The peer of a test run starts it on demand.
             peer.monitoring.analyst.start()
-        elif not owners.is_enabled:
-            _when_permanent(usage_lock, peer.monitoring.analyst.start)
-            peer.monitoring.analytics_feed.wants_recording = lambda: not _serves_only_scans(usage_lock, state_machine)
         if eager:
             peer.monitoring.probes.prestart()
         await _serve(settings, peer, requests, handover, is_temporary=usage_lock is not None)
@@ -199,19 +196,6 @@ async def _run(
     finally:
         if usage_watch is not None:
             usage_watch.cancel()
-
-
-def _serves_only_scans(lock: UsageLock, machine: ReplicatedState) -> bool:
-    """Return whether a peer that a command has started is still temporary, and runs no experiment."""
-    return not lock.is_permanent and all(task.orchestration.is_scan for task in machine.state.tasks.values())
-
-
-def _when_permanent(lock: UsageLock, action: Callable[[], None]) -> None:
-    """Call `action` as soon as a peer that a command has started is no longer temporary."""
-    if lock.is_permanent:
-        action()
-    else:
-        asyncio.get_running_loop().call_later(_SLOW_USAGE_POLL_SECONDS, _when_permanent, lock, action)
 
 
 async def _stop_when_unused(lock: UsageLock, machine: ReplicatedState, stop_requested: asyncio.Event) -> None:

@@ -46,11 +46,11 @@ from raftchaos.common.network.blocking_http import HttpEndpoint
 from raftchaos.common.records.formats import PEER_PROTOCOL
 from raftchaos.common.system.clock import Clock
 from raftchaos.peer.agent.data_directory import DataDirectory, StoredIdentity
-from raftchaos.peer.agent.proxy_config import listen_on
 from raftchaos.peer.config import PeerSettings
 from raftchaos.peer.lifecycle.handover import Handover
 from raftchaos.peer.lifecycle.peer_replica import PeerReplica
 from raftchaos.peer.security.identity import PeerIdentity
+from raftchaos.proxy.control.listening import listen_on
 
 _JOIN_RETRY_SECONDS: Final = 3.0  # A peer that has not been admitted by then asks again.
 _LOCAL_PEER_STARTUP_SECONDS: Final = 10.0  # How long to wait for the socket of a peer on the same machine.

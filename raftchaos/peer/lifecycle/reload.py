@@ -168,7 +168,7 @@ class Reloader:
     def _check_may_stop(self, temporary_proxies: Collection[str]) -> None:
         if temporary_proxies:
             raise Refused(
-                f"a reload would close the proxies of a running `raftchaos exec` or `raftchaos scan`: "
+                f"a reload would close the proxies of a running `raftchaos exec` or test run: "
                 f"{join_names(sorted(temporary_proxies))}",
                 hint="wait until that command has ended",
             )

@@ -44,8 +44,6 @@ class AnalyticsFeed:
         self._active_faults: dict[str, KnownFault] = {}
         self.on_bucket: Callable[[bytes], None] = lambda bucket: None
         """Called with each traffic bucket of the proxies."""
-        self.wants_recording: Callable[[], bool] = lambda: True
-        """Returns whether the proxies' traffic is a reason to start the analyst."""
         self.run_ended_at: Callable[[str], float | None] = lambda run: None
         """Returns the Unix time at which a run ended, according to the replicated state, or None if it is still active.
         """
@@ -68,7 +66,7 @@ class AnalyticsFeed:
                 self._analyst.send(FaultUpdate(tuple(self._active_faults.values()), complete=True), start=False)
             for bucket in self._proxy.take_buckets():
                 try:
-                    if self._analyst.is_started or (self.wants_recording() and _has_traffic(bucket)):
+                    if self._analyst.is_started or _has_traffic(bucket):
                         self._analyst.send(TrafficUpdate(bucket))
                     self._health.on_bucket(bucket)
                     self.on_bucket(bucket)

@@ -46,7 +46,6 @@ from raftchaos.common.records import formats
 from raftchaos.common.records.files import read_record, write_record
 from raftchaos.common.runs import RunId, RunStatus
 from raftchaos.experiments.evaluation.samples import TaskSample
-from raftchaos.experiments.results.scan_report import ScanReport
 from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES
 from raftchaos.experiments.state.tasks import Task
 from raftchaos.peer.agent.context import PeerContext
@@ -81,7 +80,6 @@ class _TaskObservations(NamedTuple):
     operations: tuple[RecordedOperation, ...]
     proxy_calls: tuple[RecordedOperation, ...]
     listen_addresses: Mapping[str, str]
-    scan: ScanReport | None
 
 
 def _copy_seconds(seconds_by_selector: TrafficBySelector) -> TrafficBySelector:
@@ -150,7 +148,6 @@ class ReportStore:
         # The tasks that existed when the latest bucket arrived.
         self._previous_tasks: frozenset[str] = frozenset()
         self._targets: dict[str, TargetsByRun] = {}  # By task.
-        self._scans: dict[str, ScanReport] = {}  # By task.
         self._pending_writes: deque[_TaskObservations] = deque()
         self._wake = asyncio.Event()
         self._lock = threading.Lock()  # Allows one writer at a time.
@@ -205,13 +202,6 @@ class ReportStore:
             seconds = self._load_seconds.setdefault(task, {}).setdefault(selector, deque(maxlen=MAX_RECORDED_SECONDS))
             seconds.append(TrafficSecond.from_bucket(started_ms, bucket, selector))
 
-    def keep_scan(self, task: str, scan: ScanReport) -> None:
-        """Keep the result of an unfinished scan. It enters the task's record if the cluster accepts its summary."""
-        self._scans[task] = scan
-        self._scans = {
-            task_id: stored_scan for task_id, stored_scan in self._scans.items() if task_id in self._peer.state.tasks
-        }
-
     def _now_ms(self) -> int:
         return int(self._peer.clock.wall() * 1000)
 
@@ -231,12 +221,10 @@ class ReportStore:
                 self._wake.set()
             self._load_seconds.pop(event.task, None)
             self._targets.pop(event.task, None)
-            self._scans.pop(event.task, None)
 
     def _observations_of(self, task: str, until_ms: int, state: ClusterState) -> _TaskObservations:
         """Return a copy of a task's raw data, which the worker thread can read while more data arrives."""
         self._cached_proxy_seconds = self._cached_proxy_seconds or _copy_seconds(self._proxy_seconds)
-        scan = self._scans.get(task)
         return _TaskObservations(
             task,
             until_ms,
@@ -247,7 +235,6 @@ class ReportStore:
             operations=self._operations.of(task),
             proxy_calls=self._proxy_calls.of(task),
             listen_addresses=self._listen_addresses(),
-            scan=scan if scan and scan.counts == state.tasks[task].scan_counts else None,
         )
 
     async def run(self) -> None:
@@ -315,9 +302,7 @@ class ReportStore:
             max_seconds,
             observations.listen_addresses,
         )
-        return replace(
-            summary, operations=observations.operations, proxy_calls=observations.proxy_calls, scan=observations.scan
-        )
+        return replace(summary, operations=observations.operations, proxy_calls=observations.proxy_calls)
 
     def _path(self, task: str) -> Path:
         return self._folder / f"{task}.msgpack"

@@ -9,5 +9,5 @@ independent of the protocol. Calls are reported only while a fault on the connec
 - `toxic` limits a fault that acts on bytes, such as `latency`, to the bytes of the selected calls.
 - `writes` describes what a write changes, and classifies its values.
 - `destinations` says where a mail, a message or an HTTP call goes.
-- `recorder` collects the trace of a proxy, and `value_search` tells it which calls carry a request's data.
+- `value_search` tells a scan which calls carry a request's data.
 """

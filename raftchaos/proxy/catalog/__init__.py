@@ -13,9 +13,8 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from raftchaos.proxy.spec.fault_parameters import ProxyFaultType
 
-SCAN: Final = "scan"
 REDIRECT: Final = "redirect"
-INTERNAL_FAULTS: Final = (REDIRECT, SCAN)
+INTERNAL_FAULTS: Final = (REDIRECT,)
 """The fault types that only raftchaos itself adds to an experiment. They are hidden from the catalog of faults."""
 ALL_PROXY_FAULTS: Final = tuple(sorted(file.name for file in iter_modules(__path__)))
 """All fault types that proxies implement, including the internal ones."""

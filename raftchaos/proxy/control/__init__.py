@@ -10,7 +10,7 @@ new one. If the main process is replaced, the new one *adopts* (takes control of
 
 Used by both processes:
 
-- `messages` defines the requests, the responses and their payloads, and `scan_messages` those of a scan.
+- `messages` defines the requests, the responses and their payloads.
 - `protocol` describes how messages are sent, and provides a blocking client.
 - `installation` identifies the code that a process runs.
 - `client` provides the asyncio client, and the channel that carries messages and file descriptors.
@@ -19,6 +19,7 @@ In the main process:
 
 - `interface` is how the other components control the proxy process.
 - `supervisor` starts or adopts the proxy process, pings it, and replaces it if it exits, hangs or is out of date.
+- `listening` creates the sockets of proxies, and `temporary_pool` the proxies for a captured program.
 - `draining` controls the replaced processes that still have connections, and `socket_paths` finds them.
 - `inherited` connects to the processes that have outlived the previous main process.
 - `redirect_watchdog` lists the redirects of all processes, and kills a frozen one that has any.

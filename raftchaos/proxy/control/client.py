@@ -36,7 +36,6 @@ from raftchaos.proxy.control.messages import (
     Telemetry,
 )
 from raftchaos.proxy.control.protocol import ANCILLARY_BUFFER_BYTES
-from raftchaos.proxy.control.scan_messages import ScanCommand, ScanReply
 from raftchaos.proxy.measurement.effects import Effects
 from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.spec.proxy_spec import NODE_LEASE, FaultSpec, ProxySpec
@@ -344,10 +343,6 @@ class ProxyClient:
     async def forget(self, key: str) -> None:
         """Discard the effect counters of a fault that has ended."""
         await self.call("forget", key)
-
-    async def exchange_scan(self, command: ScanCommand) -> ScanReply:
-        """Renew a scan, and replace its trial faults and fetch its trace if the command is an exchange."""
-        return await self.call("scan", command, ScanReply)
 
     async def telemetry(self) -> Telemetry:
         """Return the traffic buckets and log lines since the last call, and the traffic totals since the start.

@@ -22,7 +22,6 @@ from raftchaos.common.errors import FaultRefused, ProxyUnavailable, RaftchaosErr
 from raftchaos.common.system.clock import Clock
 from raftchaos.probes.traffic.merging import merge_totals
 from raftchaos.probes.traffic.traffic_totals import TrafficTotals
-from raftchaos.proxy.catalog import SCAN
 from raftchaos.proxy.control.client import ProxyClient
 from raftchaos.proxy.control.inherited import InheritedProcess
 from raftchaos.proxy.control.messages import Telemetry
@@ -184,20 +183,18 @@ class DrainingProcesses:
             ProxyUnavailable: A process does not respond.
         """
         for process in [process for process in self.processes if spec.proxy in process.proxies]:
-            if spec.fault == SCAN:
-                await self._refuse_if_connected(process, spec.proxy, "which a scan cannot observe")
-                continue
             try:
                 await process.call(lambda client: client.inject(spec))
             except FaultRefused as error:
-                await self._refuse_if_connected(process, spec.proxy, f"which refuses the fault ({error})")
+                await self._refuse_if_connected(process, spec.proxy, error)
 
-    async def _refuse_if_connected(self, process: DrainingProcess, proxy: str, reason: str) -> None:
+    async def _refuse_if_connected(self, process: DrainingProcess, proxy: str, refusal: FaultRefused) -> None:
         await process.refresh()
         if process.handle.is_alive and (connections := process.stats.get(proxy, ProxyStatistics()).active):
             raise FaultRefused(
                 f"the proxy {proxy} has connections from before the upgrade ({connections} open). They are relayed by "
-                f"the process of release {process.version}, {reason}; restart their clients, and try again"
+                f"the process of release {process.version}, which refuses the fault ({refusal}); "
+                "restart their clients, and try again"
             )
 
     async def revert(self, key: str) -> Effects:

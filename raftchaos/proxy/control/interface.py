@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from raftchaos.proxy.control.scan_messages import ScanCommand, ScanReply
 from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.spec.proxy_spec import NODE_LEASE, FaultSpec, ProxySpec
 from raftchaos.proxy.spec.redirects import DrainRequest, RedirectRules, RedirectSpec
@@ -85,15 +84,6 @@ class ProxyControl(Protocol):
 
     async def forget(self, key: str) -> None:
         """Drop the counters of a reverted fault. The call is idempotent."""
-        ...
-
-    async def exchange_scan(self, command: ScanCommand) -> ScanReply:
-        """Pass a message of a scan's client to the data plane.
-
-        Raises:
-            Refused: If a trial fault cannot be injected. The active ones are then unchanged.
-            ProxyUnavailable: If the data plane does not respond. The message may have arrived.
-        """
         ...
 
     async def add_proxy(self, proxy: ProxySpec, *sockets: HasFileno) -> None:

@@ -3,29 +3,34 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, Self
 
-from raftchaos.common.errors import HostEnvironmentError
+from raftchaos.common import limits
+from raftchaos.common.errors import HostEnvironmentError, ProxyUnavailable
 from raftchaos.common.subprocesses import spawn
 from raftchaos.common.system import portability
+from raftchaos.proxy.control.client import ProxyClient
 
 CONTROL_BUSY_TIMEOUT: Final = 30.0
 """Even a busy proxy process counts as hung after this long without a response."""
+_START_TIMEOUT_SECONDS: Final = 30.0  # This is long enough even for an overloaded machine.
 
 
 class ProxyProcessHandle:
     """A handle on a process. Its signals do not reach a later process with the same ID."""
 
-    def __init__(self, pid: int, popen: spawn.Process | None) -> None:
+    def __init__(self, pid: int, popen: spawn.Process | None, log_path: Path | None = None) -> None:
         """Open a handle on the process `pid`. Raises ProcessLookupError if the process does not exist.
 
         `popen` is None if the process was adopted.
         """
         self.pid = pid
         self._popen = popen
+        self._log_path = log_path
         self._exited = asyncio.Event()
         self._watch = portability.watch_exit(asyncio.get_running_loop(), pid, self._on_exit)
 
@@ -46,7 +51,25 @@ class ProxyProcessHandle:
                 )
         except OSError as error:
             raise HostEnvironmentError(f"cannot start the proxy process: {error}") from None
-        return cls(popen.pid, popen)
+        return cls(popen.pid, popen, log_path)
+
+    async def connect_when_ready(self, socket_path: Path) -> ProxyClient:
+        """Wait until a process that has just been started responds, and connect to it as its main process.
+
+        Raises:
+            ProxyUnavailable: The process has exited, or does not respond in time.
+        """
+        try:
+            async with asyncio.timeout(_START_TIMEOUT_SECONDS):
+                while self.is_alive:
+                    with contextlib.suppress(ProxyUnavailable):
+                        client = await ProxyClient.connect(socket_path)
+                        await client.hello()
+                        return client
+                    await asyncio.sleep(limits.CONTROL_RETRY_DELAY)
+        except TimeoutError:
+            raise ProxyUnavailable(f"the proxy process did not respond within {_START_TIMEOUT_SECONDS:g} s") from None
+        raise ProxyUnavailable(f"the proxy process exited during startup; see {self._log_path or 'its output'}")
 
     @property
     def is_alive(self) -> bool:

@@ -31,7 +31,6 @@ from raftchaos.common.system.portability import private_socket_credentials, shor
 from raftchaos.proxy.control.client import ControlChannel, close_all
 from raftchaos.proxy.control.installation import installation_id
 from raftchaos.proxy.control.messages import ControlRequest, ControlResponse, LeaseExtension, ProcessInfo, Telemetry
-from raftchaos.proxy.control.scan_messages import ScanCommand
 from raftchaos.proxy.runtime.data_plane import DataPlane
 from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec
 from raftchaos.proxy.spec.redirects import DrainRequest, RedirectRules, RedirectSpec
@@ -262,10 +261,6 @@ class ControlServer:
         """Discard the effect counters of the ended fault with the given key."""
         self._data_plane.fault_table.forget(argument)
         return None, []
-
-    async def _do_scan(self, argument: ScanCommand, fds: list[int]) -> HandlerResult:
-        """Renew a scan, and replace its trial faults and return its trace if the command is an exchange."""
-        return self._data_plane.exchange_scan(argument), []
 
     async def _do_cells(self, argument: None, fds: list[int]) -> HandlerResult:
         """Return the unsent per-second traffic statistics ("cells") and log lines, along with the traffic totals."""

@@ -44,7 +44,6 @@ from raftchaos.proxy.control.interface import HasFileno
 from raftchaos.proxy.control.messages import Telemetry
 from raftchaos.proxy.control.process_handle import CONTROL_BUSY_TIMEOUT, ProxyProcessHandle
 from raftchaos.proxy.control.redirect_watchdog import RedirectWatchdog
-from raftchaos.proxy.control.scan_messages import ScanCommand, ScanReply
 from raftchaos.proxy.control.socket_paths import draining_socket_path, draining_socket_paths
 from raftchaos.proxy.measurement.effects import Effects, merge_effects, merge_effects_by_key
 from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
@@ -53,7 +52,6 @@ from raftchaos.proxy.spec.redirects import DrainRequest, RedirectRules, Redirect
 
 CONTROL_PING_INTERVAL: Final = 1.0
 """The main process checks this often whether the proxy process responds."""
-_START_TIMEOUT_SECONDS: Final = 30.0  # This is long enough even for an overloaded machine.
 _MAX_RESTART_BACKOFF_SECONDS: Final = 2.0  # This caps the pause between restarts of a process that keeps failing.
 
 T = TypeVar("T")
@@ -324,7 +322,7 @@ class ProxySupervisor:
         async with self._start_lock:
             self._child = ProxyProcessHandle.start(self._socket_path, self._log_path, self._arguments)
             try:
-                client = await self._connect_when_ready(self._child)
+                client = await self._child.connect_when_ready(self._socket_path)
                 await self._restore_state(client)
             except BaseException:
                 child = self._child
@@ -332,17 +330,6 @@ class ProxySupervisor:
                 await child.wait_or_kill(0.0)
                 raise
             self._set_client(client)
-
-    async def _connect_when_ready(self, child: ProxyProcessHandle) -> ProxyClient:
-        try:
-            async with asyncio.timeout(_START_TIMEOUT_SECONDS):
-                while child.is_alive:
-                    with contextlib.suppress(ProxyUnavailable):
-                        return await self._connect()
-                    await asyncio.sleep(limits.CONTROL_RETRY_DELAY)
-        except TimeoutError:
-            raise ProxyUnavailable(f"the proxy process did not respond within {_START_TIMEOUT_SECONDS:g} s") from None
-        raise ProxyUnavailable(f"the proxy process exited during startup; see {self._log_path or 'its log'}")
 
     async def _connect(self) -> ProxyClient:
         client = await ProxyClient.connect(self._socket_path)
@@ -537,10 +524,6 @@ class ProxySupervisor:
         if self._client is not None:
             await self._client.forget(key)
         await self._draining.forget(key)
-
-    async def exchange_scan(self, command: ScanCommand) -> ScanReply:
-        """Pass a message of a scan's client to the proxy process. Raises Refused or ProxyUnavailable."""
-        return await self._require_client().exchange_scan(command)
 
     # ---- Proxies
 

@@ -318,6 +318,8 @@ class TrafficFault(ABC):
 
     type: ClassVar[str]
     """The name of the fault in experiment documents. A subclass that defines it is registered in `FAULTS`."""
+    acts_on_traffic: ClassVar[bool] = True
+    """Whether the fault is attached to connections. Without any such fault, they stay on their fast paths."""
     event_type: ClassVar[str] = "fault"
     """The event type under which the traffic statistics count the fault's actions."""
     event_counter: ClassVar[str] = "affected"
@@ -363,14 +365,6 @@ class TrafficFault(ABC):
         """The selector of the calls to which the fault is limited, or None if it is not limited to single calls."""
         self.affected_call_count = 0
         """The number of calls that the fault has affected while calls were being tracked."""
-
-    def parts_on(self, proxy: str, now: float) -> Sequence[TrafficFault]:
-        """Return the faults to attach to the connections of one proxy now. A composite fault returns its components."""
-        return (self,)
-
-    def next_switch_at(self, now: float) -> float:
-        """Return the time at which `parts_on` will next change by itself."""
-        return NEVER
 
     def on_replaced(self) -> None:  # noqa: B027 - most faults do not need it
         """Prepare for being replaced by another fault. Unlike a revert, a replacement must not close any connection."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import ClassVar
 
 from raftchaos.proxy.catalog.redirect import RedirectParameters
@@ -10,15 +9,13 @@ from raftchaos.proxy.engine.toxic import ClientInfo, Toxic, TrafficFault
 
 
 class Redirect(TrafficFault):
-    """A composite fault without parts, which leaves all connections on their fast paths."""
+    """A fault that leaves all connections on their fast paths."""
 
     type: ClassVar[str] = "redirect"
+    acts_on_traffic: ClassVar[bool] = False
 
     def __init__(self, parameters: RedirectParameters, seed: int) -> None:
         super().__init__(parameters, seed)
-
-    def parts_on(self, proxy: str, now: float) -> Sequence[TrafficFault]:
-        return ()
 
     def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic | None:
         return None

@@ -2,5 +2,5 @@
 
 - `proxy_statistics` has the counters of each proxy, and `effects` names those of faults that other code reads.
 - `coverage` says how much of its target a fault affected, and `coverage_text` words the gaps.
-- `calls` has the calls that a scan records, and `scan_obstacles` the reasons for which a node gives up a scan.
+- `calls` has the calls that a scan records.
 """

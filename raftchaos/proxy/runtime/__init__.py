@@ -11,7 +11,6 @@ The modules, starting with the highest level:
 
 - `data_plane` is the root object, with the timers for leases, pulses (faults that switch on and off) and statistics.
 - `fault_table` records which faults are active, under which lease, and what they have done.
-- `scans` carries out the commands of a scan on all of its proxies at once.
 - `redirects` owns the rules that redirect a running program to a proxy, and closes its connections afterwards.
 - `http_guard` checks that redirected connections are HTTP, if that was stated. `http_query` asks a server.
 - `callers` looks up the user who opened a redirected connection.

@@ -16,7 +16,7 @@ import asyncio
 import contextlib
 import socket
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Final
 
@@ -24,11 +24,9 @@ from raftchaos.common import limits
 from raftchaos.common.errors import UnsupportedFormat, UsageError
 from raftchaos.common.system import portability
 from raftchaos.common.system.clock import Clock
-from raftchaos.proxy.catalog.scan import is_proxy_group
-from raftchaos.proxy.control.scan_messages import ScanCommand, ScanReply
 from raftchaos.proxy.engine.delay_queue import BufferBudget
+from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.faults import FAULTS
-from raftchaos.proxy.faults.scan import Scan
 from raftchaos.proxy.measurement.aggregator import TrafficAggregator
 from raftchaos.proxy.measurement.calls import take_call_log
 from raftchaos.proxy.measurement.effects import Effects
@@ -41,7 +39,6 @@ from raftchaos.proxy.runtime.fault_table import FaultTable
 from raftchaos.proxy.runtime.listener import TcpResetCounter
 from raftchaos.proxy.runtime.proxy import ProxyServer
 from raftchaos.proxy.runtime.redirects import HostedRedirect
-from raftchaos.proxy.runtime.scans import ScanTarget, execute_scan_command
 from raftchaos.proxy.runtime.splice import SplicePoller
 from raftchaos.proxy.runtime.timers import create_timer_heap
 from raftchaos.proxy.spec.proxy_spec import NODE_LEASE, FaultSpec, ProxySpec
@@ -53,10 +50,16 @@ _MAX_BUCKET_BYTES_PER_RESPONSE: Final = limits.MAX_CONTROL_FRAME_BYTES - limits.
 
 
 class DataPlane:
-    """All proxies of the process, and the faults on them."""
+    """All proxies of the process, and the faults on them.
 
-    def __init__(self, clock: Clock) -> None:
+    Args:
+        further_faults: Returns the faults of a proxy that are not in the table, given its name. Whoever supplies them
+            must end them in time, and call `apply_further_faults` when they change.
+    """
+
+    def __init__(self, clock: Clock, further_faults: Callable[[str], Sequence[TrafficFault]] = lambda _: ()) -> None:
         self.clock = clock
+        self._further_faults = further_faults
         self.budget = BufferBudget()
         self.timers = create_timer_heap(clock.boot)
         self.splices = SplicePoller() if portability.IS_LINUX else None
@@ -95,7 +98,6 @@ class DataPlane:
             _close_all(sockets)
             if spec.is_temporary and existing_proxy.spec.listen == spec.listen:
                 existing_proxy.set_upstream(spec)
-                self._update_faults(existing_proxy, self.clock.boot())  # A new owner may have a scan.
             elif existing_proxy.spec.has_same_settings(spec):
                 existing_proxy.spec = spec
             else:
@@ -115,8 +117,7 @@ class DataPlane:
         proxy = ProxyServer(spec, sockets, self, port_map, callers)
         await proxy.start()
         self.proxies[spec.name] = proxy
-        if spec.group:  # The proxy joins a running scan before its owner learns its address.
-            self._update_faults(proxy, self.clock.boot())
+        self._apply_if_changed(proxy, self.clock.boot())  # No client knows the address yet.
         return proxy.address
 
     async def remove_proxy(self, name: str) -> None:
@@ -245,32 +246,19 @@ class DataPlane:
         """Revert faults, and return their effects by key."""
         return self.fault_table.revert(*keys)
 
-    def exchange_scan(self, command: ScanCommand) -> ScanReply:
-        """Carry out a command of a scan. Raises FaultRefused or UsageError, and then leaves its faults unchanged."""
+    def apply_further_faults(self) -> None:
+        """Update the proxies whose `further_faults` have changed."""
         now = self.clock.boot()
-        self.fault_table.expire(now)
-        entries = self.fault_table.faults_of_run(command.key_prefix)
-        scans = {entry.spec.proxy: entry.fault for entry in entries if isinstance(entry.fault, Scan)}
-        targets = [
-            ScanTarget(scan, [proxy.spec.name for proxy in self._proxies_of(target)]) for target, scan in scans.items()
-        ]
+        for proxy in self.proxies.values():
+            self._apply_if_changed(proxy, now)
 
-        def update_proxies() -> None:
-            for target in scans:
-                self._apply_changed_parts(target, now)
+    def _apply_if_changed(self, proxy: ProxyServer, now: float) -> None:
+        faults = self._faults_on(proxy.spec.name, now)
+        if faults != proxy.injected_faults:
+            proxy.set_faults(faults)
 
-        return execute_scan_command(targets, command, now, update_proxies)
-
-    def _apply_changed_parts(self, target: str, now: float) -> None:
-        """Update a proxy or a group of proxies after a composite fault may have changed its parts.
-
-        That happens many times per second, so the connections are updated only if their list of faults has changed.
-        """
-        for proxy in self._proxies_of(target):
-            faults = self.fault_table.faults_on(proxy.spec.name, now, proxy.spec.group)
-            if faults != proxy.injected_faults:
-                proxy.set_faults(faults)
-        self._schedule_pulse(target, now)
+    def _faults_on(self, name: str, now: float) -> list[TrafficFault]:
+        return [*self.fault_table.faults_on(name, now), *self._further_faults(name)]
 
     def stats(self) -> dict[str, ProxyStatistics]:
         """Return the counters of each proxy, by name."""
@@ -327,35 +315,20 @@ class DataPlane:
         if self.splices is not None:
             self.splices.close()
 
-    def _proxies_of(self, target: str) -> list[ProxyServer]:
-        """Return the proxy with this name if it exists, or the members of the group with this name."""
-        if is_proxy_group(target):
-            return [proxy for proxy in self.proxies.values() if proxy.spec.group == target]
-        return [self.proxies[target]] if target in self.proxies else []
-
-    def _on_faults_changed(self, target: str) -> None:
+    def _on_faults_changed(self, name: str) -> None:
         # Use the same time throughout. Otherwise, a pulse that switches in between would be missed.
         now = self.clock.boot()
-        for proxy in self._proxies_of(target):
-            self._update_faults(proxy, now)
-        self._schedule_pulse(target, now)
-        if redirect := self._redirects.get(target):
-            if self.fault_table.entries_on(target):
+        entries = self.fault_table.entries_on(name)
+        if (proxy := self.proxies.get(name)) is not None:
+            proxy.must_be_http = name in self._redirects and any(entry.spec.must_be_http for entry in entries)
+            proxy.forbids_link_local = any(entry.spec.forbids_link_local for entry in entries)
+            proxy.set_faults(self._faults_on(name, now))
+        self._schedule_pulse(name, now)
+        if redirect := self._redirects.get(name):
+            if self.fault_table.entries_on(name):
                 redirect.on_fault_injected()
             else:
-                self._end_redirect(target)
-
-    def _update_faults(self, proxy: ProxyServer, now: float) -> None:
-        """Apply the current faults to a proxy. A scan gives way to any other fault, which would falsify its results."""
-        name = proxy.spec.name
-        entries = self.fault_table.entries_on(name, proxy.spec.group)
-        proxy.must_be_http = name in self._redirects and any(entry.spec.must_be_http for entry in entries)
-        proxy.forbids_link_local = any(entry.spec.forbids_link_local for entry in entries)
-        if len(entries) > 1:
-            for entry in entries:
-                if isinstance(entry.fault, Scan):
-                    entry.fault.on_other_fault(name)
-        proxy.set_faults(self.fault_table.faults_on(name, now, proxy.spec.group))
+                self._end_redirect(name)
 
     def _schedule_pulse(self, name: str, now: float) -> None:
         """Set the timer for the next time at which a proxy's faults switch on or off after `now`."""

@@ -6,8 +6,7 @@ process runs. When a lease expires, its faults end permanently, even if the leas
 that changes the table and takes `now` checks the leases first.
 
 A fault's *effect* is a set of named counters that report what it has done. A *pulse* switches a fault on and off
-repeatedly; the fault stays in the table while it is off. A *composite* fault consists of several other faults, its
-*parts*.
+repeatedly; the fault stays in the table while it is off.
 
 The table has no clock: callers pass the time in CLOCK_BOOTTIME seconds.
 """
@@ -23,7 +22,6 @@ from raftchaos.common import limits
 from raftchaos.common.counters.histogram import LogHistogram
 from raftchaos.common.errors import FaultRefused
 from raftchaos.common.schema.fault_type import Pulse
-from raftchaos.proxy.catalog.scan import is_proxy_group
 from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.measurement.effects import Effects, merge_effects
 from raftchaos.proxy.spec.proxy_spec import LEASES, NODE_LEASE, FaultSpec
@@ -119,35 +117,22 @@ class FaultTable:
 
     # ---- Queries
 
-    def entries_on(self, *targets: str | None) -> list[ActiveFault]:
-        """Return the faults on these proxies or groups of proxies, oldest first. None matches no fault."""
-        return [entry for entry in self._active.values() if entry.spec.proxy in targets]
+    def entries_on(self, proxy: str) -> list[ActiveFault]:
+        """Return the faults on a proxy, oldest first."""
+        return [entry for entry in self._active.values() if entry.spec.proxy == proxy]
 
-    def faults_on(self, proxy: str, now: float, group: str | None = None) -> list[TrafficFault]:
-        """Return the faults that are switched on at a proxy, with composite faults replaced by their active parts.
-
-        The faults are sorted by their `order` attribute, and then by time of injection.
-
-        Args:
-            group: The group to which the proxy belongs, if any. The faults on that group are included.
-        """
-        faults = [entry.fault for entry in self.entries_on(proxy, group) if entry.is_on(now)]
-        return [part for fault in sorted(faults, key=lambda fault: fault.order) for part in fault.parts_on(proxy, now)]
-
-    def faults_of_run(self, key_prefix: str) -> list[ActiveFault]:
-        """Return the active faults of a run.
-
-        Their keys have the form `<key_prefix>@<proxy>`.
-        """
-        return [entry for key, entry in self._active.items() if key == f"{key_prefix}@{entry.spec.proxy}"]
+    def faults_on(self, proxy: str, now: float) -> list[TrafficFault]:
+        """Return the faults that act on a proxy's traffic now, sorted by `order` and then by time of injection."""
+        faults = [entry.fault for entry in self.entries_on(proxy) if entry.is_on(now) and entry.fault.acts_on_traffic]
+        return sorted(faults, key=lambda fault: fault.order)
 
     def next_switches(self, now: float) -> dict[str, float]:
-        """Return, by proxy, the next time at which a pulse or a part of a composite fault switches on or off."""
+        """Return, by proxy, the next time at which a pulse switches on or off."""
         switch_times: dict[str, float] = {}
         for entry in self._active.values():
-            proxy = entry.spec.proxy
-            switch_at = (entry.schedule or entry.fault).next_switch_at(now)
-            if switch_at != math.inf:
+            if entry.schedule is not None:
+                proxy = entry.spec.proxy
+                switch_at = entry.schedule.next_switch_at(now)
                 switch_times[proxy] = min(switch_at, switch_times.get(proxy, switch_at))
         return switch_times
 
@@ -260,7 +245,7 @@ class FaultTable:
             return
         if spec.key in self._ended_keys:
             raise FaultRefused(f"{spec.key} has already ended and cannot be injected again")
-        if spec.proxy not in proxies and not is_proxy_group(spec.proxy):
+        if spec.proxy not in proxies:
             raise FaultRefused(f"there is no proxy {spec.proxy!r} on this node")
         fault_class = self._fault_classes.get(spec.fault)
         if fault_class is None:

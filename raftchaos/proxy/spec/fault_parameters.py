@@ -224,10 +224,6 @@ class ProxyParameters(FaultParameters):
         """
         return list(available) if self.proxy is None else list(self.proxy)
 
-    def target_groups(self) -> list[str]:
-        """Return the names of the targeted groups of proxies. Only the internal fault `scan` has any."""
-        return []
-
 
 class ConnectionFaultParameters(ProxyParameters):
     """The parameters of a fault that affects whole connections, regardless of their protocol."""

@@ -24,7 +24,6 @@ from raftchaos.common.network.address import (
 from raftchaos.common.records.record import Record
 from raftchaos.common.schema.fault_type import REDIRECT_PARAMETERS, Parameters
 from raftchaos.common.schema.names import is_proxy_name
-from raftchaos.proxy.catalog.scan import proxy_group
 from raftchaos.proxy.spec.kubelet_probes import KubeletProbe
 
 NODE_LEASE: Final = "node"
@@ -131,8 +130,8 @@ class ProxySpec(Record, frozen=True, forbid_unknown_fields=False):
     All proxies for the same pod and port form a group, with one proxy per destination host. Each connection is handed
     to the proxy whose host the client names in its TLS ClientHello.
     """
-    owner: str = ""
-    """The ID of the client that owns this proxy, if the proxy is temporary."""
+    is_temporary: bool = False
+    """Whether the proxy serves a captured program. Its upstream may then change, and may be a Unix socket."""
     extra_cas: tuple[str, ...] = ()
     """For a temporary proxy, the files with the CAs that it trusts in addition to the system's."""
     forward_proxy: str = ""
@@ -150,19 +149,9 @@ class ProxySpec(Record, frozen=True, forbid_unknown_fields=False):
         return structs.replace(other, forbidden_ports=self.forbidden_ports) == self
 
     @property
-    def is_temporary(self) -> bool:
-        """Whether the proxy serves a captured program. Its upstream may then change, and may be a Unix socket."""
-        return bool(self.owner)
-
-    @property
     def unix_upstream(self) -> str | None:
         """The name of the Unix socket to which a temporary proxy forwards, or None if the upstream uses TCP."""
         return unix_socket_name(self.upstream) if self.is_temporary else None
-
-    @property
-    def group(self) -> str | None:
-        """The name by which a scan targets this proxy together with all others of its owner, or None if it has none."""
-        return proxy_group(self.owner) if self.owner else None
 
     @property
     def detects_pinning(self) -> bool:
@@ -181,7 +170,7 @@ class FaultSpec(Record, frozen=True, forbid_unknown_fields=False):
     fault: Text
     """The fault's type."""
     proxy: Text
-    """The name of the proxy. The fault `scan` may instead have the name of a group of proxies."""
+    """The name of the proxy."""
     parameters: dict[str, Any]
     """The fault's parameters, with the names that experiment documents use."""
     seed: int

@@ -8,9 +8,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftchaos.experiments.results.finding_details import FindingDetails
 from raftchaos.scan.advice import java, node, python, sqlite
 from raftchaos.scan.advice.model import SQL, Advice, Library
+from raftchaos.scan.results.finding_details import FindingDetails
 from raftchaos.scan.results.scan_result import Dependency, Finding, Problem
 
 ADVICE_BY_LANGUAGE: Final = {

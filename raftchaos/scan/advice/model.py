@@ -53,7 +53,7 @@ class Advice:
     """The protocols with which the code works, if those are not all that its libraries have in common."""
     problems: tuple[Problem, ...]
     text: str
-    """Full sentences that make sense without the code, which a peer does not store."""
+    """Full sentences that make sense without the code."""
     snippet: str | tuple[str, ...]
     """One block of code or several. Names in capitals, such as `TIMEOUT_MS`, stand for the user's own values."""
     is_example: bool = False

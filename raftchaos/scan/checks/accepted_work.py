@@ -18,7 +18,7 @@ from __future__ import annotations
 from http import HTTPStatus
 from typing import Final
 
-from raftchaos.experiments.report.text import format_duration
+from raftchaos.reports.text import format_duration
 from raftchaos.scan.checks.framework import later_damage
 from raftchaos.scan.checks.framework.check import (
     Check,

@@ -20,8 +20,7 @@ from dataclasses import replace
 from typing import Final
 
 from raftchaos.common.text import format_names
-from raftchaos.experiments.report.text import format_duration
-from raftchaos.proxy.spec.trials import TrialFault
+from raftchaos.reports.text import format_duration
 from raftchaos.scan.checks.framework import later_damage
 from raftchaos.scan.checks.framework.check import Check, JobCheck, Judgment, Plan, Weakness
 from raftchaos.scan.checks.framework.lasting_change import describe_lasting_change, judge_deviations
@@ -34,6 +33,7 @@ from raftchaos.scan.model.cases import Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.profiles import JobCall, RequestProfile
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.settings import WorkerSettings
+from raftchaos.scan.model.trace import TrialFault
 from raftchaos.scan.model.trials import ProcedureName
 from raftchaos.scan.planning import after_response, faults
 from raftchaos.scan.planning.background import BackgroundCall

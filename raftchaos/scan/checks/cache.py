@@ -25,8 +25,8 @@ from typing import Final
 
 from raftchaos.common.records.record import Text
 from raftchaos.common.text import format_names
-from raftchaos.experiments.report.text import format_duration
 from raftchaos.proxy.results.calls import CallKind, CallOutcome, CallProtocol
+from raftchaos.reports.text import format_duration
 from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.checks.framework.lasting_change import LastingChange, harm_of
 from raftchaos.scan.history.aftermath import Deviations, WrongResponse

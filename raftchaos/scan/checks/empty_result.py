@@ -14,8 +14,8 @@ from http import HTTPStatus
 from typing import Final
 
 from raftchaos.common.records.record import Count, Integer
-from raftchaos.experiments.report.text import count_of
 from raftchaos.proxy.results.calls import CallKind, CallProtocol
+from raftchaos.reports.text import count_of
 from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import surely_writes

@@ -13,9 +13,8 @@ from collections import Counter
 from typing import Final
 
 from raftchaos.common.records.record import Count, Finite
-from raftchaos.experiments.report.text import count_of, format_duration
 from raftchaos.proxy.results.calls import CallKind, CallOutcome, CallProtocol
-from raftchaos.proxy.spec.trials import TrialFault
+from raftchaos.reports.text import count_of, format_duration
 from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import NOT_A_WRITE
@@ -24,6 +23,7 @@ from raftchaos.scan.model.cases import Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
 from raftchaos.scan.model.protocols import traits_of
+from raftchaos.scan.model.trace import TrialFault
 from raftchaos.scan.model.transactions import may_write
 from raftchaos.scan.model.trials import Impact, ProcedureName, Trial
 from raftchaos.scan.planning.faults import MIN_REFUSALS

@@ -12,8 +12,8 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final
 
-from raftchaos.experiments.report.text import format_duration
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome
+from raftchaos.reports.text import format_duration
 from raftchaos.scan.checks.framework.check import Judgment
 from raftchaos.scan.checks.framework.repetition_check import (
     UNKNOWN_RESULT,

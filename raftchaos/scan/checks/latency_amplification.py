@@ -15,15 +15,15 @@ from collections.abc import Iterable
 from typing import Final
 
 from raftchaos.common.records.record import Count, Finite, Text
-from raftchaos.experiments.report import fixes
 from raftchaos.proxy.results.calls import Call, CallKind
-from raftchaos.proxy.spec.trials import TrialFault
+from raftchaos.reports import fixes
 from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import WHOLE_DEPENDENCY, Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
 from raftchaos.scan.model.protocols import traits_of
+from raftchaos.scan.model.trace import TrialFault
 from raftchaos.scan.model.trials import Impact, Trial
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding

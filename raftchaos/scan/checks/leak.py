@@ -17,8 +17,8 @@ from typing import Final
 
 from raftchaos.common.records.record import Count, Texts
 from raftchaos.common.text import format_names
-from raftchaos.experiments.report.text import format_duration
 from raftchaos.proxy.results.calls import CallKind
+from raftchaos.reports.text import format_duration
 from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.checks.framework.lasting_change import LastingChange
 from raftchaos.scan.history.effects import count_calls, has_abandoned_transaction, names_of

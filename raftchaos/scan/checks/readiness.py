@@ -9,12 +9,12 @@ need.
 
 from __future__ import annotations
 
-from raftchaos.experiments.report.text import format_duration
-from raftchaos.experiments.results.scan_report import Criticality
+from raftchaos.reports.text import format_duration
 from raftchaos.scan.checks.framework.check import DeploymentCheck, Judgment, Weakness
 from raftchaos.scan.history.deployments import DeploymentEvent, ReadinessHistory, reports_ready
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.model.criticality import Criticality
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding
 from raftchaos.scan.wording.sentences import describe_outcome, request_label

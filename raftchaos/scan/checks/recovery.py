@@ -17,9 +17,9 @@ from __future__ import annotations
 from typing import Final
 
 from raftchaos.common.records.record import Count, Finite, Integer, Text
-from raftchaos.experiments.report import fixes
-from raftchaos.experiments.report.text import count_of, format_duration
 from raftchaos.proxy.results.calls import CallKind, CallOutcome
+from raftchaos.reports import fixes
+from raftchaos.reports.text import count_of, format_duration
 from raftchaos.scan.checks.framework.check import Check, Evidence, JobCheck, Judgment, Plan, Weakness
 from raftchaos.scan.checks.framework.lasting_change import (
     LastingChange,

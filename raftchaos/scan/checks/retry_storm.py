@@ -17,9 +17,9 @@ from itertools import pairwise
 from typing import Final
 
 from raftchaos.common.records.record import Count, Finite
-from raftchaos.experiments.report import fixes
-from raftchaos.experiments.report.text import format_duration
 from raftchaos.proxy.results.calls import CONNECT_CALL, Call, CallKind, CallOutcome, CallProtocol
+from raftchaos.reports import fixes
+from raftchaos.reports.text import format_duration
 from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.requests import History

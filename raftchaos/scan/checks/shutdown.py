@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from http import HTTPStatus
 
-from raftchaos.experiments.report.text import format_duration
+from raftchaos.reports.text import format_duration
 from raftchaos.scan.checks.framework.check import DeploymentCheck, Judgment, Weakness, on_development_server
 from raftchaos.scan.history.deployments import DeploymentEvent, StopHistory
 from raftchaos.scan.model import harms

@@ -12,13 +12,13 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.experiments.report.text import format_duration
-from raftchaos.experiments.results.scan_report import Criticality
+from raftchaos.reports.text import format_duration
 from raftchaos.scan.checks.framework.check import DeploymentCheck, Judgment, Weakness
 from raftchaos.scan.checks.framework.lasting_change import harm_of
 from raftchaos.scan.history.aftermath import CallOrigin
 from raftchaos.scan.history.deployments import DeploymentEvent, StartHistory
 from raftchaos.scan.model import harms
+from raftchaos.scan.model.criticality import Criticality
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning.deployments import SWEEP_FACTOR
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding

@@ -36,9 +36,9 @@ from typing import Final
 
 from raftchaos.common.records.record import Finite, Texts
 from raftchaos.common.text import format_names
-from raftchaos.experiments.report import fixes
-from raftchaos.experiments.report.text import format_duration
 from raftchaos.proxy.results.calls import Call, CallKind
+from raftchaos.reports import fixes
+from raftchaos.reports.text import format_duration
 from raftchaos.scan.checks.framework.check import Check, Evidence, JobCheck, Judgment, Plan, Weakness
 from raftchaos.scan.history.aftermath import CallOrigin
 from raftchaos.scan.history.claims import Claim, claim_of

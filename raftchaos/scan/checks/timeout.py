@@ -15,9 +15,9 @@ from __future__ import annotations
 from dataclasses import replace
 
 from raftchaos.common.records.record import Finite
-from raftchaos.experiments.report import fixes
-from raftchaos.experiments.report.text import format_duration
 from raftchaos.proxy.results.calls import CallKind
+from raftchaos.reports import fixes
+from raftchaos.reports.text import format_duration
 from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model import harms

@@ -11,8 +11,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.experiments.report.text import format_duration
 from raftchaos.proxy.results.calls import CallProtocol
+from raftchaos.reports.text import format_duration
 from raftchaos.scan.checks.framework.check import JobCheck, Judgment, Weakness
 from raftchaos.scan.history.jobs import WorkerFault, WorkerState, WorkerTrialResult
 from raftchaos.scan.model import harms

@@ -24,8 +24,8 @@ from typing import Final
 
 from msgspec import structs
 
-from raftchaos.experiments.report.text import format_duration
 from raftchaos.proxy.results.calls import Call, CallOutcome, CallProtocol, ConditionKind
+from raftchaos.reports.text import format_duration
 from raftchaos.scan.checks.framework.check import Judgment, Weakness
 from raftchaos.scan.checks.framework.repetition_check import (
     NOTHING_STORED,

@@ -12,7 +12,7 @@ from http import HTTPStatus
 from typing import Final
 
 from raftchaos.common.records.record import Integer
-from raftchaos.experiments.report import fixes
+from raftchaos.reports import fixes
 from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model import harms

@@ -9,7 +9,6 @@ from contextlib import AbstractAsyncContextManager
 from msgspec.structs import replace
 
 from raftchaos.proxy.results.calls import CallProtocol
-from raftchaos.proxy.spec.trials import Trace, TrialFault
 from raftchaos.scan.databases.broker import BrokerEntries, BrokerRefused, read_entries
 from raftchaos.scan.databases.passwords import Passwords
 from raftchaos.scan.databases.reader import Database, LockFailed
@@ -17,6 +16,7 @@ from raftchaos.scan.databases.server import DatabaseServer, ServerAddress
 from raftchaos.scan.databases.snapshots import Snapshot, TableSnapshot
 from raftchaos.scan.inputs.plan import ScanNotice
 from raftchaos.scan.model.rows import DatabaseAccess, LimitedTable, TableKey, TableLimit, UnreadReason
+from raftchaos.scan.model.trace import Trace, TrialFault
 from raftchaos.scan.proxies.session import ScanSession
 
 

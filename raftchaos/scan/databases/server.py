@@ -36,7 +36,6 @@ _MIN_FREE_CONNECTIONS: Final = 10
 """This is the default size of many pools, which open most of their connections only under load."""
 _MAX_FAILURES: Final = 3
 """The number of readings in a row that may fail. Each may have waited for a timeout."""
-_RENEWAL_SECONDS: Final = limits.SCAN_LEASE / 10
 _MAX_MESSAGE_LENGTH: Final = 200
 _DATABASE_COMMAND: Final = re.compile(r"(?i)\s*(?:DROP|CREATE|ALTER)\s+DATABASE\b")
 _LONG_NUMBER: Final = re.compile(r"\d{3,}")
@@ -285,9 +284,9 @@ async def _leased_lock(
 
     async def renew_until_released() -> None:
         last_renewal_at = now() + seconds - lease_seconds
-        while now() + _RENEWAL_SECONDS <= last_renewal_at:
+        while now() + limits.SCAN_RENEWAL_INTERVAL <= last_renewal_at:
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(is_released.wait(), _RENEWAL_SECONDS)
+                await asyncio.wait_for(is_released.wait(), limits.SCAN_RENEWAL_INTERVAL)
                 return
             await _abortable(connection, connection.execute, "SELECT 1")
 

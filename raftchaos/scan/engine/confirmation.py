@@ -8,11 +8,11 @@ from collections.abc import Callable, Hashable, Sequence
 from enum import Enum, auto
 from typing import Any, Final, NamedTuple
 
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.checks.framework.check import CheckErrors, Judgment, Weakness
 from raftchaos.scan.engine.screening import Screening
 from raftchaos.scan.engine.trial_log import Cleared, Examined, Refutation, Seen, Suspected, TrialLog, fingerprint
 from raftchaos.scan.model.cases import AnyHistory, Gap
+from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.proxies.tracer import now
 from raftchaos.scan.workloads.base import Workload
 

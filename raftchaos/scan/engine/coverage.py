@@ -13,13 +13,13 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from raftchaos.experiments.results.scan_report import CaseStatus
 from raftchaos.scan.checks.framework.lasting_change import WORK_STOPPED
 from raftchaos.scan.engine.findings import root_causes
 from raftchaos.scan.engine.trial_log import Conclusion, Conclusions, is_suspicion
 from raftchaos.scan.model.cases import (
     AnyTrial,
     Case,
+    CaseStatus,
     Exemption,
     Gap,
     GapKind,

@@ -13,8 +13,6 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from raftchaos.common.errors import ScanEnded
-from raftchaos.experiments.results.scan_report import CaseStatus
 from raftchaos.scan.checks.framework.check import BaseCheck, DeploymentCheck
 from raftchaos.scan.engine.context import ScanContext
 from raftchaos.scan.engine.coverage import Coverage
@@ -25,7 +23,8 @@ from raftchaos.scan.engine.progress import FindingAnnouncer
 from raftchaos.scan.engine.suspects import trials_to_run_alone
 from raftchaos.scan.engine.trial_log import conclude
 from raftchaos.scan.model.accepted_entries import Acceptance
-from raftchaos.scan.model.cases import AnyHistory, Case, Gap, GapKind, ScanStopped
+from raftchaos.scan.model.cases import AnyHistory, Case, CaseStatus, Gap, GapKind, ScanStopped
+from raftchaos.scan.proxies.session import ScanEnded
 from raftchaos.scan.proxies.tracer import now
 from raftchaos.scan.recording.entries import Occasion
 from raftchaos.scan.results.progress import ScanEvent
@@ -103,7 +102,7 @@ class Engine:
         self._cancelled.set()
 
     async def run(self) -> ScanResult:
-        """Scan, revert all faults, and return the result. It is partial after a cancellation, a halt or a timeout."""
+        """Scan, revert all faults, and return the result. It is partial after a cancellation or a timeout."""
         self._context.deadline = now() + self._context.budget_seconds
         first = await self._run_loop(self._first_loop)
         if self._deployment_loop is None:
@@ -149,7 +148,7 @@ class Engine:
             task.cancel()
             cancellation.cancel()
             await asyncio.wait([task, cancellation])
-            with contextlib.suppress(ScanEnded):  # The peer has reverted the faults in that case.
+            with contextlib.suppress(ScanEnded):  # The faults end with their lease in that case.
                 await loop.workload.tracer.revert_all()
         if task.cancelled():
             return Gap.CANCELLED if self._cancelled.is_set() else Gap.OUT_OF_TIME

@@ -13,12 +13,12 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from raftchaos.experiments.results.finding_details import FindingDetails, SourceLine, TimelineEvent
 from raftchaos.scan.checks.framework.check import Weakness
 from raftchaos.scan.evidence.logs import TrialLogs, error_messages, has_unhandled_error_event, logged_frames
 from raftchaos.scan.evidence.shared_code import SharedCode
 from raftchaos.scan.evidence.stacks import Caller, Frame, Stack, find_caller, language_of, library_modules
 from raftchaos.scan.model.cases import AnyHistory, AnyTrial
+from raftchaos.scan.results.finding_details import FindingDetails, SourceLine, TimelineEvent
 from raftchaos.scan.secrets.redaction import Redactor
 from raftchaos.scan.source_lines.inspector import Inspector
 from raftchaos.scan.workloads.base import EvidenceSource

@@ -8,12 +8,12 @@ from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
-from raftchaos.experiments.results.finding_details import FindingDetails
 from raftchaos.scan.advice.catalog import with_advice
 from raftchaos.scan.checks.framework.check import CheckErrors
 from raftchaos.scan.engine.trial_log import Conclusion, Conclusions, Confirmed, Seen, Sighting
 from raftchaos.scan.model.cases import AnyTrial, Gap, NotTested, Site
 from raftchaos.scan.model.trials import Trial
+from raftchaos.scan.results.finding_details import FindingDetails
 from raftchaos.scan.results.replay_id import Replay
 from raftchaos.scan.results.same_cause import join_same_cause
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Suspicion, severity_rank

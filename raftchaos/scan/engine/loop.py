@@ -186,7 +186,7 @@ class TrialLoop:
 
     @contextlib.asynccontextmanager
     async def _skipping_refused_faults(self) -> AsyncIterator[None]:
-        """Go on without a trial whose faults the peer cannot inject. Among several, it is found by separating them."""
+        """Leave out a trial whose faults the proxies cannot inject. Among several, it is found by separating them."""
         self.progress.running = ()
         try:
             yield

@@ -16,9 +16,9 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.engine.trial_log import Cleared, Confirmed, Examined, Lead, NeedsOwnRun, RanAlone, Seen, Suspected
 from raftchaos.scan.model.cases import AnyTrial
+from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.procedures.events import Disturbance, DisturbanceKind
 
 _RECENT_TRIALS: Final = 3

@@ -10,7 +10,6 @@ from collections.abc import Collection, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from raftchaos.experiments.results.finding_details import TimelineEvent
 from raftchaos.proxy.results.calls import Call, CallKind
 from raftchaos.scan.evidence.timeline import call_event, response_text, with_counts
 from raftchaos.scan.history.essential_writes import is_live_notification
@@ -21,6 +20,7 @@ from raftchaos.scan.history.writes import is_job, resource_of
 from raftchaos.scan.model.profiles import RequestProfile, call_key
 from raftchaos.scan.model.transactions import returns_data, split_transactions
 from raftchaos.scan.model.trials import ProcedureName
+from raftchaos.scan.results.finding_details import TimelineEvent
 
 
 def copies_timeline(

@@ -8,14 +8,14 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from raftchaos.experiments.report.text import count_of
-from raftchaos.experiments.results.finding_details import EventKind, TimelineEvent
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol
+from raftchaos.reports.text import count_of
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import RequestProfile, call_key
 from raftchaos.scan.model.transactions import returns_data, split_transactions
 from raftchaos.scan.model.trials import ProcedureName
+from raftchaos.scan.results.finding_details import EventKind, TimelineEvent
 
 _MAX_CALLS: Final = 12
 _MAX_WRITES: Final = 40

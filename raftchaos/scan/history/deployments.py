@@ -6,9 +6,9 @@ from enum import StrEnum
 from http import HTTPStatus
 
 from raftchaos.common.records.record import Finite, Integer, Record, Text, pack
-from raftchaos.experiments.results.scan_report import Criticality
 from raftchaos.scan.history.aftermath import Deviations, Verification
 from raftchaos.scan.model.cases import Gap, Site
+from raftchaos.scan.model.criticality import Criticality
 from raftchaos.scan.model.outcomes import Outcome
 
 

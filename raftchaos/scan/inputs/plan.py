@@ -8,17 +8,18 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Final
 
+from raftchaos.capture.compose.options import ComposeOptions, ComposeStep
 from raftchaos.common.errors import ErrorSpec, RaftchaosError
-from raftchaos.experiments.results.scan_report import Severity
-from raftchaos.experiments.spec.application import ApplicationSpec
+from raftchaos.probes.spec.application import ApplicationSpec
 from raftchaos.proxy.results.calls import DatabaseLogin
 from raftchaos.scan.checks.framework.check import BaseCheck
-from raftchaos.scan.compose.options import ComposeOptions, ComposeStep
 from raftchaos.scan.inputs.declared_requests import DeclaredRequest
 from raftchaos.scan.inputs.known_test_runners import refuse_test_runner
 from raftchaos.scan.inputs.openapi.document import OperationOptions
 from raftchaos.scan.inputs.openapi.security import Credentials
 from raftchaos.scan.model.accepted_entries import AcceptedEntry
+from raftchaos.scan.model.harms import Severity
+from raftchaos.scan.model.named_proxies import NamedProxy
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.rows import UnreadReason
 from raftchaos.scan.model.settings import MIN_COVERAGE_PERCENT, ScanSettings, WorkerSettings
@@ -91,8 +92,8 @@ class ScanPlan:
     """Further destinations on other machines, as `HOST:PORT`, that may get more than reads, but no faults."""
     ca_files: tuple[Path, ...] = ()
     """The CA bundles that the command uses for the HTTPS calls to those destinations."""
-    proxies: tuple[str, ...] = ()
-    """The configured proxies that may get faults. If there are none, all may."""
+    proxies: tuple[NamedProxy, ...] = ()
+    """The proxies that the scan opens at addresses of the user's choice, besides those for captured connections."""
     settings: ScanSettings = field(default_factory=ScanSettings)
     start_timeout_seconds: float | None = None
     verify: str | tuple[str, ...] | None = None
@@ -175,7 +176,7 @@ class ScanPlan:
 
 @dataclass(frozen=True)
 class CaptureSkipped:
-    """The command runs without capture, so only configured proxies get faults."""
+    """The command runs without capture, so only the named proxies get faults."""
 
     explanation: str
 

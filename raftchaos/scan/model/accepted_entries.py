@@ -12,7 +12,20 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final, TypeVar
 
-from raftchaos.experiments.results.scan_report import AcceptedFinding
+from raftchaos.common.schema.api_body import ApiObject
+
+
+class AcceptedFinding(ApiObject, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
+    """An entry of the accepted-findings file: a known weakness, suspicion or gap that does not prevent a pass."""
+
+    fingerprint: str
+    description: str = ""
+    """What the finding was when it was accepted. It is meant for reviewers, and is never compared."""
+    reason: str = ""
+    """Why the finding is accepted."""
+    replay: str = ""
+    """The replay ID of the finding, by which a later scan tells whether it has run the same trial."""
+
 
 _Entry = TypeVar("_Entry", bound=AcceptedFinding)
 

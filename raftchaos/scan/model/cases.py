@@ -7,7 +7,15 @@ from enum import StrEnum
 from typing import Final, Protocol
 
 from raftchaos.common.records.record import Record, Text, Texts
-from raftchaos.experiments.results.scan_report import CaseStatus
+
+
+class CaseStatus(StrEnum):
+    """How one check has ended for one call of one request. The worst status comes first."""
+
+    FINDING = "finding"
+    NOT_TESTED = "not_tested"
+    PASSED = "passed"
+    NOT_APPLICABLE = "not_applicable"
 
 
 class Site(Record, frozen=True):
@@ -56,7 +64,7 @@ class Gap(StrEnum):
     CALLS_DROPPED = "calls_dropped"
     """The trace lacks calls, because there were more than a scan records."""
     FAULT_REFUSED = "fault_refused"
-    """The peer could not inject the fault into the dependency's proxy."""
+    """The dependency's proxy has refused the fault."""
     SIMILAR_FINDING = "similar_finding"
     """The trial takes seconds, and the same check already has a finding for this dependency."""
     ENOUGH_LOAD = "enough_load"
@@ -179,7 +187,7 @@ class Gap(StrEnum):
     """The user's `--check` or `--skip-check` leaves out a check."""
     OUT_OF_TIME = "out_of_time"
     CANCELLED = "cancelled"
-    """The user interrupted the scan, or its task was cancelled or halted."""
+    """The user interrupted the scan, or it has lost its faults, as after a freeze."""
 
 
 class GapKind(StrEnum):

@@ -7,10 +7,22 @@ have caused the same trace, there is no harm to name, and the check gives a note
 
 from __future__ import annotations
 
+from enum import StrEnum
 from typing import Final
 
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import Call
+
+
+class Severity(StrEnum):
+    """How much harm a weakness does, from most to least. This module rates each kind of harm."""
+
+    HIGH = "high"
+    """A user's data is lost, doubled or contradictory, or the service or a worker stays down."""
+    MEDIUM = "medium"
+    """A fault does more harm than necessary, but no such damage was seen."""
+    LOW = "low"
+    """The data is sound, and the harm passes or cannot be avoided."""
+
 
 DATA_LOST: Final = Severity.HIGH
 """A user's data is missing or overwritten, although it was confirmed."""

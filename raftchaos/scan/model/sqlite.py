@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from raftchaos.proxy.results.calls import Call, CallProtocol, ValueKind
-from raftchaos.proxy.spec.trials import TrialFault
+from raftchaos.scan.model.trace import TrialFault
 
 COMMIT: Final = "COMMIT"
 EMPTY_TRANSACTION: Final = "write without a change"

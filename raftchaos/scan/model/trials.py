@@ -10,9 +10,9 @@ from typing import Final
 import msgspec
 
 from raftchaos.common.records.record import pack
-from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.model.cases import Site
 from raftchaos.scan.model.sqlite import FAILURE_FAULT, SELECTOR_PARAMETER
+from raftchaos.scan.model.trace import TrialFault
 
 
 class Impact(IntEnum):

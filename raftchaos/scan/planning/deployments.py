@@ -6,11 +6,11 @@ from collections.abc import Collection, Sequence
 from http import HTTPStatus
 from typing import Final
 
-from raftchaos.experiments.results.scan_report import Criticality
 from raftchaos.proxy.results.calls import CallKind
 from raftchaos.scan.history.classifier import words_of
 from raftchaos.scan.history.deployments import DeploymentEvent, DeploymentTrial
 from raftchaos.scan.model.cases import Exemption, GapKind, NotApplicable, NotTested, Site
+from raftchaos.scan.model.criticality import Criticality
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.trials import ProcedureName

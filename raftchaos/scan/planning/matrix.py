@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections.abc import Sequence, Set
 from itertools import combinations
 
-from raftchaos.experiments.results.scan_report import Criticality
 from raftchaos.proxy.results.calls import CallKind, CallProtocol
+from raftchaos.scan.model.criticality import Criticality
 from raftchaos.scan.model.outcomes import OutcomeKind
 from raftchaos.scan.model.profiles import DistinctCall, Occurrence, RequestProfile
 from raftchaos.scan.model.trials import Impact, Trial

@@ -11,7 +11,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol
-from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.model.cases import Exemption, Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.profiles import call_key
 from raftchaos.scan.model.sqlite import (
@@ -22,6 +21,7 @@ from raftchaos.scan.model.sqlite import (
     may_change_nothing,
     selector_of_transaction,
 )
+from raftchaos.scan.model.trace import TrialFault
 from raftchaos.scan.model.trials import ProcedureName, Trial
 
 NOT_FOR_FILE: Final = NotApplicable(

@@ -19,13 +19,13 @@ from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
 from raftchaos.proxy.results.calls import AMQP_DELIVER_CALL, Call, CallKind, CallProtocol
-from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.history.jobs import WorkerFault, WorkerTrial
 from raftchaos.scan.history.writes import resource_of, stored_writes
 from raftchaos.scan.model.cases import Gap, Site
 from raftchaos.scan.model.profiles import SETUP_KINDS, CallKey, call_key
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.settings import WorkerSettings
+from raftchaos.scan.model.trace import TrialFault
 from raftchaos.scan.results.scan_result import Dependency
 
 PAUSE_SECONDS: Final = 8.0

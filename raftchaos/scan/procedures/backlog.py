@@ -21,7 +21,6 @@ from typing import Final, NamedTuple
 
 from raftchaos.probes.results.probe_failures import ResponseTimeout
 from raftchaos.proxy.results.calls import CallKind
-from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.history.jobs import (
     MIN_BUSY_BACKLOG,
     RESET_COUNT,
@@ -31,6 +30,7 @@ from raftchaos.scan.history.jobs import (
     WorkerTrialResult,
 )
 from raftchaos.scan.model.settings import ScanSettings
+from raftchaos.scan.model.trace import TrialFault
 from raftchaos.scan.planning import worker_trials
 from raftchaos.scan.planning.worker_trials import (
     MAX_BACKLOG,
@@ -144,7 +144,7 @@ class WorkerTrialRunner:
         """Run a trial that has been prepared. The result's counts are those at its end.
 
         Raises:
-            UsageError, FaultRefused: The peer cannot inject the fault.
+            UsageError, FaultRefused: The proxy cannot inject the fault.
         """
         backlog = self._worker.open_count(self._first_number)
         self._may_have_missed_jobs = trial.fault in (WorkerFault.STOP, WorkerFault.KILL, WorkerFault.LOST_REPLY)

@@ -12,11 +12,11 @@ from functools import partial
 from typing import Final
 
 from raftchaos.proxy.results.calls import Call, CallOutcome
-from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.history.classifier import tables_used_by
 from raftchaos.scan.history.jobs import FailedWrite, WorkerTrial
 from raftchaos.scan.history.writes import stored_writes
 from raftchaos.scan.model.profiles import call_key
+from raftchaos.scan.model.trace import TrialFault
 from raftchaos.scan.planning import worker_trials
 from raftchaos.scan.procedures.worker import Worker
 from raftchaos.scan.proxies.tracer import Tracer, now

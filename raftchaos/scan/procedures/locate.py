@@ -16,12 +16,12 @@ from dataclasses import replace
 from typing import Final
 
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome
-from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.evidence.shared_code import TracedCall
 from raftchaos.scan.evidence.stacks import Snapshots, Stack, common_stacks, find_caller, waiting_stacks
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import resource_of
 from raftchaos.scan.model.profiles import DistinctCall, Occurrence, RequestProfile, call_key
+from raftchaos.scan.model.trace import TrialFault
 from raftchaos.scan.model.transactions import DATA_KINDS
 from raftchaos.scan.model.trials import Impact, Trial
 from raftchaos.scan.planning import faults

@@ -36,7 +36,7 @@ class JobsRefused(JobsNotCounted):
 class Worker:
     """The user's worker, as far as its process and its jobs show it.
 
-    Every method may raise `JobLedgerError` or `JobsRefused` if jobs cannot be counted, and `ScanEnded` after a halt.
+    Every method may raise `JobLedgerError` or `JobsRefused` if jobs cannot be counted, and `ScanEnded`.
 
     Args:
         recovery_seconds: How long the worker may go without finishing a job.

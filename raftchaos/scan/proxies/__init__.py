@@ -1,6 +1,16 @@
-"""The scan's connection to the proxies of a peer.
+"""The proxies of a scan, which run in a process that the scan starts for itself.
 
-- `session` is the interface of a scan's task on the peer.
-- `tracer` uses it to switch faults, and to collect the calls that the proxies have seen.
+In the scan:
+
+- `local` starts that process and its proxies.
+- `session` switches their faults, keeps renewing the lease on those, and receives the calls that the proxies saw.
+- `tracer` uses it to accumulate the trace of a trial, and `rate_limit` waits when the service refuses requests.
 - `addresses` tells the tracer which recipients of mail belong to a run of a flow.
+
+In the proxy process:
+
+- `process` is its program: the data plane of `raftchaos.proxy`, with one more operation.
+- `trial_host` holds the faults until their lease ends, and `recorder` collects the calls of one proxy.
+
+`messages` defines that operation for both.
 """

@@ -10,17 +10,17 @@ from typing import Final, Protocol, runtime_checkable
 from msgspec.structs import replace
 
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.experiments.results.finding_details import TimelineEvent
 from raftchaos.proxy.calls.destinations import destination_digest
 from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol, ProxyClient
-from raftchaos.proxy.spec.trials import MAX_SOUGHT_VALUE_LENGTH, MAX_SOUGHT_VALUES, MIN_SOUGHT_VALUE_LENGTH, TrialFault
 from raftchaos.scan.evidence.timeline import Milestone, timeline
 from raftchaos.scan.history.later_work import ExpectedWork
+from raftchaos.scan.model.trace import MAX_SOUGHT_VALUE_LENGTH, MAX_SOUGHT_VALUES, MIN_SOUGHT_VALUE_LENGTH, TrialFault
 from raftchaos.scan.planning.background import BackgroundLog
 from raftchaos.scan.planning.destinations import OWN_ADDRESS
 from raftchaos.scan.proxies.addresses import AddressLog
 from raftchaos.scan.proxies.rate_limit import RateLimit
 from raftchaos.scan.proxies.session import ScanSession
+from raftchaos.scan.results.finding_details import TimelineEvent
 
 now: Final = SystemClock.boot
 """Returns the time on the clock with which the proxies stamp calls."""
@@ -31,7 +31,7 @@ _FIRST_POLL_SECONDS: Final = 0.005
 _MAX_POLL_SECONDS: Final = 0.1
 """Most waits end within milliseconds, so polling starts fast. It then slows down to leave the service the processor."""
 IDLE_POLL_SECONDS: Final = 0.4
-"""A plain wait polls only to notice a halt and to empty the proxies' buffers. This also spares it the renewals."""
+"""A plain wait polls only to empty the proxies' buffers. This also spares it the renewals."""
 
 
 @runtime_checkable
@@ -43,7 +43,7 @@ class FallibleSession(Protocol):
 
 
 class Tracer:
-    """Switches the faults of a session, and accumulates its trace. Its methods raise `ScanEnded` after a halt."""
+    """Switches the faults of a session, and accumulates its trace. Its methods may raise `ScanEnded`."""
 
     def __init__(
         self,
@@ -85,7 +85,7 @@ class Tracer:
         """Inject faults in addition to the active ones, and return them with the unique IDs that they were given.
 
         Raises:
-            UsageError, FaultRefused: The peer cannot inject one of them. The caller must revert the others.
+            UsageError, FaultRefused: The proxies cannot inject one of them. The caller must revert the others.
         """
         injected = [replace(fault, id=f"{fault.type}-{next(self._fault_numbers)}") for fault in faults]
         self._faults += injected

@@ -10,8 +10,7 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from raftchaos.common.errors import UsageError
-from raftchaos.experiments.results.scan_report import CaseStatus
-from raftchaos.scan.model.cases import Case, Gap, Site
+from raftchaos.scan.model.cases import Case, CaseStatus, Gap, Site
 from raftchaos.scan.model.roles import NO_OVERRIDES
 from raftchaos.scan.model.rows import DatabaseAccess, UnreadReason
 from raftchaos.scan.results.left_behind import add_up, merge_comparisons

@@ -1,4 +1,4 @@
-"""The result of a scan as data: what it learned, what it found, and how each case ended. No peer stores it."""
+"""The result of a scan as data: what it learned, what it found, and how each case ended."""
 
 from __future__ import annotations
 
@@ -7,21 +7,23 @@ from collections.abc import Iterable
 from enum import StrEnum
 from typing import Any
 
+from raftchaos.capture.untouched import CAPTURE_FAILURES, LeftOutService, UntouchedDestination
 from raftchaos.common.records.record import Count, Finite, Integer, Record, Text, Texts
-from raftchaos.experiments.results.finding_details import FindingDetails
-from raftchaos.experiments.results.scan_report import CaseStatus, Criticality, ScanReport, Severity
 from raftchaos.proxy.results.calls import CallKind
 from raftchaos.scan.history.aftermath import Deviations
 from raftchaos.scan.history.faulted_calls import CallPosition
 from raftchaos.scan.history.jobs import ScannedWorker
 from raftchaos.scan.history.serializability.anomalies import RowEvidence
 from raftchaos.scan.model.accepted_entries import AcceptedEntry
-from raftchaos.scan.model.cases import BROKEN_SERVICE_ENDINGS, SCAN_FAILURES, Case, Gap, Site
+from raftchaos.scan.model.cases import BROKEN_SERVICE_ENDINGS, SCAN_FAILURES, Case, CaseStatus, Gap, Site
+from raftchaos.scan.model.criticality import Criticality
+from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.rows import DatabaseAccess
 from raftchaos.scan.model.settings import ScanSettings
-from raftchaos.scan.model.untouched import CAPTURE_FAILURES, UntouchedDestination
+from raftchaos.scan.results.finding_details import FindingDetails
 from raftchaos.scan.results.left_behind import ChangedRecord, LeftRecords, RowComparison
+from raftchaos.scan.results.report import ScanReport
 from raftchaos.scan.results.sites import CountedSite, SiteCount, SiteGap, SiteKind, count_sites
 
 
@@ -325,15 +327,6 @@ class DocumentedOperation(Record, frozen=True):
     """The reason why no request of the scan stands for it, or None if one does."""
     cause: Text | None = None
     """The operation that it needs, if it is left out only because that one fails."""
-
-
-class LeftOutService(Record, frozen=True):
-    """A running program that uses dependencies of the scanned one, but was not captured."""
-
-    name: Text
-    dependencies: Texts
-    is_container: bool
-    """Whether the name is that of a Compose service, as opposed to a process of this machine."""
 
 
 class NeededRestart(Record, frozen=True, kw_only=True):

@@ -21,14 +21,22 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Final
 
-from raftchaos.experiments.evaluation.scan_verdict import ScanCounts
-from raftchaos.experiments.results.scan_report import CaseStatus, ReasonKind, ReasonStatus, Severity
-from raftchaos.experiments.state.statuses import Verdict
+from raftchaos.capture.untouched import OVERRIDABLE_REASONS
+from raftchaos.common.verdict import Verdict
 from raftchaos.scan.model.accepted_entries import AcceptedEntry, entries_for
-from raftchaos.scan.model.cases import BROKEN_SERVICE_ENDINGS, SCAN_FAILURES, Gap, GapKind, Site, kind_of_gap
+from raftchaos.scan.model.cases import (
+    BROKEN_SERVICE_ENDINGS,
+    SCAN_FAILURES,
+    CaseStatus,
+    Gap,
+    GapKind,
+    Site,
+    kind_of_gap,
+)
+from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.model.settings import MIN_COVERAGE_PERCENT
-from raftchaos.scan.model.untouched import OVERRIDABLE_REASONS
 from raftchaos.scan.results.acceptance import acceptance_of
+from raftchaos.scan.results.report import ReasonKind, ReasonStatus, ScanCounts
 from raftchaos.scan.results.scan_result import DocumentedOperation, ScanResult, Suspicion, severity_rank
 from raftchaos.scan.results.sites import CountedSite, SiteGap, SiteKind
 
@@ -106,7 +114,7 @@ class Decision:
 
     reasons: tuple[Reason, ...]
     counts: ScanCounts
-    """The summary of the decision that a peer replicates."""
+    """The numbers from which the verdict follows."""
     shortfalls: Mapping[Requirement, int]
     """The percentage that the scan has reached of each share that it has missed."""
 

@@ -10,9 +10,9 @@ from urllib.parse import parse_qsl
 
 from msgspec.structs import replace
 
-from raftchaos.proxy.spec.trials import Trace, TrialFault
 from raftchaos.scan.inputs.declared_requests import DeclaredRequest, body_fields, named_texts
 from raftchaos.scan.inputs.plan import ScanPlan
+from raftchaos.scan.model.trace import Trace, TrialFault
 from raftchaos.scan.proxies.session import ScanSession
 from raftchaos.scan.secrets.env_files import secrets_in_env_files
 from raftchaos.scan.secrets.redaction import Redactor, secrets_in, secrets_in_command

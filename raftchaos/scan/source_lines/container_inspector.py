@@ -8,12 +8,12 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path, PurePosixPath
 from typing import Final
 
-from raftchaos.experiments.results.finding_details import SourceLine
-from raftchaos.scan.compose.docker import Container
-from raftchaos.scan.compose.project import Project
-from raftchaos.scan.compose.replacement import Additions
-from raftchaos.scan.compose.session import ComposeCapture
+from raftchaos.capture.compose.docker import Container
+from raftchaos.capture.compose.project import Project
+from raftchaos.capture.compose.replacement import Additions
+from raftchaos.capture.compose.session import ComposeCapture
 from raftchaos.scan.evidence.stacks import Frame, Stack, candidate_files
+from raftchaos.scan.results.finding_details import SourceLine
 from raftchaos.scan.source_lines.process_inspector import HookFolder, command_words, hook_variables, shown_path
 from raftchaos.scan.targets.compose_service import ComposeService
 

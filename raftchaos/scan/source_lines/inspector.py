@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Protocol
 
-from raftchaos.experiments.results.finding_details import SourceLine
 from raftchaos.scan.evidence.stacks import Frame, Stack
+from raftchaos.scan.results.finding_details import SourceLine
 
 
 class Inspector(Protocol):

@@ -25,9 +25,9 @@ from typing import Final
 import msgspec
 import psutil
 
-from raftchaos.experiments.results.finding_details import SourceLine
 from raftchaos.scan.evidence.stacks import Frame, Stack
 from raftchaos.scan.proxies.tracer import now
+from raftchaos.scan.results.finding_details import SourceLine
 from raftchaos.scan.source_lines.jvm_stacks import JvmStacks
 from raftchaos.scan.targets.process import LoggedCommand
 
@@ -102,9 +102,9 @@ class ProcessInspector:
         self.command_words = command_words(command.arguments)
 
     @contextlib.contextmanager
-    def hooks_installed(self) -> Iterator[None]:
-        """Make the command load the hooks whenever it starts within this block."""
-        with tempfile.TemporaryDirectory(prefix="raftchaos-hooks-", ignore_cleanup_errors=True) as name:
+    def hooks_installed(self, parent: Path) -> Iterator[None]:
+        """Make the command load the hooks whenever it starts within this block. Their folder is in `parent`."""
+        with tempfile.TemporaryDirectory(prefix="raftchaos-hooks-", dir=parent, ignore_cleanup_errors=True) as name:
             folder = Path(name)
             self._hooks = HookFolder(folder, exchange_mode=0o700)
             self._command.adjust_environment = lambda environment: hook_variables(folder, environment)

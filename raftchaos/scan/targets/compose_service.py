@@ -15,22 +15,22 @@ from typing import Final, Self, TypeVar
 
 from yarl import URL
 
-from raftchaos.cluster.client import Client
+from raftchaos.capture.compose.docker import DockerFailed
+from raftchaos.capture.compose.options import ComposeStep
+from raftchaos.capture.compose.project import Project
+from raftchaos.capture.compose.replacement import DEFAULT_GRACE_SECONDS
+from raftchaos.capture.compose.session import ComposeCapture
+from raftchaos.capture.compose.supervision import SidecarFailed
+from raftchaos.capture.compose.volumes import VolumePolicy
+from raftchaos.capture.proxies import ProxyProvider
+from raftchaos.capture.traffic_relay import TrafficRelay
+from raftchaos.capture.untouched import LeftOutService
 from raftchaos.common.network.container_engine import COMPOSE_PROJECT_LABEL
-from raftchaos.proxy.spec.trials import Trace, TrialFault
-from raftchaos.scan.capture.traffic_relay import TrafficRelay
-from raftchaos.scan.compose.docker import DockerFailed
-from raftchaos.scan.compose.options import ComposeStep
-from raftchaos.scan.compose.project import Project
-from raftchaos.scan.compose.replacement import DEFAULT_GRACE_SECONDS
-from raftchaos.scan.compose.session import ComposeCapture
-from raftchaos.scan.compose.supervision import SidecarFailed
-from raftchaos.scan.compose.volumes import VolumePolicy
 from raftchaos.scan.inputs.plan import ScanNotice, ScanNotStarted, ScanPlan
 from raftchaos.scan.model.cases import Gap, ScanStopped
 from raftchaos.scan.model.settings import ScanSettings
+from raftchaos.scan.model.trace import Trace, TrialFault
 from raftchaos.scan.proxies.session import ScanSession
-from raftchaos.scan.results.scan_result import LeftOutService
 from raftchaos.scan.secrets.env_files import secrets_in_env_files
 from raftchaos.scan.secrets.redaction import secrets_in, secrets_in_command
 from raftchaos.scan.targets import ports
@@ -56,7 +56,7 @@ class ComposeService(LoggedProgram):
 
     def __init__(
         self,
-        client: Client,
+        proxies: ProxyProvider,
         project: Project,
         plan: ScanPlan,
         on_notice: Callable[[ScanNotice], None],
@@ -68,7 +68,7 @@ class ComposeService(LoggedProgram):
 
         super().__init__((), f"the service {project.options.service}")
         self.capture = ComposeCapture(
-            client, project, plan.hosts, plan.ca_files, on_event, VolumePolicy.REMOVE, traffic
+            proxies, project, plan.hosts, plan.ca_files, on_event, VolumePolicy.REMOVE, traffic
         )
         self._has_started = False
         self._warns_of_worker_exit = False

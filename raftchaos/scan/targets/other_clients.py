@@ -10,8 +10,8 @@ from collections.abc import Mapping
 
 import psutil
 
+from raftchaos.capture.untouched import LeftOutService
 from raftchaos.common.network.address import UNIX_PREFIX, is_loopback, parse_service
-from raftchaos.scan.results.scan_result import LeftOutService
 from raftchaos.scan.targets.process_tree import listening_ports
 
 log = logging.getLogger(__name__)

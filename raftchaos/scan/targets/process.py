@@ -5,19 +5,22 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import dataclasses
+import fcntl
 import os
 import tempfile
+import time
 from abc import ABC, abstractmethod
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from signal import SIGCONT, SIGSTOP, Signals
 from typing import TYPE_CHECKING, BinaryIO, Final, Protocol, Self, TypeVar
 
 import psutil
 
-from raftchaos.cluster.client import Client
-from raftchaos.scan.capture.process import ProcessOptions, SqliteListener, SupervisedProcess, start_process
-from raftchaos.scan.capture.unavailable import CaptureUnavailable
+from raftchaos.capture.process import ProcessOptions, SqliteListener, SupervisedProcess, start_process
+from raftchaos.capture.proxies import ProxyProvider
+from raftchaos.capture.unavailable import CaptureUnavailable
+from raftchaos.common import limits
 from raftchaos.scan.inputs.declared_requests import MAX_NAME_LENGTH
 from raftchaos.scan.inputs.plan import CaptureSkipped, ScanNotice, ScanPlan
 from raftchaos.scan.secrets.env_files import secrets_in_env_files
@@ -26,8 +29,8 @@ from raftchaos.scan.targets import ports
 from raftchaos.scan.targets.process_tree import command_lines, is_alive, listening_ports, main_processes
 
 if TYPE_CHECKING:
-    from raftchaos.scan.capture.session import Capture
-    from raftchaos.scan.capture.traffic_relay import TrafficRelay
+    from raftchaos.capture.session import Capture
+    from raftchaos.capture.traffic_relay import TrafficRelay
 
 T = TypeVar("T")
 
@@ -69,8 +72,8 @@ class _Instance(Protocol):
 class LoggedProgram(ABC):
     """A command or a container with its output in a log file. At most one instance of it runs at a time.
 
-    This is an asynchronous context manager. On exit it stops the program with its descendants, and removes the log
-    unless `keep_log` was called.
+    This is an asynchronous context manager. On exit it stops the program with its descendants. The log has no name,
+    so that even a killed scan leaves none, unless `keep_log` was called.
     """
 
     def __init__(self, arguments: Sequence[str], subject: str) -> None:
@@ -86,17 +89,15 @@ class LoggedProgram(ABC):
         self.on_stopping: Callable[[], None] = lambda: None
         """Is called before the program is stopped, killed or sent a signal."""
         self._read_offset = 0
-        self._keeps_log = False
+        self._kept_log: Path | None = None
         self._cleanup = contextlib.AsyncExitStack()
 
     async def __aenter__(self) -> Self:
         async with contextlib.AsyncExitStack() as cleanup:
-            descriptor, name = tempfile.mkstemp(prefix="raftchaos-scan-", suffix=".log")
-            os.close(descriptor)
-            self.log_file = Path(name)
-            cleanup.callback(self._remove_log)
+            self._log = cleanup.enter_context(tempfile.TemporaryFile(buffering=0))  # noqa: SIM115
             # In append mode, the output continues at the beginning after the file was emptied.
-            self._log = cleanup.enter_context(self.log_file.open("a+b", buffering=0))
+            fcntl.fcntl(self._log, fcntl.F_SETFL, os.O_APPEND)
+            cleanup.callback(self._update_kept_log)
             self._limit_log()
             cleanup.callback(lambda: self._log_timer.cancel())  # Each check sets a new timer.
             await self._acquire_resources(cleanup)
@@ -115,14 +116,18 @@ class LoggedProgram(ABC):
         self._log_timer = asyncio.get_running_loop().call_later(_LOG_CHECK_SECONDS, self._limit_log)
         shorten_log(self._log, _MAX_LOG_BYTES, _KEPT_LOG_BYTES)
 
-    def _remove_log(self) -> None:
-        if not self._keeps_log:
-            self.log_file.unlink(missing_ok=True)
+    def _update_kept_log(self) -> None:
+        if self._kept_log is not None:
+            with contextlib.suppress(OSError):  # A full disk must not cost the scan its result.
+                self._kept_log.write_bytes(os.pread(self._log.fileno(), os.fstat(self._log.fileno()).st_size, 0))
 
     def keep_log(self) -> Path:
-        """Keep the log after the scan, and return its path."""
-        self._keeps_log = True
-        return self.log_file
+        """Return the path of a file that has the whole log after the program has been stopped."""
+        if self._kept_log is None:
+            descriptor, name = tempfile.mkstemp(prefix="raftchaos-scan-", suffix=".log")
+            os.close(descriptor)
+            self._kept_log = Path(name)
+        return self._kept_log
 
     def prepare_signal(self) -> None:  # noqa: B027 - A container needs no search.
         """Find the processes that get a signal. That takes too long to be done while a call is held."""
@@ -277,7 +282,16 @@ class LoggedCommand(LoggedProgram):
 
     @contextlib.asynccontextmanager
     async def frozen(self) -> AsyncIterator[None]:
-        """Suspend the command and its descendants within a block, except for those that belong to another user."""
+        """Suspend the command and its descendants within a block, except for those that belong to another user.
+
+        Like every fault of a scan, this has a lease. The supervisor resumes them if the scan itself is frozen.
+        """
+        assert self._process is not None, "the command was started"
+        with _resumed_without_renewal(self._process), self._suspended():
+            yield
+
+    @contextlib.contextmanager
+    def _suspended(self) -> Iterator[None]:
         earlier_pids = set(psutil.pids())
         processes = self.processes()
         try:
@@ -299,6 +313,25 @@ class LoggedCommand(LoggedProgram):
             await self._process.stop(grace_seconds=0)
 
 
+@contextlib.contextmanager
+def _resumed_without_renewal(process: SupervisedProcess) -> Iterator[None]:
+    """Have the supervisor resume a command as soon as this process stops renewing its lease within a block."""
+    loop = asyncio.get_running_loop()
+    renewal: asyncio.TimerHandle
+
+    def renew() -> None:
+        nonlocal renewal
+        process.resume_at(time.monotonic() + limits.SCAN_LEASE)
+        renewal = loop.call_later(limits.SCAN_RENEWAL_INTERVAL, renew)
+
+    renew()
+    try:
+        yield
+    finally:
+        renewal.cancel()
+        process.resume_at(None)
+
+
 def _signal_all(processes: Sequence[psutil.Process], number: Signals) -> None:
     for process in processes:
         with contextlib.suppress(psutil.NoSuchProcess, psutil.AccessDenied):
@@ -309,13 +342,13 @@ class ScannedCommand(LoggedCommand):
     """The command of a scan, whose connections are captured if this machine allows that."""
 
     def __init__(
-        self, client: Client, plan: ScanPlan, on_notice: Callable[[ScanNotice], None], traffic: TrafficRelay
+        self, proxies: ProxyProvider, plan: ScanPlan, on_notice: Callable[[ScanNotice], None], traffic: TrafficRelay
     ) -> None:
-        from raftchaos.scan.capture.session import Capture  # A scan without a command must not need Linux.
+        from raftchaos.capture.session import Capture  # A scan without a command must not need Linux.
 
         super().__init__(plan.command, plan.ca_files)
         self.name = public_name(plan.command)
-        self.capture: Capture = Capture(client, hosts=plan.hosts, traffic=traffic)
+        self.capture: Capture = Capture(proxies, hosts=plan.hosts, traffic=traffic)
         self.is_captured = True
         """Whether connections are captured. It is known once the command has been started."""
         self.sqlite_listener: SqliteListener | None = None

@@ -23,11 +23,11 @@ from typing import Final, NamedTuple
 import psutil
 from yarl import URL
 
+from raftchaos.capture.compose.sidecar_client import sidecar_image
 from raftchaos.common.network.address import is_loopback
+from raftchaos.common.network.socket_table import find_owners, read_socket_table
 from raftchaos.common.subprocesses import spawn
 from raftchaos.common.system import portability
-from raftchaos.faults.discovery.sockets import find_owners, read_socket_table
-from raftchaos.scan.compose.sidecar_client import sidecar_image
 from raftchaos.scan.targets import sqlite_watcher
 from raftchaos.scan.targets.compose_service import ComposeService
 from raftchaos.scan.targets.process import LoggedCommand

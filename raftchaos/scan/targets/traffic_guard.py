@@ -18,14 +18,14 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from raftchaos.capture.addresses import split_address
+from raftchaos.capture.hosts import HostPattern
+from raftchaos.capture.traffic import Sender, Traffic, TrafficKind
+from raftchaos.capture.traffic_relay import TrafficRelay
+from raftchaos.capture.untouched import UntouchedDestination, UntouchedReason
 from raftchaos.common.errors import RaftchaosError, UsageError
 from raftchaos.common.network.address import UNIX_PREFIX, matches_host
-from raftchaos.scan.capture.addresses import split_address
-from raftchaos.scan.capture.hosts import HostPattern
-from raftchaos.scan.capture.traffic_relay import TrafficRelay
 from raftchaos.scan.inputs.plan import ScanNotStarted, ScanPlan, StartProblem
-from raftchaos.scan.model.traffic import Sender, Traffic, TrafficKind
-from raftchaos.scan.model.untouched import UntouchedDestination, UntouchedReason
 from raftchaos.scan.wording.traffic import advise_on_traffic, describe_traffic
 
 MAX_ANSWER_SECONDS: Final = 600.0

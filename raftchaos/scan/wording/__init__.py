@@ -1,4 +1,4 @@
-"""Turns the result of a scan into a `ScanReport`, which `raftchaos.experiments.report.scan` renders.
+"""Turns the result of a scan into a `ScanReport`, which `raftchaos.scan.reports` renders.
 
 Nothing here depends on the evidence of a check.
 

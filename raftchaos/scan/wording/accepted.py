@@ -16,8 +16,8 @@ from msgspec.structs import asdict, replace
 from raftchaos.common.errors import UsageError
 from raftchaos.common.schema.errors import Problems
 from raftchaos.common.schema.yaml_loader import read_yaml
-from raftchaos.experiments.results.scan_report import CaseStatus
 from raftchaos.scan.model.accepted_entries import AcceptedEntry
+from raftchaos.scan.model.cases import CaseStatus
 from raftchaos.scan.results.replay_id import Replay
 from raftchaos.scan.results.scan_result import Finding, ScanResult
 from raftchaos.scan.results.verdict import REASON_PREFIXES, Policy, decide

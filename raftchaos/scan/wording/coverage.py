@@ -6,25 +6,19 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Final
 
-from raftchaos.common.text import format_names
-from raftchaos.experiments.report.scan.findings import check_label
-from raftchaos.experiments.report.text import as_sentence, count_of, format_count, format_duration, format_latency
-from raftchaos.experiments.results.scan_report import (
-    CaseStatus,
-    CheckOutcome,
-    Criticality,
-    DependencyMatrix,
-    MatrixCell,
-    MatrixRow,
-)
-from raftchaos.scan.model.cases import Case, Gap, GapKind
-from raftchaos.scan.model.outcomes import OutcomeKind
-from raftchaos.scan.model.untouched import (
+from raftchaos.capture.untouched import (
     OVERRIDABLE_REASONS,
     UntouchedDestination,
     UntouchedReason,
     describe_untouched,
 )
+from raftchaos.common.text import format_names
+from raftchaos.reports.text import as_sentence, count_of, format_count, format_duration, format_latency
+from raftchaos.scan.model.cases import Case, CaseStatus, Gap, GapKind
+from raftchaos.scan.model.criticality import Criticality
+from raftchaos.scan.model.outcomes import OutcomeKind
+from raftchaos.scan.reports.findings import check_label
+from raftchaos.scan.results.report import CheckOutcome, DependencyMatrix, MatrixCell, MatrixRow
 from raftchaos.scan.results.scan_result import (
     DependencyCriticality,
     Leftover,

@@ -6,8 +6,8 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from raftchaos.common.text import format_names
-from raftchaos.experiments.report.text import count_of, format_count
 from raftchaos.proxy.results.calls import WriteOperation
+from raftchaos.reports.text import count_of, format_count
 from raftchaos.scan.model.rows import NEWEST_ROWS, TableLimit
 from raftchaos.scan.results.left_behind import ChangedRecord, ChangeOrigin, LeftRecords, RowComparison, TableChange
 

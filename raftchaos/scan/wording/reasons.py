@@ -6,10 +6,10 @@ from collections.abc import Sequence
 from typing import Final
 
 from raftchaos.common.text import format_names
-from raftchaos.experiments.report.text import as_sentence, count_of
-from raftchaos.experiments.results.scan_report import ReasonKind, ReasonStatus, ReportedReason
-from raftchaos.experiments.state.statuses import Verdict
+from raftchaos.common.verdict import Verdict
+from raftchaos.reports.text import as_sentence, count_of
 from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.results.report import ReasonKind, ReasonStatus, ReportedReason
 from raftchaos.scan.results.scan_result import ScanResult
 from raftchaos.scan.results.verdict import Decision, Reason, Requirement
 from raftchaos.scan.wording.coverage import explain, explain_gap

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from raftchaos.common.text import format_names
-from raftchaos.experiments.report.text import count_of
+from raftchaos.reports.text import count_of
 from raftchaos.scan.history.serializability.anomalies import (
     Aspect,
     ChangeDifference,

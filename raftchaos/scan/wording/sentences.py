@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import Final, assert_never
 
 from raftchaos.common.text import format_names
-from raftchaos.experiments.report.text import format_duration, format_latency
+from raftchaos.reports.text import format_duration, format_latency
 from raftchaos.scan.history.aftermath import CallOrigin, Deviations, WrongResponse
 from raftchaos.scan.model.cases import Site
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind

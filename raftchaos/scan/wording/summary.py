@@ -8,23 +8,19 @@ from typing import Final
 
 import msgspec
 
+from raftchaos.capture.untouched import OVERRIDABLE_REASONS
 from raftchaos.common.text import format_names
-from raftchaos.experiments.report.text import as_sentence, count_of, format_count, format_duration
-from raftchaos.experiments.results.finding_details import DetailedFinding
-from raftchaos.experiments.results.scan_report import (
-    FORMAT_VERSION,
-    ReportedFinding,
-    ScanReport,
-    Severity,
-)
-from raftchaos.experiments.state.statuses import Verdict
+from raftchaos.common.verdict import Verdict
 from raftchaos.proxy.results.calls import CallProtocol
+from raftchaos.reports.text import as_sentence, count_of, format_count, format_duration
 from raftchaos.scan.model.accepted_entries import AcceptedEntry, accepting_entry
 from raftchaos.scan.model.cases import Gap, GapKind, kind_of_gap
+from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.model.settings import MIN_COVERAGE_PERCENT
-from raftchaos.scan.model.untouched import OVERRIDABLE_REASONS
 from raftchaos.scan.results.acceptance import acceptance_of, new_requests, new_variants
+from raftchaos.scan.results.finding_details import DetailedFinding
 from raftchaos.scan.results.merge import merge_results
+from raftchaos.scan.results.report import FORMAT_VERSION, ReportedFinding, ScanReport
 from raftchaos.scan.results.scan_result import (
     DocumentedOperation,
     Finding,
@@ -63,7 +59,6 @@ _TIME_MARGIN: Final = 1.2
 
 def build_scan_report(
     result: ScanResult,
-    task_id: str = "",
     accepted: Sequence[AcceptedEntry] = (),
     fail_on: Severity = Severity.LOW,
     min_coverage: int = MIN_COVERAGE_PERCENT,
@@ -98,7 +93,6 @@ def build_scan_report(
     )
     return ScanReport(
         format_version=FORMAT_VERSION,
-        task_id=task_id,
         verdict=decision.verdict,
         summary=summary,
         findings=tuple(findings),
@@ -124,7 +118,7 @@ def merge_reports(reports: Sequence[ReportWithResult]) -> ReportWithResult:
     shard = reports[0].result.shard
     assert shard is not None, "the reports are those of shards"
     result = merge_results([report.result for report in reports])
-    merged = build_scan_report(result, "", shard.accepted, shard.fail_on, shard.min_coverage)
+    merged = build_scan_report(result, shard.accepted, shard.fail_on, shard.min_coverage)
     facts = dict(reports[0].facts) | dict(merged.facts) | {"Shards": f"{len(reports)} of {shard.total}"}
     merged = msgspec.structs.replace(merged, facts=tuple(facts.items()), project_file=reports[0].project_file)
     return with_result(merged, result)

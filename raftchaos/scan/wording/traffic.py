@@ -6,8 +6,8 @@ import shlex
 from collections.abc import Iterable, Sequence
 from typing import Final
 
+from raftchaos.capture.traffic import Sender, Traffic, TrafficKind
 from raftchaos.common.network.address import is_loopback
-from raftchaos.scan.model.traffic import Sender, Traffic, TrafficKind
 
 _KINDS: Final = {
     TrafficKind.READ: "HTTP reads",

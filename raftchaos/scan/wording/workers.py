@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from raftchaos.experiments.report.text import count_of, format_count
-from raftchaos.experiments.results.scan_report import TrialTable
+from raftchaos.reports.text import count_of, format_count
 from raftchaos.scan.history.jobs import WorkerFault, WorkerTrialResult
+from raftchaos.scan.results.report import TrialTable
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, ScanResult
 from raftchaos.scan.wording.sentences import paragraph, site_label
 

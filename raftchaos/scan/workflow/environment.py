@@ -10,20 +10,20 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from raftchaos.cluster.client import Client
-from raftchaos.cluster.messages.faults import ProxyView
+from raftchaos.capture.compose.project import Project
+from raftchaos.capture.router import CapturedDependency
+from raftchaos.capture.untouched import LeftOutService, UntouchedDestination
 from raftchaos.common import limits
-from raftchaos.scan.compose.project import Project
 from raftchaos.scan.databases.passwords import Passwords, settings_in_command
 from raftchaos.scan.databases.reader import RowReader
 from raftchaos.scan.databases.scanned_databases import ScannedDatabases
+from raftchaos.scan.databases.server import ServerAddress
 from raftchaos.scan.databases.sqlite.session import SqliteDatabases, can_read_sqlite
 from raftchaos.scan.inputs.declared_requests import application_requests, without_duplicates
 from raftchaos.scan.inputs.plan import RowsNotice, ScanNotice, ScanPlan
-from raftchaos.scan.model.untouched import UntouchedDestination
+from raftchaos.scan.proxies.local import LocalProxies, running_proxies
 from raftchaos.scan.proxies.tracer import now
 from raftchaos.scan.results.progress import ScanEvent
-from raftchaos.scan.results.scan_result import LeftOutService
 from raftchaos.scan.secrets.env_files import settings_in_env_files
 from raftchaos.scan.secrets.known_secrets import known_secrets
 from raftchaos.scan.secrets.redaction import Redactor
@@ -35,7 +35,6 @@ from raftchaos.scan.targets.other_clients import find_other_clients
 from raftchaos.scan.targets.process import ScannedCommand
 from raftchaos.scan.targets.sqlite_files import SqliteWatch, local_name
 from raftchaos.scan.targets.traffic_guard import TrafficGuard
-from raftchaos.scan.workflow.dependencies import DependencyProxies
 
 if TYPE_CHECKING:
     from raftchaos.scan.databases.sqlite.database import SqliteDatabase
@@ -55,17 +54,17 @@ class ScanEnvironment:
         self.program: ScannedProgram | None = None
         """The command or the Compose service, or None if the scan starts neither."""
         self.inspector: Inspector | None = None
-        self.proxies = DependencyProxies((), (), None)
+        self._proxies: LocalProxies | None = None
         self.guard = TrafficGuard(plan)
         self.sqlite = SqliteWatch()
         self.databases = ScannedDatabases(
-            locate=lambda name: self.proxies.server_address(name),
+            locate=self._server_address,
             passwords=Passwords(self._service_settings, plan.database_password),
             on_notice=lambda notice: self.on_notice(notice),
             is_enabled=plan.reads_rows,
         )
         self.sqlite_databases = SqliteDatabases(self._name_of_database, self._add_sqlite_database)
-        self.created_at = now()
+        self.opened_at = now()
         """The time, on the clock of the calls, from which the start of the program counts."""
         self._secret_sources: list[Callable[[], Sequence[str]]] = []
 
@@ -74,36 +73,29 @@ class ScanEnvironment:
         """The program, if it is a Compose service."""
         return self.program if isinstance(self.program, ComposeService) else None
 
-    async def open(
-        self,
-        client: Client,
-        proxies: Sequence[ProxyView],
-        selected: Sequence[ProxyView],
-        cleanup: contextlib.AsyncExitStack,
-    ) -> None:
-        """Make the program ready to be started. `cleanup` stops it, and all that watches it.
-
-        Args:
-            proxies: All proxies of the peer.
-            selected: Those of them that may get faults.
-        """
+    async def open(self, cleanup: contextlib.AsyncExitStack) -> LocalProxies:
+        """Start the proxy process, and make the program ready to be started. `cleanup` stops all of that."""
+        proxies = await cleanup.enter_async_context(running_proxies(self.plan.proxies))
+        self._proxies = proxies
         cleanup.push_async_callback(self.guard.close)
         cleanup.push_async_callback(self.sqlite.close)
         cleanup.push_async_callback(self.databases.close)
         if self.plan.compose is not None:
-            await self._open_compose_service(client, await Project.load(self.plan.compose), cleanup)
+            await self._open_compose_service(proxies, await Project.load(self.plan.compose), cleanup)
         elif self.plan.command:
-            await self._open_command(client, cleanup)
+            await self._open_command(proxies, cleanup)
         self.renew_redactor()
-        configured = [proxy for proxy in proxies if not proxy.temporary or proxy in selected]
-        self.proxies = DependencyProxies(configured, selected, self.program)
+        self.opened_at = now()  # The time to build and start a Compose project is not that of the service's start.
+        return proxies
 
     @property
     def _uses_hooks(self) -> bool:
         return self.plan.finds_source_lines and self.plan.worker is None
 
-    async def _open_compose_service(self, client: Client, project: Project, cleanup: contextlib.AsyncExitStack) -> None:
-        service = ComposeService(client, project, self.plan, self.on_notice, self.guard.service)
+    async def _open_compose_service(
+        self, proxies: LocalProxies, project: Project, cleanup: contextlib.AsyncExitStack
+    ) -> None:
+        service = ComposeService(proxies, project, self.plan, self.on_notice, self.guard.service)
         inspector = ContainerInspector(service)
         self.program = service
         self.inspector = inspector
@@ -113,15 +105,14 @@ class ScanEnvironment:
         self.sqlite.watch_containers(service)
         self.add_secrets(service.secrets)
         self.plan = dataclasses.replace(self.plan, settings=service.with_stop_settings(self.plan))
-        self.created_at = now()  # The time to build and start the project is not that of the service's start.
 
-    async def _open_command(self, client: Client, cleanup: contextlib.AsyncExitStack) -> None:
-        command = ScannedCommand(client, self.plan, self.on_notice, self.guard.service)
+    async def _open_command(self, proxies: LocalProxies, cleanup: contextlib.AsyncExitStack) -> None:
+        command = ScannedCommand(proxies, self.plan, self.on_notice, self.guard.service)
         inspector = ProcessInspector(command)
         self.program = command
         self.inspector = inspector
         if self._uses_hooks:
-            cleanup.enter_context(inspector.hooks_installed())
+            cleanup.enter_context(inspector.hooks_installed(proxies.folder))
         if self.plan.has_requests and self.plan.worker is None and self.plan.reads_rows and can_read_sqlite():
             command.sqlite_listener = self.sqlite_databases.handle
         await cleanup.enter_async_context(command)
@@ -187,15 +178,27 @@ class ScanEnvironment:
     @property
     def has_dependency(self) -> bool:
         """Whether the program has used anything that may get faults."""
-        return bool(self.proxies.current() or self.sqlite_databases.current)
+        return bool(self.addresses() or self.sqlite_databases.current)
 
     def addresses(self) -> dict[str, str]:
         """Return the address of each dependency that may get faults, by its name."""
-        return {proxy.name: proxy.address for proxy in self.proxies.current()}
+        captured = {dependency.proxy: dependency.address for dependency in self._captured_dependencies()}
+        return captured | {proxy.name: proxy.upstream for proxy in self.plan.proxies}
+
+    def _captured_dependencies(self) -> Sequence[CapturedDependency]:
+        return () if self.program is None else self.program.capture.dependencies
+
+    def _server_address(self, name: str) -> ServerAddress | None:
+        """Return the addresses of a dependency, or None if it gets no faults."""
+        address = self.addresses().get(name)
+        proxy = None if self._proxies is None else self._proxies.find(name)
+        if address is None or proxy is None:
+            return None
+        return ServerAddress(direct=proxy.upstream, aliases=(address, proxy.listen))
 
     def untouched_destinations(self) -> tuple[UntouchedDestination, ...]:
         """Return the destinations whose connections have passed without a proxy so far."""
-        return self.guard.with_traffic(self.proxies.untouched_destinations())
+        return self.guard.with_traffic(() if self.program is None else self.program.capture.untouched_destinations)
 
     async def find_left_out_services(self) -> tuple[LeftOutService, ...]:
         """Return the other programs that use the same dependencies."""

@@ -1,14 +1,14 @@
 """A whole scan, from its plan to its result. The command line and other callers only parse and print.
 
     scan = Scan(ScanPlan(requests=..., command=("uvicorn", "shop:app")))
-    result = await scan.run(client)
+    result = await scan.run()
 
 The steps are:
 
-1. Start the scan's task on the peer. It injects nothing yet, but the proxies see each connection from its beginning.
+1. Start the proxy process. It injects nothing yet, but the proxies record each connection from its beginning.
 2. Start the program, and wait until it works (`startup`). The scan's time counts from there.
 3. Let the `engine` learn the calls and run the trials. It takes further requests as it needs them (`request_source`).
-4. Add to its result what the engine cannot know, store the report in the task, and stop the program.
+4. Add to its result what the engine cannot know, and stop the program and the proxy process.
 """
 
 from __future__ import annotations
@@ -19,14 +19,15 @@ import dataclasses
 from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from raftchaos.cluster.client import Client
-from raftchaos.cluster.client.scans import ScanSession
+from raftchaos.capture.traffic import Traffic
+from raftchaos.capture.untouched import (
+    UntouchedDestination,
+)
 from raftchaos.common.errors import RaftchaosError, UsageError
-from raftchaos.experiments.results.scan_report import ScanReport
 from raftchaos.scan.checks.framework.check import Check, DeploymentCheck, JobCheck
 from raftchaos.scan.checks.framework.registry import CheckSelection, select_checks
 from raftchaos.scan.databases.sqlite.session import SqliteSession
@@ -34,24 +35,22 @@ from raftchaos.scan.engine.engine import Engine
 from raftchaos.scan.engine.finding_details import DetailCollector
 from raftchaos.scan.inputs.plan import (
     ScanNotice,
+    ScanNotStarted,
     ScanPlan,
 )
 from raftchaos.scan.model.accepted_entries import Acceptance
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.model.profiles import RequestKind
 from raftchaos.scan.model.settings import ScanSettings
-from raftchaos.scan.model.traffic import Traffic
-from raftchaos.scan.model.untouched import (
-    UntouchedDestination,
-)
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.shards import WHOLE_SCAN
 from raftchaos.scan.procedures.request import ScanRequest
 from raftchaos.scan.procedures.verify import Verifier
-from raftchaos.scan.proxies.session import ScanSession as TraceSession
+from raftchaos.scan.proxies.session import ProxySession, ScanSession
 from raftchaos.scan.recording.entries import Occasion, ScanOptions
 from raftchaos.scan.results.progress import ScanEvent
 from raftchaos.scan.results.replay_id import Replay
+from raftchaos.scan.results.report import ScanReport
 from raftchaos.scan.results.scan_result import (
     ScannedShard,
     ScanResult,
@@ -61,11 +60,10 @@ from raftchaos.scan.secrets.known_secrets import MaskingSession
 from raftchaos.scan.targets.base import Target
 from raftchaos.scan.targets.compose_service import RelayedSession
 from raftchaos.scan.targets.process import ScannedCommand, public_name
-from raftchaos.scan.targets.traffic_guard import MAX_ANSWER_SECONDS, AskPermission
+from raftchaos.scan.targets.traffic_guard import AskPermission
 from raftchaos.scan.wording.sentences import describe_outcome
 from raftchaos.scan.wording.summary import build_scan_report
 from raftchaos.scan.workflow import start_errors
-from raftchaos.scan.workflow.dependencies import NamedSession, select_proxies
 from raftchaos.scan.workflow.environment import ScanEnvironment
 from raftchaos.scan.workflow.request_source import ServiceRequests
 from raftchaos.scan.workflow.startup import Startup
@@ -79,9 +77,6 @@ from raftchaos.scan.workloads.requests import RequestWorkload, Service
 if TYPE_CHECKING:
     from raftchaos.scan.recording.files import Recorder
 
-_DEADLINE_MARGIN_SECONDS: Final = 120.0
-"""How long the task may outlast the scan's own limits. The trial in progress and a restart must be able to finish."""
-
 
 class Scan:
     """A single scan. Its attributes stay available after `run` has ended, even if it was cancelled."""
@@ -90,9 +85,8 @@ class Scan:
         """Check the plan's requests, and load its checks. Raises `UsageError`."""
         self.result: ScanResult | None = None
         """The result. After a cancellation it has the findings so far, or is None if no trial had been planned."""
-        self.task_id = ""
         self.end_error: RaftchaosError | None = None
-        """The reason why the task has no result, such as a halt. `result` is available all the same."""
+        """The reason why the scan has lost its faults or its trace. `result` is available all the same."""
         self.workload_error: RaftchaosError | None = None
         """The failure that has ended the scan: of a batch job, a worker's producer or its source of completions."""
         self.log_file: Path | None = None
@@ -146,13 +140,12 @@ class Scan:
 
     async def run(
         self,
-        client: Client,
         on_event: Callable[[ScanEvent], None] = lambda _: None,
         on_notice: Callable[[ScanNotice], None] = lambda _: None,
         ask: AskPermission | None = None,
         ask_token: AskToken | None = None,
     ) -> ScanResult | None:
-        """Run the scan on the peer of this machine. Return its result, or None after a dry run.
+        """Run the scan. Return its result, or None after a dry run.
 
         However it ends, its faults are reverted and its command is stopped. `ask` decides about traffic to other
         machines that the plan does not allow. Without it, the scan does not start in that case. `ask_token` is
@@ -161,40 +154,40 @@ class Scan:
         Raises:
             ScanNotStarted: The service or the batch job does not work without faults, or has no dependency.
             UsageError: The command cannot be started, or the OpenAPI document is unusable.
-            RaftchaosError: The peer does not respond, or refuses the task.
+            RaftchaosError: The proxy process cannot be started, or the address of a named proxy is taken.
         """
         environment = self._environment
         environment.on_event = on_event
         environment.on_notice = on_notice
         environment.guard.ask = ask
         self._startup.ask_token = ask_token
-        proxies = await client.proxies()
-        selected = select_proxies(proxies, self._plan.proxies, self._startup.origins)
-        if not selected and not self._plan.starts_program:
+        if not (self._plan.proxies or self._plan.starts_program):
             raise start_errors.no_proxy_error(self._plan)
         async with contextlib.AsyncExitStack() as cleanup:
-            await environment.open(client, proxies, selected, cleanup)
+            proxies = await environment.open(cleanup)
             cleanup.push_async_callback(self._announce_data_left_behind)  # It runs after the clean-up of the flows.
             flows = await self._startup.open_flows(cleanup)
             if self._plan.is_dry_run:
                 await self._startup.start(flows)
                 self.unallowed_traffic = await environment.guard.named_unallowed()
                 return None
-            session = await self._start_task(client, [proxy.name for proxy in selected])
-            await cleanup.enter_async_context(session)
-            self.task_id = session.task_id
-            if self._plan.worker is None:
-                return await self._scan_requests(session, flows, cleanup)
-            return await self._scan_worker(session, flows, cleanup)
+            session = await cleanup.enter_async_context(ProxySession(proxies))
+            try:
+                if self._plan.worker is None:
+                    return await self._scan_requests(session, flows, cleanup)
+                return await self._scan_worker(session, flows, cleanup)
+            except ScanNotStarted:
+                await session.revert_all()
+                if session.end_error is not None:  # The service may have failed only because its proxies have.
+                    raise session.end_error from None
+                raise
 
     def report(self) -> ScanReport:
         """Return the verdict and the wording of `result`, which must be available."""
         assert self.result is not None, "the scan has a result"
         plan = self._plan
         accepts_all = plan.accepts_all and self.result.stopped_by is not Gap.CANCELLED
-        report = build_scan_report(
-            self.result, self.task_id, plan.accepted, plan.fail_on, plan.min_coverage, accepts_all=accepts_all
-        )
+        report = build_scan_report(self.result, plan.accepted, plan.fail_on, plan.min_coverage, accepts_all=accepts_all)
         flows = self._startup.flows
         subject = {
             "Command": public_name(plan.command) if plan.command else "",
@@ -207,25 +200,12 @@ class Scan:
 
     # ---- Before the engine
 
-    async def _start_task(self, client: Client, proxy_names: list[str]) -> ScanSession:
-        plan = self._plan
-        program = self._environment.program
-        answer_seconds = 0.0 if self._environment.guard.ask is None else MAX_ANSWER_SECONDS
-        # The first runs of a batch job, a worker or a flow may each take as long as the scan's limit.
-        scan_seconds = plan.start_timeout + 2 * plan.settings.budget_seconds
-        return await client.start_scan(
-            proxies=proxy_names,
-            owner="" if program is None else program.capture.proxies.owner,
-            deadline_seconds=scan_seconds + answer_seconds + _DEADLINE_MARGIN_SECONDS,
-        )
-
     async def _scan_requests(
-        self, session: ScanSession, flows: ServiceFlows, cleanup: contextlib.AsyncExitStack
+        self, session: ProxySession, flows: ServiceFlows, cleanup: contextlib.AsyncExitStack
     ) -> ScanResult:
         """Scan a service or a batch job."""
         environment = self._environment
-        trace_session: TraceSession = NamedSession(session, environment.proxies, environment.created_at)
-        trace_session = environment.databases.watch(trace_session)
+        trace_session: ScanSession = environment.databases.watch(session)
         if self._startup.api is not None:
             trace_session = self._startup.api.watch(trace_session, environment.databases)
         trace_session = SqliteSession(trace_session, environment.sqlite_databases, lambda: bool(session.end_error))
@@ -251,7 +231,7 @@ class Scan:
         return result
 
     async def _scan_worker(
-        self, session: ScanSession, flows: ServiceFlows, cleanup: contextlib.AsyncExitStack
+        self, session: ProxySession, flows: ServiceFlows, cleanup: contextlib.AsyncExitStack
     ) -> ScanResult:
         environment = self._environment
         plan = self._plan
@@ -260,8 +240,7 @@ class Scan:
         assert program is not None, "a worker has a command"
         local_command = program if isinstance(program, ScannedCommand) else None
         jobs = await cleanup.enter_async_context(create_job_tracker(plan.worker, local_command))
-        trial_session = self._trial_session(NamedSession(session, environment.proxies, environment.created_at))
-        workload = JobWorkload(trial_session, program, jobs, plan, environment.on_event)
+        workload = JobWorkload(self._trial_session(session), program, jobs, plan, environment.on_event)
         await workload.prepare(environment.guard)
         await environment.guard.check(awaits_later_work=False)
         await environment.sqlite.count_writes()
@@ -285,7 +264,7 @@ class Scan:
         # The other steps are sent in any case, and their later work must be known.
         return [request for request in service.requests if request.kind is RequestKind.STEP]
 
-    def _trial_session(self, session: TraceSession) -> MaskingSession | RelayedSession:
+    def _trial_session(self, session: ScanSession) -> MaskingSession | RelayedSession:
         """Return the session as trials use it. The secrets of flows are known only once those have run."""
         masking_session = MaskingSession(session, self._environment.secrets())
         compose = self._environment.compose
@@ -337,9 +316,9 @@ class Scan:
         )
 
     async def _run_engine(
-        self, session: ScanSession, engine: Engine, flows: ServiceFlows, target: Target | None = None
+        self, session: ProxySession, engine: Engine, flows: ServiceFlows, target: Target | None = None
     ) -> ScanResult:
-        """Run the trials and finish the task. If this is cancelled, the findings so far are stored all the same."""
+        """Run the trials. If this is cancelled, `result` has the findings so far."""
         trials = asyncio.create_task(engine.run())
         self._cancel_on_danger(engine.cancel)
         try:
@@ -385,8 +364,8 @@ class Scan:
             return replace(result, stopped_by=Gap.BATCH_JOB_FAILS)
         return result
 
-    async def _finish(self, session: ScanSession, result: ScanResult, flows: ServiceFlows) -> ScanResult:
-        """Complete the engine's result, and store its report in the task."""
+    async def _finish(self, session: ProxySession, result: ScanResult, flows: ServiceFlows) -> ScanResult:
+        """Complete the engine's result, and store it in `result`."""
         environment = self._environment
         for dependency in result.dependencies:
             self._record(dependency)
@@ -396,6 +375,7 @@ class Scan:
         self.result = replace(
             result,
             duration_seconds=self._preparation_seconds + result.duration_seconds,
+            undisturbed_dependencies=(*result.undisturbed_dependencies, *self._unused_proxies(result)),
             untouched_destinations=environment.untouched_destinations(),
             sqlite_files=environment.untested_sqlite_files(),
             may_lack_sqlite_files=environment.sqlite.has_failed,
@@ -405,15 +385,16 @@ class Scan:
             shard=self._scanned_shard(),
             has_unfinished_flow=flows.has_unfinished_run,
         )
-        storage_error = None
-        try:
-            await session.finish(self.report())
-        except RaftchaosError as error:
-            storage_error = error
-        self.end_error = session.end_error or storage_error
-        if session.end_error is not None:  # The task ended during the last trial, whose faults may have been missing.
+        await session.revert_all()
+        self.end_error = session.end_error
+        if session.end_error is not None:  # The last trial may have lacked its faults.
             self.result = replace(self.result, stopped_by=main_ending(result.stopped_by, Gap.CANCELLED))
         return self.result
+
+    def _unused_proxies(self, result: ScanResult) -> list[str]:
+        """Return the proxies that the user has named, but that have had no connection. The service may bypass them."""
+        used_names = {dependency.name for dependency in result.dependencies}
+        return [] if result.is_replay else [proxy.name for proxy in self._plan.proxies if proxy.name not in used_names]
 
     async def _with_reason_for_ending(self, result: ScanResult) -> ScanResult:
         """Say what has cancelled the engine, and note the error that explains an early end."""

@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from raftchaos.capture.untouched import OVERRIDABLE_REASONS, UntouchedReason, describe_untouched
 from raftchaos.common.errors import UsageError
 from raftchaos.scan.inputs.plan import ScanNotStarted, ScanPlan, StartProblem
+from raftchaos.scan.model.named_proxies import PROXY_EXAMPLE
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
-from raftchaos.scan.model.untouched import OVERRIDABLE_REASONS, UntouchedReason, describe_untouched
 from raftchaos.scan.workflow.environment import ScanEnvironment
 from raftchaos.scan.workloads.http.service import silent_command_error
 
@@ -66,12 +67,12 @@ def unknown_webhook_error(pattern: str, request_names: Sequence[str]) -> UsageEr
 
 
 def no_proxy_error(plan: ScanPlan) -> ScanNotStarted:
-    """Return the error for a service whose connections are not captured, and that has no configured proxy."""
+    """Return the error for a service whose connections are not captured, and that has no named proxy."""
     advice = "" if plan.starts_program else "put the command that starts your service after `--`, or "
     return ScanNotStarted.because(
         StartProblem.NO_DEPENDENCY,
-        "the peer has no proxy for a dependency, so there is nothing to inject faults into",
-        hint=f"{advice}add proxies with `raftchaos proxy add` and point your service at them",
+        "the scan has no proxy for a dependency, so there is nothing to inject faults into",
+        hint=f"{advice}add a proxy for each dependency, as with {PROXY_EXAMPLE}, and point your service at it",
     )
 
 

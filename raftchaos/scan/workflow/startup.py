@@ -159,7 +159,7 @@ class Startup:
         """Wait for the service, and take its requests until there is one, and a dependency has been seen."""
         environment = self._environment
         outcomes = await self._wait_until_ready(flows)
-        start_seconds = now() - environment.created_at - environment.guard.waited_seconds
+        start_seconds = now() - environment.opened_at - environment.guard.waited_seconds
         source = ServiceRequests(environment, flows, self._given, outcomes, self.api)
         self.source = source
         await source.prepare()

@@ -11,7 +11,6 @@ from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 
-from raftchaos.experiments.results.finding_details import TimelineEvent
 from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.checks.framework.check import BaseCheck, Judgment, Weakness
 from raftchaos.scan.evidence.shared_code import SharedCode
@@ -21,6 +20,7 @@ from raftchaos.scan.model.cases import AnyHistory, AnyTrial, Exemption, Site
 from raftchaos.scan.planning.pace import Cost
 from raftchaos.scan.procedures.events import BatchListener, Control, Disturbance
 from raftchaos.scan.proxies.tracer import Tracer
+from raftchaos.scan.results.finding_details import TimelineEvent
 from raftchaos.scan.results.scan_result import Dependency, ScanResult
 from raftchaos.scan.results.sites import CountedSite, SiteKind
 from raftchaos.scan.source_lines.inspector import Inspector
@@ -167,7 +167,7 @@ class Workload(ABC, Generic[CheckT, TrialT, HistoryT]):
             is_suspect: Whether the only trial must really run, even if its result seems to be known.
 
         Raises:
-            UsageError, FaultRefused: The peer cannot inject the faults of the trials that have just started.
+            UsageError, FaultRefused: The proxies cannot inject the faults of the trials that have just started.
         """
 
     async def check_health(self, earlier: Disturbance | None = None, *, is_final: bool = False) -> None:

@@ -8,7 +8,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftchaos.experiments.results.finding_details import TimelineEvent
 from raftchaos.scan.checks.framework.check import DeploymentCheck, Judgment, Weakness
 from raftchaos.scan.evidence.timeline import normal_timeline
 from raftchaos.scan.history.deployments import (
@@ -26,6 +25,7 @@ from raftchaos.scan.procedures.deployment.start import StartProcedure
 from raftchaos.scan.procedures.deployment.stop import StopProcedure
 from raftchaos.scan.procedures.events import Control, Ran, Started
 from raftchaos.scan.procedures.service import ScannedService
+from raftchaos.scan.results.finding_details import TimelineEvent
 from raftchaos.scan.results.scan_result import ScanResult
 from raftchaos.scan.targets.base import ServiceTarget, Target
 from raftchaos.scan.workloads.base import EvidenceSource, Planner, TrialTraits, Workload

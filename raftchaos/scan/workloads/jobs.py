@@ -17,7 +17,6 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from raftchaos.common.errors import RaftchaosError, UsageError
-from raftchaos.experiments.results.finding_details import TimelineEvent
 from raftchaos.probes.jobs.errors import JobLedgerError
 from raftchaos.probes.jobs.tracker import JobTracker
 from raftchaos.proxy.results.calls import Call, CallOutcome
@@ -46,6 +45,7 @@ from raftchaos.scan.procedures.events import Disturbance, NoticedLater, Ran, Sta
 from raftchaos.scan.procedures.worker import JobsRefused, Worker, now
 from raftchaos.scan.proxies.session import ScanSession
 from raftchaos.scan.proxies.tracer import Tracer
+from raftchaos.scan.results.finding_details import TimelineEvent
 from raftchaos.scan.results.progress import ScanEvent, WorkerMeasured
 from raftchaos.scan.results.scan_result import ScanResult
 from raftchaos.scan.targets.base import WorkerTarget
@@ -97,7 +97,7 @@ class JobWorkload(Workload[JobCheck, WorkerTrial, WorkerTrialResult]):
     """The jobs of a worker. Call `prepare` before the engine runs.
 
     Args:
-        session: The task on the peer that injects the faults. The caller finishes it.
+        session: The session that injects the faults.
         command: The worker, which has not been started yet.
         plan: A plan that has a `worker`.
         on_event: Receives the progress.

@@ -10,12 +10,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Final
 
+from raftchaos.capture.process import ProcessOptions, SupervisedProcess, open_pipe, start_process
 from raftchaos.probes.jobs.commands import StderrTail, user_command
 from raftchaos.probes.jobs.completions import CommandReader, CompletionReader, FileReader, UrlReader
 from raftchaos.probes.jobs.producer import CommandProducer
 from raftchaos.probes.jobs.tracker import JobTracker, new_ledger_id
 from raftchaos.probes.results.job_ledger import JobLedger
-from raftchaos.scan.capture.process import ProcessOptions, SupervisedProcess, open_pipe, start_process
 from raftchaos.scan.inputs.plan import WorkerPlan
 
 if TYPE_CHECKING:

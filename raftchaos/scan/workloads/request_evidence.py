@@ -10,7 +10,6 @@ from typing import Final
 
 import msgspec
 
-from raftchaos.experiments.results.finding_details import TimelineEvent
 from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.checks.framework.check import Weakness
 from raftchaos.scan.evidence.copies_timeline import copies_timeline
@@ -21,6 +20,7 @@ from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.trials import ProcedureName, Trial
 from raftchaos.scan.procedures.locate import Locator, locating_trial, sampling_trials
 from raftchaos.scan.procedures.service import ScannedService
+from raftchaos.scan.results.finding_details import TimelineEvent
 from raftchaos.scan.results.scan_result import Dependency
 from raftchaos.scan.source_lines.inspector import Inspector
 from raftchaos.scan.workloads.base import EvidenceSource

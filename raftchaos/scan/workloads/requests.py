@@ -8,12 +8,11 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftchaos.experiments.results.scan_report import CaseStatus
 from raftchaos.scan.checks.framework.check import Check, Judgment
 from raftchaos.scan.databases.reader import RowReader
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.accepted_entries import FindingScope
-from raftchaos.scan.model.cases import Case, Gap, Site
+from raftchaos.scan.model.cases import Case, CaseStatus, Gap, Site
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.model.trials import Impact, Trial
 from raftchaos.scan.planning.knowledge import Knowledge

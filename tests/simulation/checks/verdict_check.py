@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING
 
 from raftchaos.cluster.state_machine.task_summary import decode_summary
 from raftchaos.common import limits
-from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus, Verdict
+from raftchaos.common.verdict import Verdict
+from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus
 from tests.simulation.service import PROBE, PROBE_INTERVAL_SECONDS
 
 if TYPE_CHECKING:

@@ -101,9 +101,9 @@ class ComposeProject(contextlib.ExitStack):
         self.callback(started.stop)
         return started
 
-    def start_peer(self, **settings: str) -> str:
+    def start_peer(self) -> str:
         """Start a peer on free ports, and return the option that selects it."""
-        settings |= {name: f"127.0.0.1:{free_port()}" for name in ("listen", "raft-listen")}
+        settings = {name: f"127.0.0.1:{free_port()}" for name in ("listen", "raft-listen")}
         (self.folder / "peer.yaml").write_text(json.dumps(settings))
         self.start(RAFTCHAOS, "peer", "--config=peer.yaml")
         option = f"--peer={settings['listen']}"
@@ -137,7 +137,7 @@ class ComposeProject(contextlib.ExitStack):
 
 @contextlib.contextmanager
 def compose_project() -> Iterator[ComposeProject]:
-    """Yield an empty project. Afterwards remove its containers, and end the peers that its commands have started."""
+    """Yield an empty project. Afterwards remove its containers, and end what its commands have started."""
     with tempfile.TemporaryDirectory() as parent:
         project = ComposeProject(Path(parent, f"shop{secrets.token_hex(3)}"))
         project.folder.mkdir()

@@ -22,7 +22,6 @@ from raftchaos.cluster.messages.access import AuditLine, IssuedToken
 from raftchaos.cluster.messages.cluster import HaltResponse, JoinBody, JoinResponse, Quorum
 from raftchaos.cluster.messages.faults import ActiveFault
 from raftchaos.cluster.messages.reverts import RevertConfirmation, UnrevertedFault
-from raftchaos.cluster.messages.scans import ExchangeResponse
 from raftchaos.cluster.messages.temporary_proxies import TemporaryProxyBody
 from raftchaos.cluster.replicated_log import CommittedEntry, ProposalResult, ReplicaStatus
 from raftchaos.cluster.reverts.confirmation import NodeReport, decide, nodes_to_confirm, unchecked_faults
@@ -37,7 +36,6 @@ from raftchaos.common.errors import AnalystUnavailable, Conflict, NoQuorum, NotF
 from raftchaos.common.events import Event
 from raftchaos.common.identity.callers import CALLER, Caller
 from raftchaos.common.identity.tokens import new_api_token, new_join_token
-from raftchaos.experiments.results.scan_report import ScanReport
 from raftchaos.experiments.results.tasks import PlannedMetricProbe
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.faults.results.observed_faults import ObservedFault
@@ -51,12 +49,11 @@ from raftchaos.peer.discovery import Discovery
 from raftchaos.peer.objectives.collector import uncollected_states
 from raftchaos.probes.traffic.traffic_totals import TrafficTotals
 from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
-from raftchaos.proxy.spec.trials import Trace, TrialFault
 
 TERM = 3
 DIRECTORY = "d" * 32
 Document = dict[str, Any]
-FAULTS = ["http_error", "latency", "reset_peer", "scan"]
+FAULTS = ["http_error", "latency", "reset_peer"]
 
 
 class SharedLog:
@@ -132,24 +129,6 @@ class FakeCollector:
         return self.own_states | uncollected_states(self._machine.state, self._log.now_ms)
 
 
-class FakeScans:
-    """Scans whose proxies see no calls."""
-
-    async def open(self, task_id: str) -> None:
-        pass
-
-    async def exchange(
-        self, task_id: str, sequence: int, faults: Sequence[TrialFault], sought_values: Sequence[str] = ()
-    ) -> ExchangeResponse:
-        return ExchangeResponse(Trace(affected={fault.id: 0 for fault in faults}))
-
-    async def renew(self, task_id: str) -> None:
-        pass
-
-    async def finish(self, task_id: str, scan: ScanReport) -> None:
-        pass
-
-
 class FakePeer:
     """Implements `PeerServices`. Writes raise `error` if it is set, and fail if `quorum` is false."""
 
@@ -161,7 +140,6 @@ class FakePeer:
         self.analyst: AnalystServices = UnavailableAnalyst()
         self.collector = FakeCollector(log, self.machine, name)
         self.discovery = Discovery()
-        self.scans = FakeScans()
         self.quorum = True
         self.lagging = False
         self.live = True

@@ -11,7 +11,7 @@ import uuid
 from pathlib import Path
 from typing import Any
 
-from raftchaos.faults.network import netns
+from raftchaos.common.subprocesses import spawn
 
 METER_SCRIPT = Path(__file__).with_name("network_meter.py")
 PORT = 5000
@@ -140,8 +140,6 @@ def missing_namespace_requirement() -> str:
     if os.geteuid() != 0:
         return "root, to make network namespaces"
     for name in ("ip", "nft", "tc"):
-        try:
-            netns.find_tool(name)
-        except netns.CommandError:
+        if spawn.find_program(name) is None:
             return f"the program {name} (packages iproute2, nftables)"
     return ""

@@ -10,6 +10,10 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
 
+class _Server(ThreadingHTTPServer):
+    request_queue_size = 128  # A connection that does not fit into the queue is delayed by a second.
+
+
 class Upstream:
     """A real HTTP server that records the arrival time of each request and responds with `status`."""
 
@@ -32,7 +36,7 @@ class Upstream:
             def log_message(self, format: str, *args: Any) -> None:
                 """Suppress the access log."""
 
-        self.server = ThreadingHTTPServer(("127.0.0.1", port), Handler)
+        self.server = _Server(("127.0.0.1", port), Handler)
         self.server.daemon_threads = True
         self.port = int(self.server.server_address[1])
         self.thread = threading.Thread(target=self.server.serve_forever, args=(0.05,), daemon=True)

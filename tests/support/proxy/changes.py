@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from raftchaos.proxy.calls.recorder import CallRecorder
 from raftchaos.proxy.results.calls import Call, Change
+from raftchaos.scan.proxies.recorder import CallRecorder
 from tests.support.protocols.postgresql_wire import postgresql_message
 from tests.support.proxy.conversations import MYSQL, POSTGRESQL, execute, mysql_packet, prepare
 

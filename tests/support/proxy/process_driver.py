@@ -19,8 +19,8 @@ from raftchaos.common.subprocesses.ports import free_ports
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.faults.journal.plan import StepOutcome, UndoPass
 from raftchaos.faults.spec.registry import FAULTS
-from raftchaos.peer.agent.proxy_config import listen_on
 from raftchaos.proxy.control.client import ProxyClient
+from raftchaos.proxy.control.listening import listen_on
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec
 from tests.support.waiting import until

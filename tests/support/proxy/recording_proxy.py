@@ -9,11 +9,11 @@ from typing import Any, TypeVar
 
 from raftchaos.common.subprocesses.spawn import new_event_loop
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.proxy.calls.recorder import CallRecorder
 from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.results.calls import Call, RecordedCalls
 from raftchaos.proxy.runtime.data_plane import DataPlane
 from raftchaos.proxy.spec.proxy_spec import ProxySpec
+from raftchaos.scan.proxies.recorder import CallRecorder
 from tests.support.proxy.process_driver import listener
 from tests.support.waiting import finish_closing_after
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftchaos.experiments.results.scan_report import CaseStatus, Criticality, Severity
+from raftchaos.capture.untouched import UntouchedDestination
 from raftchaos.proxy.results.calls import CallKind
 from raftchaos.scan.checks.duplicate_write import WriteRepeated
 from raftchaos.scan.checks.framework.check import Check, Evidence, Weakness
@@ -16,10 +16,11 @@ from raftchaos.scan.checks.swallowed_error import EffectMissing, Loss
 from raftchaos.scan.checks.timeout import StillWaiting
 from raftchaos.scan.checks.wrong_status import MisleadingStatus
 from raftchaos.scan.history.aftermath import Deviations, WrongResponse
-from raftchaos.scan.model.cases import Case, Gap, Site, kind_of_gap
+from raftchaos.scan.model.cases import Case, CaseStatus, Gap, Site, kind_of_gap
+from raftchaos.scan.model.criticality import Criticality
+from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.trials import Impact, Trial
-from raftchaos.scan.model.untouched import UntouchedDestination
 from raftchaos.scan.results import scan_result as results
 from tests.support.scan_findings import confirmed_findings
 

@@ -3,6 +3,7 @@
     python account_service.py PORT DEPENDENCY_PORT
 
 `/account` waits for the dependency without a timeout, and responds with 401 if it fails. `/health` uses no dependency.
+`/profile` is sound: it has a timeout, and responds with 503.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ import http.server
 import json
 import sys
 
+PROFILE_TIMEOUT_SECONDS = 6
 OPENAPI = {"openapi": "3.0.0", "paths": {"/account": {"get": {}, "post": {}}, "/missing": {"get": {}}}}
 TEAM_PATHS = ("/teams", "/teams/{id}/members", "/teams/{team_id}/members/{name}", "/teams/{id}/logo", "/account")
 BODIES = {
@@ -24,24 +26,26 @@ BODIES = {
 }
 
 
-def account_status() -> int:
-    connection = http.client.HTTPConnection("127.0.0.1", int(sys.argv[2]))
+def can_fetch_user(timeout: float | None) -> bool:
+    connection = http.client.HTTPConnection("127.0.0.1", int(sys.argv[2]), timeout=timeout)
     try:
         connection.request("GET", "/users/1")
         response = connection.getresponse()
         response.read()
     except (OSError, http.client.HTTPException):
-        return 401
+        return False
     finally:
         connection.close()
-    return 200 if response.status == 200 else 401
+    return response.status == 200
 
 
 class Handler(http.server.BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         status = 200 if self.path in BODIES else 404
         if self.path == "/account":
-            status = account_status()
+            status = 200 if can_fetch_user(timeout=None) else 401
+        elif self.path == "/profile":
+            status = 200 if can_fetch_user(PROFILE_TIMEOUT_SECONDS) else 503
         body = json.dumps(BODIES.get(self.path, {})).encode()
         self.send_response(status)
         self.send_header("Content-Length", str(len(body)))

@@ -20,12 +20,20 @@ from raftchaos.common.identity.unix_socket import find_peer_pid
 from raftchaos.common.network.address import parse_address
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.common.system.runtime_directory import RUNTIME_DIR_VARIABLE
-from tests.support.processes.cluster_driver import call_api, orchestration, wait_until
+from tests.support.processes.cluster_driver import call_api, command_line_of, orchestration, wait_until
+from tests.support.processes.http_traffic import probe
 from tests.support.services.real_servers import redis, running_server
 from tests.support.services.redis_backed_service import REDIS_BACKED_SERVICE
 from tests.support.terminal import UserTerminal
 
 RUN = "raftchaos run chaos/experiments/slow.yaml"
+WAITING_SUITE = """
+import pathlib, signal
+
+def test_waiting(raftchaos):
+    pathlib.Path("address").write_text(raftchaos.peer)
+    signal.pause()
+"""
 
 
 class Laptop(UserTerminal):
@@ -64,6 +72,14 @@ def laptop(tmp_path: Path) -> Iterator[Laptop]:
     terminal = Laptop(tmp_path)
     yield terminal
     terminal.close()
+
+
+@pytest.fixture
+def runtime_folder(laptop: Laptop) -> Iterator[None]:
+    """Hide the peers of other tests from the laptop, and its own peers from them."""
+    with tempfile.TemporaryDirectory(dir="/tmp") as folder:
+        laptop.environment[RUNTIME_DIR_VARIABLE] = folder
+        yield
 
 
 def test_a_peer_starts_once_and_runs_until_the_printed_command_stops_it(laptop: Laptop) -> None:
@@ -140,6 +156,52 @@ def test_a_port_that_is_taken_and_a_dependency_that_is_down_are_named(laptop: La
     assert hint.startswith(
         f"hint: the proxy redis cannot reach 127.0.0.1:1: start redis there, then run it again: `{RUN}"
     )
+
+
+def test_a_peer_that_keeps_running_records_its_traffic(laptop: Laptop) -> None:
+    def has_analyst() -> bool:
+        return any("raftchaos.analytics.analyst" in command_line_of(process) for process in laptop.processes())
+
+    laptop.type("raftchaos exec -- true")
+    (proxy,) = laptop.settings["proxies"]
+    probe(parse_address(proxy["listen"])[1])
+    wait_until(has_analyst, 30, "traffic starts the analyst")
+
+
+@pytest.mark.usefixtures("runtime_folder")
+def test_no_login_keeps_a_halt_from_the_local_peer(laptop: Laptop) -> None:
+    def halt() -> None:
+        halt_id = json.loads(laptop.type("raftchaos halt -o json"))["id"]
+        assert halt_id in laptop.type("XDG_CONFIG_HOME=/nonexistent raftchaos resume")
+
+    address = f"127.0.0.1:{laptop.api}"
+    laptop.start("raftchaos peer --config chaos/peer.yaml")
+    laptop.type("raftchaos status --wait")
+    token = json.loads(laptop.type("raftchaos token create reader --role viewer -o json"))["token"]
+    laptop.type(f"RAFTCHAOS_TOKEN={token} raftchaos login {address}")
+    halt()
+    logins = laptop.folder / "config/raftchaos/contexts.json"
+    logins.write_text(logins.read_text().replace(address, f"127.0.0.1:{free_port()}"))
+    halt()
+    logins.write_text("damaged")
+    halt()
+
+
+@pytest.mark.usefixtures("runtime_folder")
+@pytest.mark.parametrize("has_own_peer", [pytest.param(False, marks=pytest.mark.gate), True])
+def test_a_halt_finds_the_peer_of_a_test_run(laptop: Laptop, has_own_peer: bool) -> None:
+    if has_own_peer:
+        laptop.start("raftchaos peer --config chaos/peer.yaml")
+        laptop.type("raftchaos status --wait")
+    (laptop.folder / "test_waiting.py").write_text(WAITING_SUITE)
+    laptop.start("pytest test_waiting.py")
+    address = wait_until((laptop.folder / "address").read_text, 60, "the test run has its peer")
+
+    output = laptop.type("raftchaos halt 2>&1")
+
+    assert json.loads(laptop.type(f"raftchaos resume --peer {address} -o json"))["liftedHaltIds"]
+    if has_own_peer:
+        assert f"halted the test run at {address}" in output
 
 
 def test_no_peer_starts_if_a_cluster_was_named(laptop: Laptop) -> None:

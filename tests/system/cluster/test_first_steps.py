@@ -103,21 +103,13 @@ def follow_own_service_section(terminal: UserTerminal, folder: Path) -> None:
     with redis(folder) as database:
         (folder / "shop.py").write_text(REDIS_BACKED_SERVICE)
         program = shlex.join([sys.executable, "shop.py", str(port), str(database)])
-        use_free_ports(terminal)
+        terminal.write_peer_settings()
         assert run in run_interactively(terminal, "raftchaos init --force", program, f"127.0.0.1:{port}")
         terminal.start(f"{start.partition(' -- ')[0]} -- {program}")
         wait_until(lambda: probe(port)[2] == 200, 60, "the service answers")
         assert "verdict passed" in terminal.type(run)
         require_success_during_outage(terminal)
         assert "why: During the fault at redis, GET / got status 503" in terminal.type(run, code=1)
-
-
-def use_free_ports(terminal: UserTerminal, *proxies: dict[str, str]) -> None:
-    """Write the settings of the project's peer, because other tests expect to find none at the default address."""
-    addresses = {"listen": terminal.here("127.0.0.1:7480"), "raft-listen": terminal.here("127.0.0.1:7481")}
-    write_files(
-        {terminal.folder / "chaos" / "peer.yaml": json.dumps({"name": "shop", **addresses, "proxies": proxies})}
-    )
 
 
 def test_a_peer_logs_in_as_init_has_described_it(terminal: UserTerminal) -> None:
@@ -131,7 +123,7 @@ def test_a_peer_logs_in_as_init_has_described_it(terminal: UserTerminal) -> None
         application.dependency = f"127.0.0.1:{dependency.port}"
         terminal.ports["8080"] = str(application.server_port)
         proxy = {"name": "redis", "listen": f"127.0.0.1:{free_port()}", "upstream": application.dependency}
-        use_free_ports(terminal, proxy)
+        terminal.write_peer_settings(proxy)
         terminal.type(f"{init.partition(' -- ')[0]} --force")
         write_files({terminal.folder / experiment: json.dumps(starter_experiment("shop", "redis"))})
         terminal.type(f"raftchaos run {experiment} --dry-run")

@@ -118,8 +118,6 @@ def test_the_example_scan_of_a_pull_request_fails_and_reports_why(terminal: User
     _, start_dependencies, scan, summarize = (
         step["run"] for step in workflow["jobs"]["scan"]["steps"] if "run" in step
     )
-    # In the job, the scan starts a peer on the default ports, which a test must not occupy.
-    start_and_wait(terminal, "raftchaos peer --name ci")
     terminal.type(start_dependencies)
     terminal.type(scan, seconds=180, code=1)
     terminal.type(f"GITHUB_STEP_SUMMARY=summary.md\n{summarize}")

@@ -112,35 +112,6 @@ def test_an_experiment_runs_with_probes_and_a_load(laptop: Laptop, tmp_path: Pat
     assert "passed" in result.stdout.lower()
 
 
-def test_a_scan_uses_the_configured_proxy_instead_of_capture(laptop: Laptop) -> None:
-    request = f"import urllib.request; urllib.request.urlopen('http://127.0.0.1:{laptop.port}/', timeout=3)"
-    options = ("--peer", f"127.0.0.1:{laptop.peer.api}", "--output", "json")
-    result = run_raftchaos("scan", *options, "--", sys.executable, "-I", "-c", request)
-    assert result.returncode in (0, 1), result.stdout + result.stderr
-    assert "needs 64-bit Linux" in result.stderr
-    (request_result,) = json.loads(result.stdout)["result"]["requests"]
-    assert [(cell["dependency"], cell["criticality"]) for cell in request_result["dependencies"]] == [
-        ("web", "required")
-    ]
-    assert laptop.status() == 200
-
-
-DEMO_SCAN = """
-import asyncio, sys
-from raftchaos.cli.demo.orders_scan import scan_orders
-
-assert asyncio.run(scan_orders(sys.argv[1], "127.0.0.1:1", print)) is None
-"""
-
-
-def test_the_demo_leaves_out_its_scan(laptop: Laptop) -> None:
-    command = [sys.executable, "-c", DEMO_SCAN, f"127.0.0.1:{laptop.peer.api}"]
-    result = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_SECONDS)
-    assert result.returncode == 0, result.stderr
-    assert "the scan is left out" in result.stdout
-    assert "Traceback" not in result.stderr
-
-
 def test_doctor_and_the_peer_say_what_needs_linux(laptop: Laptop) -> None:
     report = json.loads(laptop.peer.cli("doctor", "--output", "json").stdout)
     assert report["usable"]

@@ -10,9 +10,9 @@ from collections.abc import Iterator
 
 import pytest
 
+from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.faults.discovery.http_observer import MAX_CONNECTIONS_PER_SERVER, _ResponseSocket
 from raftchaos.faults.network import netns
-from raftchaos.faults.results.inventory import TcpAddress
 from tests.support.requirements import require_programs
 
 pytestmark = pytest.mark.root

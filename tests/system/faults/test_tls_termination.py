@@ -21,7 +21,7 @@ from raftchaos.common import limits
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.network.address import format_address
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.peer.agent.proxy_config import listen_on
+from raftchaos.proxy.control.listening import listen_on
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec
 from raftchaos.proxy.tls.termination import check_certificate

@@ -14,15 +14,14 @@ import msgspec
 import pytest
 
 from raftchaos.common.subprocesses.ports import free_port
-from raftchaos.experiments.results.scan_report import Severity
+from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.results.scan_result import ScanResult
 from raftchaos.scan.results.verdict import Policy, decide
 from tests.applications.experiments import document
-from tests.support.processes.cluster_driver import PeerProcess
 from tests.support.services import letter_service
 from tests.support.services.letter_service import Mode
 from tests.support.services.real_servers import redis, running_server
-from tests.support.services.sample_shops.scans import run_scan, running_peer
+from tests.support.services.sample_shops.scans import run_scan
 
 pytestmark = [pytest.mark.servers, pytest.mark.timeout(600)]
 
@@ -34,9 +33,8 @@ _PROGRAM = (sys.executable, letter_service.__file__)
 
 @dataclass(frozen=True)
 class Letters:
-    """The dependencies of the service, and a peer."""
+    """The dependencies of the service."""
 
-    peer: PeerProcess
     folder: Path
     port: int
     redis_port: int
@@ -51,7 +49,7 @@ class Letters:
         """Scan a variant with the requests that the options name."""
         ports = map(str, (self.port, self.redis_port, self.provider_port))
         command = [*_PROGRAM, "serve", *ports, str(self.folder / "letters.db"), mode]
-        return run_scan(self.peer, "--outage-duration=3s", *options, "--", *command, timeout_seconds=2, name=name)
+        return run_scan(self.folder, "--outage-duration=3s", *options, "--", *command, timeout_seconds=2, name=name)
 
 
 @pytest.fixture
@@ -60,7 +58,7 @@ def letters(tmp_path: Path) -> Iterator[Letters]:
         provider_port = free_port()
         stack.enter_context(running_server(tmp_path, provider_port, *_PROGRAM, "provide", str(provider_port)))
         redis_port = stack.enter_context(redis(tmp_path))
-        yield Letters(stack.enter_context(running_peer(tmp_path)), tmp_path, free_port(), redis_port, provider_port)
+        yield Letters(tmp_path, free_port(), redis_port, provider_port)
 
 
 def reasons(result: ScanResult) -> set[str]:

@@ -10,7 +10,7 @@ from raftchaos.scan.checks.failover import OLD_CONNECTION_OPEN
 from raftchaos.scan.results.scan_result import ScanResult
 from tests.support.requirements import require_programs
 from tests.support.services.sample_shops.deployment import SOURCES, running_dependencies, shop_command
-from tests.support.services.sample_shops.scans import run_scan, running_peer
+from tests.support.services.sample_shops.scans import run_scan
 
 BACKGROUND_WORK = {"POST /reindex": ["clear_flag"], "POST /receipt": ["send_receipts"]}
 
@@ -43,12 +43,14 @@ def test_a_weakness_replays_until_it_is_repaired(tmp_path: Path, check: str, wor
     requests = ["GET /status"] if check == "background" else [work, "GET /status"]
     background_work = [work] if check == "background" else BACKGROUND_WORK.get(work, [])
     sample = f"aftermath/{work.rpartition('/')[2]}"
-    with running_dependencies(tmp_path) as ports, running_peer(tmp_path) as peer:
+    with running_dependencies(tmp_path) as ports:
 
         def scan(option: str, *, repaired: bool, name: str | None = None) -> ScanResult:
             shop = shop_command("python", ports, repaired=repaired)
             command = [*shop.arguments[:-1], str(SOURCES / "aftermath_shop.py"), *background_work]
-            return run_scan(peer, option, *shop.url_options(requests), "--", *command, timeout_seconds=1.5, name=name)
+            return run_scan(
+                tmp_path, option, *shop.url_options(requests), "--", *command, timeout_seconds=1.5, name=name
+            )
 
         finding, *others = scan(f"--check={check}", repaired=False, name=f"{sample}-weak").findings
         # That request cannot do without its cache either, which is a milder weakness of the same check.
@@ -67,11 +69,11 @@ def test_a_weakness_replays_until_it_is_repaired(tmp_path: Path, check: str, wor
 def test_a_failover_is_tried_at_each_dependency_of_a_flow(tmp_path: Path, repaired: bool) -> None:
     require_programs("curl")
     steps = ["POST /sql_write", "POST /redis_write"]
-    with running_dependencies(tmp_path) as ports, running_peer(tmp_path) as peer:
+    with running_dependencies(tmp_path) as ports:
         shop = shop_command("python", ports, repaired=repaired)
         command = [*shop.arguments[:-1], str(SOURCES / "aftermath_shop.py")]
         flow = " && ".join(f"curl --fail --request {url.removeprefix('--url=')}" for url in shop.url_options(steps))
-        result = run_scan(peer, "--check=failover", f"--flow={flow}", "--", *command, timeout_seconds=1.5)
+        result = run_scan(tmp_path, "--check=failover", f"--flow={flow}", "--", *command, timeout_seconds=1.5)
 
     assert {finding.site.request for finding in result.findings} == set(() if repaired else steps)
     assert {case.site.request for case in result.passed} == set(steps if repaired else ())
@@ -81,11 +83,11 @@ def test_a_failover_is_tried_at_each_dependency_of_a_flow(tmp_path: Path, repair
 @pytest.mark.servers
 @pytest.mark.timeout(300)
 def test_a_read_only_connection_that_stays_open_and_unused_is_not_a_passed_failover(tmp_path: Path) -> None:
-    with running_dependencies(tmp_path) as ports, running_peer(tmp_path) as peer:
+    with running_dependencies(tmp_path) as ports:
         shop = shop_command("python", ports, repaired=False)
         command = [*shop.arguments[:-1], str(SOURCES / "aftermath_shop.py")]
         urls = shop.url_options(["POST /once_pooled_write"])
-        result = run_scan(peer, "--check=failover", *urls, "--", *command, is_inconclusive=True)
+        result = run_scan(tmp_path, "--check=failover", *urls, "--", *command, is_inconclusive=True)
 
     assert not result.findings
     assert not result.passed

@@ -15,7 +15,7 @@ from raftchaos.scan.results.scan_result import ScanResult
 from tests.applications.experiments import document
 from tests.support.services import deployed_service
 from tests.support.services.real_servers import redis
-from tests.support.services.sample_shops.scans import run_scan, running_peer
+from tests.support.services.sample_shops.scans import run_scan
 
 pytestmark = pytest.mark.servers
 
@@ -26,7 +26,7 @@ ScanService = Callable[..., ScanResult]
 def scan(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ScanService]:
     """Provide a function that scans the service below a shell, which passes on no signal."""
     folder = tmp_path_factory.mktemp("servers")
-    with running_peer(folder) as peer, redis(folder) as redis_port:
+    with redis(folder) as redis_port:
 
         def scan_service(mode: str, requests: list[str], *options: str, name: str | None = None) -> ScanResult:
             port = free_port()
@@ -34,7 +34,7 @@ def scan(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ScanService]:
             service = shlex.join([sys.executable, deployed_service.__file__, str(port), str(redis_port), mode])
             command = ["sh", "-c", f"{service}; exit $?"]
             return run_scan(
-                peer, *options, "--stop-grace-period=5s", *urls, "--", *command, timeout_seconds=2, name=name
+                folder, *options, "--stop-grace-period=5s", *urls, "--", *command, timeout_seconds=2, name=name
             )
 
         yield scan_service
@@ -103,10 +103,10 @@ def test_a_value_that_each_login_changes_costs_no_further_start(tmp_path: Path) 
     }
     application_file = tmp_path / "application.yaml"
     application_file.write_text(json.dumps(document("Application", "accounts", spec)))
-    with running_peer(tmp_path) as peer, redis(tmp_path) as redis_port:
+    with redis(tmp_path) as redis_port:
         service = shlex.join([sys.executable, deployed_service.__file__, str(port), str(redis_port), "sound"])
         command = ["sh", "-c", f"echo start >> {tmp_path}/starts; exec {service}"]
-        result = run_scan(peer, f"--application={application_file}", "--check=startup", "--", *command)
+        result = run_scan(tmp_path, f"--application={application_file}", "--check=startup", "--", *command)
     assert [case.check for case in result.passed] == ["startup"]
     assert (tmp_path / "starts").read_text().count("start") == 2
 
@@ -116,8 +116,8 @@ def test_a_value_that_each_login_changes_costs_no_further_start(tmp_path: Path) 
 def test_the_users_verification_follows_a_restart(tmp_path: Path, mode: str, fingerprints: list[str]) -> None:
     port = free_port()
     options = [f"--url=POST http://127.0.0.1:{port}/exports", f"--verify=http://127.0.0.1:{port}/finished"]
-    with running_peer(tmp_path) as peer, redis(tmp_path) as redis_port:
+    with redis(tmp_path) as redis_port:
         command = [sys.executable, deployed_service.__file__, str(port), str(redis_port), mode]
-        result = run_scan(peer, *options, "--check=invariant.deployment", "--", *command)
+        result = run_scan(tmp_path, *options, "--check=invariant.deployment", "--", *command)
     assert [finding.fingerprint for finding in result.findings] == fingerprints
     assert result.passed

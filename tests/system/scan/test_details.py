@@ -20,7 +20,7 @@ from tests.support.services import located
 from tests.support.services.real_servers import running_server
 from tests.support.services.sample_shops.catalog import PAYMENTS, POSTGRESQL, REDIS
 from tests.support.services.sample_shops.deployment import SOURCES, running_dependencies, shop_command
-from tests.support.services.sample_shops.scans import run_scan, running_peer
+from tests.support.services.sample_shops.scans import run_scan
 
 pytestmark = pytest.mark.servers
 PINS = "source-locations"
@@ -53,7 +53,7 @@ def scan(source: Path, command: str, *options: str) -> ScanResult:
         f"--url=http://127.0.0.1:{port}{request.removeprefix('GET ')}?status={status}&code=plantedquery"
         for status, request in enumerate(marked_lines(source), start=FIRST_STATUS)
     ]
-    with running_dependencies(source.parent) as ports, running_peer(source.parent) as peer:
+    with running_dependencies(source.parent) as ports:
         variables = [
             "CUSTOMIZED=",
             f"PORT={port}",
@@ -62,7 +62,7 @@ def scan(source: Path, command: str, *options: str) -> ScanResult:
             f"DATABASE_URL=postgresql://shop:plantedpassword@127.0.0.1:{ports[POSTGRESQL]}/postgres",
         ]
         options = ("--check=wrong_status", "--skip-check=recovery", "--header=X-Tenant: plantedheader", *options)
-        return run_scan(peer, *urls, *options, "--", "env", *variables, "sh", "-c", f"exec {command}")
+        return run_scan(source.parent, *urls, *options, "--", "env", *variables, "sh", "-c", f"exec {command}")
 
 
 def located_lines(result: ScanResult) -> dict[str, tuple[str, int]]:
@@ -129,7 +129,6 @@ def test_a_mail_gets_the_line_of_its_worker(project: Path, queue: str, file: str
     with (
         running_dependencies(project) as ports,
         running_server(project, mail_port, *mail_server),
-        running_peer(project) as peer,
     ):
         database_url = f"postgresql://shop@127.0.0.1:{ports[POSTGRESQL]}/postgres?sslmode=disable"
         with psycopg.connect(database_url) as database:
@@ -147,7 +146,7 @@ def test_a_mail_gets_the_line_of_its_worker(project: Path, queue: str, file: str
         exports = "".join(f'export {name}="{value}"\n' for name, value in variables.items())
         (project / "start.sh").write_text(exports + script)
         request = f"--url=POST http://127.0.0.1:{port}/approve?${{unique}}"
-        result = run_scan(peer, request, "--check=race_condition", "--", "sh", "start.sh")
+        result = run_scan(project, request, "--check=race_condition", "--", "sh", "start.sh")
     (finding,) = result.findings
     assert "duplicate a mail" in finding.description.title
     lines = [(line.file, line.line) for line in finding.details.location[:1]]
@@ -165,9 +164,9 @@ def test_the_findings_are_the_same_without_locations(project: Path) -> None:
 @pytest.mark.release
 def test_blocking_java_code(tmp_path: Path) -> None:
     shutil.copy(SOURCES / "JavaShop.java", tmp_path)
-    with running_dependencies(tmp_path) as ports, running_peer(tmp_path) as peer:
+    with running_dependencies(tmp_path) as ports:
         shop = shop_command("java", ports, repaired=False)
-        result = run_scan(peer, "--check=timeout", *shop.url_options(["GET /report"]), "--", *shop.arguments)
+        result = run_scan(tmp_path, "--check=timeout", *shop.url_options(["GET /report"]), "--", *shop.arguments)
     (finding,) = result.findings
     assert ".execute" in finding.details.location[0].text
     assert "report" in [source.function for source in finding.details.location]

@@ -20,11 +20,11 @@ from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.results.scan_result import LearnedWrite, ScanResult
 from tests.applications.installation import install_from_pypi
 from tests.support.live_scans import live_scan
-from tests.support.processes.cluster_driver import PeerProcess
+from tests.support.processes.http_traffic import Upstream
 from tests.support.requirements import require_programs
 from tests.support.services.flow_shop import shop as shop_module
 from tests.support.services.real_servers import postgres
-from tests.support.services.sample_shops.scans import run_scan, running_peer
+from tests.support.services.sample_shops.scans import run_scan
 
 pytestmark = [pytest.mark.servers, pytest.mark.timeout(900)]
 
@@ -34,7 +34,7 @@ CHECKOUT = "POST /carts/*/checkout"
 
 @dataclass
 class Shop:
-    peer: PeerProcess
+    folder: Path
     database_port: int
     port: int
 
@@ -53,12 +53,12 @@ class Shop:
         return "--flow=" + " && ".join(f"curl --fail --silent --data {{}} {self.url}{path}" for path in paths)
 
     def scan(self, *options: str, repaired: bool = False) -> ScanResult:
-        return run_scan(self.peer, *options, *self.command(repaired=repaired))
+        return run_scan(self.folder, *options, *self.command(repaired=repaired))
 
     def run(self, *options: str) -> subprocess.CompletedProcess[str]:
         with live_scan() as command:
-            command += [f"--peer=127.0.0.1:{self.peer.api}", "--output=json", *options, *self.command()]
-            return subprocess.run(command, cwd=self.peer.root, capture_output=True, text=True, timeout=300, check=False)
+            command += ["--output=json", *options, *self.command()]
+            return subprocess.run(command, cwd=self.folder, capture_output=True, text=True, timeout=300, check=False)
 
     def execute(self, statement: str) -> psycopg.Cursor:
         with psycopg.connect(
@@ -70,8 +70,8 @@ class Shop:
 @pytest.fixture(scope="module")
 def shared_shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
     require_programs("curl")
-    with postgres() as database_port, running_peer(tmp_path_factory.mktemp("shop")) as peer:
-        shop = Shop(peer, database_port, free_port())
+    with postgres() as database_port:
+        shop = Shop(tmp_path_factory.mktemp("shop"), database_port, free_port())
         shop.execute(shop_module.SCHEMA)
         yield shop
 
@@ -126,7 +126,7 @@ def test_a_sequence_is_a_flow(shop: Shop) -> None:
         {"path": "/carts/${code}/checkout", "method": "POST", "body": '{"note": "${unique}"}'},
     ]
     spec = {"baseUrl": shop.url, "requests": [{"name": "buy", "sequence": sequence}]}
-    file = shop.peer.root / "application.yaml"
+    file = shop.folder / "application.yaml"
     file.write_text(
         json.dumps({"apiVersion": "raftchaos.io/v1", "kind": "Application", "metadata": {"name": "shop"}, "spec": spec})
     )
@@ -144,7 +144,7 @@ def test_a_sequence_is_a_flow(shop: Shop) -> None:
 def test_no_fault_leaves_data_behind_that_stops_the_next_run(shop: Shop) -> None:
     """A shift cannot start twice. Its steps get resets and lost replies, and the last trial stops the service."""
     checks = ["--check=recovery", "--check=duplicate_write", "--check=partial_write", "--check=shutdown"]
-    config = shop.peer.root / "scan.yaml"
+    config = shop.folder / "scan.yaml"
     config.write_text(json.dumps({"flow": [shop.posts("/shift/start", "/shift/end").removeprefix("--flow=")]}))
 
     result = shop.scan(f"--config={config}", *checks)
@@ -213,10 +213,10 @@ def test_a_step_that_is_refused_without_a_call_is_not_tested(shop: Shop) -> None
     assert ("POST /cartz", "may_be_mistaken") in [(case.site.request, case.reason) for case in result.not_tested]
 
 
-def test_a_flow_that_goes_elsewhere_is_told_where_it_went(shop: Shop) -> None:
-    process = shop.run(f"--flow=curl --fail --silent http://127.0.0.1:{shop.peer.api}/healthz")
+def test_a_flow_that_goes_elsewhere_is_told_where_it_went(shop: Shop, upstream: Upstream) -> None:
+    process = shop.run(f"--flow=curl --fail --silent http://127.0.0.1:{upstream.port}/")
 
-    assert f"connected only to 127.0.0.1:{shop.peer.api}" in json.loads(process.stdout)["detail"]
+    assert f"connected only to 127.0.0.1:{upstream.port}" in json.loads(process.stdout)["detail"]
 
 
 def test_a_dry_run_runs_no_flow_and_says_so(shop: Shop) -> None:

@@ -6,6 +6,7 @@ import sys
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from pathlib import Path
 
 import psycopg
 import pytest
@@ -14,18 +15,17 @@ from aiosmtpd.smtp import Envelope
 
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.scan.results.scan_result import ScanResult
-from tests.support.processes.cluster_driver import PeerProcess
 from tests.support.requirements import require_programs
 from tests.support.services import workshop_service
 from tests.support.services.real_servers import postgres
-from tests.support.services.sample_shops.scans import run_scan, running_peer
+from tests.support.services.sample_shops.scans import run_scan
 
 pytestmark = [pytest.mark.servers, pytest.mark.release, pytest.mark.timeout(900)]
 
 
 @dataclass
 class Workshop:
-    peer: PeerProcess
+    folder: Path
     database_port: int
     port: int = field(default_factory=free_port)
     smtp_port: int = field(default_factory=free_port)
@@ -41,7 +41,7 @@ class Workshop:
         ports = map(str, (self.port, self.database_port, self.smtp_port))
         command = [sys.executable, workshop_service.__file__, *ports, variant]
         options = (f"--check={check}" for check in checks)
-        return run_scan(self.peer, flow, *options, "--", *command, name=f"workshop/{variant}")
+        return run_scan(self.folder, flow, *options, "--", *command, name=f"workshop/{variant}")
 
     def execute(self, statement: str) -> psycopg.Cursor:
         with psycopg.connect(host="127.0.0.1", port=self.database_port, user="shop", dbname="postgres") as database:
@@ -54,8 +54,8 @@ class Workshop:
 @pytest.fixture
 def workshop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Workshop]:
     require_programs("curl")
-    with postgres() as database_port, running_peer(tmp_path_factory.mktemp("workshop")) as peer:
-        workshop = Workshop(peer, database_port)
+    with postgres() as database_port:
+        workshop = Workshop(tmp_path_factory.mktemp("workshop"), database_port)
         workshop.execute(workshop_service.SCHEMA)
         mail_server = Controller(workshop, hostname="127.0.0.1", port=workshop.smtp_port)
         mail_server.start()

@@ -16,7 +16,6 @@ import psycopg
 import pytest
 import yaml
 
-from raftchaos.common.identity.unix_socket import remove_stale_socket
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.scan.inputs.openapi.security import PASSWORD_VARIABLE
 from tests.support.live_scans import live_scan
@@ -32,7 +31,7 @@ REPORTS = ("scan.json", "scan.md", "scan.html", "scan.xml", "scan.sarif")
 
 
 class Project(UserTerminal):
-    """The terminal of a user whose folder has the service's code, and the settings of a peer with its own ports."""
+    """The terminal of a user whose folder has the service's code."""
 
     def __init__(self, folder: Path, database_port: int) -> None:
         super().__init__(folder)
@@ -42,11 +41,8 @@ class Project(UserTerminal):
         self.origin = f"http://127.0.0.1:{self.port}"
         self.openapi = f"--openapi {self.origin}/openapi.json"
         self.service = f"{sys.executable} club_service.py {self.port} {database_port}"
-        self.peer_address = f"127.0.0.1:{free_port()}"
         shutil.copy(club_service.__file__, folder)
         (folder / "chaos").mkdir()
-        settings = {"name": "club", "listen": self.peer_address, "raft-listen": f"127.0.0.1:{free_port()}"}
-        (folder / "chaos" / "peer.yaml").write_text(json.dumps(settings))
 
     def scan(self, arguments: str, *, code: int) -> str:
         """Run a scan, assert its exit code, and return all that it has printed."""
@@ -79,7 +75,6 @@ def project(tmp_path: Path, database_port: int) -> Iterator[Project]:
     terminal = Project(tmp_path, database_port)
     yield terminal
     terminal.close()
-    remove_stale_socket(terminal.peer_address)
 
 
 def test_a_race_is_found_replayed_accepted_and_repaired(project: Project) -> None:
@@ -176,7 +171,6 @@ def archive(tmp_path: Path) -> Iterator[Project]:
         terminal.service = terminal.service.replace("club_service", "archive_service")
         yield terminal
         terminal.close()
-        remove_stale_socket(terminal.peer_address)
 
 
 def test_the_rows_show_what_a_trigger_has_changed_and_prevent_a_cascade(archive: Project) -> None:
@@ -238,7 +232,6 @@ def test_the_rows_decide_whether_a_value_of_an_enumeration_names_an_existing_rec
             project.scan(f"{options} --report scan.json -- {service}", code=1)
         finally:
             project.close()
-            remove_stale_socket(project.peer_address)
 
     operations = json.loads(project.read("scan.json"))["result"]["operations"]
     gaps = {operation["name"]: operation["gap"] for operation in operations}
@@ -261,6 +254,7 @@ def test_a_scan_without_the_login_says_what_is_missing(project: Project) -> None
 
 
 def test_init_saves_the_document_and_an_experiment_that_needs_no_login(project: Project) -> None:
+    project.write_peer_settings()
     (project.folder / "chaos" / "scan.yaml").write_text("check: wrong_status")
     options = f"--force {project.openapi} --user ann --password-stdin --allow-writes --exclude '*/reward' -o json"
     init = f"echo {club_service.PASSWORD} | raftchaos init {options} -- {project.service}"

@@ -41,7 +41,7 @@ class Project(UserTerminal):
         super().__init__(folder)
         self._hosts = hosts
         self.environment = {
-            name: value for name, value in self.environment.items() if not name.lower().endswith(("_proxy", "_peer"))
+            name: value for name, value in self.environment.items() if not name.lower().endswith("_proxy")
         }
         self.environment |= {"MAIL_HOST": hosts.THERE[0], RUNTIME_DIR_VARIABLE: str(folder / "run")}
         for namespace, file in ((hosts.here, os.devnull), (hosts.there, str(folder / "received"))):

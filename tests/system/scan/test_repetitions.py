@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator
 from dataclasses import dataclass
+from pathlib import Path
 
 import psycopg
 import pytest
@@ -13,11 +14,10 @@ from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.scan.history.serializability.anomalies import AnomalyKind
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.results.scan_result import ScanResult
-from tests.support.processes.cluster_driver import PeerProcess
 from tests.support.requirements import require_programs
 from tests.support.services import bank_service
 from tests.support.services.real_servers import postgres
-from tests.support.services.sample_shops.scans import run_scan, running_peer
+from tests.support.services.sample_shops.scans import run_scan
 
 pytestmark = [pytest.mark.servers, pytest.mark.timeout(900)]
 
@@ -26,7 +26,7 @@ CHECKS = [f"--check={name}" for name in ("race_condition", "unsafe_retry", "rede
 
 @dataclass
 class Bank:
-    peer: PeerProcess
+    folder: Path
     database_port: int
     port: int
 
@@ -36,7 +36,7 @@ class Bank:
 
     def scan(self, *options: str, variant: str = "weak", name: str | None = None) -> ScanResult:
         command = [sys.executable, bank_service.__file__, str(self.port), str(self.database_port), variant]
-        return run_scan(self.peer, *options, "--", *command, name=name)
+        return run_scan(self.folder, *options, "--", *command, name=name)
 
     def execute(self, statement: str) -> psycopg.Cursor:
         with psycopg.connect(host="127.0.0.1", port=self.database_port, user="shop", dbname="postgres") as database:
@@ -45,8 +45,8 @@ class Bank:
 
 @pytest.fixture(scope="module")
 def bank(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Bank]:
-    with postgres() as database_port, running_peer(tmp_path_factory.mktemp("bank")) as peer:
-        bank = Bank(peer, database_port, free_port())
+    with postgres() as database_port:
+        bank = Bank(tmp_path_factory.mktemp("bank"), database_port, free_port())
         bank.execute(bank_service.SCHEMA)
         yield bank
 

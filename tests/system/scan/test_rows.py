@@ -6,17 +6,17 @@ import lzma
 import sys
 from collections.abc import Iterator
 from dataclasses import dataclass
+from pathlib import Path
 
 import pymysql
 import pytest
 
 from raftchaos.common.subprocesses.ports import free_port
-from raftchaos.experiments.results.scan_report import Severity
+from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.results.scan_result import ScanResult
-from tests.support.processes.cluster_driver import PeerProcess
 from tests.support.services import ledger_service
 from tests.support.services.real_servers import mariadb, postgres
-from tests.support.services.sample_shops.scans import run_scan, running_peer
+from tests.support.services.sample_shops.scans import run_scan
 
 pytestmark = [pytest.mark.servers, pytest.mark.timeout(900)]
 
@@ -25,7 +25,7 @@ RETRIES = ("--check=unsafe_retry", "--skip-check=unsafe_retry.crash")
 
 @dataclass
 class Ledger:
-    peer: PeerProcess
+    folder: Path
     database_ports: dict[str, int]
 
     def scan(self, action: str, *options: str, server: str = "postgresql", repair: str = "") -> ScanResult:
@@ -42,7 +42,7 @@ class Ledger:
         port = free_port()
         request = f"--url=POST http://127.0.0.1:{port}/{action}?${{unique}}"
         command = [sys.executable, ledger_service.__file__, str(port), server, str(database_port)]
-        return run_scan(self.peer, request, *options, "--", *command)
+        return run_scan(self.folder, request, *options, "--", *command)
 
 
 @pytest.fixture(scope="module")
@@ -50,9 +50,8 @@ def ledger(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Ledger]:
     with (
         postgres() as postgres_port,
         mariadb(tmp_path_factory.mktemp("mariadb")) as mariadb_port,
-        running_peer(tmp_path_factory.mktemp("ledger")) as peer,
     ):
-        yield Ledger(peer, {"postgresql": postgres_port, "mariadb": mariadb_port})
+        yield Ledger(tmp_path_factory.mktemp("ledger"), {"postgresql": postgres_port, "mariadb": mariadb_port})
 
 
 ROUTINES = [
@@ -101,7 +100,7 @@ def test_only_the_rows_show_that_a_foreign_key_has_removed_a_duplicate(ledger: L
 
 
 def test_a_retry_with_other_values_is_found_and_no_private_value_is_kept(ledger: Ledger) -> None:
-    folder = ledger.peer.root
+    folder = ledger.folder
     reports = [folder / f"rows.{suffix}" for suffix in ("json", "html", "sarif", "xml", "md")]
     recording = folder / "rows.scan.xz"
 

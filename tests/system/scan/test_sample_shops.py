@@ -3,29 +3,34 @@
 from __future__ import annotations
 
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
 from raftchaos.common.subprocesses.ports import free_port
-from raftchaos.experiments.results.scan_report import Criticality
+from raftchaos.scan.model.criticality import Criticality
 from raftchaos.scan.model.settings import MIN_COVERAGE_PERCENT
 from raftchaos.scan.results.scan_result import ScanResult
+from tests.support.live_scans import reserved_core
+from tests.support.processes.cluster_driver import wait_until
 from tests.support.services.real_servers import running_server
 from tests.support.services.sample_shops.catalog import PAYMENTS, POSTGRESQL, PYTHON_SHOP, REDIS, Weakness
 from tests.support.services.sample_shops.deployment import SOURCES, running_dependencies, shop_command
 from tests.support.services.sample_shops.payments import payments_api
-from tests.support.services.sample_shops.scans import find_mistakes, run_scan, running_peer
+from tests.support.services.sample_shops.scans import find_mistakes, run_scan
+
+START_SECONDS = 60
 
 
 def test_a_batch_job_is_scanned(tmp_path: Path) -> None:
-    with payments_api() as payments, running_peer(tmp_path) as peer:
+    with payments_api() as payments:
         command = [sys.executable, str(SOURCES / "billing_job.py"), str(payments.server_port)]
-        result = run_scan(peer, "--", *command)
+        result = run_scan(tmp_path, "--", *command)
         for finding in result.findings:
-            replayed = run_scan(peer, f"--replay={finding.replay}", "--", *command)
+            replayed = run_scan(tmp_path, f"--replay={finding.replay}", "--", *command)
             assert [each.fingerprint for each in replayed.findings] == [finding.fingerprint]
-        assert not run_scan(peer, f"--min-coverage={MIN_COVERAGE_PERCENT}", "--", *command, "repaired").findings
+        assert not run_scan(tmp_path, f"--min-coverage={MIN_COVERAGE_PERCENT}", "--", *command, "repaired").findings
 
     weaknesses = (
         Weakness("timeout", None, (PAYMENTS,), "http.client has no timeout"),
@@ -44,20 +49,20 @@ def test_a_batch_job_is_scanned(tmp_path: Path) -> None:
         pytest.param(("timeout", "leak"), id="quick checks", marks=pytest.mark.gate),
     ],
 )
-def test_a_running_service_is_scanned_through_configured_proxies(
-    tmp_path: Path, skipped_checks: tuple[str, ...]
-) -> None:
+def test_a_running_service_is_scanned_through_named_proxies(tmp_path: Path, skipped_checks: tuple[str, ...]) -> None:
     options = [f"--skip-check={check}" for check in skipped_checks]
     requests = ("GET /product", "GET /account", "POST /checkout")
     with running_dependencies(tmp_path) as ports:
         proxy_ports = {name: free_port() for name in ports}
-        proxies = [
-            {"name": name, "listen": f"127.0.0.1:{proxy_ports[name]}", "upstream": f"127.0.0.1:{port}"}
-            for name, port in ports.items()
-        ]
+        options += [f"--proxy={name} 127.0.0.1:{proxy_ports[name]} 127.0.0.1:{port}" for name, port in ports.items()]
         shop = shop_command("python", proxy_ports, repaired=False)
-        with running_peer(tmp_path, proxies) as peer, running_server(tmp_path, shop.port, *shop.arguments):
-            result = run_scan(peer, "--allow-writes", *options, *shop.url_options(requests))
+        options += ["--allow-writes", f"--start-timeout={START_SECONDS}", *shop.url_options(requests)]
+        with reserved_core(), ThreadPoolExecutor() as pool:
+            scan = pool.submit(run_scan, tmp_path, *options)
+            # The shop connects to its database while it starts, so the proxies must be there first.
+            wait_until(lambda: "Waiting for" in (tmp_path / "scan.log").read_text(), START_SECONDS, "the scan waits")
+            with running_server(tmp_path, shop.port, *shop.arguments):
+                result = scan.result()
 
     mistakes = find_mistakes(result, [weakness for weakness in PYTHON_SHOP.weaknesses if weakness.request in requests])
     assert not mistakes, "\n".join(mistakes)

@@ -10,25 +10,25 @@ from pathlib import Path
 import pytest
 
 from raftchaos.common.subprocesses.ports import free_port
-from raftchaos.experiments.results.scan_report import CaseStatus
+from raftchaos.scan.model.cases import CaseStatus
 from tests.support.services import deployed_service
 from tests.support.services.real_servers import redis
-from tests.support.services.sample_shops.scans import run_scan, running_peer
+from tests.support.services.sample_shops.scans import run_scan
 
 pytestmark = [pytest.mark.release, pytest.mark.servers, pytest.mark.timeout(300)]
 
 
 def scan_shard(folder: Path, number: int, mode: str, paths: list[str]) -> Path:
-    """Scan one of two shards with its own peer, service and Redis, and return its report."""
+    """Scan one of two shards with its own service and Redis, and return its report."""
     folder = folder / str(number)
     folder.mkdir()
     port = free_port()
     report = folder / "shard.json"
     options = [f"--shard={number}/2", f"--report={report}", "--check=wrong_status", "--check=startup"]
     options += [f"--url=http://127.0.0.1:{port}{path}" for path in paths]
-    with running_peer(folder) as peer, redis(folder) as redis_port:
+    with redis(folder) as redis_port:
         service = [sys.executable, deployed_service.__file__, str(port), str(redis_port), mode]
-        run_scan(peer, *options, "--", *service, timeout_seconds=2)
+        run_scan(folder, *options, "--", *service, timeout_seconds=2)
     return report
 
 

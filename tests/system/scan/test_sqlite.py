@@ -5,23 +5,22 @@ from __future__ import annotations
 import contextlib
 import sqlite3
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
 
 from raftchaos.common.subprocesses.ports import free_port
-from raftchaos.experiments.results.scan_report import CaseStatus, Severity
 from raftchaos.scan.checks.framework.locked_database import DatabaseLocked
-from raftchaos.scan.model.cases import GapKind
+from raftchaos.scan.model.cases import CaseStatus, GapKind
+from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.model.rows import MAX_ROWS
 from raftchaos.scan.results.scan_result import ScanResult
 from raftchaos.scan.results.verdict import Policy, decide
 from raftchaos.scan.wording.summary import build_scan_report
 from tests.applications.installation import install_from_npm, install_server, unpack_from_debian
-from tests.support.processes.cluster_driver import PeerProcess
-from tests.support.services.sample_shops.scans import run_scan, running_peer
+from tests.support.services.sample_shops.scans import run_scan
 from tests.support.services.sqlite_counters import SOURCES, create_database
 
 pytestmark = pytest.mark.servers
@@ -58,22 +57,21 @@ def node(library: str, processes: int) -> Command:
 
 @dataclass
 class Project:
-    peer: PeerProcess
+    folder: Path
 
     def scan(
         self, command: Command, paths: Sequence[str], *options: str, journal: str = "wal", script: str = ""
     ) -> ScanResult:
-        with contextlib.closing(sqlite3.connect(create_database(self.peer.root, journal))) as database:
+        with contextlib.closing(sqlite3.connect(create_database(self.folder, journal))) as database:
             database.executescript(script)
         port = free_port()
         requests = [f"--url=POST http://127.0.0.1:{port}/{path}" for path in paths]
-        return run_scan(self.peer, *options, *requests, "--", *command(port))
+        return run_scan(self.folder, *options, *requests, "--", *command(port))
 
 
 @pytest.fixture
-def project(tmp_path: Path) -> Iterator[Project]:
-    with running_peer(tmp_path) as peer:
-        yield Project(peer)
+def project(tmp_path: Path) -> Project:
+    return Project(tmp_path)
 
 
 def races(result: ScanResult) -> dict[str, str]:

@@ -9,21 +9,24 @@ import sys
 import time
 import urllib.error
 import urllib.request
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable
+from concurrent.futures import Future, ThreadPoolExecutor
 from http import HTTPStatus
 from pathlib import Path
 
 import pytest
 
+from raftchaos.capture.messages import Route, SqliteEvent
+from raftchaos.capture.process import ProcessOptions, SupervisedProcess
 from raftchaos.common import limits
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.proxy.results.calls import Call, CallOutcome
-from raftchaos.proxy.spec.trials import Trace, TrialFault
-from raftchaos.scan.capture.messages import Route, SqliteEvent
-from raftchaos.scan.capture.process import ProcessOptions, SupervisedProcess
 from raftchaos.scan.databases.sqlite.session import SqliteDatabases, SqliteSession
 from raftchaos.scan.model.sqlite import COMMIT, FAILURE_FAULT, HOLD_FAULT
+from raftchaos.scan.model.trace import TrialFault
 from raftchaos.scan.planning.sqlite import with_transaction
+from raftchaos.scan.proxies.local import running_proxies
+from raftchaos.scan.proxies.session import ProxySession
 from raftchaos.scan.proxies.tracer import Tracer
 from raftchaos.scan.targets import ports
 from tests.support.services.sqlite_counters import SOURCES, create_database
@@ -31,11 +34,8 @@ from tests.support.services.sqlite_counters import SOURCES, create_database
 WAIT_SECONDS = 30
 
 
-class NoProxies:
-    """The session and the routing of a service whose only dependency is SQLite."""
-
-    async def exchange(self, faults: Sequence[TrialFault], sought_values: Sequence[str] = ()) -> Trace:
-        return Trace()
+class DirectRouting:
+    """The routing of a service whose only dependency is SQLite."""
 
     async def route(self, destination: str) -> Route:
         return Route()
@@ -47,30 +47,30 @@ class NoProxies:
 class Counters:
     """The service, and a scan's view of it."""
 
-    def __init__(self) -> None:
+    def __init__(self, session: ProxySession) -> None:
         self.port = free_port()
         self.has_ended = False
         self.is_running = asyncio.Event()
-        """A test clears it to freeze the scan."""
+        """A test clears it to keep the scan from answering."""
         self.is_running.set()
         self.databases = SqliteDatabases(os.path.basename, lambda name, database: None)
         self.databases.is_following = True
-        self.tracer = Tracer(SqliteSession(NoProxies(), self.databases, lambda: self.has_ended))
+        self.tracer = Tracer(SqliteSession(session, self.databases, lambda: self.has_ended))
 
     async def listen(self, event: SqliteEvent) -> int | None:
         await self.is_running.wait()
         return await self.databases.handle(event)
 
-    async def post(self, path: str) -> int:
-        def send() -> int:
-            try:
-                with urllib.request.urlopen(f"http://127.0.0.1:{self.port}/{path}", b"", WAIT_SECONDS) as response:
-                    return int(response.status)
-            except urllib.error.HTTPError as error:
-                error.close()
-                return error.code
+    def send(self, path: str) -> int:
+        try:
+            with urllib.request.urlopen(f"http://127.0.0.1:{self.port}/{path}", b"", WAIT_SECONDS) as response:
+                return int(response.status)
+        except urllib.error.HTTPError as error:
+            error.close()
+            return error.code
 
-        return await asyncio.to_thread(send)
+    async def post(self, path: str) -> int:
+        return await asyncio.to_thread(self.send, path)
 
     async def calls_of(self, path: str, status: int = HTTPStatus.OK) -> list[Call]:
         self.tracer.forget()
@@ -99,16 +99,19 @@ class Counters:
 @contextlib.asynccontextmanager
 async def running_counters(folder: Path, journal: str = "wal") -> AsyncIterator[Counters]:
     create_database(folder, journal)
-    counters = Counters()
-    command = [sys.executable, str(SOURCES / "counters.py"), str(counters.port), "--threads"]
-    process = SupervisedProcess(command, ProcessOptions(directory=folder, sqlite_listener=counters.listen), NoProxies())
-    await process.start()
-    try:
-        origins = [f"http://127.0.0.1:{counters.port}"]
-        assert await ports.wait_until_listening(origins, time.monotonic() + WAIT_SECONDS) is None
-        yield counters
-    finally:
-        await process.stop(grace_seconds=0)
+    async with running_proxies() as proxies, ProxySession(proxies) as session:
+        counters = Counters(session)
+        command = [sys.executable, str(SOURCES / "counters.py"), str(counters.port), "--threads"]
+        process = SupervisedProcess(
+            command, ProcessOptions(directory=folder, sqlite_listener=counters.listen), DirectRouting()
+        )
+        await process.start()
+        try:
+            origins = [f"http://127.0.0.1:{counters.port}"]
+            assert await ports.wait_until_listening(origins, time.monotonic() + WAIT_SECONDS) is None
+            yield counters
+        finally:
+            await process.stop(grace_seconds=0)
 
 
 @pytest.mark.parametrize("journal", ["delete", "wal"])
@@ -190,7 +193,7 @@ async def test_an_injected_busy_alone_affects_no_call(tmp_path: Path) -> None:
         assert await counters.calls_of("deferred", HTTPStatus.INTERNAL_SERVER_ERROR) == []
 
 
-async def test_a_halt_releases_a_held_transaction(tmp_path: Path) -> None:
+async def test_the_end_of_the_scan_releases_a_held_transaction(tmp_path: Path) -> None:
     async with running_counters(tmp_path) as counters:
         await counters.inject(HOLD_FAULT, "atomic", "UPDATE atomic")
         request = asyncio.create_task(counters.post("atomic"))
@@ -214,10 +217,45 @@ async def test_a_late_answer_counts_as_a_lost_call_and_not_as_a_fault(tmp_path: 
         assert not counters.tracer.affected_calls()
 
 
-async def test_a_frozen_scan_delays_the_service_for_one_lease(tmp_path: Path) -> None:
+async def test_a_scan_that_does_not_answer_delays_the_service_only_once(tmp_path: Path) -> None:
     async with running_counters(tmp_path) as counters:
         await counters.inject(FAILURE_FAULT, "atomic", COMMIT)
         counters.is_running.clear()
 
-        async with asyncio.timeout(3 * limits.SCAN_LEASE):
+        async with asyncio.timeout(2 * limits.MAX_SQLITE_WAIT):
             assert [await counters.post("atomic") for _ in range(5)] == [HTTPStatus.OK] * 5
+
+
+async def suspended_request(counters: Counters) -> Future[int]:
+    """Send a request in a thread, and return once a hold keeps it suspended in a system call."""
+    await counters.inject(HOLD_FAULT, "deferred", "UPDATE deferred")
+    assert await counters.post("deferred") == HTTPStatus.INTERNAL_SERVER_ERROR  # It does not wait if it is refused.
+    await counters.tracer.revert_all()
+    await counters.inject(HOLD_FAULT, "deferred", "UPDATE deferred")
+    pool = ThreadPoolExecutor()
+    request = pool.submit(counters.send, "deferred")
+    pool.shutdown(wait=False)
+    await counters.wait_until(counters.tracer.affected_calls)
+    return request
+
+
+async def test_a_suspended_transaction_outlasts_the_lease_while_the_scan_runs(tmp_path: Path) -> None:
+    async with running_counters(tmp_path) as counters:
+        request = await suspended_request(counters)
+        await counters.tracer.watch(limits.SCAN_LEASE + 1)
+        assert not request.done()
+        await counters.tracer.revert_all()
+        assert await asyncio.wrap_future(request) == HTTPStatus.OK
+        await counters.tracer.refresh()
+
+        assert counters.tracer.affected_calls()
+        assert not counters.tracer.dropped_calls
+
+
+@pytest.mark.timing
+async def test_a_frozen_scan_releases_a_suspended_transaction_within_three_seconds(tmp_path: Path) -> None:
+    async with running_counters(tmp_path) as counters:
+        request = await suspended_request(counters)
+
+        assert request.result(timeout=3) == HTTPStatus.OK  # This blocks the event loop, which freezes the scan.
+        await counters.wait_until(lambda: counters.tracer.dropped_calls)

@@ -26,7 +26,6 @@ from raftchaos.scan.targets.sqlite_files import SqliteWatch
 from tests.support.live_scans import live_scan
 from tests.support.services import sqlite_service
 from tests.support.services.real_servers import redis
-from tests.support.services.sample_shops.scans import running_peer
 
 SERVICE = (sys.executable, sqlite_service.__file__)
 WAIT_SECONDS = 30
@@ -171,9 +170,8 @@ for line in range(1, 10_000):
 
 @dataclass
 class Machine:
-    """A peer and a Redis server."""
+    """A Redis server."""
 
-    peer_port: int
     redis_port: int
 
     def service(self, *arguments: str) -> list[str]:
@@ -181,8 +179,7 @@ class Machine:
 
     def scan(self, *arguments: str) -> Any:
         with live_scan() as command:
-            options = (f"--peer=127.0.0.1:{self.peer_port}", "--output=json")
-            scan = subprocess.run([*command, *options, *arguments], capture_output=True, text=True, check=False)
+            scan = subprocess.run([*command, "--output=json", *arguments], capture_output=True, text=True, check=False)
         assert "Traceback" not in scan.stderr
         assert "Could not check" not in scan.stderr
         return json.loads(scan.stdout)
@@ -191,8 +188,8 @@ class Machine:
 @pytest.fixture(scope="module")
 def machine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machine]:
     folder = tmp_path_factory.mktemp("servers")
-    with redis(folder) as redis_port, running_peer(folder) as peer:
-        yield Machine(peer.api, redis_port)
+    with redis(folder) as redis_port:
+        yield Machine(redis_port)
 
 
 @pytest.mark.servers
@@ -228,14 +225,15 @@ def test_a_scan_lists_the_database_of_a_worker(machine: Machine) -> None:
 
 
 @pytest.mark.servers
-def test_a_scan_lists_the_database_of_a_service_that_it_has_not_started(machine: Machine, tmp_path: Path) -> None:
+def test_a_scan_lists_the_database_of_a_service_that_it_has_not_started(machine: Machine) -> None:
     port = free_port()
-    proxy = {"name": "redis", "listen": f"127.0.0.1:{free_port()}", "upstream": f"127.0.0.1:{machine.redis_port}"}
-    command = [*SERVICE, "notes.db", f"--redis={proxy['listen']}", f"--port={port}", "--connection=child"]
+    listen = f"127.0.0.1:{free_port()}"
+    proxy = f"--proxy=redis {listen} 127.0.0.1:{machine.redis_port}"
+    command = [*SERVICE, "notes.db", f"--redis={listen}", f"--port={port}", "--connection=child"]
     os.mkdir("shop")
-    with running_peer(tmp_path, [proxy]) as peer, subprocess.Popen(command, cwd="shop") as service:
+    with subprocess.Popen(command, cwd="shop") as service:
         try:
-            report = Machine(peer.api, machine.redis_port).scan(f"--url=http://127.0.0.1:{port}/", QUICK_CHECK)
+            report = machine.scan(proxy, f"--url=http://127.0.0.1:{port}/", QUICK_CHECK)
         finally:
             service.terminate()
     assert report["result"]["sqliteFiles"] == ["notes.db"]

@@ -24,7 +24,6 @@ from tests.support.processes.cluster_driver import wait_until
 from tests.support.services import sample_worker
 from tests.support.services.real_servers import redis
 from tests.support.services.sample_shops.payments import payments_api
-from tests.support.services.sample_shops.scans import running_peer
 
 pytestmark = pytest.mark.servers
 
@@ -36,7 +35,6 @@ class Queue:
     """A queue of one test, whose programs run in its own folder."""
 
     folder: Path
-    peer_port: int
     redis_port: int
 
     def command(self, mode: str) -> list[str]:
@@ -44,7 +42,7 @@ class Queue:
 
     @contextlib.contextmanager
     def start_scan(self, mode: str, *options: str, producer: str = "") -> Iterator[subprocess.Popen[bytes]]:
-        arguments = [f"--peer=127.0.0.1:{self.peer_port}", "-ojson", "--done=done.log"]
+        arguments = ["-ojson", "--done=done.log"]
         arguments += ["--enqueue", producer or shlex.join(self.command("enqueue")), *options, "--", *self.command(mode)]
         with (
             live_scan() as command,
@@ -86,15 +84,14 @@ class Queue:
 
 
 @pytest.fixture(scope="module")
-def ports(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[int, int]]:
-    folder = tmp_path_factory.mktemp("servers")
-    with running_peer(folder) as peer, redis(folder) as redis_port:
-        yield peer.api, redis_port
+def redis_port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
+    with redis(tmp_path_factory.mktemp("servers")) as port:
+        yield port
 
 
 @pytest.fixture
-def queue(tmp_path: Path, ports: tuple[int, int]) -> Queue:
-    return Queue(tmp_path, *ports)
+def queue(tmp_path: Path, redis_port: int) -> Queue:
+    return Queue(tmp_path, redis_port)
 
 
 def test_a_sound_worker_passes_even_if_the_producer_gets_the_faults(queue: Queue) -> None:

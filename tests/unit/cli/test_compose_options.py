@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import pytest
 
-from raftchaos.scan.compose.options import refuse_compose_up
+from raftchaos.capture.compose.options import refuse_compose_up
 from tests.support.cli import CliResult
 
 

@@ -7,6 +7,7 @@ import socket
 from collections.abc import Iterator
 from pathlib import Path
 
+import click
 import pytest
 
 from raftchaos.cli import AUTO_PEER, local_peer
@@ -88,7 +89,7 @@ def peer_at(address: str) -> Iterator[None]:
         with short_socket_path(unix_socket.server_socket_path(address)) as name:
             listener.bind(name)
         listener.listen()
-        unix_socket.describe_peer(address, belongs_to_project=False)
+        unix_socket.describe_peer(address)
         yield
 
 
@@ -142,12 +143,9 @@ def test_faults_for_a_killed_peer_do_not_go_to_another_local_one(own_peer: socke
         with short_socket_path(unix_socket.server_socket_path(other_address)) as name:
             other_peer.bind(name)
         other_peer.listen()
-        unix_socket.describe_peer(other_address, belongs_to_project=False)
-        with (
-            pytest.raises(Unreachable, match="was killed"),
-            local_peer.temporary_peer(AUTO_PEER, (), needs_proxies=True),
-        ):
-            pass
+        unix_socket.describe_peer(other_address)
+        with pytest.raises(Unreachable, match="was killed"), click.Context(click.Command("run")):
+            local_peer.ensure_peer(AUTO_PEER, ())
 
 
 def test_a_command_does_not_wait_forever_for_another_to_start_a_peer(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -7,13 +7,13 @@ from collections.abc import Callable
 import click
 import pytest
 
+from raftchaos.capture.unavailable import CaptureUnavailable, UnavailableReason
 from raftchaos.cli import captured_command, local_peer
 from raftchaos.cli.commands import exec as program
 from raftchaos.cluster.messages.faults import ProxyView
 from raftchaos.common.subprocesses import host_override
 from raftchaos.peer.api.interface import ProxyRecord
 from raftchaos.peer.api.views import proxy_view
-from raftchaos.scan.capture.unavailable import CaptureUnavailable, UnavailableReason
 from tests.support.cli import CliResult
 
 

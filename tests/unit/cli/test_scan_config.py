@@ -65,7 +65,7 @@ def test_another_command_gets_the_settings_only_on_request() -> None:
         ("timeout: [1s]", "invalid timeout"),
         ("header: [Accept: text]", "in quotes"),
         ("command: npm start", "list of words"),
-        ("peer: other:7480", "cannot be saved"),
+        ("config: other.yaml", "cannot be saved"),
         ("- timeout", "not a mapping"),
     ],
 )

@@ -15,12 +15,12 @@ from raftchaos.cli.views.markup import render_markup
 from raftchaos.cli.views.scan import scan_parts
 from raftchaos.cli.views.scan_findings import FindingsView
 from raftchaos.cli.views.scan_progress import SILENCE_SECONDS, ScanDisplay
-from raftchaos.experiments.report import render_reports
-from raftchaos.experiments.report.scan.excerpts import excerpt
-from raftchaos.experiments.results.finding_details import EventKind, FindingDetails, SourceLine, TimelineEvent
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.model.cases import Gap, Site
+from raftchaos.scan.model.harms import Severity
+from raftchaos.scan.reports import render_scan_report
+from raftchaos.scan.reports.excerpts import excerpt
 from raftchaos.scan.results import progress
+from raftchaos.scan.results.finding_details import EventKind, FindingDetails, SourceLine, TimelineEvent
 from raftchaos.scan.results.left_behind import ChangedRecord, LeftRecords
 from raftchaos.scan.results.scan_result import ScanResult
 from raftchaos.scan.wording.accepted import with_findings
@@ -95,7 +95,7 @@ def test_a_long_finding_takes_about_20_lines_and_the_other_formats_have_the_rest
     result = replace(RESULT, findings=(replace(TIMEOUT, details=details),))
     report = with_result(build_scan_report(result), result)
     assert len(FindingsView().lines(report.findings[0])) <= 20
-    files = (render_reports(report, form=form) for form in ("html", "markdown", "json"))
+    files = (render_scan_report(report, form=form) for form in ("html", "markdown", "json"))
     for text in (ending(result, FindingsView(verbose=True)), *files):
         assert all(part in " ".join(text.split()) for part in (*WRITES, details.fix_code, details.fix_code_note))
 
@@ -247,7 +247,7 @@ def test_every_report_lists_what_was_left_behind(report_format: str) -> None:
     change = ChangedRecord(operation="POST /rates", table="rates")
     report = build_scan_report(replace(RESULT, left_records=(orders,), changed_records=(change,)))
     assert "POST /rates wrote to existing records" in report.summary
-    text = render_reports(report, form=report_format)
+    text = render_scan_report(report, form=report_format)
     assert "POST /rates wrote to a row of the table rates" in text
     assert "POST /orders: 4 records (IDs 7, 8, 9, " in text
     assert "and possibly 2 more" in text
@@ -287,4 +287,4 @@ def test_a_wide_api_does_not_fill_the_screen() -> None:
 def test_each_option_of_the_scan_itself_is_in_a_group() -> None:
     others = command.get_help(click.Context(command)).partition("Other options:")[2]
     names = [line.split()[0] for line in others.splitlines() if line[:3].strip()]
-    assert names[:-1] == ["--config", "--peer", "--insecure"]  # The last one is the help.
+    assert names[:-1] == ["--config"]  # The last one is the help.

@@ -8,13 +8,12 @@ import pytest
 
 from raftchaos.common.records.record import pack, unpack
 from raftchaos.common.schema.reason import Abridged, NameSample
-from raftchaos.experiments.reasons import assertions, execution, observations, redirect, scan, steady_state
+from raftchaos.experiments.reasons import assertions, execution, observations, redirect, steady_state
 from raftchaos.experiments.reasons.explanation import AnyReason, Explanation
 from raftchaos.experiments.reasons.sentences import describe, describe_explanation
 from raftchaos.experiments.state.statuses import ReasonCategory
 from raftchaos.probes.results.probe_failure_text import describe_failure
 from raftchaos.proxy.results.coverage import Miss, MissCause
-from raftchaos.proxy.results.scan_obstacles import ScanClientLost, ScanDisturbed, ScanTraceLost
 from tests.support.probe_results import STATUS_503
 
 FAILURE = describe_failure(STATUS_503)
@@ -425,14 +424,6 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     (execution.BreakingPoint("slow", "latencyMs", survives=140), "slow: survives latencyMs up to 140"),
     (execution.BreakingPoint("slow", "latencyMs", breaks=50), "slow: already breaks at latencyMs 50"),
     (execution.BreakingPoint("slow", "latencyMs", unclear=50), "slow: nothing is known; at 50 the result is unclear"),
-    (scan.ScanFoundWeaknesses(2, 1), "the scan has 2 new findings, and 1 accepted one"),
-    (scan.ScanPassed(9, 1, 2), "the service passed 9 cases, with 1 accepted finding; the scan did not test 2 cases"),
-    (scan.ScanIncomplete(), "the scan could not try all faults"),
-    (scan.ScanTestedNothing(), "the scan could not complete any check"),
-    (scan.ScanInterrupted("peerRestarted"), "the scan was interrupted: peerRestarted"),
-    (ScanClientLost(), "the program that was running the scan stopped responding"),
-    (ScanTraceLost(), "the proxy process restarted during the scan, so the recorded calls are incomplete"),
-    (ScanDisturbed("db"), "another fault was active on the proxy 'db' during the scan"),
 ]
 
 

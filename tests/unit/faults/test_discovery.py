@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 import pytest
 from msgspec.structs import replace
 
+from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.faults.discovery.inventory import ServiceProcess, find_starters
 from raftchaos.faults.discovery.join import join_inventories, likely_protocol
 from raftchaos.faults.discovery.naming import NO_CONTAINERS, CgroupMembership, name_service, parse_cgroups, program_name
@@ -18,7 +19,6 @@ from raftchaos.faults.results.inventory import (
     OutboundCall,
     ServiceKind,
     ServiceListener,
-    TcpAddress,
 )
 from raftchaos.faults.results.service_map import DependencyKind
 

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from raftchaos.common.errors import InvalidDocument, NotFound, Refused
 from raftchaos.common.network.address import parse_address
+from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.experiments.state.nodes import Node
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.experiments.state.targeting import select_nodes
@@ -27,7 +28,6 @@ from raftchaos.faults.results.inventory import (
     RelatedProcesses,
     ServiceKind,
     ServiceListener,
-    TcpAddress,
     name_checksum,
 )
 from raftchaos.faults.selection import resolver as resolver_module

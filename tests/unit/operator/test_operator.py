@@ -16,8 +16,9 @@ from raftchaos.cluster.messages.schedules import FiringView, FreezeView, Schedul
 from raftchaos.common.errors import Conflict, HostEnvironmentError, NoQuorum, Refused
 from raftchaos.common.network.kubernetes import Json
 from raftchaos.common.system.clock import Clock, SystemClock
+from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.results.tasks import Tasks
-from raftchaos.experiments.state.statuses import ConcurrencyPolicy, Verdict
+from raftchaos.experiments.state.statuses import ConcurrencyPolicy
 from raftchaos.operator.api_client import ApiServerClient
 from raftchaos.operator.controller import ExperimentController
 from raftchaos.operator.informer import ExperimentInformer

@@ -9,8 +9,9 @@ import pytest
 from raftchaos.common.errors import HostEnvironmentError
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.peer.agent.port_check import ListenAddress, Listener, proxy_listeners, reserve_ports
-from raftchaos.peer.agent.proxy_config import ProxyConfig, listen_on
+from raftchaos.peer.agent.proxy_config import ProxyConfig
 from raftchaos.peer.lifecycle.handover import SOCKET_VARIABLE, Handover, send_handover
+from raftchaos.proxy.control.listening import listen_on
 
 
 def listener(owner: str, address: str) -> Listener:

@@ -12,12 +12,12 @@ from pamqp import commands
 from pamqp.commands import Basic, Channel, Connection, Queue, Tx
 from pamqp.header import ContentHeader
 
-from raftchaos.proxy.calls.recorder import CallRecorder
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Reset
 from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.protocols.amqp import errors, session
 from raftchaos.proxy.results.calls import CallOutcome
 from raftchaos.proxy.results.coverage import Coverage, Miss, MissCause
+from raftchaos.scan.proxies.recorder import CallRecorder
 from tests.support.protocols.amqp_wire import (
     HEARTBEAT,
     HEARTBEAT_TIMEOUT,

@@ -8,13 +8,13 @@ import random
 import pytest
 
 from raftchaos.common.errors import RaftchaosError
-from raftchaos.proxy.calls.recorder import CallRecorder
 from raftchaos.proxy.catalog import PROXY_FAULTS
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Close, Reset
 from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.protocols.http_calls import http_call_name
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol
 from raftchaos.proxy.results.coverage import Coverage, Miss, MissCause
+from raftchaos.scan.proxies.recorder import CallRecorder
 from tests.support.protocols.postgresql_wire import postgresql_message
 from tests.support.proxy.changes import record
 from tests.support.proxy.conversations import (
@@ -339,7 +339,7 @@ def test_the_client_library_is_known_from_before_the_recording(recorder: CallRec
     assert (client.protocol, client.library) == (CallProtocol.REDIS, "redis-py 5.0.1")
 
 
-@pytest.mark.parametrize("limit", ["common.limits.MAX_OPEN_CALLS", "proxy.calls.recorder.MAX_RECORDED_CALLS"])
+@pytest.mark.parametrize("limit", ["common.limits.MAX_OPEN_CALLS", "scan.proxies.recorder.MAX_RECORDED_CALLS"])
 def test_overflow_is_reported(limit: str, recorder: CallRecorder, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(f"raftchaos.{limit}", 2)
     driver = REDIS.connect(recorder)

@@ -16,8 +16,8 @@ from raftchaos.common.network.address import parse_address
 from raftchaos.common.records.files import read_record
 from raftchaos.common.records.formats import CLUSTER_SERVERS
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.peer.agent.proxy_config import listen_on
 from raftchaos.peer.agent.proxy_manager import ProxyManager
+from raftchaos.proxy.control.listening import listen_on
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.proxy.runtime.cluster_endpoints import ClusterPortMap
 from raftchaos.proxy.spec.proxy_spec import AnnouncedServers, ClusterSpec, TlsFiles

@@ -9,7 +9,7 @@ import psutil
 import pytest
 
 from raftchaos.common.errors import UsageError
-from raftchaos.peer.agent.proxy_config import listen_on
+from raftchaos.proxy.control.listening import listen_on
 from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec
 from tests.support.proxy.process_driver import (
     LEASE_SECONDS,

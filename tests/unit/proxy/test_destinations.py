@@ -8,8 +8,8 @@ from pamqp.commands import Basic
 from pamqp.header import ContentHeader
 
 from raftchaos.proxy.calls.destinations import MAX_DESTINATIONS, destination_digest, destination_key
-from raftchaos.proxy.calls.recorder import CallRecorder
 from raftchaos.proxy.results.calls import Call
+from raftchaos.scan.proxies.recorder import CallRecorder
 from tests.support.protocols import amqp_wire
 from tests.support.proxy.conversations import AMQP, HTTP, KAFKA, REDIS, Conversation, http_request, kafka_frame
 from tests.support.proxy.conversations import redis_command as command

@@ -13,15 +13,13 @@ from pathlib import Path
 import psutil
 import pytest
 
-from raftchaos.common.errors import FaultRefused, ProxyUnavailable, RevertFailed
+from raftchaos.common.errors import ProxyUnavailable, RevertFailed
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.probes.traffic.traffic_bucket import decode_start_time, decode_totals
-from raftchaos.proxy.catalog import SCAN
 from raftchaos.proxy.control.client import ProxyClient
 from raftchaos.proxy.control.inherited import shut_down_inherited
 from raftchaos.proxy.control.socket_paths import draining_socket_paths
 from raftchaos.proxy.control.supervisor import ProxySupervisor
-from raftchaos.proxy.spec.proxy_spec import FaultSpec
 from tests.support.proxy.process_driver import (
     ProxyProcessDriver,
     boot_time,
@@ -186,13 +184,6 @@ async def test_refusing_connections_closes_and_reopens_the_port_of_the_new_proce
         await world.get()
     await world.process.revert(run)
     assert ((await world.get())[0], await old.status(), listens(old.pid)) == (200, 200, False)
-
-
-async def test_a_scan_is_refused_only_where_it_would_miss_calls(world: ProxyProcessDriver, old: OldConnection) -> None:
-    with pytest.raises(FaultRefused, match="connections from before the upgrade"):
-        await world.process.inject(FaultSpec("run@web", SCAN, "web", {}, 0, boot_time() + 60))
-    await world.process.inject(FaultSpec("run@echo", SCAN, "echo", {}, 0, boot_time() + 60))
-    assert list(await world.process.types_and_proxies()) == ["run@echo"]
 
 
 async def test_later_main_processes_find_every_old_process(

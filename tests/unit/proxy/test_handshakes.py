@@ -18,7 +18,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.peer.agent.proxy_config import listen_on
+from raftchaos.proxy.control.listening import listen_on
 from raftchaos.proxy.runtime.data_plane import DataPlane
 from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec
 from raftchaos.proxy.tls.mitm_ca import ensure_host_certificates

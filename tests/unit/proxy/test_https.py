@@ -15,7 +15,7 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.peer.agent.proxy_config import listen_on
+from raftchaos.proxy.control.listening import listen_on
 from raftchaos.proxy.results.coverage import Coverage, Miss, MissCause
 from raftchaos.proxy.runtime.data_plane import DataPlane
 from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from bson import Decimal128
 
-from raftchaos.proxy.calls.recorder import CallRecorder
 from raftchaos.proxy.results.calls import CallKind
+from raftchaos.scan.proxies.recorder import CallRecorder
 from tests.support.protocols.mongodb_wire import message
 from tests.support.proxy.changes import record
 from tests.support.proxy.conversations import MONGODB

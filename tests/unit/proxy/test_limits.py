@@ -13,7 +13,7 @@ import uvloop
 
 from raftchaos.common import limits
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.peer.agent.proxy_config import listen_on
+from raftchaos.proxy.control.listening import listen_on
 from raftchaos.proxy.runtime.data_plane import DataPlane
 from raftchaos.proxy.spec.proxy_spec import ProxySpec
 from tests.support.proxy.process_driver import echo

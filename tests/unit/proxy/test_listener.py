@@ -11,8 +11,8 @@ import socket
 
 import pytest
 
-from raftchaos.peer.agent.proxy_config import listen_on
 from raftchaos.proxy.__main__ import new_event_loop
+from raftchaos.proxy.control.listening import listen_on
 from raftchaos.proxy.runtime.listener import ProxyListener
 from tests.support.waiting import until
 

@@ -11,7 +11,6 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftchaos.common import limits
-from raftchaos.proxy.calls.recorder import CallRecorder
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.protocols.mongodb.address_rewrite import MongoDbAddressRewriter
@@ -19,6 +18,7 @@ from raftchaos.proxy.results.calls import CallKind
 from raftchaos.proxy.results.coverage import MissCause
 from raftchaos.proxy.runtime.announcements import bypasses_proxies
 from raftchaos.proxy.spec.proxy_spec import ProxySpec
+from raftchaos.scan.proxies.recorder import CallRecorder
 from tests.support.protocols.mongodb_wire import bodies, compressed, message, reply
 from tests.support.proxy.changes import change_of
 from tests.support.proxy.engine_driver import EngineDriver, fault
@@ -174,13 +174,18 @@ def test_all_members_are_rewritten_and_documents_are_not() -> None:
 
 
 @pytest.mark.parametrize(
-    ("servers", "owner", "expected"),
-    [(["db:27017"], "", True), ([], "", True), (["localhost:17017", "db:1"], "", False), (["db:27017"], "a", False)],
+    ("servers", "is_temporary", "expected"),
+    [
+        (["db:27017"], False, True),
+        ([], False, True),
+        (["localhost:17017", "db:1"], False, False),
+        (["db:27017"], True, False),
+    ],
 )
 def test_announced_servers_bypass_a_proxy_that_is_not_among_them(
-    servers: list[str], owner: str, expected: bool
+    servers: list[str], is_temporary: bool, expected: bool
 ) -> None:
-    proxy = ProxySpec("p", "127.0.0.1:17017", "db:27017", owner=owner)
+    proxy = ProxySpec("p", "127.0.0.1:17017", "db:27017", is_temporary=is_temporary)
     assert bypasses_proxies(servers, proxy, proxy.listen) is expected
 
 

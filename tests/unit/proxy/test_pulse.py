@@ -11,7 +11,7 @@ from msgspec import convert
 from raftchaos.common.errors import FaultRefused
 from raftchaos.common.records.record import pack, unpack
 from raftchaos.common.schema.fault_type import Pulse
-from raftchaos.peer.agent.proxy_config import listen_on
+from raftchaos.proxy.control.listening import listen_on
 from raftchaos.proxy.faults import FAULTS
 from raftchaos.proxy.runtime.data_plane import DataPlane
 from raftchaos.proxy.runtime.fault_table import FaultTable, PulseSchedule, pulse_schedule

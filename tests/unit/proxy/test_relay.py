@@ -15,8 +15,8 @@ import pytest
 from raftchaos.common import limits
 from raftchaos.common.subprocesses.spawn import new_event_loop
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.peer.agent.proxy_config import listen_on
 from raftchaos.peer.console.sessions import is_same_user
+from raftchaos.proxy.control.listening import listen_on
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.runtime.connection import ProxyConnection

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.proxy.calls.recorder import CallRecorder
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Reset
 from raftchaos.proxy.results.calls import LOGIN_CALL, SMTP_MESSAGE_CALL, CallKind, CallOutcome, CallProtocol
+from raftchaos.scan.proxies.recorder import CallRecorder
 from tests.support.proxy.engine_driver import EngineDriver, fault
 
 Dialog = list[bytes]

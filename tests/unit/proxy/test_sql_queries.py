@@ -9,7 +9,6 @@ import sys
 import msgspec
 import pytest
 
-from raftchaos.proxy.calls.recorder import CallRecorder
 from raftchaos.proxy.engine.commands import DOWNSTREAM
 from raftchaos.proxy.protocols.mysql.codec import error_payload
 from raftchaos.proxy.protocols.sql_parser.queries import read_query
@@ -19,6 +18,7 @@ from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, Constrain
 from raftchaos.scan.history.totals import TotalEffect
 from raftchaos.scan.history.writes import stored_writes
 from raftchaos.scan.model.transactions import split_transactions
+from raftchaos.scan.proxies.recorder import CallRecorder
 from tests.support.paths import REPOSITORY_ROOT
 from tests.support.protocols import mongodb_wire
 from tests.support.protocols.postgresql_wire import READY_FOR_QUERY, postgresql_message

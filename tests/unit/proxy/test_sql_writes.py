@@ -10,13 +10,13 @@ import msgspec
 import pytest
 
 from raftchaos.common import limits
-from raftchaos.proxy.calls.recorder import CallRecorder
 from raftchaos.proxy.calls.writes import NULL, number_value, text_value
 from raftchaos.proxy.protocols.mysql import parameters as mysql_parameters
 from raftchaos.proxy.protocols.mysql.codec import CLIENT_QUERY_ATTRIBUTES
 from raftchaos.proxy.protocols.postgres.parameters import read_parameters
 from raftchaos.proxy.results.calls import ValueKind
-from raftchaos.proxy.runtime.scans import MAX_SCAN_CALLS_PER_EXCHANGE
+from raftchaos.scan.proxies.recorder import CallRecorder
+from raftchaos.scan.proxies.trial_host import MAX_CALLS_PER_REPLY
 from tests.support.proxy.changes import change_of, digests, record, summary
 from tests.support.proxy.conversations import MYSQL, MYSQL_OK, POSTGRESQL, execute, mysql_packet, prepare
 
@@ -188,6 +188,6 @@ def test_wide_writes_fit_into_a_control_frame() -> None:
     recorder = CallRecorder("p", b"key")
     driver = POSTGRESQL.connect(recorder)
     columns = b", ".join(b"c%062d = 1" % number for number in range(50))
-    driver.client(prepare(b"update t set " + columns) + execute() * MAX_SCAN_CALLS_PER_EXCHANGE)
-    assert len(msgspec.json.encode(recorder.take(MAX_SCAN_CALLS_PER_EXCHANGE))) < limits.MAX_CONTROL_FRAME_BYTES
+    driver.client(prepare(b"update t set " + columns) + execute() * MAX_CALLS_PER_REPLY)
+    assert len(msgspec.json.encode(recorder.take(MAX_CALLS_PER_REPLY))) < limits.MAX_CONTROL_FRAME_BYTES
     assert recorder.has_more

@@ -12,9 +12,9 @@ import pytest
 from msgspec import structs
 
 from raftchaos.cli.files import experiments_of, read_documents
-from raftchaos.experiments.results.finding_details import FindingDetails, SourceLine
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.model.cases import Site
+from raftchaos.scan.model.harms import Severity
+from raftchaos.scan.results.finding_details import FindingDetails, SourceLine
 from raftchaos.scan.results.scan_result import Finding, Variant
 from tests.applications import client
 from tests.applications.application import RACE_CHECKS, Application, KnownWeakness, application_document

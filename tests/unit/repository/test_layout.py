@@ -26,7 +26,7 @@ print(*(name for name, module in sys.modules.items() if name not in loaded_at_st
     ("module", "libraries"),
     [
         ("raftchaos.faults.reaper.main", {"msgpack"}),
-        ("raftchaos.scan.compose.sidecar", set()),
+        ("raftchaos.capture.compose.sidecar", set()),
         ("raftchaos.scan.targets.sqlite_watcher", set()),
     ],
 )

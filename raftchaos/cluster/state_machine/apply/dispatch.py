@@ -20,7 +20,6 @@ from raftchaos.cluster.state_machine.apply import (
     redirects,
     reverts,
     runs,
-    scans,
     schedules,
     tasks,
 )
@@ -58,8 +57,6 @@ HANDLERS: dict[type[Command], Handler] = {
     commands.PlanRedirects: redirects.plan_redirects,
     commands.EndRedirects: redirects.end_redirects,
     commands.RecordSwitch: redirects.record_switch,
-    commands.FinishScan: scans.finish_scan,
-    commands.AbandonScan: scans.abandon_scan,
     commands.WatchRecovery: tasks.watch_recovery,
     commands.FinishTask: tasks.finish_task,
     commands.PlanRuns: runs.plan_runs,

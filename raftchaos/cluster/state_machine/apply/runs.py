@@ -44,8 +44,6 @@ _MAX_TARGET_LENGTH: Final = 256  # A target can be a path, a network or a comman
 # Error messages truncate the IDs and names that they quote from a command.
 _MAX_QUOTED_ID_BYTES: Final = 120
 _MAX_QUOTED_NODE_BYTES: Final = 80
-_SUCCESSFUL_STOPS: Final = (run_reasons.SCAN_FINISHED, run_reasons.REDIRECT_ENDED)
-"""The reasons with which the cluster ends the runs that have no duration of their own."""
 
 
 def plan_runs(transaction: Transaction, command: commands.PlanRuns | commands.OmitRuns) -> CommandResult:
@@ -242,7 +240,7 @@ def _final_status(run: Run, status: RunStatus, reason: str) -> tuple[RunStatus, 
             status = RunStatus.INTERRUPTED
         if status in (RunStatus.INTERRUPTED, RunStatus.DONE):
             reason = run.reason
-    if status is RunStatus.INTERRUPTED and reason in _SUCCESSFUL_STOPS and run.active_ms:
+    if status is RunStatus.INTERRUPTED and reason == run_reasons.REDIRECT_ENDED and run.active_ms:
         status = RunStatus.SUCCEEDED
     return status, reason
 

@@ -154,10 +154,6 @@ def pause_task(transaction: Transaction, command: commands.PauseTask) -> Command
     task = transaction.tasks.get(command.id)
     if task is None:
         return results.task_not_found(command.id)
-    if task.orchestration.is_scan:
-        return results.refuse(
-            results.REFUSED, f"the task {task.id} is a scan, which cannot be paused", hint="cancel it instead"
-        )
     if task.redirect is not None:
         return results.refuse(
             results.REFUSED,

@@ -35,11 +35,9 @@ REMOVE = commands.RemoveNode.kind
 
 EVALUATE_STEP = commands.RecordStepEvaluation.kind
 """The command that records the evaluation of a step."""
-FINISH_SCAN = commands.FinishScan.kind
-ABANDON_SCAN = commands.AbandonScan.kind
 END_REDIRECTS = commands.EndRedirects.kind
 
-STOPPING_CAUSES = (CANCEL, PAUSE, WIND_DOWN, HALT, EVALUATE_STEP, ABANDON_SCAN, END_REDIRECTS, FINISHED)
+STOPPING_CAUSES = (CANCEL, PAUSE, WIND_DOWN, HALT, EVALUATE_STEP, END_REDIRECTS, FINISHED)
 """The commands that can stop a task's runs: they skip the planned runs and revert the live ones."""
 
 
@@ -81,7 +79,6 @@ RUN_TRANSITIONS: tuple[RunTransition, ...] = (
         for before in (RunStatus.GRANTED, RunStatus.ACTIVE)
         for cause in STOPPING_CAUSES
     ),
-    RunTransition(RunStatus.ACTIVE, FINISH_SCAN, RunStatus.REVERTING),
     *(RunTransition(before, FINISHED, after) for before in _LIVE_STATUSES for after in REPORTABLE_STATUSES),
     *(
         RunTransition(before, cause, RunStatus.INTERRUPTED)
@@ -104,10 +101,6 @@ TASK_TRANSITIONS: tuple[TaskTransition, ...] = (
         TaskTransition(before, cause, TaskStatus.REVERTING)
         for before in (TaskStatus.AWAITING_APPROVAL, TaskStatus.PENDING, TaskStatus.RUNNING, TaskStatus.PAUSED)
         for cause in (CANCEL, WIND_DOWN, HALT)
-    ),
-    *(
-        TaskTransition(before, ABANDON_SCAN, TaskStatus.REVERTING)
-        for before in (TaskStatus.PENDING, TaskStatus.RUNNING)
     ),
     *(TaskTransition(before, RECOVER, TaskStatus.RECOVERING) for before in (TaskStatus.RUNNING, TaskStatus.REVERTING)),
     *(TaskTransition(TaskStatus.RECOVERING, cause, TaskStatus.REVERTING) for cause in (CANCEL, HALT)),

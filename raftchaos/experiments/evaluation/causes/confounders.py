@@ -36,15 +36,12 @@ from raftchaos.experiments.reasons.steady_state import (
 from raftchaos.experiments.state import run_reasons
 from raftchaos.experiments.state.execution import ExecutionState
 from raftchaos.experiments.state.nodes import PROXY_PROCESS_LOST, NodeIncident
-from raftchaos.experiments.state.runs import Effect, Run
-from raftchaos.experiments.state.statuses import TaskStatus
+from raftchaos.experiments.state.runs import Run
 from raftchaos.experiments.state.tasks import Task
-from raftchaos.proxy.catalog import ALL_PROXY_FAULTS, PROXY_FAULTS, SCAN
+from raftchaos.proxy.catalog import ALL_PROXY_FAULTS, PROXY_FAULTS
 from raftchaos.proxy.results.effects import (
-    AFFECTED_COUNTER,
     NOT_READY_MS_COUNTER,
     RESTARTS_COUNTER,
-    TRIAL_FAULTS_COUNTER,
 )
 from raftchaos.proxy.spec.kubelet_probes import KUBELET_PROBES_SAFEGUARD
 
@@ -190,19 +187,10 @@ def was_active_between(run: Run, since_ms: int, until_ms: int) -> bool:
     return 0 < run.active_ms <= until_ms and not 0 < run.ended_ms < since_ms
 
 
-class _FinishedStepFields(Struct):
-    """The fields of a finished step that identify a scan and tell what it did."""
-
-    faults: tuple[str, ...]
-    effects: tuple[Effect, ...] = ()
-
-
 class _FinishedTaskFields(Struct, rename="camel"):
     """The fields of a finished task (see `cluster.state_machine.task_summary`) that are needed to find overlaps."""
 
     id: str
-    status: TaskStatus
-    steps: tuple[_FinishedStepFields, ...]
     started_ms: Count
     ended_ms: Count
     recovery_started_ms: Count = 0
@@ -212,25 +200,9 @@ class _FinishedTaskFields(Struct, rename="camel"):
     namespace: str = ""
     confined_to: tuple[str, ...] = ()
 
-    @property
-    def is_scan_without_faults(self) -> bool:
-        """Whether the task is a scan that was cancelled before its first fault. Missing counters do not prove that."""
-        effects = [effect for step in self.steps if SCAN in step.faults for effect in step.effects]
-        return (
-            self.status is TaskStatus.CANCELLED
-            and bool(effects)
-            and all(effect.get(AFFECTED_COUNTER) == 0 and TRIAL_FAULTS_COUNTER not in effect for effect in effects)
-        )
-
-    @property
-    def is_completed_scan(self) -> bool:
-        """Whether the task is a scan that ran to its end."""
-        return self.status is TaskStatus.COMPLETED and any(SCAN in step.faults for step in self.steps)
-
 
 def _other_tasks(state: ExecutionState, task: Task, since_ms: int, until_ms: int) -> Iterator[Confounder]:
     """Yield a confounder if faults that could reach the task's service were active in the period or shortly before."""
-    period_start_ms = since_ms
     since_ms -= _AFTEREFFECT_MS
     unreverted_tasks = {record.id.task for record in state.unreverted_runs.values() if record.is_known_active}
     task_ids = unreverted_tasks | {
@@ -240,12 +212,8 @@ def _other_tasks(state: ExecutionState, task: Task, since_ms: int, until_ms: int
         finished = unpack(data, _FinishedTaskFields)
         if finished.ended_ms < since_ms:
             break
-        # A scan waits for the service to recover from each of its faults, so one that has completed leaves no effects.
-        if finished.ended_ms < period_start_ms and finished.is_completed_scan:
-            continue
         if (
             finished.services
-            and not finished.is_scan_without_faults
             and finished.started_ms <= until_ms
             and (finished.recovery_started_ms or finished.ended_ms) >= since_ms
         ):

@@ -7,11 +7,12 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.evaluation.recovery import CONFIRMATION_SECONDS
 from raftchaos.experiments.results.dependency_matrix import CellFinding, CellOutcome, CellPosition, MatrixCell
 from raftchaos.experiments.results.explanations import explain_verdict
 from raftchaos.experiments.results.report import ProbeState, ReportedProbe, TaskReport
-from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus, Verdict
+from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus
 from raftchaos.probes.results.probe_failures import ConnectRefused, is_slowness
 from raftchaos.probes.spec.resolved import SourcePolicy
 

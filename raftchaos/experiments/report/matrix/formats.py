@@ -16,7 +16,7 @@ from raftchaos.experiments.results.report import TaskReport
 
 
 def render(cells: Sequence[MatrixCell], reports: Sequence[TaskReport | MissingReport], form: str) -> str:
-    """Return one document in the format named `form`, a key of `raftchaos.experiments.report.FORMATS`."""
+    """Return one document in the format named `form`, a key of `raftchaos.reports.formats.FORMATS`."""
     if form == "junit":
         return _junit(cells, reports)
     renderers = {"html": _html, "json": _json, "markdown": _markdown}

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple, assert_never
 
 from raftchaos.common.text import format_names
-from raftchaos.experiments.report import fixes
+from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.report.tables import Table
 from raftchaos.experiments.results.dependency_matrix import (
     CellFinding,
@@ -15,7 +15,7 @@ from raftchaos.experiments.results.dependency_matrix import (
     FaultKind,
     MatrixCell,
 )
-from raftchaos.experiments.state.statuses import Verdict
+from raftchaos.reports import fixes
 
 TITLE: Final = "Dependencies against faults"
 OUTCOME_LABELS: Final = {

@@ -388,11 +388,7 @@ async def rerun(context: Context, request: web.Request) -> web.StreamResponse:
     body = await parse_body(request, RerunBody)
     state = context.services.state
     task_id = validate_task_id(request.match_info["id"])
-    view = await compute_view(find_task, state, task_id, context.now_ms())
-    if view.is_scan:
-        raise Refused(
-            f"the task {task_id} is a scan, which only its own client can run", hint="run `raftchaos scan` again"
-        )
+    await compute_view(find_task, state, task_id, context.now_ms())  # It raises an error for an unknown task.
     if task_id in state.tasks:
         orchestration = state.tasks[task_id].orchestration
     else:

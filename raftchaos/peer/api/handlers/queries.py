@@ -81,9 +81,6 @@ async def task(context: Context, request: web.Request) -> web.StreamResponse:
     """Return a task with its steps and runs."""
     read = await read_state(context, request)
     view = await compute_view(find_task, read.state, request.match_info["id"], context.now_ms())
-    if view.is_scan and view.id in read.state.finished_tasks:
-        record = await context.services.records.read(view.id)
-        view = msgspec.structs.replace(view, scan=record.scan if record else None)
     return json_response(msgspec.structs.replace(view, **read.envelope))
 
 

@@ -45,7 +45,6 @@ from raftchaos.experiments.evaluation.task_monitor import SAMPLE_DELIVERY_SECOND
 from raftchaos.experiments.report import render_reports
 from raftchaos.experiments.report.diagnosis import diagnose
 from raftchaos.experiments.report.diagnosis_text import describe_diagnosis
-from raftchaos.experiments.report.scan.findings import scan_report_of
 from raftchaos.experiments.results.explanations import explain_verdict
 from raftchaos.experiments.results.report import ReportedNode, TaskReport
 from raftchaos.experiments.results.tasks import TaskView
@@ -215,8 +214,7 @@ def merge_report(
     records, missing_reasons = _decode_records(name, local_record, peer_responses)
     task_with_runs = next((record.task_with_runs for record in records if record.task_with_runs is not None), None)
     spans = SpanGrid(0, 1000, 0) if task_with_runs is None else SpanGrid.for_task(task_with_runs.task, summary.ended_ms)
-    scan = next((record.scan for record in records if record.scan is not None), None)
-    task = replace(finished_task_view(summary, task_with_runs, now_ms), scan=scan)
+    task = finished_task_view(summary, task_with_runs, now_ms)
     faults_end_ms = max((run.ended_ms for step in task.steps for run in step.runs if run.granted_ms), default=0)
     return _assemble_report(task, task_with_runs, spans, faults_end_ms, records, missing_reasons)
 
@@ -289,6 +287,5 @@ def _assemble_report(
             ReportedNode(record.node, record.version) for record in sorted(records, key=lambda record: record.node)
         ),
         missing_nodes=tuple(MissingNode(node, reason) for node, reason in sorted(missing_reasons.items())),
-        scan=scan_report_of(task),
     )
     return replace(evidence, diagnoses=tuple(map(describe_diagnosis, diagnose(evidence))))

@@ -15,7 +15,6 @@ import {
 } from "./components.jsx";
 import { MovedMetrics } from "./moved.jsx";
 import { Operations } from "./proxies.jsx";
-import { Scan } from "./scan.jsx";
 import { Clients, Dependencies, Diagnoses } from "./totals.jsx";
 import { useHasRole } from "./session.js";
 import { Timeline } from "./timeline.jsx";
@@ -66,23 +65,9 @@ export function Task({ name: id }) {
         {task.name}
       </PageTitle>
       <Verdict task={task} report={report} />
-      {task.isScan ? (
-        <ScanResults report={report} problem={reportProblem} ended={ended} />
-      ) : (
-        <ExperimentResults task={taskWithRuns} report={report} problem={reportProblem} hasBegun={Boolean(reportPath)} />
-      )}
+      <ExperimentResults task={taskWithRuns} report={report} problem={reportProblem} hasBegun={Boolean(reportPath)} />
       <TaskDetails task={task} />
     </>
-  );
-}
-
-function ScanResults({ report, problem, ended }) {
-  if (report?.scan) return <Scan scan={report.scan} />;
-  if (ended && !report) return <Loading problem={problem} />;
-  return (
-    <Card title="Findings">
-      <p class="none">{ended ? "This scan has no stored result." : "The findings appear when the scan has ended."}</p>
-    </Card>
   );
 }
 
@@ -121,7 +106,7 @@ function TaskActions({ task }) {
   if (hasEnded(task)) {
     return (
       <>
-        {isOperator && !task.isScan && <ActionButton perform={rerun}>Run again</ActionButton>}
+        {isOperator && <ActionButton perform={rerun}>Run again</ActionButton>}
         <ActionButton class="primary" needs={PEER} perform={() => openApiPage(encodePath`/tasks/${task.id}/page`)}>
           Report
         </ActionButton>
@@ -136,7 +121,7 @@ function TaskActions({ task }) {
           Approve
         </ActionButton>
       )}
-      {["running", "paused"].includes(task.status) && !task.isScan && (
+      {["running", "paused"].includes(task.status) && (
         <ActionButton perform={commandHandler(task.status === "paused" ? "resume" : "pause")}>
           {task.status === "paused" ? "Continue" : "Pause"}
         </ActionButton>
@@ -179,12 +164,12 @@ function Verdict({ task, report }) {
   const { breach, verdict } = task;
   const ended = hasEnded(task);
   const progressText = describeReverts(task) + (STATUS_EXPLANATIONS[task.status] ?? describeCurrentStep(task));
-  const conclusion = report?.scan?.summary ?? (report?.summary && `${capitalize(report.summary)}.`);
+  const conclusion = report?.summary && `${capitalize(report.summary)}.`;
   const stalePrefix = staleSinceMs > 0 && !ended ? `As of ${formatTime(staleSinceMs)}: ` : "";
   let headline;
   if (breach) headline = `The service did not survive “${task.steps[breach.step]?.name ?? "a step"}”`;
   else if (ended) headline = conclusion;
-  else headline = task.isScan && task.status === "running" ? "The scan is running." : progressText;
+  else headline = progressText;
   return (
     <div class={`verdict ${breach ? "bad" : toneOf(verdict ?? task.status)}`}>
       <p role="status">
@@ -201,8 +186,8 @@ function Verdict({ task, report }) {
         </p>
       )}
       <UnconfirmedFaults faults={task.unconfirmedFaults} />
-      {report && !task.isScan && <Impact task={task} report={report} />}
-      {!ended && !task.isScan && (
+      {report && <Impact task={task} report={report} />}
+      {!ended && (
         <progress value={task.progress} aria-label="Progress">
           {Math.round(task.progress * 100)} %
         </progress>
@@ -343,15 +328,13 @@ const TaskDetails = ({ task }) => (
         {formatNames(task.pods ?? task.targets, 6)} ({camelCaseToWords(task.coordinationMode)})
       </dd>
     </div>
-    {!task.isScan && (
-      <div>
-        <dt>Steps</dt>
-        <dd>
-          {formatCount(task.stepCount, "step")},{" "}
-          {formatDuration(task.steps.reduce((sum, step) => sum + step.durationSeconds, 0))} of faults
-        </dd>
-      </div>
-    )}
+    <div>
+      <dt>Steps</dt>
+      <dd>
+        {formatCount(task.stepCount, "step")},{" "}
+        {formatDuration(task.steps.reduce((sum, step) => sum + step.durationSeconds, 0))} of faults
+      </dd>
+    </div>
     {task.approvedBy && (
       <div>
         <dt>Approved by</dt>

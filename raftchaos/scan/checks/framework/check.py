@@ -11,7 +11,6 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple, TypeVar
 
 from raftchaos.common.records.record import Record
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.history.deployments import DeploymentEvent
 from raftchaos.scan.history.faulted_calls import CallPosition
@@ -19,6 +18,7 @@ from raftchaos.scan.history.jobs import WorkerTrialResult
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.serializability.anomalies import RowEvidence
 from raftchaos.scan.model.cases import Exemption, GapKind, NotTested
+from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.model.profiles import DistinctCall, JobCall, RequestProfile
 from raftchaos.scan.model.roles import TableGuess
 from raftchaos.scan.model.settings import ScanSettings, WorkerSettings

@@ -7,13 +7,13 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftchaos.common.records.record import Text
-from raftchaos.experiments.report.text import format_duration
-from raftchaos.experiments.results.scan_report import Severity
+from raftchaos.reports.text import format_duration
 from raftchaos.scan.checks.framework.check import Evidence, Judgment, Weakness
 from raftchaos.scan.history.aftermath import CallOrigin, Deviations, WrongResponse
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import GapKind, NotTested, Site
+from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.model.outcomes import OutcomeKind
 from raftchaos.scan.model.settings import CIRCUIT_BREAKER_FACTOR, ScanSettings
 from raftchaos.scan.model.sqlite import COMMIT

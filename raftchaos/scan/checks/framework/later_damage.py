@@ -13,8 +13,8 @@ from http import HTTPStatus
 from typing import Final
 
 from raftchaos.common.text import format_names
-from raftchaos.experiments.report.text import count_of, format_duration
 from raftchaos.proxy.results.calls import Call
+from raftchaos.reports.text import count_of, format_duration
 from raftchaos.scan.checks.framework.check import Evidence, Judgment, Weakness
 from raftchaos.scan.history.effects import names_of
 from raftchaos.scan.history.later_state import WHOLE, FailedStep, FlowResult, StateComparison, Stop, ValueChange

@@ -19,7 +19,6 @@ from dataclasses import replace
 
 from msgspec import structs
 
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import Call, ValueKind
 from raftchaos.scan.checks.framework.check import Partner, Weakness
 from raftchaos.scan.checks.framework.repetition_check import (
@@ -37,6 +36,7 @@ from raftchaos.scan.history.serializability.runs import Run
 from raftchaos.scan.history.stale_reads import StaleRead, find_stale_reads, reads_total, statement_of
 from raftchaos.scan.history.writes import resource_of
 from raftchaos.scan.model import harms
+from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.model.profiles import RequestProfile, call_key
 from raftchaos.scan.planning import pairs
 from raftchaos.scan.planning.data_writes import writes_of_data

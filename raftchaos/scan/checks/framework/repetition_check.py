@@ -7,7 +7,6 @@ from functools import partial
 from typing import Final
 
 from raftchaos.common.records.record import Finite, Text
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import Call, CallProtocol, ValueKind, WriteOperation
 from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Weakness
 from raftchaos.scan.history.later_work import LaterWork
@@ -21,6 +20,7 @@ from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect
 from raftchaos.scan.history.writes import is_job, stored_writes
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, GapKind, NotTested
+from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import RequestProfile, call_key
 from raftchaos.scan.model.roles import Basis, Role

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from typing import Final
 
 from raftchaos.common.text import format_names
-from raftchaos.experiments.report.text import count_of
 from raftchaos.proxy.results.calls import SMTP_MESSAGE_CALL
+from raftchaos.reports.text import count_of
 from raftchaos.scan.history.serializability.anomalies import Anomaly, AnomalyKind, Aspect
 from raftchaos.scan.history.totals import Measure, Quantity
 from raftchaos.scan.wording.sentences import request_label

@@ -4,5 +4,5 @@
 - `database` follows the transactions of one file, and `faults` decides which of them are held or fail.
 - `reading` reads the rows, and `writes` turns their changes into calls.
 
-`raftchaos.scan.capture.sqlite_locks` reports the locks, and `raftchaos.scan.planning.sqlite` adapts the trials.
+`raftchaos.capture.sqlite_locks` reports the locks, and `raftchaos.scan.planning.sqlite` adapts the trials.
 """

@@ -17,10 +17,10 @@ from typing import Final, NoReturn, Protocol
 import psutil
 from msgspec.structs import replace
 
+from raftchaos.capture.messages import SqliteEvent, SqliteStep
 from raftchaos.common import limits
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome
-from raftchaos.scan.capture.messages import SqliteEvent, SqliteStep
 from raftchaos.scan.databases.reader import LockFailed
 from raftchaos.scan.databases.sqlite.faults import Method, ReactionToBusy, TransactionFault
 from raftchaos.scan.databases.sqlite.reading import SqliteReader, Tables
@@ -223,7 +223,7 @@ class SqliteDatabase:
         if not fault.calls:
             self._report_hold(fault, event)
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(fault.reverted.wait(), limits.SCAN_LEASE)
+                await asyncio.wait_for(fault.reverted.wait(), limits.MAX_SQLITE_WAIT)
             fault.target = replace(event, at=SystemClock.boot())
         return None
 
@@ -365,7 +365,7 @@ def _may_resume(fault: TransactionFault, now: float) -> bool:
     """Return whether the transaction of a reverted hold may yet end."""
     if fault.target is None or not (fault.is_hold and fault.calls) or fault.has_ended:
         return False
-    return now - fault.target.at < limits.SCAN_LEASE
+    return now - fault.target.at < limits.MAX_SQLITE_WAIT
 
 
 def _is_asking_again(hold: TransactionFault, event: SqliteEvent) -> bool:

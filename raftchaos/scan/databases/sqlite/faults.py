@@ -11,10 +11,10 @@ import asyncio
 from collections.abc import Collection, Hashable
 from enum import Enum, auto
 
+from raftchaos.capture.messages import SqliteEvent
 from raftchaos.proxy.results.calls import Call
-from raftchaos.proxy.spec.trials import TrialFault
-from raftchaos.scan.capture.messages import SqliteEvent
 from raftchaos.scan.model.sqlite import HOLD_FAULT, TransactionSelector
+from raftchaos.scan.model.trace import TrialFault
 
 
 class Method(Enum):

@@ -21,7 +21,7 @@ from raftchaos.scan.databases.snapshots import Row, TableSnapshot
 from raftchaos.scan.model.rows import MAX_ROWS, NEWEST_ROWS, TableLimit
 
 _MAX_READING_SECONDS: Final = 3.0
-"""The service's next transaction waits for a reading, and stops waiting after a lease."""
+"""The service's next transaction waits for a reading, and stops waiting after `limits.MAX_SQLITE_WAIT`."""
 _BUSY_SECONDS: Final = 1.0
 _STEPS_PER_TIME_CHECK: Final = 20_000
 _HEADER_BYTES: Final = 100

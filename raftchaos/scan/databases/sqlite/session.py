@@ -11,14 +11,14 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
+from raftchaos.capture.messages import SqliteEvent, SqliteStep
 from raftchaos.common import limits
-from raftchaos.common.errors import ScanEnded, UsageError
+from raftchaos.common.errors import UsageError
 from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol, ProxyClient
-from raftchaos.proxy.spec.trials import Trace, TrialFault
-from raftchaos.scan.capture.messages import SqliteEvent, SqliteStep
 from raftchaos.scan.databases.sqlite.faults import TransactionFault
 from raftchaos.scan.model.sqlite import HOLD_FAULT, selector_of_transaction
-from raftchaos.scan.proxies.session import ScanSession
+from raftchaos.scan.model.trace import Trace, TrialFault
+from raftchaos.scan.proxies.session import ScanEnded, ScanSession
 from raftchaos.scan.proxies.tracer import now
 
 if TYPE_CHECKING:
@@ -178,7 +178,7 @@ class SqliteSession:
     Those faults act only while this process answers the supervisor, and only within a lease after an exchange.
 
     Args:
-        has_ended: Returns whether the scan's task is known to have ended, as after a halt.
+        has_ended: Returns whether the scan is known to have lost its faults.
     """
 
     def __init__(self, session: ScanSession, databases: SqliteDatabases, has_ended: Callable[[], bool]) -> None:

@@ -27,7 +27,7 @@ MAX_DOCUMENT_BYTES: Final = 16 * 1024 * 1024
 """The size of the largest document that is read. The descriptions of large public APIs have about ten megabytes."""
 PATH_VARIABLE: Final = re.compile(r"\{([^{}]*)\}")
 _MAX_OPERATIONS: Final = 1_000
-"""The number of operations that may be selected. The report names each of them, and a peer stores at most 1 MiB."""
+"""The number of operations that may be selected. The report names each of them."""
 _MAX_MERGED_SCHEMAS: Final = 200
 """The number of references and parts that one schema may consist of. Schemas and YAML aliases can be recursive."""
 _MAX_LABEL_LENGTH: Final = 1_000

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from raftchaos.experiments.results.scan_report import Criticality
 from raftchaos.scan.evidence.timeline import response_text
 from raftchaos.scan.history.deployments import DeploymentHistory, DeploymentTrial, ReadinessHistory, reports_ready
 from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.model.criticality import Criticality
 from raftchaos.scan.planning import faults
 from raftchaos.scan.procedures.aftermath import RESEND_PAUSE_SECONDS
 from raftchaos.scan.procedures.service import ScannedService

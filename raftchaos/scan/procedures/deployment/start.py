@@ -12,9 +12,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftchaos.experiments.results.scan_report import Criticality
 from raftchaos.proxy.results.calls import CONNECT_CALL
-from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.evidence.timeline import response_text
 from raftchaos.scan.history.aftermath import CallOrigin, Deviations, MissingCall
 from raftchaos.scan.history.deployments import DeploymentTrial, StartHistory
@@ -22,8 +20,10 @@ from raftchaos.scan.history.effects import count_calls
 from raftchaos.scan.history.essential_writes import essential_writes
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.model.content import StableContent
+from raftchaos.scan.model.criticality import Criticality
 from raftchaos.scan.model.profiles import CallKey, RequestProfile
 from raftchaos.scan.model.protocols import traits_of
+from raftchaos.scan.model.trace import TrialFault
 from raftchaos.scan.planning.deployments import is_health_check
 from raftchaos.scan.procedures.aftermath import RESEND_PAUSE_SECONDS, background_keys
 from raftchaos.scan.procedures.in_flight import tear_down_flows

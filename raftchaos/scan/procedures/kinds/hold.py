@@ -22,8 +22,8 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from raftchaos.proxy.results.calls import Call, CallOutcome
-from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.history.requests import History, Recovery, Release
+from raftchaos.scan.model.trace import TrialFault
 from raftchaos.scan.model.trials import Impact, ProcedureName, Trial
 from raftchaos.scan.procedures.events import Interfered
 from raftchaos.scan.procedures.in_flight import Send, Sends

@@ -8,10 +8,10 @@ from typing import Final
 from msgspec import structs
 
 from raftchaos.proxy.results.calls import Call
-from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import RequestProfile
+from raftchaos.scan.model.trace import TrialFault
 from raftchaos.scan.model.transactions import may_write
 from raftchaos.scan.model.trials import ProcedureName, Trial
 from raftchaos.scan.planning.faults import CONCURRENT_REQUESTS, MIN_REFUSALS

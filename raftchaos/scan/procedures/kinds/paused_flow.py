@@ -20,7 +20,6 @@ from typing import ClassVar, Final
 from msgspec import structs
 
 from raftchaos.proxy.results.calls import Call
-from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.history.classifier import Classifier, tables_used_by
 from raftchaos.scan.history.later_state import (
     LOGIN_STATUSES,
@@ -36,6 +35,7 @@ from raftchaos.scan.history.writes import confirmed_writes, is_lasting_write, is
 from raftchaos.scan.model.cases import Exemption, Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.outcomes import ClientFailure
 from raftchaos.scan.model.profiles import SETUP_KINDS, CallKey, JobCall, NextStep, RequestProfile, call_key
+from raftchaos.scan.model.trace import TrialFault
 from raftchaos.scan.model.trials import JobState, ProcedureName, Trial
 from raftchaos.scan.planning import after_response
 from raftchaos.scan.procedures.in_flight import Sends, tear_down_flows

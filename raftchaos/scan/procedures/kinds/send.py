@@ -6,10 +6,10 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
 from raftchaos.proxy.results.calls import CallOutcome
-from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.history.requests import History, Response
 from raftchaos.scan.model.cases import Exemption, Gap
 from raftchaos.scan.model.profiles import RequestProfile
+from raftchaos.scan.model.trace import TrialFault
 from raftchaos.scan.model.trials import Impact, Preparation, ProcedureName, Trial
 from raftchaos.scan.planning import interruptions
 from raftchaos.scan.planning.faults import CONCURRENT_REQUESTS, outage

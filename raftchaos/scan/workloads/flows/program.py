@@ -19,19 +19,19 @@ from urllib.parse import parse_qsl
 
 import h11
 
+from raftchaos.capture.addresses import split_address
+from raftchaos.capture.listeners import ListenerTable, is_local_host
+from raftchaos.capture.messages import Route
+from raftchaos.capture.notifications import check_support
+from raftchaos.capture.process import ProcessOptions, SupervisedProcess
+from raftchaos.capture.traffic_relay import TrafficRelay
+from raftchaos.capture.untouched import UntouchedReason
 from raftchaos.common.network.address import unix_socket_name
 from raftchaos.probes.http.response_checks import ResponseChecker
 from raftchaos.probes.results.probe_failures import ResponseTimeout
 from raftchaos.probes.spec.http_requests import ResponseExpected, SequenceRequest
-from raftchaos.scan.capture.addresses import split_address
-from raftchaos.scan.capture.listeners import ListenerTable, is_local_host
-from raftchaos.scan.capture.messages import Route
-from raftchaos.scan.capture.notifications import check_support
-from raftchaos.scan.capture.process import ProcessOptions, SupervisedProcess
-from raftchaos.scan.capture.traffic_relay import TrafficRelay
 from raftchaos.scan.inputs.declared_requests import body_fields, is_writing, named_texts
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
-from raftchaos.scan.model.untouched import UntouchedReason
 from raftchaos.scan.procedures.learn import Period
 from raftchaos.scan.proxies.addresses import AddressLog
 from raftchaos.scan.proxies.rate_limit import RateLimit

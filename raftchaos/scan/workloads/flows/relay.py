@@ -17,10 +17,10 @@ from typing import Final, NamedTuple
 import h11
 from multidict import CIMultiDict
 
+from raftchaos.capture.addresses import split_address
 from raftchaos.common import limits
 from raftchaos.common.network.address import format_address
 from raftchaos.probes.http.response import HttpResponse, decode_response
-from raftchaos.scan.capture.addresses import split_address
 
 log = logging.getLogger(__name__)
 

@@ -20,7 +20,6 @@ from msgspec.structs import replace
 
 from raftchaos.common.errors import UsageError
 from raftchaos.common.schema.error_text import format_expectation
-from raftchaos.experiments.spec.application import ApplicationSpec
 from raftchaos.probes.http.captures import CapturedValue
 from raftchaos.probes.http.response import HttpResponse
 from raftchaos.probes.http.response_checks import ResponseChecker
@@ -51,6 +50,7 @@ from raftchaos.probes.results.probe_failures import (
 )
 from raftchaos.probes.runtime.access import DirectAccess
 from raftchaos.probes.runtime.secret_files import read_secrets_for_url
+from raftchaos.probes.spec.application import ApplicationSpec
 from raftchaos.probes.spec.http_requests import PLACEHOLDER, RequestPlan, SequenceRequest
 from raftchaos.scan.inputs.declared_requests import DeclaredRequest, has_delivery_id
 from raftchaos.scan.model.outcomes import ClientFailure, Outcome, OutcomeKind

@@ -7,8 +7,8 @@ import time
 from collections.abc import AsyncIterator, Sequence
 from signal import Signals
 
-from raftchaos.scan.compose.options import ComposeOptions
-from raftchaos.scan.compose.session import project_running
+from raftchaos.capture.compose.options import ComposeOptions
+from raftchaos.capture.compose.session import project_running
 from raftchaos.scan.inputs.plan import ScanNotStarted, StartProblem
 from raftchaos.scan.targets.compose_service import ScannedProgram
 from raftchaos.scan.targets.development_servers import find_development_server

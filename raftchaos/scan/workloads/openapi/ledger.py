@@ -19,12 +19,12 @@ from raftchaos.probes.http.captures import CapturedValue
 from raftchaos.probes.http.session import Iteration
 from raftchaos.probes.spec.http_requests import UNIQUE_NAME
 from raftchaos.proxy.results.calls import Call
-from raftchaos.proxy.spec.trials import Trace
 from raftchaos.scan.inputs.declared_requests import DeclaredRequest
 from raftchaos.scan.inputs.openapi import intents
 from raftchaos.scan.inputs.openapi.drafts import Purpose
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.protocols import traits_of
+from raftchaos.scan.model.trace import Trace
 from raftchaos.scan.proxies.tracer import now
 from raftchaos.scan.results.left_behind import ChangedRecord, LeftRecords, add_up
 from raftchaos.scan.workloads.http.requests import HttpScanRequest, OriginSession

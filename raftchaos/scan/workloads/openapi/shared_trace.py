@@ -9,9 +9,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftchaos.common.errors import ScanEnded, UsageError
-from raftchaos.proxy.spec.trials import Trace, TrialFault, merge_traces
-from raftchaos.scan.proxies.session import ScanSession
+from raftchaos.common.errors import UsageError
+from raftchaos.scan.model.trace import Trace, TrialFault, merge_traces
+from raftchaos.scan.proxies.session import ScanEnded, ScanSession
 from raftchaos.scan.proxies.tracer import now
 
 log = logging.getLogger(__name__)
@@ -49,7 +49,7 @@ class SharedTrace:
             self._sought_values = tuple(sought_values)
             try:
                 trace = await self._fetch()
-            except UsageError:  # Nothing has changed at the peer.
+            except UsageError:  # Nothing has changed at the proxies.
                 self._faults, self._sought_values = previous
                 raise
             traces = [*self._undelivered, trace]

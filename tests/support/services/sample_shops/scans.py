@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 import signal
 import subprocess
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 
 import msgspec
@@ -15,7 +14,6 @@ from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.results.scan_result import Finding, ReportWithResult, ScanResult
 from raftchaos.scan.results.verdict import Policy, decide
 from tests.support.live_scans import live_scan
-from tests.support.processes.cluster_driver import Cluster, PeerProcess
 from tests.support.services.sample_shops.catalog import PAYMENTS, SCAN_TIMEOUT_SECONDS, Weakness
 
 _MAX_SCAN_SECONDS = 900  # This only ends a scan that hangs. That of a weak shop normally takes 200 s.
@@ -26,43 +24,33 @@ _EXIT_INCONCLUSIVE = 4
 _REQUEST_NOT_SCANNED = (Gap.REQUEST_FAILS, Gap.SERVICE_DOWN)
 
 
-@contextlib.contextmanager
-def running_peer(folder: Path, proxies: Sequence[dict[str, str]] = ()) -> Iterator[PeerProcess]:
-    """Run a single peer on free ports."""
-    cluster = Cluster(folder)
-    try:
-        yield cluster.start(1, lambda name: list(proxies))["node-1"]
-    finally:
-        cluster.end()
-
-
 def run_scan(
-    peer: PeerProcess,
+    folder: Path,
     *arguments: str,
     timeout_seconds: float | None = SCAN_TIMEOUT_SECONDS,
     is_inconclusive: bool = False,
     name: str | None = None,
 ) -> ScanResult:
-    """Run `raftchaos scan` in the peer's folder, and assert that it completes with the exit code of its findings.
+    """Run `raftchaos scan` in a folder, and assert that it completes with the exit code of its findings.
 
     Args:
-        peer: The peer that injects the faults.
+        folder: The working directory, which receives `scan.json` and `scan.log`.
         arguments: The options, optionally followed by `--` and a command.
         timeout_seconds: The scan's `--timeout`, or None for its default.
         is_inconclusive: Whether the scan must end without a verdict instead.
         name: The name for `live_scan`.
     """
-    options = [f"--peer=127.0.0.1:{peer.api}", "--output=json"]
+    options = ["--output=json"]
     options.append("--min-coverage=0")  # The callers assert on the cases that matter to them.
     if timeout_seconds is not None:
         options.append(f"--timeout={timeout_seconds}s")
-    report_file = peer.root / "scan.json"
-    log_file = peer.root / "scan.log"
+    report_file = folder / "scan.json"
+    log_file = folder / "scan.log"
     # The options of the enclosing test run, such as its retries, must not reach a flow that runs pytest.
     environment = {key: value for key, value in os.environ.items() if not key.startswith("PYTEST_")}
     with live_scan(name) as command, report_file.open("wb") as report, log_file.open("wb") as log:
         process = subprocess.Popen(
-            [*command, *options, *arguments], stdout=report, stderr=log, cwd=peer.root, env=environment
+            [*command, *options, *arguments], stdout=report, stderr=log, cwd=folder, env=environment
         )
         try:
             exit_code = process.wait(_MAX_SCAN_SECONDS)

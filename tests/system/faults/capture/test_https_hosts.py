@@ -10,7 +10,7 @@ import socket
 import ssl
 import subprocess
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Sequence
 from dataclasses import dataclass
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -18,16 +18,17 @@ from subprocess import PIPE
 
 import pytest
 
+from raftchaos.capture.hosts import HostPattern
+from raftchaos.capture.process import ProcessOptions
+from raftchaos.capture.session import Capture
+from raftchaos.capture.untouched import UntouchedReason
 from raftchaos.cluster.client import Client
 from raftchaos.common.errors import Refused, UsageError
 from raftchaos.common.identity.certificates import create_server_certificate
 from raftchaos.common.network.address import parse_address
 from raftchaos.common.subprocesses.trust_stores import TrustStores, system_ca_bundles
 from raftchaos.common.system.runtime_directory import RUNTIME_DIR_VARIABLE
-from raftchaos.scan.capture.hosts import HostPattern
-from raftchaos.scan.capture.process import ProcessOptions
-from raftchaos.scan.capture.session import Capture
-from raftchaos.scan.model.untouched import UntouchedReason
+from raftchaos.proxy.spec.temporary import ProxyRequest
 from raftchaos.testing.chaos import Chaos
 from raftchaos.testing.shared_peer import join_shared_peer
 from tests.support.requirements import require
@@ -129,10 +130,20 @@ def _mount_namespaces() -> None:
     require(unshare.returncode == 0, "user namespaces")
 
 
+@contextlib.asynccontextmanager
+async def capturing(chaos: Chaos, hosts: Sequence[str] = ()) -> AsyncIterator[tuple[Client, Capture]]:
+    async with (
+        Client([chaos.peer]) as client,
+        client.temporary_proxies() as proxies,
+        Capture(proxies, hosts=hosts) as capture,
+    ):
+        yield client, capture
+
+
 async def test_only_the_named_host_at_an_address_is_decrypted(company_peer: Chaos, network: Network) -> None:
     named_host = f"https://localhost:{network.port}"
     calls = [(named_host, ""), (f"https://127.0.0.1:{network.port}", network.ca_file)]
-    async with Client([company_peer.peer]) as client, Capture(client, hosts=[named_host, "unused.test"]) as capture:
+    async with capturing(company_peer, hosts=[named_host, "unused.test"]) as (client, capture):
         assert await run_client(capture, network, calls) == [200, 200]
         (proxy,) = await client.proxies()
     assert proxy.stats is not None
@@ -143,7 +154,7 @@ async def test_only_the_named_host_at_an_address_is_decrypted(company_peer: Chao
 
 async def test_only_the_named_host_behind_a_forward_proxy_is_decrypted(company_peer: Chaos, network: Network) -> None:
     calls = [("https://api.pay.test", ""), ("https://other.test", network.ca_file)]
-    async with Client([company_peer.peer]) as client, Capture(client, hosts=["api.pay.test"]) as capture:
+    async with capturing(company_peer, hosts=["api.pay.test"]) as (_, capture):
         assert await run_client(capture, network, calls, HTTPS_PROXY=network.forward_proxy) == [200, 200]
     assert [dependency.proxy for dependency in capture.dependencies] == ["api.pay.test"]
     assert [(entry.address, entry.reason) for entry in capture.untouched_destinations] == [
@@ -153,7 +164,7 @@ async def test_only_the_named_host_behind_a_forward_proxy_is_decrypted(company_p
 
 async def test_a_forward_proxy_gets_no_faults(company_peer: Chaos, network: Network) -> None:
     calls = [("https://other.test", network.ca_file)]
-    async with Client([company_peer.peer]) as client, Capture(client) as capture:
+    async with capturing(company_peer) as (_, capture):
         assert await run_client(capture, network, calls, HTTPS_PROXY=network.forward_proxy) == [200]
     assert capture.dependencies == ()
     assert [destination.reason for destination in capture.untouched_destinations] == [UntouchedReason.TUNNEL]
@@ -183,7 +194,7 @@ async def test_exec_reaches_an_added_proxy_from_a_company_network_and_keeps_a_pr
 async def test_the_hosts_of_a_wildcard_share_one_proxy(company_peer: Chaos, network: Network) -> None:
     calls = [(f"https://{host}", "") for host in BUCKET_HOSTS[:2]]
     calls += [(f"https://{host}", str(network.ca_file)) for host in BUCKET_HOSTS[2:]]
-    async with Client([company_peer.peer]) as client, Capture(client, hosts=["*.S3.test"]) as capture:
+    async with capturing(company_peer, hosts=["*.S3.test"]) as (client, capture):
         assert await run_client(capture, network, calls, HTTPS_PROXY=network.forward_proxy) == [200] * 4
         (proxy,) = await client.proxies()
     assert proxy.stats is not None
@@ -234,12 +245,12 @@ async def test_an_experiment_can_name_a_new_proxy_at_once(company_peer: Chaos) -
     async with Client([company_peer.peer]) as client, client.temporary_proxies() as proxies:
         with pytest.raises(Refused):
             await client.submit(document)
-        await proxies.open("new", "127.0.0.1:1")
+        await proxies.open(ProxyRequest("new", "127.0.0.1:1"))
         task = await client.submit(document)
         await client.cancel(task.id)
         await client.wait(task.id)
         with pytest.raises(Refused):
-            await proxies.open("peer", company_peer.peer)
+            await proxies.open(ProxyRequest("peer", company_peer.peer))
 
 
 def test_without_namespaces_variables_point_to_extended_copies(tmp_path: Path, network: Network) -> None:

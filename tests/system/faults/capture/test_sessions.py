@@ -14,13 +14,13 @@ from subprocess import PIPE
 
 import pytest
 
+from raftchaos.capture.process import ProcessOptions, SupervisedProcess
+from raftchaos.capture.session import Capture
+from raftchaos.capture.untouched import UntouchedReason
 from raftchaos.cluster.client import Client
 from raftchaos.common.errors import NotFound
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.peer.local_peer import PeerProcess
-from raftchaos.scan.capture.process import ProcessOptions, SupervisedProcess
-from raftchaos.scan.capture.session import Capture
-from raftchaos.scan.model.untouched import UntouchedReason
 from raftchaos.testing.chaos import Chaos
 from tests.support.processes.capture_driver import PROGRAM, GreetingServer, ProgramDriver, has_exited
 from tests.support.waiting import until
@@ -44,7 +44,11 @@ async def captured(
     peer: str, program: ProgramDriver, *hosts: str, directory: Path | None = None
 ) -> AsyncIterator[tuple[Capture, SupervisedProcess]]:
     options = ProcessOptions(directory=directory, stdin=program.stream, stdout=program.stream)
-    async with Client([peer]) as client, Capture(client, hosts=hosts) as capture:
+    async with (
+        Client([peer]) as client,
+        client.temporary_proxies() as proxies,
+        Capture(proxies, hosts=hosts) as capture,
+    ):
         yield capture, await capture.start(PROGRAM, options)
 
 

@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from raftchaos.cluster.planning.admission import check_environment
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.identity.certificates import create_server_certificate
+from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.experiments.state.nodes import Node
 from raftchaos.experiments.validation.loader import parse_submission
@@ -28,14 +29,7 @@ from raftchaos.faults.base import Host
 from raftchaos.faults.discovery.inventory import read_inventory
 from raftchaos.faults.network import netns, target_resolver
 from raftchaos.faults.network.netns import NetNamespace
-from raftchaos.faults.results.inventory import (
-    LocalNamespace,
-    LocalService,
-    NodeInventory,
-    ServiceKind,
-    ServiceListener,
-    TcpAddress,
-)
+from raftchaos.faults.results.inventory import LocalNamespace, LocalService, NodeInventory, ServiceKind, ServiceListener
 from raftchaos.faults.runtime.injection import report_targets
 from raftchaos.faults.runtime.targets import DecodedFault, TargetResolver
 from raftchaos.faults.selection.lookup import OtherNodes

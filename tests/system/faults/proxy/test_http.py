@@ -13,7 +13,7 @@ from aiohttp.test_utils import TestServer
 
 from raftchaos.common.network.address import format_address
 from raftchaos.common.network.http_client import http_session
-from raftchaos.peer.agent.proxy_config import listen_on
+from raftchaos.proxy.control.listening import listen_on
 from raftchaos.proxy.spec.proxy_spec import ProxySpec
 from tests.support.processes.proxy_streams import SLACK_SECONDS, Streams, get, inject, wait_for_close
 from tests.support.proxy.process_driver import ProxyProcessDriver, read_response, request

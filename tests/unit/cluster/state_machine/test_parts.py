@@ -23,6 +23,7 @@ from raftchaos.common import limits
 from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.runs import RunId, RunStatus
 from raftchaos.common.schema.reason import NameSample
+from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.evaluation.verdict import Conclusion, conclude, step_failure
 from raftchaos.experiments.reasons.execution import (
     CancelRequested,
@@ -39,7 +40,7 @@ from raftchaos.experiments.state.nodes import Node, NodeStatus
 from raftchaos.experiments.state.progress import Progress, SlotState, slot_state, slots
 from raftchaos.experiments.state.resolved import SafetyLimits
 from raftchaos.experiments.state.runs import LIVE_RUN_STATUSES, Run
-from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES, ReasonCategory, TaskStatus, Verdict
+from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES, ReasonCategory, TaskStatus
 from raftchaos.experiments.state.tasks import Task
 from raftchaos.faults.results.target_loss import TargetLoss
 from raftchaos.faults.spec.registry import FAULTS

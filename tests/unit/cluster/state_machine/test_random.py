@@ -27,7 +27,6 @@ from raftchaos.common.identity.callers import Caller
 from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.records.record import to_plain
 from raftchaos.common.runs import RunStatus
-from raftchaos.experiments.evaluation.scan_verdict import ScanCounts
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.steady_state import SteadyStateReason
 from raftchaos.experiments.state.evaluation import BreachLocation, Evaluation
@@ -42,7 +41,6 @@ from raftchaos.faults.results.target_loss import TargetLoss
 from raftchaos.faults.spec.resolved import Pod
 from raftchaos.probes.results.probe_failures import ProbeFailure
 from raftchaos.probes.results.response_shapes import TaskBaselines
-from raftchaos.proxy.results.scan_obstacles import ScanObstacle
 from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration, probe, step
 from tests.support.probe_results import STATUS_503
 from tests.support.sample_objectives import objective
@@ -404,8 +402,6 @@ _BY_TYPE: dict[Any, st.SearchStrategy[Any]] = {
     Explanation: st.tuples(st.sampled_from([None, "steadyState", "deadline", "never"]), st.lists(_REASONS, max_size=2)),
     TaskBaselines: st.fixed_dictionaries({"probes": st.lists(st.just([[[200]]]), max_size=2)}),
     SwitchOutcome: st.tuples(st.sampled_from([None, "survived", "broke"]), st.integers(0, 3), st.none() | _REASONS),
-    ScanCounts: st.builds(ScanCounts, *[st.integers(0, 1)] * 4, st.booleans()).map(to_plain),
-    ScanObstacle: st.sampled_from([["scanClientLost"], ["scanDisturbed", "web"]]),
     Schedule: st.fixed_dictionaries(
         {
             "name": st.sampled_from(["nightly", "hourly"]),

@@ -45,7 +45,7 @@ def test_server_and_client_derive_the_same_socket_path(folders: list[Path]) -> N
         )
         assert unix_socket.find_socket("127.0.0.1:7480") == path
         assert unix_socket.find_socket("localhost:7480") == path
-        unix_socket.describe_peer("0.0.0.0:7480", belongs_to_project=False)
+        unix_socket.describe_peer("0.0.0.0:7480")
         assert [peer.address for peer in unix_socket.local_peers()] == ["127.0.0.1:7480"]
         assert unix_socket.find_socket("127.0.0.1:7481") is None
         assert unix_socket.find_socket("127.0.0.2:7480") is None
@@ -206,7 +206,7 @@ def test_a_start_removes_the_files_of_temporary_peers_and_of_ended_namespaces() 
     killed, new = (unix_socket.server_socket_path(f"127.0.0.1:{port}") for port in (7480, 7482))
     folder = new.parent
     with listening(killed), listening(folder / "127.0.0.1-7480.0-0.sock"), listening(folder / "proxy-killed"):
-        unix_socket.describe_peer("127.0.0.1:7480", belongs_to_project=False)
+        unix_socket.describe_peer("127.0.0.1:7480")
         UsageLock.create(unix_socket.usage_lock_path(killed)).close()
     assert not unix_socket.was_killed("127.0.0.1:7480")
     lock = UsageLock.create(unix_socket.usage_lock_path(new))

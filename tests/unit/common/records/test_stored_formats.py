@@ -21,6 +21,8 @@ from raftchaos._version import VERSION
 from raftchaos.analytics.recording import storage
 from raftchaos.analytics.results.recorded_metrics import RECORDING_FILE_NAME
 from raftchaos.cluster.state_machine import commands
+from raftchaos.cluster.state_machine.apply.restore import prepare_restored_state
+from raftchaos.cluster.state_machine.invariants import check
 from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.common.errors import DataCorrupt, UnsupportedFormat
 from raftchaos.common.records import checksummed, formats
@@ -39,6 +41,13 @@ from tests.stored_schemas import Schema, current_schemas, describe, pinned_schem
 DATA = Path(__file__).parents[3] / "data"
 SNAPSHOT_TASKS = 7
 """The position of the unfinished tasks in a snapshot of 0.3.0."""
+SNAPSHOT_FINISHED_TASKS = 10
+BACKUP_WITH_SCANS = DATA / "0.3.0" / "with-scans.backup"
+"""Written by the state machine of 0.3.0, with undelivered notices of all finished tasks.
+
+The experiments are "done", "stuck", whose revert has failed, and the unfinished "waiting". The scans are "passed",
+"failed", "abandoned", "cancelled", "lost", whose node has failed, and the unfinished "running" and "ending".
+"""
 
 
 def later(file_format: Format) -> Format:
@@ -222,6 +231,30 @@ def test_the_backup_of_every_release_has_its_finished_and_unfinished_tasks(file:
     machine.restore(read_backup(file).state)
     assert list(machine.state.tasks) == ["paused"]
     assert sorted(machine.state.finished_tasks) == ["cancelled", "done", "halted", "nobody"]
+
+
+def test_a_backup_of_0_3_0_is_restored_without_its_scans() -> None:
+    saved = read_backup(BACKUP_WITH_SCANS)
+    machine = ReplicatedState()
+    machine.restore(saved.state)
+    state = machine.state
+    assert check(state) == []
+    assert list(state.tasks) == [run.task for run in state.runs] == ["waiting"]
+    assert list(state.finished_tasks) == ["done", "stuck"]
+    assert [run.task for run in state.unreverted_runs] == ["stuck"]
+    assert [notice.task for notice in state.notices.values()] == ["done", "stuck", "stuck"]
+
+    machine.restore(prepare_restored_state(saved.state, saved.wall_ms + 1000).state)
+    assert sorted([*machine.state.tasks, *machine.state.finished_tasks]) == ["done", "stuck", "waiting"]
+
+
+def test_the_notice_and_the_unreverted_run_of_a_scan_may_have_outlived_its_summary() -> None:
+    snapshot = msgpack.unpackb(read_backup(BACKUP_WITH_SCANS).state)
+    snapshot[SNAPSHOT_FINISHED_TASKS] = []
+    machine = ReplicatedState()
+    machine.restore(msgpack.packb(snapshot))
+    assert [run.task for run in machine.state.unreverted_runs] == ["stuck"]
+    assert "passed" not in [notice.task for notice in machine.state.notices.values()]
 
 
 # ---- Migrations

@@ -6,9 +6,9 @@ import pytest
 
 from raftchaos.cluster.state_machine.commands import RunFinished
 from raftchaos.common import limits
+from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.evaluation.fault_coverage import shortfall
 from raftchaos.experiments.reasons.execution import AmountNotReached, FaultFellShort, TargetPartlyMissed
-from raftchaos.experiments.state.statuses import Verdict
 from raftchaos.proxy.results.coverage import Coverage, Miss, MissCause
 from raftchaos.proxy.results.coverage_text import describe_misses
 from tests.support.core.assertions import active_run

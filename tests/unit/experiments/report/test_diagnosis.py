@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from raftchaos.cli.views.output import render
 from raftchaos.cli.views.task import task_parts
 from raftchaos.cluster.state_machine.client_traffic import FaultPeriod, merge_clients, record_clients
+from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.evaluation.samples import ProbeSample
 from raftchaos.experiments.reasons.assertions import (
     AssertionReason,
@@ -25,22 +26,22 @@ from raftchaos.experiments.reasons.steady_state import (
     NotRecovered,
     RecoveredLate,
 )
-from raftchaos.experiments.report import FORMATS, render_reports
+from raftchaos.experiments.report import render_reports
 from raftchaos.experiments.report.advice import advice_for
 from raftchaos.experiments.report.diagnosis import diagnose
 from raftchaos.experiments.report.tables import clients_table, dependencies_table
-from raftchaos.experiments.report.text import format_timestamp
 from raftchaos.experiments.results import diagnosis as diagnoses
 from raftchaos.experiments.results.diagnosis import Diagnosis
 from raftchaos.experiments.results.report import TaskReport
 from raftchaos.experiments.state.dependency_calls import DependencyUse
 from raftchaos.experiments.state.evaluation import Evaluation, StoredAssertionResult
 from raftchaos.experiments.state.resolved import AssertionKind
-from raftchaos.experiments.state.statuses import Verdict
 from raftchaos.probes.results import probe_failures as failures
 from raftchaos.probes.spec.resolved import ProbePhase, ResolvedProbe
 from raftchaos.probes.traffic.call_units import CallUnit
 from raftchaos.probes.traffic.traffic_bucket import StatusCounts
+from raftchaos.reports.formats import FORMATS
+from raftchaos.reports.text import format_timestamp
 from tests.support.report import experiment_reports
 from tests.support.report.dependency_reports import CHECKS_PER_PHASE, RECOVERY_SECONDS, Check, Queries, database_report
 

@@ -12,15 +12,17 @@ from msgspec.structs import replace
 
 from raftchaos.common.errors import UsageError
 from raftchaos.common.runs import RunStatus
-from raftchaos.experiments.report import FORMATS, charts, format_for_path, render_reports
+from raftchaos.common.verdict import Verdict
+from raftchaos.experiments.report import charts, render_reports
 from raftchaos.experiments.report.advice import advice_for
 from raftchaos.experiments.results.report import TaskReport
 from raftchaos.experiments.results.tasks import ReasonView
 from raftchaos.experiments.state.run_reasons import FIRST_ATTEMPT_LATE
-from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus, Verdict
+from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus
 from raftchaos.faults.results.early_end_reasons import NOT_ACTIVE_IN_TIME
 from raftchaos.faults.spec.resolved import StepStage
 from raftchaos.probes.spec.resolved import ProbePhase
+from raftchaos.reports.formats import FORMATS, format_for_path
 from tests.support.html import HOSTILE_TEXT, ParsedHtml
 from tests.support.report import experiment_reports
 

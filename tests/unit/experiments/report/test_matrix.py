@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.common.errors import UsageError
+from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.reasons.explanation import AnyReason
 from raftchaos.experiments.reasons.observations import FailedChecks, OutageTooLong
 from raftchaos.experiments.reasons.redirect import NotRecoveredFromRedirect, RedirectErrorsIgnored
@@ -14,7 +15,7 @@ from raftchaos.experiments.report.matrix import formats, text
 from raftchaos.experiments.report.matrix.cells import build_matrix, judge_cell
 from raftchaos.experiments.results.dependency_matrix import CellFinding, CellOutcome, CellPosition, FaultKind
 from raftchaos.experiments.results.report import ProbeState, TaskReport
-from raftchaos.experiments.state.statuses import ReasonCategory, Verdict
+from raftchaos.experiments.state.statuses import ReasonCategory
 from raftchaos.peer.api.task_views import reason_view
 from raftchaos.probes.results.probe_failures import ProbeFailure, ResponseTimeout, UnexpectedStatus
 from raftchaos.probes.spec.resolved import SourcePolicy

@@ -9,8 +9,9 @@ from msgspec.structs import replace
 
 from raftchaos.analytics.moved.comparison import Candidate, Timeline, compare
 from raftchaos.analytics.results.moved import MovedMetrics, SearchProblem
-from raftchaos.experiments.report import FORMATS, render_reports
+from raftchaos.experiments.report import render_reports
 from raftchaos.experiments.report.moved_text import metric_line, with_wording
+from raftchaos.reports.formats import FORMATS
 from tests.support.report.experiment_reports import report_without_records
 
 

@@ -11,6 +11,7 @@ import pytest
 from raftchaos.common.errors import Refused
 from raftchaos.common.network.container_engine import COMPOSE_PROJECT_LABEL, COMPOSE_SERVICE_LABEL, RunningContainer
 from raftchaos.common.network.kubernetes import STATIC_POD_ANNOTATION, Json
+from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.faults.discovery.containers import ContainerReader, engine_catalog, kubernetes_catalog
 from raftchaos.faults.discovery.join import join_inventories
 from raftchaos.faults.discovery.naming import ContainerCatalog
@@ -22,7 +23,6 @@ from raftchaos.faults.results.inventory import (
     NodeInventory,
     OutboundCall,
     ServiceListener,
-    TcpAddress,
 )
 from raftchaos.faults.selection.destinations import dependency_endpoints
 

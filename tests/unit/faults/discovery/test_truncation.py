@@ -9,6 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.common.errors import NotFound
+from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.faults.discovery import truncation
 from raftchaos.faults.discovery.join import join_inventories
 from raftchaos.faults.discovery.truncation import truncate_inventory
@@ -22,7 +23,6 @@ from raftchaos.faults.results.inventory import (
     RelatedProcesses,
     ServiceKind,
     ServiceListener,
-    TcpAddress,
 )
 from raftchaos.faults.results.service_map import DependencyKind
 from raftchaos.faults.selection.destinations import dependency_endpoints

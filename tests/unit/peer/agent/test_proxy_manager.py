@@ -25,9 +25,9 @@ from raftchaos.common.identity.certificates import load_certificates
 from raftchaos.common.network.address import parse_address
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.peer.agent.proxy_config import listen_on
 from raftchaos.peer.agent.proxy_manager import ProxyManager
 from raftchaos.proxy.control.interface import HasFileno
+from raftchaos.proxy.control.listening import listen_on
 from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.spec.proxy_spec import ProxySpec
 from tests.support.fakes.fake_data_plane import FakeDataPlane
@@ -336,7 +336,7 @@ async def test_a_privileged_port_is_explained(tmp_path: Path, monkeypatch: pytes
     def denied(*_: object) -> None:
         raise PermissionError(errno.EACCES, "Permission denied")
 
-    monkeypatch.setattr("raftchaos.peer.agent.proxy_config._bind", denied)
+    monkeypatch.setattr("raftchaos.proxy.control.listening._bind", denied)
     proxies = make_manager(tmp_path)
     await proxies.open()
     with pytest.raises(HostEnvironmentError) as caught:

@@ -19,9 +19,9 @@ from raftchaos.common.errors import NotFound, Refused
 from raftchaos.common.network.address import parse_address, unix_socket_name
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.peer.agent.proxy_manager import ProxyManager
-from raftchaos.peer.agent.temporary_proxies import MAX_TEMPORARY_PROXIES
 from raftchaos.peer.api.interface import ProxyRecord
 from raftchaos.proxy.control.supervisor import ProxySupervisor
+from raftchaos.proxy.control.temporary_pool import MAX_TEMPORARY_PROXIES
 from raftchaos.proxy.spec.proxy_spec import FaultSpec
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 

@@ -10,7 +10,6 @@ from typing import Any
 
 import aiohttp
 import jsonschema
-import msgspec
 import numpy as np
 from msgspec.structs import replace
 
@@ -20,15 +19,12 @@ from raftchaos.common.records.record import to_plain
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.faults.results.observed_faults import TOXIPROXY_RUN_PREFIX, ObservedFault
 from raftchaos.peer.api.routes import PREFIX, ROUTES
-from raftchaos.scan.results.scan_result import ScanResult
-from raftchaos.scan.wording.summary import build_scan_report
 from tests.support.analytics.objectives import history, line
 from tests.support.fakes.fake_analyst import FakeAnalyst
 from tests.support.fakes.fake_peer import ServedPeers, TaskDriver
 from tests.support.sample_objectives import objective
 
 JOIN_REQUEST = {"name": "node-4", "directoryId": "e" * 32, "raftAddress": "h:1", "apiAddress": "h:2"}
-TRIAL_FAULT = {"id": "reset", "proxy": "payments", "type": "reset_peer"}
 PROXY = {"name": "orders", "listen": "127.0.0.1:9000", "upstream": "127.0.0.1:9001", "certificate": "/a", "key": "/b"}
 
 
@@ -62,13 +58,6 @@ def example_requests(document: dict[str, Any]) -> dict[tuple[str, str], tuple[st
         ("POST", "/tasks/{id}/pause"): ("new", None),
         ("POST", "/tasks/{id}/resume"): ("new", None),
         ("POST", "/tasks/{id}/approve"): ("careful", None),
-        ("POST", "/scans"): ("", {"name": "shop", "proxies": ["payments"], "id": "scan"}),
-        ("POST", "/scans/{id}/exchange"): ("scan", {"sequence": 1, "faults": [TRIAL_FAULT]}),
-        ("POST", "/scans/{id}/renew"): ("scan", None),
-        ("POST", "/scans/{id}/finish"): (
-            "scan",
-            {"scan": json.loads(msgspec.json.encode(build_scan_report(ScanResult())))},
-        ),
         ("GET", "/analytics/warnings"): ("", None),
         ("GET", "/tasks"): ("", None),
         ("GET", "/tasks/{id}"): ("ended", None),

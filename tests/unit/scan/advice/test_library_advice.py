@@ -13,14 +13,13 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.experiments.report.scan import html as html_report
-from raftchaos.experiments.report.scan import junit, markdown, sarif
-from raftchaos.experiments.results.finding_details import FindingDetails
-from raftchaos.experiments.results.scan_report import CaseStatus
 from raftchaos.scan import checks
 from raftchaos.scan.advice.catalog import ADVICE_BY_LANGUAGE, CATALOG, with_advice
 from raftchaos.scan.checks import recovery
-from raftchaos.scan.model.cases import Case
+from raftchaos.scan.model.cases import Case, CaseStatus
+from raftchaos.scan.reports import html as html_report
+from raftchaos.scan.reports import junit, markdown, sarif
+from raftchaos.scan.results.finding_details import FindingDetails
 from raftchaos.scan.results.scan_result import Dependency, Description, Problem
 from raftchaos.scan.wording.summary import build_scan_report, with_result
 from tests.applications.installation import PINS

@@ -8,14 +8,14 @@ from dataclasses import replace
 import pytest
 from msgspec import structs
 
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import Assignment, Call, CallProtocol, Change, ValueKind, WriteOperation
-from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.checks import duplicate_write, swallowed_error
 from raftchaos.scan.checks.framework.check import Check, Weakness
 from raftchaos.scan.checks.swallowed_error import MAY_BE_BEST_EFFORT, MAY_BE_SHOWN_LATER, Loss
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.model.profiles import Background, RequestProfile
+from raftchaos.scan.model.trace import TrialFault
 from raftchaos.scan.model.trials import Impact, Preparation, ProcedureName, Trial
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge

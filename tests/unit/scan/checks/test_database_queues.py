@@ -7,10 +7,10 @@ from collections.abc import Sequence
 import pytest
 from msgspec import structs
 
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.checks import duplicate_write, race_condition
 from raftchaos.scan.checks.framework.check import Weakness
+from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.model.profiles import Background, RequestProfile
 from raftchaos.scan.workloads.judging import judge_request
 from tests.support.repeated_requests import ORDER, READ, Service, anomalies, write

@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
-from raftchaos.experiments.results.scan_report import Criticality
 from raftchaos.scan.checks import accepted_work, readiness, shutdown
 from raftchaos.scan.checks.framework.check import Weakness
 from raftchaos.scan.history.deployments import DeploymentTrial, ReadinessHistory, RestartHistory, StopHistory
 from raftchaos.scan.model.cases import NotApplicable, NotTested, Site
+from raftchaos.scan.model.criticality import Criticality
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import RequestProfile
 from raftchaos.scan.model.settings import ScanSettings

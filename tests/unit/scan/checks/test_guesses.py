@@ -7,11 +7,11 @@ from dataclasses import replace
 import pytest
 from msgspec import structs
 
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.checks import duplicate_write, race_condition
 from raftchaos.scan.checks.framework.check import Judgment
 from raftchaos.scan.model.cases import NotTested
+from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.model.roles import NO_OVERRIDES, TableGuess, TableOverrides
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.planning.observations import SerialCopies

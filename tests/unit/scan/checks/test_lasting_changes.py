@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 from msgspec import structs
 
-from raftchaos.experiments.report.text import format_duration
 from raftchaos.proxy.results.calls import Call
+from raftchaos.reports.text import format_duration
 from raftchaos.scan.checks import background, leak, recovery, startup, swallowed_error
 from raftchaos.scan.checks.framework.check import Check, JobCheck, Judgment, Weakness
 from raftchaos.scan.checks.framework.lasting_change import WORK_STOPPED, harm_of

@@ -10,7 +10,6 @@ import pytest
 from msgspec.structs import replace
 from multidict import CIMultiDict
 
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.probes.http.response import HttpResponse
 from raftchaos.proxy.results.calls import Call, Change, WriteOperation
 from raftchaos.scan.checks import invariant
@@ -31,6 +30,7 @@ from raftchaos.scan.history.later_state import (
 )
 from raftchaos.scan.history.requests import History, Recovery
 from raftchaos.scan.model.cases import Gap, GapKind, NotTested
+from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.model.profiles import Background, JobCall
 from raftchaos.scan.model.rows import Cell, CellChange, CellKind
 from raftchaos.scan.model.trials import Trial

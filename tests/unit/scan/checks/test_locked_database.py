@@ -7,10 +7,10 @@ from dataclasses import replace
 
 from msgspec import structs
 
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import Call, CallProtocol
 from raftchaos.scan.checks.framework import locked_database
 from raftchaos.scan.checks.framework.check import Judgment, Weakness
+from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.model.profiles import RequestKind
 from raftchaos.scan.model.sqlite import SELECTOR_PARAMETER
 from raftchaos.scan.model.trials import Trial

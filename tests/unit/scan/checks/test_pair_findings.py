@@ -11,12 +11,12 @@ from msgspec.structs import replace
 
 from raftchaos.cli.views.markup import render_markup
 from raftchaos.cli.views.scan import scan_parts
-from raftchaos.experiments.report import render_reports
-from raftchaos.experiments.report.scan.details import copies_lines
-from raftchaos.experiments.results.finding_details import EventKind, FindingDetails, SourceLine, TimelineEvent
 from raftchaos.proxy.results.calls import CallProtocol
 from raftchaos.scan.checks.framework import race_wording
 from raftchaos.scan.checks.race_condition import CHECK, PAIR_CHECK
+from raftchaos.scan.reports import render_scan_report
+from raftchaos.scan.reports.details import copies_lines
+from raftchaos.scan.results.finding_details import EventKind, FindingDetails, SourceLine, TimelineEvent
 from raftchaos.scan.results.same_cause import join_same_cause
 from raftchaos.scan.results.scan_result import Dependency, Finding, Problem, ScanResult
 from raftchaos.scan.wording.summary import build_scan_report, with_result
@@ -66,7 +66,7 @@ def rendered(details: FindingDetails, form: str) -> str:
     report = with_result(build_scan_report(result), result)
     if form == "terminal":
         return "\n".join(render_markup(str(part), color=False) for part in scan_parts(report, None))
-    return html.unescape(render_reports(report, form=form))
+    return html.unescape(render_scan_report(report, form=form))
 
 
 def test_a_finding_names_both_requests_and_says_what_each_order_gives() -> None:

@@ -7,7 +7,6 @@ from dataclasses import replace
 import pytest
 from msgspec import structs
 
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import SMTP_MESSAGE_CALL
 from raftchaos.scan.checks import race_condition
 from raftchaos.scan.checks.framework import races
@@ -16,6 +15,7 @@ from raftchaos.scan.checks.framework.repetition_check import UNKNOWN_RESULT
 from raftchaos.scan.history.requests import Recovery, SecondCopy
 from raftchaos.scan.history.serializability.anomalies import Aspect
 from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
+from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import Background
 from raftchaos.scan.planning.observations import SerialPair

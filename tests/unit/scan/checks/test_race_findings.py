@@ -9,7 +9,6 @@ import pytest
 from msgspec import structs
 
 from raftchaos.cli.scan_files import read_accepted, write_accepted
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import (
     Assignment,
     Call,
@@ -27,6 +26,7 @@ from raftchaos.scan.checks import race_condition
 from raftchaos.scan.checks.framework.check import Judgment, Weakness
 from raftchaos.scan.history.classifier import Classifier
 from raftchaos.scan.model.accepted_entries import AcceptedEntry
+from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.model.profiles import Background
 from raftchaos.scan.model.roles import NO_OVERRIDES
 from raftchaos.scan.model.trials import Trial

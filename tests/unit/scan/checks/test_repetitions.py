@@ -8,10 +8,6 @@ from typing import Any
 import pytest
 from msgspec import structs
 
-from raftchaos.experiments.report.scan.details import copies_lines
-from raftchaos.experiments.report.scan.excerpts import excerpt
-from raftchaos.experiments.results.finding_details import FindingDetails
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.probes.spec.http_requests import SequenceRequest
 from raftchaos.proxy.results.calls import Call, CallOutcome, CallProtocol, Change, WriteOperation
 from raftchaos.scan.checks import late_commit, race_condition, redelivery, unsafe_retry
@@ -25,7 +21,11 @@ from raftchaos.scan.history.serializability.baselines import CopyBaseline
 from raftchaos.scan.history.totals import Measure, Quantity
 from raftchaos.scan.inputs.declared_requests import has_delivery_id
 from raftchaos.scan.model.cases import Gap, NotTested
+from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.planning import repetitions
+from raftchaos.scan.reports.details import copies_lines
+from raftchaos.scan.reports.excerpts import excerpt
+from raftchaos.scan.results.finding_details import FindingDetails
 from tests.support.repeated_requests import ORDER, READ, SHIPMENT, Service, anomalies, charge, write
 from tests.support.scan_traces import RESET, call, knowledge_of, profile, sql_transaction
 

@@ -8,14 +8,14 @@ from dataclasses import replace
 import pytest
 from msgspec import structs
 
-from raftchaos.experiments.results.finding_details import FindingDetails, SourceLine
-from raftchaos.experiments.results.scan_report import Severity
-from raftchaos.experiments.state.statuses import Verdict
+from raftchaos.common.verdict import Verdict
 from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.checks import duplicate_write, swallowed_error, transaction_conflict, unsafe_retry
 from raftchaos.scan.checks.framework.check import Check
 from raftchaos.scan.engine.progress import FindingAnnouncer
+from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.planning import repetitions
+from raftchaos.scan.results.finding_details import FindingDetails, SourceLine
 from raftchaos.scan.results.progress import ScanEvent
 from raftchaos.scan.results.same_cause import join_same_cause
 from raftchaos.scan.results.scan_result import Dependency, Finding, ScanResult

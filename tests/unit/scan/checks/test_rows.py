@@ -8,7 +8,6 @@ from dataclasses import replace
 import pytest
 from msgspec import structs
 
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import Call, CallOutcome, Change, WriteOperation
 from raftchaos.scan.checks import duplicate_write, partial_write, race_condition
 from raftchaos.scan.checks.framework.check import Judgment, Weakness
@@ -18,6 +17,7 @@ from raftchaos.scan.history.row_effects import RowEffect, with_row_changes, with
 from raftchaos.scan.history.serializability.anomalies import Anomaly, AnomalyKind, Aspect, ChangeDifference
 from raftchaos.scan.history.totals import Measure, Quantity
 from raftchaos.scan.model.cases import GapKind, NotApplicable, NotTested
+from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.model.profiles import Background, RequestProfile
 from raftchaos.scan.model.rows import RowChanges, TableLimit
 from raftchaos.scan.model.trials import ProcedureName, Trial

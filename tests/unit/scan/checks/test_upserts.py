@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 from msgspec import structs
 
-from raftchaos.experiments.results.scan_report import Severity
-from raftchaos.proxy.calls.recorder import CallRecorder
 from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.checks import duplicate_write
 from raftchaos.scan.checks.duplicate_write import MAY_BE_REPEATABLE
 from raftchaos.scan.checks.framework.check import Weakness
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.model.trials import Trial
+from raftchaos.scan.proxies.recorder import CallRecorder
 from tests.support.protocols.mongodb_wire import message
 from tests.support.proxy.changes import record
 from tests.support.proxy.conversations import MONGODB

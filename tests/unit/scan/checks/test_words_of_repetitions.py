@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 from msgspec import structs
 
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import Call, CallProtocol, ValueKind
 from raftchaos.scan.checks import redelivery, unsafe_retry
 from raftchaos.scan.checks.framework.check import Weakness
 from raftchaos.scan.model.cases import NotTested
+from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.planning import repetitions
 from tests.support.repeated_requests import ORDER, SHIPMENT, Service, write
 from tests.support.scan_traces import call

@@ -9,12 +9,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from raftchaos.experiments.report import render_reports
-from raftchaos.experiments.results.scan_report import ScanReport
-from raftchaos.experiments.state.statuses import Verdict
-from raftchaos.experiments.validation.trial_faults import parse_trial_fault
+from raftchaos.common.verdict import Verdict
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol, ProxyClient
-from raftchaos.proxy.spec.trials import Trace, TrialFault
 from raftchaos.scan.checks.framework.check import JobCheck
 from raftchaos.scan.checks.framework.registry import select_checks
 from raftchaos.scan.engine.engine import Engine
@@ -30,10 +26,14 @@ from raftchaos.scan.history.jobs import (
 )
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.model.settings import WorkerSettings
+from raftchaos.scan.model.trace import Trace, TrialFault
 from raftchaos.scan.planning import worker_trials
 from raftchaos.scan.planning.worker_trials import MAX_BACKLOG, MIN_BACKLOG, DependencyUse, WorkerSpeed, plan_trials
 from raftchaos.scan.procedures.events import Ran
+from raftchaos.scan.proxies.session import parse_trial_fault
 from raftchaos.scan.proxies.tracer import Tracer
+from raftchaos.scan.reports import render_scan_report
+from raftchaos.scan.results.report import ScanReport
 from raftchaos.scan.results.scan_result import Dependency, ReportWithResult
 from raftchaos.scan.wording.sentences import site_label
 from raftchaos.scan.wording.summary import build_scan_report, with_result
@@ -196,7 +196,7 @@ def test_each_kind_of_finding_has_a_fingerprint_of_its_own(fields: dict[str, Any
 
 def test_duplicates_are_a_finding_only_on_request() -> None:
     results = [trial_result(done_twice=2)]
-    assert "--exactly-once" in render_reports(report_of(results), form="markdown")
+    assert "--exactly-once" in render_scan_report(report_of(results), form="markdown")
     assert [finding.fingerprint for finding in report_of(results, EXACTLY_ONCE).findings] == ["duplicate_jobs:queue"]
 
 
@@ -293,7 +293,7 @@ def test_every_format_has_every_kind_of_finding(form: str, state: WorkerState) -
     report = report_of(results, EXACTLY_ONCE)
     assert len({finding.title for finding in report.findings if finding.fix}) == len(report.findings)
     assert len(report.findings) == (8 if state is WorkerState.EXITED else 9)
-    text = render_reports(report, form=form)
+    text = render_scan_report(report, form=form)
     assert "Done twice" in text
     if form == "json":
         assert msgspec.json.decode(text, type=ScanReport) == build_scan_report(report.result)

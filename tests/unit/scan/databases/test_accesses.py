@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import CallProtocol, DatabaseLogin, ProxyClient
-from raftchaos.proxy.spec.trials import Trace
 from raftchaos.scan.databases.passwords import Passwords
 from raftchaos.scan.databases.scanned_databases import ScannedDatabases
+from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.model.rows import DatabaseAccess, LimitedTable, TableLimit, UnreadReason
 from raftchaos.scan.model.settings import ScanSettings
+from raftchaos.scan.model.trace import Trace
 from raftchaos.scan.results.merge import merge_results
 from raftchaos.scan.results.scan_result import ScannedShard, ScanResult
 from raftchaos.scan.wording.databases import describe_access, summarize_databases

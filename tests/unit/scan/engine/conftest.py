@@ -10,8 +10,8 @@ import pytest
 
 from raftchaos.common.network.http_client import http_session
 from raftchaos.proxy.runtime import data_plane, timers
-from raftchaos.proxy.runtime.data_plane import DataPlane
 from raftchaos.scan.proxies import tracer
+from tests.support.hosted_trials import HostedTrials
 from tests.support.scanned_services import Dependencies
 from tests.support.services.ok_service import ok_service
 from tests.support.simulated_shop.scans import SimulatedShop, running_shop
@@ -25,14 +25,14 @@ async def dependencies(virtual_clock: VirtualClock, monkeypatch: pytest.MonkeyPa
         if name.startswith("raftchaos.scan.") and vars(module).get("now") is real_clock:
             monkeypatch.setattr(module, "now", virtual_clock.boot)
     monkeypatch.setattr(data_plane, "create_timer_heap", timers._EventLoopTimerHeap)  # A timerfd runs in real time.
-    plane = DataPlane(virtual_clock)
+    trials = HostedTrials(virtual_clock)
     async with ok_service() as upstream, http_session() as client:
-        opened = Dependencies(plane, client)
+        opened = Dependencies(trials, client)
         await opened.open(upstream)
         renewals = asyncio.create_task(opened.keep_lease())
         yield opened
         renewals.cancel()
-        await plane.stop()
+        await trials.plane.stop()
 
 
 @pytest.fixture

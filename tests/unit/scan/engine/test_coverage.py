@@ -7,12 +7,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftchaos.experiments.results.scan_report import CaseStatus, Severity
 from raftchaos.scan.checks import timeout
 from raftchaos.scan.checks.framework.check import Weakness
 from raftchaos.scan.engine.coverage import Coverage, Plans
 from raftchaos.scan.engine.trial_log import Confirmed, Judged, conclude
-from raftchaos.scan.model.cases import Gap, GapKind, NotApplicable, NotTested
+from raftchaos.scan.model.cases import CaseStatus, Gap, GapKind, NotApplicable, NotTested
+from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.repetitions import UNREADABLE_WRITE
 from raftchaos.scan.results.sites import CountedSite, SiteKind

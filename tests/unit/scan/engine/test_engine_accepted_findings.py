@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.experiments.results.scan_report import Severity
-from raftchaos.experiments.state.statuses import Verdict
+from raftchaos.common.verdict import Verdict
 from raftchaos.scan.checks import recovery, timeout, wrong_status
 from raftchaos.scan.checks.framework.check import Check
 from raftchaos.scan.checks.framework.registry import select_checks
 from raftchaos.scan.model.accepted_entries import Acceptance, AcceptedEntry
 from raftchaos.scan.model.cases import Site
+from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.results.acceptance import acceptance_of, new_requests
 from raftchaos.scan.results.progress import FindingConfirmed, ScanEvent
 from raftchaos.scan.results.same_cause import join_same_cause

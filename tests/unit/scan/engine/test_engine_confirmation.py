@@ -10,7 +10,6 @@ from typing import Any
 
 import pytest
 
-from raftchaos.experiments.results.finding_details import SourceLine
 from raftchaos.scan.checks import timeout, wrong_status
 from raftchaos.scan.engine.engine import Engine
 from raftchaos.scan.engine.finding_details import DetailCollector
@@ -18,6 +17,7 @@ from raftchaos.scan.evidence.stacks import Frame, Stack
 from raftchaos.scan.model.profiles import RequestKind
 from raftchaos.scan.model.trials import ProcedureName
 from raftchaos.scan.recording.entries import Occasion
+from raftchaos.scan.results.finding_details import SourceLine
 from raftchaos.scan.results.progress import FindingConfirmed, ScanEvent
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
 from tests.support.scanned_services import SETTINGS, Dependencies, Endpoint, engine_for, fingerprints, passed

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.experiments.state.statuses import Verdict
+from raftchaos.common.verdict import Verdict
 from raftchaos.scan.checks import recovery
 from raftchaos.scan.checks.framework.check import Check
 from raftchaos.scan.checks.framework.registry import select_checks

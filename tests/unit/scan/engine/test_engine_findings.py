@@ -10,14 +10,15 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.experiments.results.scan_report import Criticality, Severity
-from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.checks import isolation
 from raftchaos.scan.checks.framework.check import Check
 from raftchaos.scan.checks.framework.registry import load_check_file, select_checks
 from raftchaos.scan.engine.engine import Engine
 from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.model.criticality import Criticality
+from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.model.settings import ScanSettings
+from raftchaos.scan.model.trace import TrialFault
 from raftchaos.scan.planning.faults import CONCURRENT_REQUESTS
 from raftchaos.scan.procedures.learn import Period, WarmUp
 from raftchaos.scan.proxies import tracer

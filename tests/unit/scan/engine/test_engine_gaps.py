@@ -8,14 +8,15 @@ from collections.abc import Sequence
 
 import pytest
 
-from raftchaos.experiments.results.scan_report import CaseStatus, Criticality, Severity
-from raftchaos.experiments.state.statuses import Verdict
-from raftchaos.proxy.spec.trials import Trace, TrialFault
+from raftchaos.common.verdict import Verdict
 from raftchaos.scan.checks.framework.check import Check, Evidence, Weakness
 from raftchaos.scan.checks.framework.registry import select_checks
 from raftchaos.scan.engine.engine import Engine
 from raftchaos.scan.history.requests import History
-from raftchaos.scan.model.cases import Gap, Site
+from raftchaos.scan.model.cases import CaseStatus, Gap, Site
+from raftchaos.scan.model.criticality import Criticality
+from raftchaos.scan.model.harms import Severity
+from raftchaos.scan.model.trace import Trace, TrialFault
 from raftchaos.scan.results.progress import TrialStarted
 from raftchaos.scan.targets.base import Target
 from raftchaos.scan.wording.summary import build_scan_report

@@ -7,7 +7,7 @@ import itertools
 import pytest
 from aiohttp import web
 
-from raftchaos.experiments.state.statuses import Verdict
+from raftchaos.common.verdict import Verdict
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.cases import Gap, GapKind
 from raftchaos.scan.procedures.request import FlowRun

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.experiments.state.statuses import Verdict
+from raftchaos.common.verdict import Verdict
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.wording.summary import build_scan_report
 from tests.support.simulated_shop.scans import SimulatedShop

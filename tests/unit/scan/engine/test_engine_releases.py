@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.experiments.state.statuses import Verdict
+from raftchaos.common.verdict import Verdict
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.trials import ProcedureName
 from raftchaos.scan.results.scan_result import ScanResult

@@ -10,7 +10,7 @@ import itertools
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.experiments.state.statuses import Verdict
+from raftchaos.common.verdict import Verdict
 from raftchaos.scan.checks import leak
 from raftchaos.scan.checks.framework.check import Check
 from raftchaos.scan.checks.framework.registry import select_checks

@@ -10,14 +10,14 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.common.errors import UsageError
-from raftchaos.experiments.results.scan_report import CaseStatus, Severity
-from raftchaos.experiments.state.statuses import Verdict
+from raftchaos.common.verdict import Verdict
 from raftchaos.scan.checks.framework.check import Check
 from raftchaos.scan.checks.framework.registry import select_checks
 from raftchaos.scan.engine.engine import Engine
 from raftchaos.scan.history.deployments import DeploymentEvent
 from raftchaos.scan.model.accepted_entries import AcceptedEntry
-from raftchaos.scan.model.cases import Case, Gap, Site
+from raftchaos.scan.model.cases import Case, CaseStatus, Gap, Site
+from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.model.roles import TableOverrides
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning.shards import WHOLE_SCAN, Shard, ShardAssignment

@@ -7,9 +7,9 @@ from collections import Counter
 
 import pytest
 
-from raftchaos.experiments.results.scan_report import CaseStatus
 from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.model.cases import CaseStatus
 from raftchaos.scan.model.trials import ProcedureName, Trial
 from raftchaos.scan.procedures.request import FlowRun
 from tests.support.scanned_services import fingerprints

@@ -7,8 +7,7 @@ import itertools
 
 import pytest
 
-from raftchaos.experiments.results.scan_report import Severity
-from raftchaos.experiments.state.statuses import Verdict
+from raftchaos.common.verdict import Verdict
 from raftchaos.scan.checks import wrong_status
 from raftchaos.scan.checks.duplicate_write import MAY_BE_REPEATABLE
 from raftchaos.scan.checks.framework.check import Check
@@ -17,6 +16,7 @@ from raftchaos.scan.engine.engine import Engine
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.accepted_entries import AcceptedEntry
 from raftchaos.scan.model.cases import Gap, Site
+from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.procedures.events import Control
 from raftchaos.scan.results.scan_result import SkippedRequest
 from raftchaos.scan.results.sites import CountedSite, SiteKind

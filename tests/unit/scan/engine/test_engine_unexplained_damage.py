@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from raftchaos.experiments.state.statuses import Verdict
+from raftchaos.common.verdict import Verdict
 from raftchaos.scan.checks import recovery
 from raftchaos.scan.engine.engine import Engine
 from raftchaos.scan.history.requests import History, Recovery

@@ -9,11 +9,11 @@ from collections.abc import Awaitable, Callable, Iterator
 
 import pytest
 
-from raftchaos.experiments.results.scan_report import ReasonKind, ReasonStatus
-from raftchaos.experiments.state.statuses import Verdict
+from raftchaos.common.verdict import Verdict
 from raftchaos.scan.checks.framework.check import Check, Weakness
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.results.report import ReasonKind, ReasonStatus
 from raftchaos.scan.results.verdict import Policy, decide
 from raftchaos.scan.wording.accepted import updated_entries
 from raftchaos.scan.wording.summary import build_scan_report

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.checks import recovery, timeout, wrong_status
 from raftchaos.scan.checks.framework.check import Check, Weakness
 from raftchaos.scan.engine.suspects import (
@@ -29,6 +28,7 @@ from raftchaos.scan.engine.trial_log import (
 )
 from raftchaos.scan.history.requests import History, Recovery
 from raftchaos.scan.model.cases import GapKind, NotTested
+from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.planning import faults
 from raftchaos.scan.procedures.events import Disturbance, DisturbanceKind

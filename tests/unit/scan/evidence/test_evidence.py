@@ -10,12 +10,12 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.experiments.results.finding_details import EventKind
 from raftchaos.proxy.calls.sql_literals import without_literals
 from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.evidence.logs import TrialLogs, error_messages, logged_frames
 from raftchaos.scan.evidence.stacks import Frame, Origin, Snapshots, Stack, find_caller, waiting_stacks
 from raftchaos.scan.evidence.timeline import normal_timeline, trial_timeline
+from raftchaos.scan.results.finding_details import EventKind
 from raftchaos.scan.secrets.redaction import Redactor, secrets_in
 from raftchaos.scan.source_lines.hooks import python_stacks
 from raftchaos.scan.source_lines.process_inspector import command_words

@@ -7,7 +7,6 @@ from dataclasses import replace
 import pytest
 from multidict import CIMultiDict
 
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.probes.http.response import HttpResponse
 from raftchaos.scan.checks import duplicate_write, fail_open, partial_write, swallowed_error
 from raftchaos.scan.history.claims import Claim, claim_of
@@ -16,6 +15,7 @@ from raftchaos.scan.history.later_work import ExpectedWork, LaterWork
 from raftchaos.scan.history.requests import Recovery, Response
 from raftchaos.scan.model.cases import NotTested
 from raftchaos.scan.model.content import Content, StableContent
+from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.model.outcomes import ClientFailure, Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import WARM_SENDS, Background, learn_profile
 from raftchaos.scan.model.settings import ScanSettings

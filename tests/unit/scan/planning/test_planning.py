@@ -7,11 +7,11 @@ from dataclasses import replace
 import pytest
 from multidict import CIMultiDict
 
-from raftchaos.experiments.results.scan_report import Criticality
 from raftchaos.probes.http.response import HttpResponse
 from raftchaos.scan.checks.framework.check import Check
 from raftchaos.scan.checks.framework.registry import select_checks
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.model.criticality import Criticality
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import WARM_SENDS, RequestKind
 from raftchaos.scan.model.trials import Impact, ProcedureName, Trial

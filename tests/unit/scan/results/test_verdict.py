@@ -7,10 +7,12 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.experiments.results.scan_report import CaseStatus, ReasonKind, Severity
-from raftchaos.experiments.state.statuses import Verdict
+from raftchaos.capture.untouched import UntouchedDestination, UntouchedReason
+from raftchaos.common.verdict import Verdict
 from raftchaos.scan.model.accepted_entries import AcceptedEntry
-from raftchaos.scan.model.cases import BROKEN_SERVICE_ENDINGS, SCAN_FAILURES, Case, Gap, Site
+from raftchaos.scan.model.cases import BROKEN_SERVICE_ENDINGS, SCAN_FAILURES, Case, CaseStatus, Gap, Site
+from raftchaos.scan.model.harms import Severity
+from raftchaos.scan.results.report import ReasonKind, ScanCounts
 from raftchaos.scan.results.scan_result import DocumentedOperation, ScanResult, Suspicion, main_ending
 from raftchaos.scan.results.sites import CountedSite, SiteGap, SiteKind
 from raftchaos.scan.results.verdict import Policy, decide
@@ -153,3 +155,29 @@ def test_the_threshold_of_severity_applies_to_flaky_weaknesses_but_not_to_other_
 
     assert decide(replace(SOUND, suspicions=weaknesses), policy).verdict is Verdict.PASSED
     assert decide(replace(SOUND, suspicions=(BOTH_SUCCEEDED,)), policy).verdict is Verdict.INCONCLUSIVE
+
+
+def test_the_proxy_of_a_peer_is_listed_as_out_of_scope() -> None:
+    destination = UntouchedDestination("127.0.0.1:16379", UntouchedReason.RAFTCHAOS, connections=1)
+    decision = decide(replace(SOUND, untouched_destinations=(destination,)), Policy())
+    assert [(reason.kind, reason.subject) for reason in decision.reasons] == [
+        (ReasonKind.OUT_OF_SCOPE, "127.0.0.1:16379")
+    ]
+
+
+CLEAN = ScanCounts(new_findings=0, accepted_findings=0, passed_cases=3, untested_cases=0, is_complete=True)
+
+
+@pytest.mark.parametrize(
+    ("counts", "verdict"),
+    [
+        (CLEAN, Verdict.PASSED),
+        (replace(CLEAN, passed_cases=0, accepted_findings=1), Verdict.PASSED),
+        (replace(CLEAN, new_findings=1), Verdict.FAILED),
+        (replace(CLEAN, new_findings=1, is_complete=False), Verdict.FAILED),
+        (replace(CLEAN, is_complete=False), Verdict.INCONCLUSIVE),
+        (replace(CLEAN, passed_cases=0, untested_cases=4), Verdict.INCONCLUSIVE),
+    ],
+)
+def test_the_counts_decide_the_verdict(counts: ScanCounts, verdict: Verdict) -> None:
+    assert counts.verdict is verdict

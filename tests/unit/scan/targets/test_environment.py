@@ -1,23 +1,10 @@
-"""Tests of the check of the peer's clock, and of the limit on the log of a scanned command."""
+"""Tests of the limit on the log of a scanned command."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
-import pytest
-
-from raftchaos.common.errors import UsageError
-from raftchaos.scan.proxies.tracer import now
 from raftchaos.scan.targets.process import shorten_log
-from raftchaos.scan.workflow.dependencies import check_clock
-
-
-@pytest.mark.parametrize("offset_seconds", [-3600, 3600])
-def test_a_peer_with_another_boot_clock_is_refused(offset_seconds: int) -> None:
-    started_at = now()
-    check_clock(now(), started_at)
-    with pytest.raises(UsageError):
-        check_clock(now() + offset_seconds, started_at)
 
 
 def test_a_long_log_keeps_its_end_and_continues(tmp_path: Path) -> None:

@@ -16,6 +16,8 @@ async def test_no_part_of_a_password_is_quoted(monkeypatch: pytest.MonkeyPatch, 
     async with LoggedCommand([sys.executable, "-c", program]) as command:
         await (await command.start()).wait()
         quoted = command.describe_output()
-        command.log_file.unlink()
+        log_file = command.keep_log()
+    assert "@db/shop" in log_file.read_text()
+    log_file.unlink()
     assert "@db/shop" in quoted
     assert "value" not in quoted

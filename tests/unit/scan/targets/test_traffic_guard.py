@@ -12,11 +12,11 @@ import aiohttp
 import pytest
 from aiohttp import web
 
+from raftchaos.capture.traffic import Traffic
+from raftchaos.capture.untouched import UntouchedDestination, UntouchedReason
 from raftchaos.common.errors import UsageError
 from raftchaos.common.network.http_client import http_session
 from raftchaos.scan.inputs.plan import ScanNotStarted, ScanPlan
-from raftchaos.scan.model.traffic import Traffic
-from raftchaos.scan.model.untouched import UntouchedDestination, UntouchedReason
 from raftchaos.scan.targets import traffic_guard
 from raftchaos.scan.targets.traffic_guard import TrafficGuard
 from raftchaos.scan.wording.coverage import describe_destinations

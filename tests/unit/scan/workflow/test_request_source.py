@@ -11,14 +11,13 @@ from typing import Any, NamedTuple
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.cluster.messages.faults import ProxyView
 from raftchaos.common.errors import UsageError
-from raftchaos.experiments.results.scan_report import CaseStatus
-from raftchaos.experiments.state.statuses import Verdict
+from raftchaos.common.verdict import Verdict
 from raftchaos.scan.inputs.declared_requests import parse_url_options
 from raftchaos.scan.inputs.openapi.document import OperationOptions
 from raftchaos.scan.inputs.plan import ScanNotStarted, ScanPlan
-from raftchaos.scan.model.cases import Case, Gap, Site
+from raftchaos.scan.model.cases import Case, CaseStatus, Gap, Site
+from raftchaos.scan.model.named_proxies import NamedProxy
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning.shards import Shard
 from raftchaos.scan.results.progress import OperationStarted, ScanEvent
@@ -27,7 +26,6 @@ from raftchaos.scan.results.verdict import Policy, decide
 from raftchaos.scan.targets.traffic_guard import TrafficGuard
 from raftchaos.scan.wording.accepted import updated_entries
 from raftchaos.scan.wording.coverage import describe_gaps
-from raftchaos.scan.workflow.dependencies import DependencyProxies
 from raftchaos.scan.workflow.environment import ScanEnvironment
 from raftchaos.scan.workflow.request_source import ServiceRequests
 from raftchaos.scan.workflow.startup import Startup
@@ -35,7 +33,7 @@ from raftchaos.scan.workloads.requests import Service
 from tests.support.services.documented_api import DocumentedApi
 from tests.support.simulated_shop.service import http_server
 
-DATABASE = ProxyView(node="n1", name="database", listen="127.0.0.1:1", upstream="127.0.0.1:2", stats=None)
+DATABASE = NamedProxy("database", listen="127.0.0.1:1", upstream="127.0.0.1:2")
 PASSING = ScanResult(cases=(Case("timeout", Site("POST /orders"), CaseStatus.PASSED),), trials=1)
 """The result of an engine that has found nothing in the requests that it has got."""
 
@@ -75,13 +73,13 @@ async def started(
         plan = ScanPlan(
             command=("shop",),  # Flows are made on demand only if a scan can restart its service. This never runs.
             requests=tuple(parse_url_options([origin + path for path in paths], {})),
+            proxies=(DATABASE,),
             flows=tuple(flow.replace("$URL", origin) for flow in flows),
             **{"openapi": api.write_document(), "allow_writes": True, **fields},
         )
         events: list[ScanEvent] = []
         environment = ScanEnvironment(plan)
         environment.on_event = events.append
-        environment.proxies = DependencyProxies([DATABASE], [DATABASE], None)
         cleanup.push_async_callback(environment.guard.close)
         cleanup.push_async_callback(environment.sqlite.close)
         startup = Startup(environment)

@@ -12,8 +12,8 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
+from raftchaos.capture.addresses import split_address
 from raftchaos.common.network.http_client import NoResponseError, http_session
-from raftchaos.scan.capture.addresses import split_address
 from raftchaos.scan.workloads.flows.relay import Relay, RelayedRequest, RelayedResponse, send_request
 
 

@@ -1,0 +1,54 @@
+"""Turns the signals that end a command into a cancellation, so that the command can clean up."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import threading
+from collections.abc import Awaitable
+from typing import Final, TypeVar
+
+T = TypeVar("T")
+
+SIGNAL_EXIT_BASE: Final = 128
+"""Shells report a fatal signal as this plus the signal's number."""
+CLEANUP_GRACE_SECONDS: Final = 2.0
+"""How long cleanup may continue after a second Ctrl-C. This is enough to finish a submission and cancel its task."""
+
+
+async def cancel_on_signal(work: Awaitable[T]) -> T:
+    """Await `work`. On SIGINT, SIGTERM or SIGHUP, cancel it and raise `SystemExit` once it has cleaned up.
+
+    A second Ctrl-C limits the cleanup to `CLEANUP_GRACE_SECONDS` instead of exiting immediately. Many users press
+    Ctrl-C twice, and an immediate exit would keep the cancellation request from reaching the cluster.
+    """
+    current_asyncio_task = asyncio.current_task()
+    loop = asyncio.get_running_loop()
+    received_signals: list[int] = []
+
+    def cancel(*, repeat: bool) -> None:
+        if current_asyncio_task is not None:
+            current_asyncio_task.cancel()
+            if repeat:
+                loop.call_later(CLEANUP_GRACE_SECONDS, lambda: cancel(repeat=True))
+
+    def on_signal(signal_number: int) -> None:
+        if not received_signals:
+            cancel(repeat=False)
+        # Only a repeated SIGINT shortens the cleanup, because the `timeout` program always sends SIGTERM twice.
+        elif signal_number == signal.SIGINT:
+            loop.call_later(CLEANUP_GRACE_SECONDS, lambda: cancel(repeat=True))
+        received_signals.append(signal_number)
+
+    for signal_number in signal.SIGINT, signal.SIGTERM, signal.SIGHUP:
+        is_ignored = signal.getsignal(signal_number) is signal.SIG_IGN  # For example, `nohup` ignores SIGHUP.
+        if not is_ignored and threading.current_thread() is threading.main_thread():
+            loop.add_signal_handler(signal_number, on_signal, signal_number)
+    try:
+        return await work
+    except asyncio.CancelledError:
+        if not received_signals:
+            raise
+        raise SystemExit(SIGNAL_EXIT_BASE + received_signals[0]) from None
+    finally:
+        current_asyncio_task = None  # The command is ending, so later signals have nothing to cancel.

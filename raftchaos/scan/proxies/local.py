@@ -1,0 +1,172 @@
+"""Starts the proxy process of a scan, and its proxies."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import secrets
+import shutil
+import subprocess
+from collections.abc import AsyncIterator, Sequence
+from pathlib import Path
+from typing import Final
+
+from raftchaos.common.errors import HostEnvironmentError, NotFound, Refused, UsageError
+from raftchaos.common.network.address import parse_service
+from raftchaos.common.subprocesses import spawn
+from raftchaos.common.system.files import is_locked
+from raftchaos.common.system.runtime_directory import runtime_directory
+from raftchaos.proxy.control.client import ProxyClient
+from raftchaos.proxy.control.listening import bound_address, call_resolving, listen_on
+from raftchaos.proxy.control.process_handle import ProxyProcessHandle
+from raftchaos.proxy.control.temporary_pool import PoolResources, TemporaryProxyPool
+from raftchaos.proxy.spec.proxy_spec import ProxySpec
+from raftchaos.proxy.spec.temporary import ProxyEndpoint, ProxyRequest
+from raftchaos.scan.model.named_proxies import NamedProxy
+from raftchaos.scan.proxies.messages import LOCK_FILE_NAME
+
+_PROCESS_MODULE: Final = "raftchaos.scan.proxies.process"
+_FOLDER_PREFIX: Final = "scan-"
+_SOCKET_NAME: Final = "control"
+
+
+class LocalProxies:
+    """The proxies in the proxy process of one scan. `running_proxies` creates it.
+
+    It implements `raftchaos.capture.proxies.ProxyProvider`, which documents the methods for temporary proxies.
+    """
+
+    peer_address = None
+
+    def __init__(self, client: ProxyClient, folder: Path) -> None:
+        self.client = client
+        """The connection to the proxy process."""
+        self.folder = folder
+        """A private folder that is removed when the scan ends, even if it is killed."""
+        self._named: list[ProxyEndpoint] = []
+        self._lock = asyncio.Lock()
+        self._by_upstream: dict[str, ProxyEndpoint] = {}
+        resources = PoolResources(
+            process=client,
+            data_dir=folder,
+            certificates=folder / "certificates",
+            socket_prefix=lambda: folder / "proxy-",
+            own_ports=(),
+            configured_names=lambda: [proxy.name for proxy in self._named],
+            configured_addresses=lambda: [proxy.listen for proxy in self._named],
+        )
+        self._pool = TemporaryProxyPool(resources)
+
+    async def open_named(self, proxies: Sequence[NamedProxy]) -> None:
+        """Start the proxies that the user has named.
+
+        Raises:
+            HostEnvironmentError: One of their addresses is taken, or is not one of this machine.
+            UsageError: One of them would forward to itself or to another.
+        """
+        for proxy in proxies:
+            with await call_resolving(proxy.listen, listen_on, proxy.listen) as listener:
+                listen = bound_address(listener)
+                await self.client.add_proxy(ProxySpec(proxy.name, listen, proxy.upstream), listener)
+            self._named.append(
+                ProxyEndpoint(name=proxy.name, listen=listen, upstream=proxy.upstream, is_temporary=False)
+            )
+        for proxy in proxies:
+            host, port, _ = parse_service(proxy.upstream)
+            try:
+                await self._pool.check_port(host, port)
+            except Refused:
+                raise UsageError(
+                    f"found {proxy.upstream} as the dependency of the proxy {proxy.name}, but a proxy listens there",
+                    hint="give --proxy a name, a free address for the proxy, and then the address of the dependency",
+                ) from None
+
+    def close(self) -> None:
+        """Close this process's sockets."""
+        self.client.close()
+        self._pool.close()
+
+    def find(self, name: str) -> ProxyEndpoint | None:
+        """Return the proxy with this name, or None if there is none."""
+        return next((proxy for proxy in (*self._named, *self.temporary()) if proxy.name == name), None)
+
+    async def configured(self) -> list[ProxyEndpoint]:
+        return self._named
+
+    def temporary(self) -> list[ProxyEndpoint]:
+        return list(self._by_upstream.values())
+
+    def get(self, upstream: str) -> ProxyEndpoint | None:
+        return self._by_upstream.get(upstream)
+
+    async def open(self, request: ProxyRequest) -> ProxyEndpoint:
+        if request.upstream not in self._by_upstream:
+            prepared = await self._pool.prepare(request)
+            async with self._lock:
+                if request.upstream not in self._by_upstream:
+                    self._by_upstream[request.upstream] = (await self._pool.start(prepared)).endpoint
+        return self._by_upstream[request.upstream]
+
+    async def redirect(self, name: str, upstream: str) -> ProxyEndpoint:
+        proxy = self._pool.proxies.get(name)
+        if proxy is None:
+            raise NotFound(f"the scan has no temporary proxy {name}")
+        prepared = await self._pool.prepare_redirect(proxy, upstream)
+        async with self._lock:
+            await self._pool.redirect(proxy, prepared)
+            self._by_upstream = {key: other for key, other in self._by_upstream.items() if other.name != name}
+            self._by_upstream[upstream] = proxy.endpoint
+        return proxy.endpoint
+
+    async def is_running(self, proxy: ProxyEndpoint) -> bool:
+        return not self.client.is_closed  # A proxy lasts as long as the process, which is never restarted.
+
+    async def certificates_for(self, upstream: str) -> str:
+        host, _, _ = parse_service(upstream)
+        _, certificates = await self._pool.issue_certificate(host)
+        return certificates
+
+
+@contextlib.asynccontextmanager
+async def running_proxies(named: Sequence[NamedProxy] = ()) -> AsyncIterator[LocalProxies]:
+    """Run a proxy process with these proxies during a block. Afterwards it has exited, and so its faults have ended.
+
+    Raises:
+        HostEnvironmentError: The process cannot be started, or an address is taken.
+        ProxyUnavailable: The process does not respond.
+        UsageError: A proxy would forward to itself or to another.
+    """
+    _remove_abandoned_folders()
+    control_socket = runtime_directory() / f"{_FOLDER_PREFIX}{secrets.token_hex(8)}" / _SOCKET_NAME
+    process = _start_process(control_socket)
+    try:
+        client = await process.connect_when_ready(control_socket)
+        with contextlib.closing(LocalProxies(client, control_socket.parent)) as proxies:
+            await proxies.open_named(named)
+            yield proxies
+    finally:
+        try:
+            await process.wait_or_kill(0.0)  # It has nothing to save, and a frozen process would ignore a request.
+        finally:
+            shutil.rmtree(control_socket.parent, ignore_errors=True)  # The process may not have created it.
+
+
+def _remove_abandoned_folders() -> None:
+    """Remove the folders of the scans that were killed together with their proxy processes."""
+    # A proxy process creates its socket only after it has taken its lock.
+    for folder in runtime_directory().glob(f"{_FOLDER_PREFIX}*"):
+        if (folder / _SOCKET_NAME).exists() and not is_locked(folder / LOCK_FILE_NAME):
+            shutil.rmtree(folder, ignore_errors=True)  # Another scan may be removing it, too.
+
+
+def _start_process(control_socket: Path) -> ProxyProcessHandle:
+    """Start the process in a session of its own, so that Ctrl-Z does not keep it from ending the faults."""
+    command = spawn.python_command("-m", _PROCESS_MODULE, str(control_socket), str(os.getpid()))
+    try:
+        popen = spawn.start(
+            command, spawn.inherited_environment(), stdout=subprocess.DEVNULL, stderr=None, start_new_session=True
+        )
+    except OSError as error:
+        raise HostEnvironmentError(f"cannot start the proxy process: {error}") from None
+    return ProxyProcessHandle(popen.pid, popen)
