@@ -15,7 +15,7 @@ from raftchaos.proxy.protocols.http_calls import http_call_name
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol
 from raftchaos.proxy.results.coverage import Coverage, Miss, MissCause
 from raftchaos.scan.proxies.recorder import CallRecorder
-from tests.support.protocols.postgresql_wire import postgresql_message
+from tests.support.protocols.postgresql_wire import STARTUP_MESSAGE, postgresql_message
 from tests.support.proxy.changes import record
 from tests.support.proxy.conversations import (
     AMQP,
@@ -439,6 +439,15 @@ def test_a_value_is_found_late_in_a_request(conversation: Conversation, data: by
     recorder.sought_patterns = frozenset({b"needle"})
     send_bytewise(conversation.connect(recorder), data)
     assert recorder.take().calls[-1].has_request_data
+
+
+def test_a_refused_postgresql_login_has_failed_before_either_side_closes(recorder: CallRecorder) -> None:
+    driver = EngineDriver()
+    driver.set_faults(recorder)
+    driver.client(STARTUP_MESSAGE)
+    authenticated = postgresql_message(b"R", bytes(4))
+    driver.service(authenticated + postgresql_message(b"E", b"SFATAL\0C53300\0Mtoo many connections\0\0"))
+    assert [call.outcome for call in trace(recorder) if call.kind is CallKind.HANDSHAKE] == [CallOutcome.ERROR]
 
 
 def test_a_login_is_not_searched(recorder: CallRecorder) -> None:

@@ -78,6 +78,8 @@ class _ExpectedReply:
     query: SqlCall | None = None
     answered_call: ActiveCall | None = None
     """For a Sync, the call that it commits, if that has got its reply before. An error sets it to None."""
+    is_login: bool = False
+    """Whether it is the reply to a login. No ReadyForQuery follows an error in that, since the session has ended."""
 
 
 class _MessageStartReader:
@@ -191,7 +193,7 @@ class PostgresCalls:
         kind = message.kind
         if is_startup_message(message):
             call = self._calls.begin(_LOGIN, now, data)
-            self._expected_replies.append(_ExpectedReply(call, True))
+            self._expected_replies.append(_ExpectedReply(call, True, is_login=True))
             self._calls.current[DOWNSTREAM] = call  # A fault may reject the login before the server has replied.
         elif kind == FrontendType.QUERY:
             sql, terminator, _ = message.body.partition(b"\0")
@@ -296,6 +298,8 @@ class PostgresCalls:
                 reply.call.violation = read_violation(message)
             if reply.query is not None:
                 reply.query.on_error()
+            if reply.is_login:
+                return True
         elif kind == BackendType.COMMAND_COMPLETE and reply.query is not None:
             changed_rows = _CHANGED_ROWS.match(message, HEADER_BYTES)
             reply.query.on_result(int(changed_rows[1]) if changed_rows else None)
