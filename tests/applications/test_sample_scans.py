@@ -6,7 +6,6 @@ source locations: a comment `calls:` in a sample names the calls that its line m
 
 from __future__ import annotations
 
-import textwrap
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from enum import StrEnum
@@ -145,7 +144,7 @@ def test_the_printed_advice_repairs_a_sample(
     after = sample.scan("--report=after.md", repaired=True)
 
     assert _find_mistakes(service, before, after) == []
-    assert textwrap.indent(CATALOG[service.advice].code, "    ") in (sample.folder / "before.md").read_text()
+    assert CATALOG[service.advice].code in (sample.folder / "before.md").read_text()
     locations = []
     for finding in before.findings:
         location = _judge_location(finding, before)

@@ -1,8 +1,10 @@
-"""Parsing of HTML reports, and input that tests their escaping."""
+"""Parsing of HTML and Markdown reports, and input that tests their escaping."""
 
 from __future__ import annotations
 
 from html.parser import HTMLParser
+
+from markdown_it import MarkdownIt
 
 HOSTILE_TEXT = "</script><script>alert(1)</script>|`*&\x00"
 """Text that breaks HTML, XML or Markdown unless it is escaped."""
@@ -22,3 +24,8 @@ class ParsedHtml(HTMLParser):
 
     def handle_data(self, data: str) -> None:
         self.text += data
+
+
+def markdown_as_html(markdown: str) -> str:
+    """Return the HTML that a code host makes of Markdown, with any raw HTML left as it is."""
+    return MarkdownIt("commonmark", {"html": True}).enable(["table", "strikethrough"]).render(markdown)

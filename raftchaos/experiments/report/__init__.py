@@ -1,27 +1,23 @@
-"""Render the report of a task as a file for people, for CI, or for other tools.
+"""Say what the report of a task contains. `raftchaos.reports` writes that in each format.
 
-Each format has a module of the same name, which is imported only when it is needed. The module's `render` function is a
-pure function of a `TaskReport`, the object that the API returns.
+The content is a pure function of a `TaskReport`, the object that the API returns, which is also the JSON form.
 
-- `html`: a self-contained page, built with `html_page` (the frame), `markup` (escaping) and `charts` (the timeline).
-- `markdown`: for a pull request or a wiki.
-- `junit`: JUnit XML, for the test pages of CI servers.
-- `json`: the `TaskReport` itself.
+- `document`: the content for HTML and Markdown, with `charts` (the timeline) and `moved_section`.
+- `junit`: the test cases, for the test pages of CI servers.
 
-The formats share these modules:
+Both use these modules:
 
 - `text`: phrases and table rows.
 - `tables`: the tables of what clients saw, and of the calls to each dependency. The command line shows them too.
 - `diagnosis` derives from the evidence why a service failed, and `diagnosis_text` words the result.
-- `moved_text` words the metrics that moved, and `moved_html` draws them.
+- `moved_text` words the metrics that moved.
 - `advice`: the suggested next steps for each verdict.
 
-The package `matrix` has the same formats for the dependency matrix.
+The package `matrix` does the same for the dependency matrix.
 """
 
 from __future__ import annotations
 
-import importlib
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -34,5 +30,19 @@ def render_reports(*reports: TaskReport | MissingReport, form: str) -> str:
 
     Only `junit` accepts more than one report, or a `MissingReport`.
     """
-    text: str = importlib.import_module(f"{__name__}.{form}").render(*reports)
-    return text
+    # Commands that only use the wording of this package must not wait for these imports.
+    from raftchaos.experiments.report.document import experiment_document
+    from raftchaos.experiments.report.junit import MissingReport, experiment_suite
+    from raftchaos.reports.writers import render_format
+
+    def only_report() -> TaskReport:
+        (report,) = reports
+        assert not isinstance(report, MissingReport)
+        return report
+
+    return render_format(
+        form,
+        build_data=only_report,
+        build_document=lambda: experiment_document(only_report()),
+        build_suites=lambda: [experiment_suite(report) for report in reports],
+    )

@@ -12,20 +12,21 @@ response.
 
 from __future__ import annotations
 
+import json
 import math
 import re
 from collections.abc import Callable, Iterator, Sequence
 from itertools import groupby, pairwise
-from pathlib import Path
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from raftchaos.common.text import format_names
-from raftchaos.experiments.report.markup import Markup, join, tag
 from raftchaos.experiments.report.text import UNKNOWN_TIME, all_runs
 from raftchaos.experiments.results.report import ProbeState, TaskReport
 from raftchaos.experiments.results.tasks import RunView
+from raftchaos.reports.html import STYLE
+from raftchaos.reports.markup import Markup, join, tag
 from raftchaos.reports.text import format_duration
 
 _CHART_HEIGHT_PX: Final = 100
@@ -43,14 +44,13 @@ _EDGE_PERCENT: Final = 4
 """A label this close to an edge is aligned with that edge, so that it is not cut off."""
 _MIN_BAR_WIDTH_PERCENT: Final = 0.15
 """The width that keeps even the shortest bar visible."""
-PROBE_STATE_LABELS: Final = {
+_PROBE_STATE_LABELS: Final = {
     ProbeState.OK: "as expected",
     ProbeState.BAD: "failing",
     ProbeState.UNKNOWN: "no result",
 }
 """The label for each state of a probe."""
 
-STYLE: Final = Markup(Path(__file__).with_name("page.css").read_text())
 _COLORS: Final = dict(reversed(re.findall(r"--(\w+): (#\w+)", STYLE)))
 """The colors of the light theme, by CSS variable name.
 
@@ -139,7 +139,48 @@ class Curve(NamedTuple):
 
 
 def render_timeline(report: TaskReport) -> Markup:
-    """Return the complete timeline of a report."""
+    """Return the timeline with its legend, and with the values that the page's script shows at the cursor."""
+    report = crop_to_timeline(report)
+    instructions = "Hover over the chart, or focus it and use the arrow keys, to see the values."
+    return join(
+        _legend(report),
+        tag("div", _plots(report), tabindex="0", role="group", aria_label="Timeline", aria_describedby="moment"),
+        _cursor_data(report),
+        tag("p", instructions, id="moment", role="status", hidden=""),
+    )
+
+
+def _legend(report: TaskReport) -> Markup:
+    parts = []
+    if any(report.traffic.requests):
+        parts.append(f"The charts show {report.traffic.subject}. ")
+    if report.faults_ended_ms:
+        parts.append("Faults were active in the shaded time.")
+    if report.probes:
+        for state, label in _PROBE_STATE_LABELS.items():
+            parts += [" Probes were " if state == ProbeState.OK else ", ", tag("span", label, class_=f"key {state}")]
+    return tag("p", *parts, class_="hint")
+
+
+def _cursor_data(report: TaskReport) -> Markup:
+    traffic = report.traffic
+    data = {
+        "start": report.start_ms,
+        "step": report.interval_ms,
+        "zero": report.task.started_ms or report.task.submitted_ms,
+        "series": {
+            "requests": traffic.requests,
+            "failed": traffic.failed,
+            "p50": traffic.p50,
+            "p95": traffic.p95,
+            "p99": traffic.p99,
+            "stalled": traffic.stalled_intervals,
+        },
+    }
+    return tag("script", Markup(json.dumps(data).replace("<", "\\u003c")), type="application/json", id="data")
+
+
+def _plots(report: TaskReport) -> Markup:
     axis = TimeAxis.from_report(report)
     shading = _fault_shading(report, axis)
     charts = (
@@ -242,7 +283,7 @@ def _probe_lanes(report: TaskReport, axis: TimeAxis, shading: Markup) -> Iterato
         for state, group in groupby(probe.states):
             end_ms = begin_ms + len(list(group)) * report.interval_ms
             if state is not None:
-                tooltip = f"{PROBE_STATE_LABELS[state]} for {format_duration((end_ms - begin_ms) / 1000)}"
+                tooltip = f"{_PROBE_STATE_LABELS[state]} for {format_duration((end_ms - begin_ms) / 1000)}"
                 shapes.append(_bar(axis, begin_ms, end_ms, state, tooltip))
             begin_ms = end_ms
         yield _row(

@@ -14,9 +14,6 @@ from raftchaos.common import limits
 from raftchaos.common.text import format_names, join_names
 from raftchaos.reports.text import format_count, format_duration, time_of_day
 
-TITLE: Final = "Metrics that moved"
-VALUE_HEADERS: Final = ("before", "under faults", "latest")
-
 _QUANTITY_SUFFIXES: Final = {Quantity.VALUE: "", Quantity.RATE: " (per second)", Quantity.MEAN: " (mean)"}
 _STATE_TEXTS: Final = {
     ReturnState.NOT_RETURNED: "did not return within {observed}",
@@ -53,13 +50,13 @@ def format_labels(metric: MovedMetric) -> str:
     return "{" + ", ".join(pairs) + "}" if pairs else ""
 
 
-def format_series(metric: MovedMetric) -> str:
+def _format_series(metric: MovedMetric) -> str:
     """Return the name, the labels and the quantity of a series."""
     return metric.name + format_labels(metric) + _QUANTITY_SUFFIXES[metric.quantity]
 
 
 def value_cells(metric: MovedMetric) -> list[str]:
-    """Return the values that `VALUE_HEADERS` names."""
+    """Return the value before the faults, the value under them, and the latest value."""
     return [_format_value(value) for value in (metric.before, metric.during, metric.after)]
 
 
@@ -71,7 +68,7 @@ def metric_line(metric: MovedMetric) -> str:
         values += f", then {latest}"
     is_unknown = metric.state in (ReturnState.NOT_KNOWN_YET, ReturnState.OTHER_FAULT, ReturnState.NO_READINGS)
     state = f"whether it returns is {metric.state_text}" if is_unknown else metric.state_text
-    return f"{format_series(metric)}: {values}; {state}"
+    return f"{_format_series(metric)}: {values}; {state}"
 
 
 def _format_value(value: float | None) -> str:
@@ -171,7 +168,7 @@ def _comparison_notes(moved: MovedMetrics) -> Iterator[str]:
 
 
 def _plain(text: str) -> str:
-    """Return a server's text without backticks, since Markdown leaves what is between those unescaped."""
+    """Return a server's text without backticks, which would mark a part of it as code."""
     return text.replace("`", "'")
 
 

@@ -22,9 +22,10 @@ from raftchaos.experiments.results.report import (
 from raftchaos.experiments.results.tasks import DependencyCalls
 from raftchaos.experiments.state.dependency_calls import DependencyUse
 from raftchaos.probes.traffic.call_units import CallUnit
+from raftchaos.reports import document
 from raftchaos.reports.text import format_count, format_duration, format_latency, format_percentage
 
-PERCENTILE_HEADERS: Final = ("p50", "p95")
+_PERCENTILE_HEADERS: Final = ("p50", "p95")
 _DETAIL_HEADER: Final = "most frequent failure"
 _NO_CALLS: Final = PeriodTotals(requests=0, failed=0, p50=None, p95=None, p99=None)
 _COUNTS_NOTE: Final = (
@@ -53,6 +54,13 @@ class Table(NamedTuple):
             return self
         return Table(self.headers[:-1], [row[:-1] for row in self.rows], self.notes)
 
+    def as_blocks(self) -> list[document.Block]:
+        """Return the table and its notes for a document, or nothing if there are no rows."""
+        if not self.rows:
+            return []
+        headers = [header if header in _PERCENTILE_HEADERS else header.capitalize() for header in self.headers]
+        return [document.Table(headers, self.rows), *map(document.note, self.notes)]
+
     def as_lines(self) -> Iterator[str]:
         """Yield each row as a line of labeled values, and then the notes."""
         for subject, phase, *cells in self.rows:
@@ -63,14 +71,14 @@ class Table(NamedTuple):
 
 def clients_table(report: TaskReport) -> Table:
     """Return the requests, failures and response times of each client. Columns without any value are left out."""
-    headers = ["probe or load", "when", "requests", "failed", *PERCENTILE_HEADERS, "limit", _DETAIL_HEADER]
+    headers = ["probe or load", "when", "requests", "failed", *_PERCENTILE_HEADERS, "limit", _DETAIL_HEADER]
     rows = []
     for client in report.clients:
         limit = format_latency(client.max_latency_ms) if client.max_latency_ms else ""
         for period, totals in client.periods.items():
             failure = totals.most_frequent_failures[0].text if totals.most_frequent_failures else ""
             rows.append([_client_label(client), PHASE_LABELS[period], *_total_cells(totals), limit, failure])
-    used_columns = [index for index in range(len(headers)) if not rows or any(row[index] for row in rows)]
+    used_columns = document.used_columns(rows) if rows else range(len(headers))
     return Table(
         headers=[headers[index] for index in used_columns],
         rows=[[row[index] for index in used_columns] for row in rows],
@@ -143,7 +151,7 @@ def dependencies_table(report: TaskReport) -> Table:
                 cells = _total_cells(dependency.periods.get(period, _NO_CALLS))
                 rows.append([f"{dependency.unit} to {dependency.proxy}", label, *cells])
     notes = [note for dependency in report.dependencies for note in _usage_notes(report, dependency)]
-    return Table(["through the proxies", "when", "count", "failed", *PERCENTILE_HEADERS], rows, notes)
+    return Table(["through the proxies", "when", "count", "failed", *_PERCENTILE_HEADERS], rows, notes)
 
 
 def _usage_notes(report: TaskReport, dependency: ReportedDependency) -> Iterator[str]:

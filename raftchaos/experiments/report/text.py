@@ -30,7 +30,7 @@ from raftchaos.reports.text import (
 
 VERDICT_BY_ASSERTION_RESULT: Final = {True: Verdict.PASSED, False: Verdict.FAILED, None: Verdict.INCONCLUSIVE}
 PHASE_LABELS: Final[dict[TaskPeriod, str]] = {"before": "before", "faults": "under faults", "after": "afterwards"}
-ANOMALY_HEADERS: Final = ("since", "where", "what", "explained by the faults")
+ANOMALY_HEADERS: Final = ("Since", "Where", "What", "Explained by the faults")
 UNKNOWN_TIME: Final = "an unknown time"
 """The duration of a fault whose run has ended without a confirmed revert."""
 _IMMEDIATE_MS: Final = 100
@@ -65,7 +65,7 @@ def operations_table(report: TaskReport) -> tuple[list[str], list[list[str]]]:
     keys = [(operation.proxy, operation.name) for operation in by_failures]
     keys += [key for column in columns.values() for key in column]
     rows = [[*key, *(_operation_cell(column.get(key)) for column in columns.values())] for key in dict.fromkeys(keys)]
-    return ["proxy", "name", *columns], rows
+    return ["Proxy", "Name", *map(str.capitalize, columns)], rows
 
 
 def _operation_cell(operation: OperationView | None) -> str:

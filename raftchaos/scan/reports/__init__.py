@@ -1,11 +1,11 @@
-"""Render a `ScanReport` as `html`, `markdown`, `json`, `junit` or `sarif`. These formats know no check.
+"""Say what the report of a scan contains. `raftchaos.reports` writes that in each format, and escapes it.
 
-The names of requests, calls and dependencies come from the scanned service, so every format escapes them.
+`document` has the content for HTML and Markdown, `junit` the test cases, and `sarif` the log for code hosts. The JSON
+form is the `ScanReport` itself. None of these modules knows a check.
 """
 
 from __future__ import annotations
 
-import importlib
 from typing import TYPE_CHECKING, Final
 
 from raftchaos.reports.formats import FORMATS
@@ -19,5 +19,18 @@ SCAN_FORMATS: Final = {**FORMATS, "sarif": ".sarif"}
 
 def render_scan_report(report: ScanReport, form: str) -> str:
     """Render a report in the format named `form`, a key of `SCAN_FORMATS`."""
-    text: str = importlib.import_module(f"{__name__}.{form}").render(report)
-    return text
+    # These imports would slow down `raftchaos scan --help`, and a scan that writes no report.
+    from raftchaos.reports.json import render_json
+    from raftchaos.reports.writers import render_format
+    from raftchaos.scan.reports.document import scan_document
+    from raftchaos.scan.reports.junit import scan_suite
+    from raftchaos.scan.reports.sarif import sarif_log
+
+    if form == "sarif":
+        return render_json(sarif_log(report))
+    return render_format(
+        form,
+        build_data=lambda: report,
+        build_document=lambda: scan_document(report),
+        build_suites=lambda: [scan_suite(report)],
+    )

@@ -28,19 +28,24 @@ def detail_lines(details: FindingDetails) -> list[str]:
 
 
 def trial_lines(details: FindingDetails, *, is_excerpt: bool = False) -> list[str]:
-    """Return the timelines and the log. The normal timeline of an excerpt has only what differs from the trial."""
+    """Return the timelines and the log."""
+    return timeline_lines(details, is_excerpt=is_excerpt) + [f"Service log: {line}" for line in details.log_lines]
+
+
+def timeline_lines(details: FindingDetails, *, is_excerpt: bool = False) -> list[str]:
+    """Return the timelines. The normal timeline of an excerpt has only what differs from the trial."""
     text_length = _MAX_EXCERPT_TEXT_LENGTH if is_excerpt else _MAX_TEXT_LENGTH
     lines = []
     if has_copies(details):
         lines += copies_lines(details.timeline, details.pair)
     elif details.timeline:
-        lines += ["With the fault:", *_timeline_lines(details.timeline, text_length)]
+        lines += ["With the fault:", *_event_lines(details.timeline, text_length)]
     if details.normal_timeline:
         lines += [
             "Normally, where it differs:" if is_excerpt else "Normally:",
-            *_timeline_lines(details.normal_timeline, text_length),
+            *_event_lines(details.normal_timeline, text_length),
         ]
-    return lines + [f"Service log: {line}" for line in details.log_lines]
+    return lines
 
 
 def fix_code_lines(details: FindingDetails) -> list[str]:
@@ -149,7 +154,7 @@ def _position(source: SourceLine) -> str:
     return f"{position} in {source.function}" if source.function else position
 
 
-def _timeline_lines(events: Sequence[TimelineEvent], text_length: int) -> list[str]:
+def _event_lines(events: Sequence[TimelineEvent], text_length: int) -> list[str]:
     width = max(len(event.dependency) for event in events)
     lines = []
     for event in events:

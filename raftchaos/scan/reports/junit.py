@@ -1,4 +1,4 @@
-"""Render the report of a scan as JUnit XML.
+"""The test cases of a scan, from which JUnit XML is written.
 
 There is one test case for the verdict, and one for each request, dependency and check. Names are stable, so that a CI
 server can track a case across builds. A new finding is a failure. An accepted finding, and anything that the scan did
@@ -7,7 +7,7 @@ not test, is skipped and never passed.
 
 from __future__ import annotations
 
-from raftchaos.experiments.report.junit import ELEMENT_BY_VERDICT, CaseOutcome, build_case, build_suite, render_suites
+from raftchaos.reports.junit import STATUS_BY_VERDICT, Case, Result, Status, Suite
 from raftchaos.scan.model.cases import CaseStatus
 from raftchaos.scan.model.criticality import Criticality
 from raftchaos.scan.reports.details import detail_lines, fix_code_lines
@@ -22,14 +22,14 @@ from raftchaos.scan.results.finding_details import details_of
 from raftchaos.scan.results.report import CheckOutcome, ReportedFinding, ScanReport
 
 
-def render(report: ScanReport) -> str:
-    """Return an XML document with one test suite."""
-    verdict_outcome = (ELEMENT_BY_VERDICT.get(report.verdict), report.summary)
-    cases = [build_case("verdict", "summary", report.duration_seconds, verdict_outcome)]
+def scan_suite(report: ScanReport) -> Suite:
+    """Return the test suite of a scan."""
+    verdict = Result(STATUS_BY_VERDICT[report.verdict], report.summary)
+    cases = [Case("verdict", "summary", verdict, report.duration_seconds)]
     for entry in report.checks:
-        outcome = _outcome(entry, report)
+        result = _check_result(entry, report)
         label = check_label(entry.check)
-        cases += [build_case(f"{subject}: {label}", entry.check, 0.0, outcome) for subject in entry.subjects]
+        cases += [Case(f"{subject}: {label}", entry.check, result) for subject in entry.subjects]
     matrix = report.matrix
     matrix_lines = [
         f"{row.request} at {dependency}: {cell.text}"
@@ -45,27 +45,26 @@ def render(report: ScanReport) -> str:
     finding_lines += [f"Suspicious: {note}" for note in suspicion_notes(report)]
     output = [report.summary, *finding_lines, *matrix_lines, *matrix.notes, *untouched_lines]
     output += [f"Left behind: {line}" for line in report.left_behind]
-    return render_suites([build_suite("scan", cases, output)])
+    return Suite(name="scan", cases=cases, seconds=report.duration_seconds, output_lines=output)
 
 
-def _outcome(entry: CheckOutcome, report: ScanReport) -> CaseOutcome:
-    """Return the result element and the message of a test case."""
+def _check_result(entry: CheckOutcome, report: ScanReport) -> Result:
     for finding in report.findings:
         if finding.fingerprint == entry.fingerprint:
-            return _finding_outcome(finding, report)
+            return _finding_result(finding, report)
     if entry.status is CaseStatus.PASSED:
-        return None, ""
-    return "skipped", f"Not tested: {entry.explanation}."
+        return Result(Status.PASSED)
+    return Result(Status.SKIPPED, f"Not tested: {entry.explanation}.")
 
 
-def _finding_outcome(finding: ReportedFinding, report: ScanReport) -> CaseOutcome:
+def _finding_result(finding: ReportedFinding, report: ScanReport) -> Result:
     if finding.accepted is not None and not finding.is_newly_accepted:
-        return "skipped", f"{headline(finding)}. {finding.text} {finding.accepted.reason}".strip()
+        return Result(Status.SKIPPED, f"{headline(finding)}. {finding.text} {finding.accepted.reason}".strip())
     fix = "\n".join([fix_text(finding), *fix_code_lines(details_of(finding))])
     evidence = "\n".join([f"{headline(finding)}. {finding.text}", *detail_lines(details_of(finding))])
     # The findings that fail the scan come first. The others are accepted, or below the severity of `--fail-on`.
-    return (
-        "failure" if report.findings.index(finding) < report.counts.new_findings else "skipped",
+    return Result(
+        Status.FAILURE if report.findings.index(finding) < report.counts.new_findings else Status.SKIPPED,
         f"{evidence}\nFix: {fix}\nReplay: {replay_advice(finding)}\n"
         f"Severity: {finding.severity}\nFingerprint: {finding.fingerprint}",
     )

@@ -1,8 +1,7 @@
-"""Render the report of a scan as SARIF 2.1.0 (OASIS), which code hosts show on the lines of a pull request."""
+"""The report of a scan in SARIF 2.1.0 (OASIS), which code hosts show on the lines of a pull request."""
 
 from __future__ import annotations
 
-import json
 from pathlib import PurePath
 from typing import Any, Final
 from urllib.parse import quote
@@ -18,7 +17,7 @@ _LEVELS: Final = {Severity.HIGH: "error", Severity.MEDIUM: "warning", Severity.L
 _INSTALLATION_FOLDERS: Final = frozenset({"site-packages", "node_modules"})
 
 
-def render(report: ScanReport) -> str:
+def sarif_log(report: ScanReport) -> dict[str, Any]:
     """Return a SARIF log with one run. Accepted findings are suppressed results, and gaps are notifications."""
     checks = dict.fromkeys(finding.check for finding in report.findings)
     rules = [{"id": check, "shortDescription": {"text": check_label(check).capitalize()}} for check in checks]
@@ -35,7 +34,7 @@ def render(report: ScanReport) -> str:
         "invocations": [invocation],
         "results": [_result(finding, report.project_file) for finding in report.findings],
     }
-    return json.dumps({"version": "2.1.0", "runs": [run]}, indent=2) + "\n"
+    return {"version": "2.1.0", "runs": [run]}
 
 
 def _result(finding: ReportedFinding, project_file: str | None) -> dict[str, Any]:

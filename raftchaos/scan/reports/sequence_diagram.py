@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from raftchaos.experiments.report.markup import Markup, tag
+from raftchaos.reports.markup import Markup, tag
 from raftchaos.scan.reports.details import event_label
 from raftchaos.scan.results.finding_details import TimelineEvent
 

@@ -4,56 +4,41 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-import msgspec
-
-from raftchaos.experiments.report import html, junit, markdown
-from raftchaos.experiments.report.html_page import data_table, render_page, section, with_code_spans
-from raftchaos.experiments.report.junit import MissingReport
-from raftchaos.experiments.report.markup import tag
+from raftchaos.experiments.report.document import experiment_section
+from raftchaos.experiments.report.junit import MissingReport, experiment_suite
 from raftchaos.experiments.report.matrix import text
 from raftchaos.experiments.results.dependency_matrix import MatrixCell
 from raftchaos.experiments.results.report import TaskReport
+from raftchaos.reports.document import BulletList, Document, Section, Span, Strong, Text, with_code_spans
+from raftchaos.reports.junit import STATUS_BY_VERDICT, Case, Result, Status, Suite
+from raftchaos.reports.writers import render_format
 
 
 def render(cells: Sequence[MatrixCell], reports: Sequence[TaskReport | MissingReport], form: str) -> str:
     """Return one document in the format named `form`, a key of `raftchaos.reports.formats.FORMATS`."""
-    if form == "junit":
-        return _junit(cells, reports)
-    renderers = {"html": _html, "json": _json, "markdown": _markdown}
-    return renderers[form](cells, [report for report in reports if isinstance(report, TaskReport)])
+    task_reports = [report for report in reports if isinstance(report, TaskReport)]
+    return render_format(
+        form,
+        build_data=lambda: {"matrix": cells, "reports": task_reports},
+        build_document=lambda: _document(cells, task_reports),
+        build_suites=lambda: [_matrix_suite(cells), *map(experiment_suite, reports)],
+    )
 
 
-def _json(cells: Sequence[MatrixCell], reports: Sequence[TaskReport]) -> str:
-    return msgspec.json.format(msgspec.json.encode({"matrix": cells, "reports": reports}), indent=2).decode() + "\n"
-
-
-def _markdown(cells: Sequence[MatrixCell], reports: Sequence[TaskReport]) -> str:
-    table = text.matrix_table(cells)
-    paragraphs = [f"# {text.TITLE}", "\n".join(markdown.table_lines(table.headers, table.rows))]
-    paragraphs += map(markdown.escape, table.notes)
-    for remark in text.remarks(cells):
-        advice = markdown.escape_outside_code(remark.advice)
-        paragraphs.append(f"- **{markdown.escape(remark.subject)}**: {markdown.escape(remark.text)} {advice}")
-    paragraphs += [markdown.render(report).rstrip() for report in reports]
-    return "\n\n".join(paragraphs) + "\n"
-
-
-def _html(cells: Sequence[MatrixCell], reports: Sequence[TaskReport]) -> str:
-    table = text.matrix_table(cells)
-    notes = [tag("p", note, class_="hint") for note in table.notes]
-    remarks = [
-        tag("li", tag("b", remark.subject), f": {remark.text}", tag("p", *with_code_spans(remark.advice)))
+def _document(cells: Sequence[MatrixCell], reports: Sequence[TaskReport]) -> Document:
+    remarks: list[Text] = [
+        (Strong(remark.subject), f": {remark.text} ", Span(with_code_spans(remark.advice), "advice"))
         for remark in text.remarks(cells)
     ]
     sections = [
-        section("Results", data_table([header.capitalize() for header in table.headers], table.rows), *notes),
-        section("What to do", tag("ul", *remarks, class_="spots")) if remarks else None,
-        *map(html.summary_section, reports),
+        Section("Results", text.matrix_table(cells).as_blocks()),
+        Section("What to do", [BulletList(remarks, "spots")]),
+        *map(experiment_section, reports),
     ]
-    return render_page(text.TITLE, [tag("p", "Chaos experiments", class_="kind"), tag("h1", text.TITLE)], sections)
+    return Document(subject=text.TITLE, kind="Chaos experiments", sections=sections)
 
 
-def _junit(cells: Sequence[MatrixCell], reports: Sequence[TaskReport | MissingReport]) -> str:
+def _matrix_suite(cells: Sequence[MatrixCell]) -> Suite:
     cases = []
     lines = []
     for cell in cells:
@@ -61,8 +46,7 @@ def _junit(cells: Sequence[MatrixCell], reports: Sequence[TaskReport | MissingRe
         message = text.OUTCOME_LABELS[cell.outcome]
         if remark := text.remark_on(cell):
             message += f"; {remark.text} {remark.advice}"
-        element = "skipped" if cell.verdict is None else junit.ELEMENT_BY_VERDICT.get(cell.verdict)
-        cases.append(junit.build_case(subject, cell.position.service, 0.0, (element, message)))
+        status = Status.SKIPPED if cell.verdict is None else STATUS_BY_VERDICT[cell.verdict]
+        cases.append(Case(subject, cell.position.service, Result(status, message)))
         lines.append(f"{cell.position.service}, {subject}: {message}")
-    matrix_suite = junit.build_suite("dependencies", cases, [*lines, *text.matrix_table(cells).notes])
-    return junit.render_suites([matrix_suite, *map(junit.experiment_suite, reports)])
+    return Suite(name="dependencies", cases=cases, output_lines=[*lines, *text.matrix_table(cells).notes])

@@ -20,8 +20,8 @@ from aiohttp import web
 from raftchaos.common import limits
 from raftchaos.common.errors import NotFound
 from raftchaos.common.http_server.fair_queue import CpuBudget
-from raftchaos.experiments.report.html_page import SCRIPT_HASH, STYLE_HASH
 from raftchaos.peer.api.context import Context
+from raftchaos.reports.html import SCRIPT_HASH, STYLE_HASH
 
 STATIC_DIRECTORY: Final = Path(__file__).parents[2] / "console" / "static"
 INDEX_FILE: Final = "index.html"

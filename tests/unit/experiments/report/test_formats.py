@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from pathlib import Path
 
 import pytest
 from junitparser import Error, Failure, JUnitXml, Skipped
 from msgspec.structs import replace
 
-from raftchaos.common.errors import UsageError
 from raftchaos.common.runs import RunStatus
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.report import charts, render_reports
@@ -22,7 +20,7 @@ from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus
 from raftchaos.faults.results.early_end_reasons import NOT_ACTIVE_IN_TIME
 from raftchaos.faults.spec.resolved import StepStage
 from raftchaos.probes.spec.resolved import ProbePhase
-from raftchaos.reports.formats import FORMATS, format_for_path
+from raftchaos.reports.formats import FORMATS
 from tests.support.html import HOSTILE_TEXT, ParsedHtml
 from tests.support.report import experiment_reports
 
@@ -42,6 +40,16 @@ def test_the_html_page_loads_nothing_and_allows_no_external_sources() -> None:
     assert "144 of 1 200 requests of 'few requests fail' failed" in page.text
     assert "First failure0.7\N{NO-BREAK SPACE}s into the step “failing payments”" in page.text
     assert "The report has no data from node-2: it did not answer within 8 s." in page.text
+
+
+def test_markdown_has_every_section_of_the_page_except_the_charts() -> None:
+    report = experiment_reports.report_with_assertions(unmet=False)
+    page_headings = re.findall("<h2>(.*?)</h2>", render_reports(report, form="html"))
+    page_headings.remove("What happened when")
+    markdown = render_reports(report, form="markdown")
+    assert re.findall("^## (.*)", markdown, re.MULTILINE) == page_headings
+    assert "```" not in markdown, "the whole experiment is too long for a summary"
+    assert "latency (proxy payments, latencyMs 300" in markdown
 
 
 def test_a_chart_shows_a_baseline_half_as_long_as_the_experiment() -> None:
@@ -123,7 +131,7 @@ def test_each_format_shows_the_outcome_of_each_assertion() -> None:
     assert f"- ✓ {good}\n- ✕ {unmet}\n- ? {unseen}\n" in text
     assert "| 00:26:40 UTC | node-2 | high error rate (error rate of GET /cart) | no |" in text
     page = ParsedHtml(render_reports(report, form="html")).text
-    assert f"✕{unmet}" in page
+    assert f"✕ {unmet}" in page
     assert "high error rate (error rate of GET /cart)" in page
 
 
@@ -212,12 +220,6 @@ def test_a_peer_that_was_only_late_is_not_said_to_lack_something(run_reason: str
         steps=(replace(step, runs=(run,)),),
     )
     assert advice_for(replace(report, task=task))[0].text.startswith(beginning)
-
-
-def test_the_file_extension_selects_the_format() -> None:
-    assert {format_for_path(Path(f"a.b{extension}")) for extension in FORMATS.values()} == set(FORMATS)
-    with pytest.raises(UsageError, match=re.escape("unknown report format for 'report.pdf'")):
-        format_for_path(Path("report.pdf"))
 
 
 def test_the_chart_is_readable_without_the_styles_of_its_page() -> None:

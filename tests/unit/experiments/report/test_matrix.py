@@ -125,6 +125,13 @@ def test_each_report_has_the_cells_and_the_advice(form: str) -> None:
     assert "<db>" not in document
 
 
+@pytest.mark.parametrize("form", ["html", "markdown"])
+def test_the_report_has_the_details_of_each_experiment(form: str) -> None:
+    document = formats.render(build_matrix({BROKEN.task.name: DOWN}, [BROKEN]), [BROKEN], form)
+    for expected in (f"{BROKEN.task.name}: failed", "Why it failed", "Calls through the proxies", BROKEN.task.id):
+        assert expected in document
+
+
 def test_annotations_give_the_position() -> None:
     assert [CellPosition.from_annotations(position.to_annotations()) for position in (DOWN, CUT_OFF)] == [DOWN, CUT_OFF]
     assert CellPosition.from_annotations({"owner": "ann"}) is None

@@ -17,8 +17,7 @@ from raftchaos.scan import checks
 from raftchaos.scan.advice.catalog import ADVICE_BY_LANGUAGE, CATALOG, with_advice
 from raftchaos.scan.checks import recovery
 from raftchaos.scan.model.cases import Case, CaseStatus
-from raftchaos.scan.reports import html as html_report
-from raftchaos.scan.reports import junit, markdown, sarif
+from raftchaos.scan.reports import render_scan_report
 from raftchaos.scan.results.finding_details import FindingDetails
 from raftchaos.scan.results.scan_result import Dependency, Description, Problem
 from raftchaos.scan.wording.summary import build_scan_report, with_result
@@ -161,11 +160,11 @@ def test_a_listener_is_advised_only_if_its_absence_has_ended_the_process(is_logg
     assert bool(advised.details.fix_code) is is_logged
 
 
-@pytest.mark.parametrize("form", [html_report, junit, markdown, sarif])
-def test_every_report_has_the_code(form) -> None:
+@pytest.mark.parametrize("form", ["html", "junit", "markdown", "sarif"])
+def test_every_report_has_the_code(form: str) -> None:
     findings = with_advice([TIMEOUT], [Dependency(TIMEOUT.dependency, "http", "axios/1")])
     case = Case(TIMEOUT.check, TIMEOUT.site, CaseStatus.FINDING, ("hold",), (TIMEOUT.fingerprint,))
     result = replace(RESULT, findings=tuple(findings), cases=(case,))
-    text = html.unescape(form.render(with_result(build_scan_report(result), result)))
+    text = html.unescape(render_scan_report(with_result(build_scan_report(result), result), form))
     for line in CATALOG["axios"].code.splitlines():
         assert line in text.replace('\\"', '"')  # JSON escapes quotation marks.

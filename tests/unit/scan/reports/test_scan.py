@@ -24,13 +24,14 @@ from raftchaos.scan.model.cases import Case, CaseStatus, Gap, GapKind, Site, kin
 from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.reports import render_scan_report
 from raftchaos.scan.results import scan_result as results
-from raftchaos.scan.results.finding_details import FindingDetails, SourceLine
+from raftchaos.scan.results.finding_details import FindingDetails, SourceLine, TimelineEvent
 from raftchaos.scan.results.report import ScanReport
 from raftchaos.scan.results.scan_result import Dependency, DocumentedOperation, ScanResult
 from raftchaos.scan.results.sites import CountedSite, SiteGap, SiteKind
 from raftchaos.scan.wording.accepted import with_findings
 from raftchaos.scan.wording.coverage import explain_gap
 from raftchaos.scan.wording.summary import build_scan_report, with_result
+from tests.support.html import markdown_as_html
 from tests.support.report.scan_results import DUPLICATE_WRITE, FINDINGS, RESULT, TIMEOUT, finding, flaky, untested
 
 FAILED_CASES = [
@@ -136,6 +137,14 @@ def test_the_html_report_begins_with_links_to_the_findings_and_folds_their_code(
     assert '<li><a href="#finding-1">' in first_section
     assert 'id="finding-1"' in second_section
     assert "set_timeout()" in second_section.partition("<details>")[2].partition("</details>")[0]
+
+
+def test_markdown_has_a_timeline_as_text_where_the_page_has_a_diagram() -> None:
+    details = FindingDetails(timeline=(TimelineEvent(3, "redis", "GET cart", fault="connection reset"),))
+    result = replace(RESULT, findings=(replace(TIMEOUT, details=details),))
+    report = with_result(build_scan_report(result), result)
+    assert "<figcaption>With the fault</figcaption><svg" in render_scan_report(report, form="html")
+    assert "3 ms  redis  GET cart  <- connection reset\n" in render_scan_report(report, form="markdown")
 
 
 @pytest.mark.parametrize("form", ["html", "markdown"])
@@ -244,7 +253,7 @@ def test_text_from_the_service_is_escaped_in_every_format() -> None:
     report = build_scan_report(result)
     assert "<script>x" not in render_scan_report(report, form="html")
     markdown = render_scan_report(report, form="markdown")
-    assert "<script>" not in markdown
+    assert "<script>" not in markdown_as_html(markdown)
     assert "\n# y" not in markdown
     assert len(junit_results(report)) == 3
     lines = terminal_lines(report)

@@ -1,40 +1,35 @@
-"""The section of the HTML report that lists the moved metrics, each with a sparkline."""
+"""The section of a report that lists the moved metrics, each with a sparkline."""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Final
 
 from raftchaos.analytics.results.moved import MovedMetric, MovedMetrics
 from raftchaos.experiments.report import moved_text
-from raftchaos.experiments.report.html_page import data_table, section, with_code_spans
-from raftchaos.experiments.report.markup import Markup, join, tag
-from raftchaos.experiments.results.report import TaskReport
+from raftchaos.reports.document import Block, Figure, Paragraph, Span, Strong, Table, Text, note, with_code_spans
+from raftchaos.reports.markup import Markup, tag
 
 _WIDTH: Final = 180
 _HEIGHT: Final = 36
 
 
-def moved_section(report: TaskReport) -> Markup | None:
-    """Return the section, or None if no Prometheus is known."""
-    moved = report.moved_metrics
+def moved_blocks(moved: MovedMetrics | None) -> Iterator[Block]:
+    """Yield the content of the section, or nothing if no Prometheus is known."""
     if moved is None:
-        return None
-    headers = ["Metric", "Chart (faults shaded)", *map(str.capitalize, moved_text.VALUE_HEADERS), "Afterwards"]
-    rows = [
+        return
+    rows: list[list[Text]] = [
         [
-            join(tag("b", metric.label), tag("div", moved_text.format_labels(metric), class_="hint")),
-            _sparkline(metric, moved),
+            (Strong(metric.label), " ", Span(moved_text.format_labels(metric), "hint")),
+            Figure(_sparkline(metric, moved)),
             *moved_text.value_cells(metric),
-            tag("span", metric.state_text, class_=metric.state),
+            Span(metric.state_text, metric.state),
         ]
         for metric in moved.metrics
     ]
-    return section(
-        moved_text.TITLE,
-        tag("p", *with_code_spans(moved.summary)),
-        data_table(headers, rows, "moved"),
-        *(tag("p", *with_code_spans(note), class_="hint") for note in moved.notes),
-    )
+    yield Paragraph(with_code_spans(moved.summary))
+    yield Table(["Metric", "Chart (faults shaded)", "Before", "Under faults", "Latest", "Afterwards"], rows, "moved")
+    yield from (note(with_code_spans(text)) for text in moved.notes)
 
 
 def _sparkline(metric: MovedMetric, moved: MovedMetrics) -> Markup:
