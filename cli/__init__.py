@@ -13,6 +13,7 @@ Modules defer slow imports to the functions that need them, because imports take
 - `runner` submits experiments, waits for them, and cancels them when the command is interrupted.
 - `captured_command` runs the program of `raftchaos exec` in the foreground.
 - `local_peer` starts a peer in the background for a user who has no cluster.
+- `passwords` reads the password for the service under test.
 - `signals` lets a command clean up after Ctrl-C.
 - `project` finds the peer of the current project.
 - `error_text` formats errors, and `hints` suggests what to correct when an experiment was inconclusive.

@@ -2,27 +2,20 @@
 
 from __future__ import annotations
 
-import os
 import shlex
-import sys
 from collections.abc import Sequence
-from pathlib import Path
 from typing import Final, NamedTuple
 from urllib.parse import urljoin, urlsplit
 
-import click
-
-from raftchaos.cli.files import open_input
 from raftchaos.cli.onboarding.application import ApplicationDraft, ApplicationInput, RequestAttempt
 from raftchaos.cli.onboarding.credentials import suspicious_parameters
 from raftchaos.cli.onboarding.http_request import HttpRequest, parse_header
 from raftchaos.cli.onboarding.login import FormCredentials
+from raftchaos.cli.passwords import read_password
 from raftchaos.cli.views.output import as_yaml, print_note, sanitize, typed_command
 from raftchaos.common.errors import UsageError
 from raftchaos.scan.inputs.declared_requests import parse_url_options
-from raftchaos.scan.inputs.openapi.security import PASSWORD_VARIABLE
 
-_MAX_PASSWORD_BYTES: Final = 65_536
 _APPLICATION_HEADER: Final = """\
 # The experiments probe every request in this file. To test another page, add it to `requests`.
 """
@@ -68,24 +61,6 @@ def _parse_urls(texts: Sequence[str]) -> list[HttpRequest]:
 def read_init_password(user: str, *, from_stdin: bool) -> str:
     """Return a password as `read_password` does, for a command that has the option --password-stdin."""
     return read_password(user, from_stdin=from_stdin, alternative="pipe it in with --password-stdin")
-
-
-def read_password(user: str, *, from_stdin: bool = False, alternative: str = "type it in a terminal") -> str:
-    """Return a user's password from standard input, the environment or a prompt. Raises `UsageError` if there is none.
-
-    There is no option for the password itself, because other users of the machine can see a command's arguments.
-    """
-    password = ""
-    if from_stdin:
-        with open_input(Path("-")) as stream:
-            password = stream.readline(_MAX_PASSWORD_BYTES).decode(errors="replace").rstrip("\r\n")
-    elif PASSWORD_VARIABLE in os.environ:
-        password = os.environ[PASSWORD_VARIABLE]
-    elif sys.stdin is not None and sys.stdin.isatty():
-        password = click.prompt(f"Password of {user}", hide_input=True, err=True)
-    if not password:
-        raise UsageError(f"found no password for {user}", hint=f"set {PASSWORD_VARIABLE}, or {alternative}")
-    return password
 
 
 def application_text(draft: ApplicationDraft) -> str:

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import click
 
-from raftchaos.cli.init_application import read_password
 from raftchaos.cli.onboarding.login import FormCredentials
 from raftchaos.cli.onboarding.service import parse_service_location
+from raftchaos.cli.passwords import read_password
 from raftchaos.cli.views.output import sanitize
 from raftchaos.common.errors import UsageError
 from raftchaos.faults.spec.traffic_access import Consent

@@ -236,7 +236,7 @@ def _operation_options(options: ScanOptions) -> OperationOptions:
 
 def _read_credentials(options: ScanOptions, password: str | None) -> Credentials:
     """Return the credentials for an OpenAPI document. They are no options, since others can see those."""
-    from raftchaos.cli.init_application import read_password
+    from raftchaos.cli.passwords import read_password
     from raftchaos.scan.inputs.openapi import security
 
     if options.openapi is None:

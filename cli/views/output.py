@@ -66,6 +66,7 @@ _CONTROL_ESCAPES = {
     for code_point in range(first, last + 1)
 }
 """Escape sequences for terminal control characters and for Unicode's bidirectional formatting characters."""
+_BAR_WIDTH = 24
 _COLUMN_GAP = "   "
 _TABLE_MARGIN = " "
 UNLIMITED_WIDTH = 1_000_000
@@ -430,6 +431,12 @@ def sanitize(text: str) -> str:
 def escape(value: Any) -> str:
     """Return markup that displays an untrusted value literally, or `-` if the value is empty."""
     return "-" if value is None or value == "" else escape_markup(sanitize(str(value)))
+
+
+def progress_bar(fraction: float) -> str:
+    """Return the markup of a progress bar that is filled to `fraction`."""
+    filled_width = round(_BAR_WIDTH * min(1.0, max(0.0, fraction)))
+    return f"[cyan]{'━' * filled_width}[/][dim]{'─' * (_BAR_WIDTH - filled_width)}[/] {fraction * 100:3.0f} %"
 
 
 def split_camel_case(name: str) -> str:

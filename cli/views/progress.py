@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Protocol
 
-from raftchaos.cli.views.output import can_redraw, colorize, escape, raw_stream
+from raftchaos.cli.views.output import can_redraw, colorize, escape, progress_bar, raw_stream
 from raftchaos.cli.views.task import current_activity, runs_of
 from raftchaos.common.runs import RunStatus
 from raftchaos.experiments.results.explanations import explain_run, status_label
@@ -19,7 +19,6 @@ if TYPE_CHECKING:
 
     from raftchaos.experiments.results.tasks import RunView, StepView, TaskView
 
-BAR_WIDTH = 24
 RESERVED_LINES = 5
 """The screen lines that are not available for the bars of runs.
 
@@ -170,9 +169,3 @@ def run_progress(run: RunView, now_ms: float) -> float:
         return 0.0
     fraction: float = (now_ms - run.active_ms) / 1000 / run.duration_seconds
     return min(1.0, max(0.0, fraction))
-
-
-def progress_bar(fraction: float) -> str:
-    """Return the markup of a progress bar that is filled to `fraction`."""
-    filled_width = round(BAR_WIDTH * min(1.0, max(0.0, fraction)))
-    return f"[cyan]{'━' * filled_width}[/][dim]{'─' * (BAR_WIDTH - filled_width)}[/] {fraction * 100:3.0f} %"

@@ -18,10 +18,10 @@ from raftchaos.cli.views.output import (
     emit,
     escape,
     print_note,
+    progress_bar,
     raw_stream,
     render,
 )
-from raftchaos.cli.views.progress import progress_bar
 from raftchaos.cli.views.scan_findings import FindingsView
 from raftchaos.cli.views.scan_text import COLUMN_GAP, first_destinations, one_line, wrap
 from raftchaos.common.schema.errors import spelling_hint

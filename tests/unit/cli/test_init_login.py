@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 import yaml
 
-from raftchaos.cli.init_application import PASSWORD_VARIABLE
+from raftchaos.cli.passwords import PASSWORD_VARIABLE
 from raftchaos.common.system import portability
 from raftchaos.peer.config import load_settings
 from tests.support.cli import CliResult

@@ -17,11 +17,10 @@ from raftchaos.cli.main import main, requested_output_format
 from raftchaos.cli.options import duration_seconds
 from raftchaos.cli.views import output
 from raftchaos.cli.views.dry_run import preview_parts
-from raftchaos.cli.views.output import escape, format_age, format_value, render, table
+from raftchaos.cli.views.output import escape, format_age, format_value, progress_bar, render, table
 from raftchaos.cli.views.progress import (
     BarDisplay,
     LineDisplay,
-    progress_bar,
     run_progress,
     select_visible_runs,
     task_progress,
