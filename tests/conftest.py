@@ -22,6 +22,7 @@ from tests.support.waiting import connections_finish_closing
 
 pytest_plugins = [
     "tests.support.error_budgets",
+    "tests.support.halves",
     "tests.support.leaks",
     "tests.support.options",
     "tests.support.scan_recordings.plugin",

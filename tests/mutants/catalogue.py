@@ -420,7 +420,7 @@ MUTANTS = (
         "the reaper also reverts in the proxy processes from before an upgrade",
         "faults.journal.plan:UndoPass._revert_on_all_processes",
         "",
-        "unit/proxy/test_handover.py",
+        "unit/faults/test_reverts_on_proxies.py",
         "return self._revert_on_data_plane(path, keys)",
     ),
     Mutant(
@@ -933,7 +933,7 @@ MUTANTS = (
         "the webhook accepts only the API server",
         "operator.server:serve_https.review",
         "is_valid_key",
-        "unit/common/http_server/test_unauthenticated_requests.py",
+        "unit/peer/test_unauthenticated_requests.py",
     ),
     Mutant(
         "errors do not reveal environment variables",
@@ -1114,7 +1114,7 @@ MUTANTS = (
         "a data directory of another version is left untouched",
         "peer.agent.data_directory:DataDirectory.__init__",
         "check_format_versions",
-        "unit/common/records/test_stored_formats.py",
+        "unit/peer/test_stored_formats.py",
         "pass",
     ),
     Mutant(

@@ -8,34 +8,24 @@ from __future__ import annotations
 
 import functools
 import os
-import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
 import pytest
 
 from tests.mutants.catalogue import MUTANTS, Mutant
 from tests.mutants.switching import switched_off
-from tests.support.paths import REPOSITORY_ROOT
+from tests.support.checkouts import copied_checkout
 
 RUN_TIMEOUT_SECONDS = 900
 
 
 @pytest.fixture(scope="module")
 def checkout() -> Iterator[Path]:
-    """A copy of the working tree's version of every file that git tracks."""
-    names = subprocess.check_output(["git", "ls-files", "-z"], cwd=REPOSITORY_ROOT, text=True)
-    with TemporaryDirectory(prefix="raftchaos-mutants-") as folder:
-        for name in filter(None, names.split("\0")):
-            source = REPOSITORY_ROOT / name
-            copy = Path(folder) / name
-            copy.parent.mkdir(parents=True, exist_ok=True)
-            if source.is_symlink() or source.exists():
-                shutil.copy2(source, copy, follow_symlinks=False)
-        yield Path(folder)
+    with copied_checkout() as copy:
+        yield copy
 
 
 def failure_of(checkout: Path, tests: str) -> str | None:

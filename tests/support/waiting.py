@@ -11,6 +11,8 @@ from typing import TypeVar
 
 T = TypeVar("T")
 
+BLOCKING_TIMEOUT_SECONDS = 600.0
+"""Long enough to import statsmodels with a fiftieth of a processor."""
 CLOSING_SECONDS = 5.0
 """How long connections get to finish closing. They need milliseconds; only a real leak takes all of this time."""
 

@@ -15,19 +15,21 @@ from raftchaos.common import limits
 from raftchaos.common.http_server import fair_queue
 from raftchaos.common.network import container_engine
 from raftchaos.common.system import logs
-from raftchaos.experiments import validator_pool
-from raftchaos.faults.journal import plan
 from raftchaos.probes.http import sequence
 from raftchaos.probes.load import runner as load_runner
 from raftchaos.probes.probers import tcp
 from raftchaos.probes.runtime import runner
 from raftchaos.proxy.control.process_handle import ProxyProcessHandle
+from tests.support.halves import Half, is_present
 from tests.support.idle_time import new_idle_time_loop, use_idle_time
 from tests.support.proxy.fork_server import ProxyForkServer
 from tests.support.virtual_time import VirtualClock, running_loop_in_virtual_time
+from tests.support.waiting import BLOCKING_TIMEOUT_SECONDS
 
-BLOCKING_TIMEOUT_SECONDS = 600.0
-"""Long enough to import statsmodels with a fiftieth of a processor."""
+if is_present(Half.CLUSTER):
+    from tests.support.cluster_fixtures import long_fault_timeouts, stop_validators
+
+    __all__ = ["long_fault_timeouts", "stop_validators"]  # fixtures
 
 
 @pytest.fixture
@@ -59,9 +61,7 @@ def _long_blocking_timeouts() -> Iterator[None]:
     A test of one of these timeouts sets it again.
     """
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(plan, "STEP_TIMEOUT_SECONDS", BLOCKING_TIMEOUT_SECONDS)
         patch.setattr(logs, "_FLUSH_TIMEOUT_SECONDS", BLOCKING_TIMEOUT_SECONDS)
-        patch.setattr("raftchaos.faults.network.host_resolver.HOST_LOOKUP_TIMEOUT", BLOCKING_TIMEOUT_SECONDS)
         patch.setattr(limits, "ANALYST_QUERY_TIMEOUT", BLOCKING_TIMEOUT_SECONDS)
         patch.setattr(container_engine.list_engine_containers, "__defaults__", (BLOCKING_TIMEOUT_SECONDS,))
         yield
@@ -84,16 +84,3 @@ def _proxy_fork_server() -> Iterator[ProxyForkServer]:
 def forked_proxies(_proxy_fork_server: ProxyForkServer, monkeypatch: pytest.MonkeyPatch) -> None:
     """Make supervisors get their proxy processes from a fork server, which is much cheaper than starting Python."""
     monkeypatch.setattr(ProxyProcessHandle, "start", _proxy_fork_server.start)
-
-
-@pytest.fixture(scope="session", autouse=True)
-def _stop_validators() -> Iterator[None]:
-    """After the last test, stop the processes that validate documents, which otherwise end only with their parent."""
-    yield
-    while validator_pool._idle_workers:
-        validator_pool._idle_workers.pop().close()
-    if validator_pool._fork_server is not None:
-        process, control_socket = validator_pool._fork_server
-        validator_pool._fork_server = None
-        control_socket.close()
-        process.wait(timeout=60)

@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from raftchaos.common.schema.validator import parse_model_or_raise
-from raftchaos.faults.spec.registry import FAULTS as CATALOGUE
 from raftchaos.probes.traffic.traffic_bucket import TrafficBucket
+from raftchaos.proxy.catalog import proxy_fault_type
 from raftchaos.proxy.engine.commands import (
     DOWNSTREAM,
     UPSTREAM,
@@ -35,8 +35,10 @@ OPAQUE_DATA = b"\x00" + bytes(range(1, 256)) * 40
 
 def complete_parameters(kind: str, given: Mapping[str, object]) -> dict[str, object]:
     """Return all parameters of a fault, with `given` merged over the minimal example in the catalog."""
-    minimal_parameters = {name: value for name, value in CATALOGUE[kind].example.items() if name != "probability"}
-    model = CATALOGUE[kind].parameters
+    minimal_parameters = {
+        name: value for name, value in proxy_fault_type(kind).example.items() if name != "probability"
+    }
+    model = proxy_fault_type(kind).parameters
     return parse_model_or_raise(model, model.merge(minimal_parameters, given)).to_document()
 
 

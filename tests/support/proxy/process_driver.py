@@ -17,8 +17,7 @@ from unittest import mock
 from raftchaos.common.schema.validator import parse_model_or_raise
 from raftchaos.common.subprocesses.ports import free_ports
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.faults.journal.plan import StepOutcome, UndoPass
-from raftchaos.faults.spec.registry import FAULTS
+from raftchaos.proxy.catalog import proxy_fault_type
 from raftchaos.proxy.control.client import ProxyClient
 from raftchaos.proxy.control.listening import listen_on
 from raftchaos.proxy.control.supervisor import ProxySupervisor
@@ -181,7 +180,7 @@ class ProxyProcessDriver:
         self, fault: str, proxy: str = "web", *, lease: float = LEASE_SECONDS, seed: int = 7, **parameters: Any
     ) -> str:
         run = f"task/0/0/node/{next(_run_numbers)}"
-        complete = parse_model_or_raise(FAULTS[fault].parameters, parameters).to_document()
+        complete = parse_model_or_raise(proxy_fault_type(fault).parameters, parameters).to_document()
         await self.process.inject(FaultSpec(run, fault, proxy, complete, seed, boot_time() + lease))
         return run
 
@@ -209,12 +208,6 @@ async def connected(path: Path) -> AsyncIterator[ProxyClient]:
         yield client
     finally:
         client.close()
-
-
-def revert(path: Path, run: str) -> StepOutcome:
-    """Revert a run as the reaper does."""
-    with UndoPass() as undo_pass:
-        return undo_pass.revert_on_proxies([{"socket": str(path), "key": run}])[0]
 
 
 async def close_writer(writer: asyncio.StreamWriter) -> None:

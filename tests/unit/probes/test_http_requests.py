@@ -7,10 +7,7 @@ from typing import Any
 import pytest
 
 from raftchaos.common.schema.base import SpecModel
-from raftchaos.common.schema.secrets import redact_secrets
-from raftchaos.common.schema.validator import ignore_problem, parse_model, parse_model_or_raise
-from raftchaos.experiments.results.redaction import redact_load
-from raftchaos.probes.catalog.base import find_hosts
+from raftchaos.common.schema.validator import ignore_problem, parse_model
 from raftchaos.probes.catalog.http import HttpParameters
 from raftchaos.probes.spec.load_parameters import LoadParameters
 
@@ -57,17 +54,3 @@ def test_a_ledger_does_not_take_its_login_to_another_port() -> None:
     load = {**VALID, "requestsPerSecond": 1, "sequence": [{"path": "/a", "form": {"text": "{record}"}}]}
     assert parse_model(LoadParameters, {**load, "audit": {"read": "http://localhost:3000/a"}}, ignore_problem)
     assert not parse_model(LoadParameters, {**load, "audit": {"read": "http://localhost:3001/a"}}, ignore_problem)
-
-
-def test_literal_credentials_are_redacted_and_the_host_is_found() -> None:
-    requests = [
-        {"path": "/a?key=hunter2", "headers": {"A": "hunter2"}, "form": {"a": "hunter2", "b": SECRET}},
-        {"path": "/b", "body": {"password": "hunter2"}},
-    ]
-    document = {"url": "https://shop", "login": requests, "sequence": requests}
-    probe = parse_model_or_raise(HttpParameters, document).to_document()
-    load = parse_model_or_raise(LoadParameters, {**document, "requestsPerSecond": 1})
-    for redacted in (redact_secrets(HttpParameters, probe), redact_load(load).to_document()):
-        assert "hunter2" not in repr(redacted)
-        assert redacted["login"][0]["form"]["b"] == SECRET
-    assert set(find_hosts(HttpParameters, probe)) == {"shop"}

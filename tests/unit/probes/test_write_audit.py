@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
-import re
 import tracemalloc
 from collections.abc import AsyncIterator, Callable
 from typing import Any
@@ -14,7 +13,6 @@ import pytest
 from aiohttp import web
 from msgspec.structs import replace
 
-from raftchaos.common.errors import RaftchaosError
 from raftchaos.probes.http.response_checks import ResponseChecker
 from raftchaos.probes.load.runner import LoadRunner
 from raftchaos.probes.probers.base import ProbePolicy
@@ -32,7 +30,6 @@ from raftchaos.probes.spec.resolved import ResolvedLoad
 from raftchaos.probes.spec.write_audit import WriteAuditSpec
 from raftchaos.probes.write_audit import recorder
 from raftchaos.probes.write_audit.http import open_http_stores
-from tests.support.documents import resolve_experiment
 from tests.support.ledgers import anomaly_ranges, write_and_verify
 from tests.support.waiting import until
 
@@ -271,20 +268,3 @@ async def test_an_audit_survives_a_pause_of_its_load(orders: Orders) -> None:
     await until(
         lambda: is_final() and not any("WriteAuditRecorder" in repr(task) for task in asyncio.all_tasks() - before)
     )
-
-
-@pytest.mark.parametrize(
-    ("load", "expected"),
-    [
-        ('url: "redis://cache/orders", audit: {}', "a URL, such as"),
-        ('url: "http://shop/orders", audit: {read: "http://shop/orders"}', "{record} in url, headers or body"),
-        ('url: "http://shop/{record}", audit: {}', "URL from which the records are read back"),
-        ('address: "cache:6379", audit: {read: "http://shop/orders"}', "url together with audit"),
-    ],
-)
-def test_an_invalid_audit_is_refused(load: str, expected: str) -> None:
-    head = "{apiVersion: raftchaos.io/v1, kind: ChaosOrchestration, metadata: {name: a}, spec: {"
-    with pytest.raises(RaftchaosError, match=re.escape(expected)):
-        resolve_experiment(
-            f"{head}steps: [{{name: a, scenario: reset_peer}}], load: [{{name: a, requestsPerSecond: 1, {load}}}]}}}}"
-        )

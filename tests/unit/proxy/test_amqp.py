@@ -2,31 +2,32 @@
 
 from __future__ import annotations
 
-import itertools
-import tracemalloc
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from pamqp import commands
-from pamqp.commands import Basic, Channel, Connection, Queue, Tx
-from pamqp.header import ContentHeader
+from pamqp.commands import Basic, Channel, Connection, Tx
 
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Reset
 from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.protocols.amqp import errors, session
-from raftchaos.proxy.results.calls import CallOutcome
 from raftchaos.proxy.results.coverage import Coverage, Miss, MissCause
-from raftchaos.scan.proxies.recorder import CallRecorder
 from tests.support.protocols.amqp_wire import (
     HEARTBEAT,
     HEARTBEAT_TIMEOUT,
     PROTOCOL_HEADER,
-    decode,
     delivery,
     encode,
     opening,
     publish,
+)
+from tests.support.proxy.amqp_dialogs import (
+    READ_SIZES,
+    TRAFFIC,
+    amqp_error,
+    connect,
+    nack,
+    split,
+    take,
 )
 from tests.support.proxy.engine_driver import EngineDriver, fault
 
@@ -36,80 +37,8 @@ SHUTDOWN = encode(errors.SHUTDOWN, channel=0)
 CLOSE_CHANNEL = encode(errors.ORDERLY_CHANNEL_CLOSE)
 
 
-def connect(*faults: TrafficFault, confirms: bool = True, capabilities: bool = True) -> EngineDriver:
-    """Return a connection that was opened before the faults were injected."""
-    driver = EngineDriver()
-    for direction, data in opening(confirms=confirms, capabilities=capabilities):
-        driver.data(direction, data)
-    take(driver)
-    driver.set_faults(*faults)
-    return driver
-
-
-def take(driver: EngineDriver) -> list[bytes]:
-    """Return and forget what the broker and the client have received."""
-    sent = driver.sent
-    driver.sent = [b"", b""]
-    return sent
-
-
-def amqp_error(error: str, **parameters: object) -> TrafficFault:
-    return fault("amqp_error", error=error, **parameters)
-
-
-def nack(tag: int) -> bytes:
-    return encode(Basic.Nack(tag))
-
-
-def trace(recorder: CallRecorder) -> list[tuple[str, CallOutcome]]:
-    return [(call.name, call.outcome) for call in sorted(recorder.take().calls, key=lambda call: call.id)]
-
-
 def coverage(injected: TrafficFault) -> Coverage:
     return Coverage.from_effect(injected.effect.report())
-
-
-def test_the_trace_names_the_calls_and_the_client() -> None:
-    recorder = CallRecorder("p", b"key")
-    driver = EngineDriver([recorder])
-    for direction, data in opening(confirms=False):
-        driver.data(direction, data)
-    driver.client(publish() + HEARTBEAT + encode(Queue.Declare(queue="a", nowait=True), Queue.Declare(queue="b")))
-    driver.service(delivery(1))
-    driver.client(encode(Basic.Ack(1)))
-    driver.service(encode(Channel.Close(404, "NOT_FOUND", 50, 10)))
-    recorded = recorder.take()
-    answered = ["connect", "login", "channel.open", "basic.consume", "basic.publish", "queue.declare"]
-    assert [(call.name, call.outcome) for call in sorted(recorded.calls, key=lambda call: call.id)] == [
-        *((name, CallOutcome.ANSWERED) for name in answered),
-        ("queue.declare", CallOutcome.ERROR),
-        ("basic.deliver", CallOutcome.ANSWERED),
-        ("basic.ack", CallOutcome.ANSWERED),
-    ]
-    assert recorded.client is not None
-    assert (recorded.client.protocol, recorded.client.library) == ("amqp", "sample 1.0")
-
-
-@pytest.mark.parametrize("ending", ["reset", "silent"])
-@pytest.mark.parametrize(
-    ("name", "direction", "data"),
-    [("basic.deliver", DOWNSTREAM, delivery(1)), ("basic.ack", UPSTREAM, encode(Basic.Ack(1)))],
-    ids=["delivery", "ack"],
-)
-def test_a_lost_delivery_or_ack_never_arrives(name: str, direction: int, data: bytes, ending: str) -> None:
-    recorder = CallRecorder("p", b"key")
-    lose_reply = fault("lose_reply", ending=ending, call={"name": name})
-    lose_reply.trial_id = "lost"
-    driver = connect(recorder, lose_reply)
-    driver.data(direction, data)
-    driver.advance(0.1)
-    assert driver.over is (Reset if ending == "reset" else None)
-    driver.set_faults(recorder)
-    assert driver.over is Reset
-    assert take(driver) == [b"", b""]
-    assert [(call.outcome, call.fault_ids) for call in recorder.take().calls] == [
-        (CallOutcome.CONNECTION_LOST, ("lost",))
-    ]
 
 
 def test_a_publish_without_confirms_has_no_reply_to_lose() -> None:
@@ -126,21 +55,6 @@ def test_a_confirm_for_several_publishes_is_split_at_the_lost_one() -> None:
     driver.service(encode(Basic.Ack(3, multiple=True)))
     assert driver.over is Reset
     assert take(driver) == [publish() * 3, encode(Basic.Ack(1, multiple=True))]
-
-
-def test_confirms_are_renumbered_after_a_nack_until_the_channel_closes() -> None:
-    recorder = CallRecorder("p", b"key")
-    driver = connect(recorder, amqp_error("nack", call={"number": 2, "count": 2}))
-    driver.client(publish(b"1") + publish(b"2") + publish(b"3") + publish(b"4"))
-    assert take(driver) == [publish(b"1") + publish(b"4"), nack(2) + nack(3)]
-    assert [outcome for _, outcome in trace(recorder)] == ["pending", "error", "error", "pending"]
-    driver.set_faults()
-    driver.client(publish(b"5") + publish(b"6"))
-    driver.service(encode(Basic.Ack(4), Basic.Ack(1), Basic.Ack(3, multiple=True)))
-    assert take(driver)[DOWNSTREAM] == encode(Basic.Ack(6), Basic.Ack(1), Basic.Ack(5, multiple=True))
-    driver.client(encode(Channel.Close(200, "", 0, 0)))
-    driver.service(encode(Channel.CloseOk()))
-    assert driver.engine.is_passive
 
 
 def test_a_channel_without_confirms_is_not_told_of_a_dropped_publish() -> None:
@@ -255,17 +169,6 @@ def test_a_client_that_closes_the_channel_at_the_same_time_gets_no_error() -> No
     assert driver.engine.is_passive
 
 
-@pytest.mark.parametrize(("error", "reply_code"), [("connection_close", 320), ("channel_close", 404)])
-def test_a_selected_call_fails_without_reaching_the_broker(error: str, reply_code: int) -> None:
-    recorder = CallRecorder("p", b"key")
-    driver = connect(recorder, amqp_error(error, call={"name": "basic.publish"}))
-    driver.client(publish())
-    driver.service(encode(Channel.CloseOk()))
-    to_broker, to_client = take(driver)
-    assert [method.reply_code for method in decode(to_broker + to_client)] == [200, reply_code]
-    assert trace(recorder) == [("basic.publish", CallOutcome.ERROR)]
-
-
 @pytest.mark.parametrize("broker_cancels_too", [False, True])
 def test_a_consumer_is_cancelled_once_after_its_last_delivery(broker_cancels_too: bool) -> None:
     cancel = encode(Basic.Cancel("worker", nowait=True))
@@ -296,24 +199,6 @@ def test_what_cannot_be_parsed_is_relayed_and_reported(data: bytes, cause: MissC
     assert coverage(rejection).could_not_be_affected == (Miss(cause, 1),)
 
 
-def test_a_huge_frame_is_not_buffered() -> None:
-    chunk = bytes(64 * 1024)
-    size = 200 * len(chunk) + 1
-    driver = connect(CallRecorder("p", b"key"))
-    driver.client(encode(Basic.Publish(), ContentHeader(body_size=size)) + b"\3\0\1" + size.to_bytes(4) + b"x")
-    take(driver)
-    tracemalloc.start()
-    try:
-        for _ in range(200):
-            driver.client(chunk)
-            assert take(driver)[UPSTREAM] == chunk
-            driver.times.clear()
-        _, peak_bytes = tracemalloc.get_traced_memory()
-    finally:
-        tracemalloc.stop()
-    assert peak_bytes < size / 10
-
-
 def test_reading_pauses_while_too_many_confirms_are_missing(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(session, "MAX_UNCONFIRMED", 8)
     driver = connect(amqp_error("nack", call={"count": 1}))
@@ -321,10 +206,6 @@ def test_reading_pauses_while_too_many_confirms_are_missing(monkeypatch: pytest.
     assert driver.paused[UPSTREAM]
     driver.service(encode(Basic.Ack(4, multiple=True)))
     assert not driver.paused[UPSTREAM]
-
-
-def method_frame(index: int, channel: int, arguments: bytes) -> bytes:
-    return b"\1" + channel.to_bytes(2) + (4 + len(arguments)).to_bytes(4) + index.to_bytes(4) + arguments + b"\xce"
 
 
 def test_the_arguments_of_a_consumer_are_left_to_the_broker() -> None:
@@ -338,58 +219,8 @@ def test_the_arguments_of_a_consumer_are_left_to_the_broker() -> None:
     assert take(driver) == [consume + encode(Basic.Cancel("second"), Basic.Cancel("worker")), b""]
 
 
-_VALID_DATA = st.sampled_from(
-    [
-        *(data for _, data in opening()[1:]),
-        publish(),
-        delivery(1),
-        HEARTBEAT,
-        encode(Basic.Ack(1)),
-        encode(Basic.Nack(2, multiple=True)),
-        encode(Basic.Cancel("worker")),
-        encode(Basic.CancelOk("worker")),
-        encode(Channel.Close(200, "", 0, 0)),
-        encode(Channel.CloseOk()),
-    ]
-)
-_ARBITRARY_METHODS = st.builds(
-    method_frame,
-    st.sampled_from(sorted(commands.INDEX_MAPPING)),
-    st.integers(0, 2),
-    st.binary(max_size=30) | st.just(bytes(30)),
-)
-_TRAFFIC = st.lists(
-    st.tuples(st.integers(0, 1), st.one_of(_VALID_DATA, _VALID_DATA, _ARBITRARY_METHODS, st.binary(max_size=12))),
-    max_size=12,
-)
-_READ_SIZES = st.integers(3, 100)
-
-
-def split(traffic: list[tuple[int, bytes]], read_size: int) -> list[tuple[int, bytes]]:
-    return [
-        (direction, data[start : start + read_size])
-        for direction, data in traffic
-        for start in range(0, len(data), read_size)
-    ]
-
-
 @settings(max_examples=150, deadline=None)
-@given(_TRAFFIC, _READ_SIZES, st.integers(1, 9))
-def test_any_traffic_is_relayed_unchanged_while_it_is_traced(
-    traffic: list[tuple[int, bytes]], read_size: int, switch_interval: int
-) -> None:
-    driver = connect()
-    fault_sets = itertools.cycle([[CallRecorder("p", b"key")], []])
-    for index, (direction, data) in enumerate(split(traffic, read_size)):
-        if index % switch_interval == 0:
-            driver.set_faults(*next(fault_sets))
-        driver.data(direction, data)
-    driver.set_faults()
-    assert driver.sent == [b"".join(data for side, data in traffic if side == direction) for direction in (0, 1)]
-
-
-@settings(max_examples=150, deadline=None)
-@given(_TRAFFIC, _READ_SIZES, st.lists(st.tuples(st.sampled_from(ERRORS), st.booleans()), min_size=1, max_size=2))
+@given(TRAFFIC, READ_SIZES, st.lists(st.tuples(st.sampled_from(ERRORS), st.booleans()), min_size=1, max_size=2))
 def test_no_traffic_breaks_an_error_or_stays_paused_after_it(
     traffic: list[tuple[int, bytes]], read_size: int, choices: list[tuple[str, bool]]
 ) -> None:

@@ -21,13 +21,12 @@ from raftchaos.common.identity.unix_socket import is_listening
 from raftchaos.common.records.record import to_plain
 from raftchaos.common.records.wire import encode
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.faults.journal.plan import UndoPass
 from raftchaos.proxy.control import protocol as control_protocol
 from raftchaos.proxy.control.server import open_control_socket
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.proxy.faults import FAULTS
 from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec
-from tests.support.proxy.process_driver import ProxyProcessDriver, boot_time, connected, listener, revert
+from tests.support.proxy.process_driver import ProxyProcessDriver, boot_time, connected, listener
 from tests.support.waiting import until
 
 
@@ -97,8 +96,6 @@ async def test_a_socket_may_have_a_path_that_is_too_long_for_the_kernel(tmp_path
     try:
         assert is_listening(path)
         assert control_protocol.call_all(path, [{"operation": "hello"}])[0]["pid"] == process.pid
-        with UndoPass() as undo:
-            assert undo.revert_on_proxies([{"socket": str(path), "key": "none"}]) == [{}]
     finally:
         await process.stop()
     assert not is_listening(path)
@@ -164,12 +161,6 @@ async def test_invalid_requests_are_refused(world: ProxyProcessDriver, socket_pa
             await client.inject(FaultSpec("r", "latency", "web", {"latencyMs": -5}, 1, boot_time() + 60))
         assert (await client.hello()).faults == ["r"]
     assert (await world.get())[0] == 200
-
-
-async def test_a_revert_that_overtakes_its_injection_wins(world: ProxyProcessDriver, socket_path: Path) -> None:
-    assert revert(socket_path, "late") == {}
-    with pytest.raises(FaultRefused, match="has already ended"):
-        await world.process.inject(FaultSpec("late", "http_error", "web", {}, 1, boot_time() + 60))
 
 
 async def test_a_fault_reverted_during_injection_is_not_restored_after_a_restart(world: ProxyProcessDriver) -> None:

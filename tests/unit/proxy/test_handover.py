@@ -7,13 +7,12 @@ import os
 import signal
 import socket
 from collections.abc import AsyncIterator
-from dataclasses import dataclass
 from pathlib import Path
 
 import psutil
 import pytest
 
-from raftchaos.common.errors import ProxyUnavailable, RevertFailed
+from raftchaos.common.errors import ProxyUnavailable
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.probes.traffic.traffic_bucket import decode_start_time, decode_totals
 from raftchaos.proxy.control.client import ProxyClient
@@ -24,33 +23,11 @@ from tests.support.proxy.process_driver import (
     ProxyProcessDriver,
     boot_time,
     close_writer,
-    read_response,
-    request,
-    revert,
 )
+from tests.support.proxy.upgrades import OldConnection, restart, upgrade
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.usefixtures("frequent_pings")
-
-
-@dataclass
-class OldConnection:
-    """A kept-alive HTTP connection, and the process that has accepted it."""
-
-    reader: asyncio.StreamReader
-    writer: asyncio.StreamWriter
-    pid: int
-
-    @classmethod
-    async def open(cls, world: ProxyProcessDriver) -> OldConnection:
-        assert world.process.pid is not None
-        connection = cls(*await world.connect(), world.process.pid)
-        assert await connection.status() == 200
-        return connection
-
-    async def status(self) -> int:
-        self.writer.write(request("GET", "/"))
-        return (await read_response(self.reader))[0]
 
 
 @pytest.fixture
@@ -69,18 +46,6 @@ async def old(world: ProxyProcessDriver, monkeypatch: pytest.MonkeyPatch) -> Old
     connection = await OldConnection.open(world)
     await upgrade(world, monkeypatch)
     return connection
-
-
-async def restart(world: ProxyProcessDriver) -> None:
-    await world.process.stop(shutdown=False)
-    world.process = ProxySupervisor(Path(world.process.socket_path), SystemClock())
-    await world.process.start()
-
-
-async def upgrade(world: ProxyProcessDriver, monkeypatch: pytest.MonkeyPatch) -> None:
-    with monkeypatch.context() as patch:
-        patch.setattr("raftchaos.proxy.control.supervisor.installation_id", lambda: "another")
-        await restart(world)
 
 
 def listens(pid: int | None) -> bool:
@@ -134,24 +99,11 @@ async def test_the_old_process_follows_the_lease(world: ProxyProcessDriver, old:
     assert await old.status() == 200
 
 
-async def test_the_reaper_reverts_in_the_old_process_too(
-    world: ProxyProcessDriver, old: OldConnection, socket_path: Path
-) -> None:
-    run = await world.inject("http_error")
-    assert await old.status() == 503
-    outcome = await asyncio.to_thread(revert, socket_path, run)
-    assert not isinstance(outcome, RevertFailed)
-    assert (outcome["affected"], await old.status()) == (1, 200)
-
-
 async def test_no_revert_is_confirmed_while_the_old_process_is_frozen(
-    world: ProxyProcessDriver, old: OldConnection, socket_path: Path, monkeypatch: pytest.MonkeyPatch
+    world: ProxyProcessDriver, old: OldConnection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     run = await world.inject("http_error")
     os.kill(old.pid, signal.SIGSTOP)
-    with monkeypatch.context() as patch:
-        patch.setattr("raftchaos.faults.journal.plan.STEP_TIMEOUT_SECONDS", 0.5)
-        assert isinstance(revert(socket_path, run), RevertFailed)
     monkeypatch.setitem(ProxyClient.call.__kwdefaults__ or {}, "timeout", 1.0)
     with pytest.raises(ProxyUnavailable):
         await world.process.revert(run)

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.faults.spec.registry import FAULTS
-from raftchaos.proxy.catalog import PROXY_FAULTS
+from raftchaos.proxy.catalog import PROXY_FAULTS, proxy_fault_type
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Reset
 from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.protocols.http2.codec import PREFACE, SETTINGS, encode_frame, encode_header_block
@@ -18,7 +17,7 @@ PROBES = (
     KubeletProbe(80, GRPC_HEALTH_PATH),
     KubeletProbe(80),
 )
-POD_FAULTS = [name for name in PROXY_FAULTS if FAULTS[name].parameters.supports_pods]
+POD_FAULTS = [name for name in PROXY_FAULTS if proxy_fault_type(name).parameters.supports_pods]
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 
 

@@ -6,10 +6,8 @@ import random
 
 import pytest
 
-from raftchaos.common.errors import InvalidDocument
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Close, Reset
 from raftchaos.proxy.results.coverage import MissCause
-from tests.support.documents import resolve_experiment
 from tests.support.protocols.mysql_wire import CLIENT_PROTOCOL_41, MYSQL_GREETING, mysql_connection, mysql_packet
 from tests.support.proxy.engine_driver import EngineDriver, fault
 from tests.support.sweeps import sweep
@@ -137,23 +135,6 @@ def test_arbitrary_bytes_do_not_crash_the_engine(seed: int) -> None:
         data = b"".join(rng.choices(fragments, k=rng.randint(1, 9)))
         (driver.client if rng.random() < 0.5 else driver.service)(data)
     assert driver.over in (None, Reset, Close)
-
-
-@pytest.mark.parametrize(
-    ("type_", "error", "hint"),
-    [
-        ("mysql_error", 2013, "use the fault reset_peer"),
-        ("mysql_error", "deadlok", "did you mean .?deadlock"),
-        ("postgresql_error", "08006", "use reset_peer"),
-        ("postgresql_error", "deadlock_detectd", "did you mean .?deadlock_detected"),
-        ("redis_error", "READ_ONLY", "did you mean .?readonly"),
-    ],
-)
-def test_an_error_that_no_server_sends_is_refused_with_a_hint(type_: str, error: object, hint: str) -> None:
-    head = "apiVersion: raftchaos.io/v1, kind: ChaosOrchestration, metadata: {name: a}"
-    step = f"{{name: a, scenario: {type_}, parameters: {{error: {error!r}}}}}"
-    with pytest.raises(InvalidDocument, match=hint):
-        resolve_experiment(f"{{{head}, spec: {{steps: [{step}]}}}}")
 
 
 def execute(statement_id: int) -> bytes:

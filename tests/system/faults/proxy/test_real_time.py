@@ -17,13 +17,13 @@ from raftchaos.probes.traffic.traffic_bucket import RequestTotals, decode_totals
 from raftchaos.proxy.control.client import ProxyClient
 from raftchaos.proxy.engine.hash_random import draw
 from raftchaos.proxy.spec.proxy_spec import FaultSpec
+from tests.support.faults.proxy_reverts import revert
 from tests.support.proxy.process_driver import (
     ProxyProcessDriver,
     boot_time,
     connected,
     is_listening,
     request,
-    revert,
 )
 from tests.support.waiting import until
 

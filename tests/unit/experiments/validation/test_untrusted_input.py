@@ -10,7 +10,6 @@ from raftchaos.common.errors import InvalidDocument, RaftchaosError
 from raftchaos.common.network.address import is_host
 from raftchaos.experiments.validation.loader import load_documents
 from raftchaos.peer.config import read_config
-from raftchaos.scan.wording.accepted import parse_accepted
 
 
 @pytest.mark.parametrize(
@@ -39,10 +38,9 @@ def test_an_error_quotes_nothing_from_a_file_that_is_no_document(content: str) -
 def test_an_error_quotes_nothing_from_an_unrelated_file_of_settings(content: str, tmp_path: Path) -> None:
     file = tmp_path / "linked.yaml"
     file.write_text(content)
-    for read in (lambda: read_config(file), lambda: parse_accepted(content, file.name)):
-        with pytest.raises(RaftchaosError) as raised:
-            read()
-        assert "canary" not in f"{raised.value} {raised.value.details}"
+    with pytest.raises(RaftchaosError) as raised:
+        read_config(file)
+    assert "canary" not in f"{raised.value} {raised.value.details}"
 
 
 def test_the_zone_of_an_address_is_only_a_name() -> None:

@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.capture.untouched import UntouchedDestination, UntouchedReason
+from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.verdict import Verdict
 from raftchaos.scan.model.accepted_entries import AcceptedEntry
 from raftchaos.scan.model.cases import BROKEN_SERVICE_ENDINGS, SCAN_FAILURES, Case, CaseStatus, Gap, Site
@@ -16,7 +17,7 @@ from raftchaos.scan.results.report import ReasonKind, ScanCounts
 from raftchaos.scan.results.scan_result import DocumentedOperation, ScanResult, Suspicion, main_ending
 from raftchaos.scan.results.sites import CountedSite, SiteGap, SiteKind
 from raftchaos.scan.results.verdict import Policy, decide
-from raftchaos.scan.wording.accepted import updated_entries
+from raftchaos.scan.wording.accepted import parse_accepted, updated_entries
 from raftchaos.scan.wording.summary import build_scan_report
 from tests.support.report.scan_results import flaky
 
@@ -181,3 +182,10 @@ CLEAN = ScanCounts(new_findings=0, accepted_findings=0, passed_cases=3, untested
 )
 def test_the_counts_decide_the_verdict(counts: ScanCounts, verdict: Verdict) -> None:
     assert counts.verdict is verdict
+
+
+@pytest.mark.parametrize("content", ["canary: x", "TOKEN=canary: x", "canary", "- canary", "a: *canary"])
+def test_an_error_quotes_nothing_from_an_unrelated_file_of_accepted_findings(content: str) -> None:
+    with pytest.raises(RaftchaosError) as raised:
+        parse_accepted(content, "linked.yaml")
+    assert "canary" not in f"{raised.value} {raised.value.details}"

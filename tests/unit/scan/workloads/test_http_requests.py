@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import math
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -13,8 +12,8 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from raftchaos.experiments.spec.documents import Application
-from raftchaos.experiments.validation.loader import load_documents
+from raftchaos.common.schema.validator import parse_model_or_raise
+from raftchaos.probes.spec.application import ApplicationSpec
 from raftchaos.scan.inputs.declared_requests import (
     application_requests,
     parse_url_options,
@@ -46,11 +45,9 @@ def requests_of(application: LoginApplication, secret_dir: Path, *urls: str) -> 
         "headers": {"Authorization": "Bearer ${token}"},
         "requests": [{"name": "profile", "path": "/api/profile"}, {"name": "checkout", "sequence": CHECKOUT}],
     }
-    data = {"apiVersion": "raftchaos.io/v1", "kind": "Application", "metadata": {"name": "shop"}, "spec": spec}
-    (document,) = load_documents(json.dumps(data), "application.yaml")
-    assert isinstance(document.model, Application)
-    declared = [*application_requests(document.model.spec), *parse_url_options(urls, {})]
-    return create_http_requests(declared, document.model.spec, secret_dir)
+    application_spec = parse_model_or_raise(ApplicationSpec, spec)
+    declared = [*application_requests(application_spec), *parse_url_options(urls, {})]
+    return create_http_requests(declared, application_spec, secret_dir)
 
 
 async def test_all_requests_share_one_login(application: LoginApplication, tmp_path: Path) -> None:

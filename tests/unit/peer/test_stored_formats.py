@@ -38,7 +38,7 @@ from raftchaos.peer.lifecycle.upgrade import check_upgrade
 from raftchaos.proxy.runtime.cluster_endpoints import ClusterPortMap, ClusterSpec
 from tests.stored_schemas import Schema, current_schemas, describe, pinned_schema, unversioned_changes
 
-DATA = Path(__file__).parents[3] / "data"
+DATA = Path(__file__).parents[2] / "data"
 SNAPSHOT_TASKS = 7
 """The position of the unfinished tasks in a snapshot of 0.3.0."""
 SNAPSHOT_FINISHED_TASKS = 10

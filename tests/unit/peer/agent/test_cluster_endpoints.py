@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import os
 import signal
-import socket
 from pathlib import Path
 
 import pytest
@@ -19,8 +18,7 @@ from raftchaos.common.system.clock import SystemClock
 from raftchaos.peer.agent.proxy_manager import ProxyManager
 from raftchaos.proxy.control.listening import listen_on
 from raftchaos.proxy.control.supervisor import ProxySupervisor
-from raftchaos.proxy.runtime.cluster_endpoints import ClusterPortMap
-from raftchaos.proxy.spec.proxy_spec import AnnouncedServers, ClusterSpec, TlsFiles
+from raftchaos.proxy.spec.proxy_spec import AnnouncedServers, TlsFiles
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 from tests.support.proxy.process_driver import spare_ports
 from tests.support.waiting import until
@@ -106,17 +104,6 @@ async def test_a_cluster_gets_all_its_ports_and_names_or_none(tmp_path: Path) ->
     proxies.close()
 
 
-async def test_a_client_is_given_the_proxy_address_that_it_can_reach(tmp_path: Path) -> None:
-    """A wildcard listener announces the address that the client used. Proxies and invalid servers get no proxy."""
-    cluster = ClusterPortMap(ClusterSpec("db", "0.0.0.0:100", "0.0.0.0:101-103", str(tmp_path / "servers")))
-    assert cluster.proxy_address(("db", 100), "10.0.0.1") == ("10.0.0.1", 101)
-    assert cluster.proxy_address(("db", 100), "127.0.0.1") == ("127.0.0.1", 101)
-    for server in (("10.0.0.1", 100), ("localhost", 103), ("?", 7000), ("db", 0), ("db", 99_999)):
-        assert cluster.proxy_address(server, "10.0.0.1") == server
-    assert (cluster.server_at(1), cluster.server_at(2)) == (("db", 100), None)
-    await cluster.wait_until_saved()
-
-
 async def test_a_client_cannot_reach_the_peer_through_an_announced_address(tmp_path: Path) -> None:
     cluster, _ = spare_ports(2)
     plane = ProxySupervisor(tmp_path / "proxy", SystemClock())
@@ -168,16 +155,3 @@ async def test_no_proxy_relays_to_the_peer_or_to_itself_and_a_changed_config_tak
 
         assert await start_main_process(upstream) == addresses
         assert await redirect_target(addresses["plain"], "a:1") == "a:1"
-
-
-@pytest.mark.parametrize(
-    "local_host", ["localhost", "127.9.9.9", "0.0.0.0", "0x7f.1", "::ffff:127.0.0.1", "100.100.100.200"]
-)
-async def test_a_remote_server_cannot_announce_a_local_address(tmp_path: Path, local_host: str) -> None:
-    cluster = ClusterPortMap(ClusterSpec("db", "0.0.0.0:7000", "0.0.0.0:7001-7002", str(tmp_path / "servers")))
-    addresses = socket.getaddrinfo(local_host, 6379)
-    await cluster.check_addresses("192.0.2.1", socket.getaddrinfo("192.0.2.2", 6379))
-    await cluster.check_addresses(local_host, addresses)
-    with pytest.raises(PermissionError, match=r"but the upstream 192\.0\.2\.1 does not"):
-        await cluster.check_addresses("192.0.2.1", addresses)
-    await cluster.wait_until_saved()
