@@ -11,6 +11,8 @@ UV ?= $(shell command -v uv 2> /dev/null)
 LOCK ?= requirements.lock
 INSTALL := $(if $(UV),$(UV) pip install --python $(BIN)/python,$(BIN)/python -m pip install --disable-pip-version-check) --quiet $(if $(LOCK),--constraint $(LOCK))
 PYTEST := $(BIN)/python -m pytest
+# Pass HALF=scan or HALF=cluster to `make test` to leave out the tests of the other half.
+HALF =
 IMAGE := dist/raftchaos-image.tar
 
 # Benchmarks and tests start hundreds of peers. Without cached bytecode, each would compile raftchaos again.
@@ -23,6 +25,7 @@ export OPENBLAS_NUM_THREADS := 1
 help:
 	@echo "make demo      map and scan a small shop, forecast a disk, and kill the leader during an experiment (a minute)"
 	@echo "make test      run the unit tests, recorded scans, short simulations and three real peers (3 to 8 minutes on two cores)"
+	@echo "               with HALF=scan or HALF=cluster, only those of that half and the shared ones"
 	@echo "make lint      run ruff, mypy and the import rules"
 	@echo "make format    let ruff format the code and fix what it can"
 	@echo "make coverage  report which lines the tests of 'make test' reach, in build/coverage"
@@ -66,7 +69,7 @@ docs: $(READY)
 # Many tests wait for a process or a timer, so it takes four workers to keep two cores busy.
 # The timeout only ends a test that hangs. On a busy machine, a few seconds of CPU time take minutes.
 test: $(READY)
-	$(PYTEST) -q -n 4 --dist worksteal --timeout 900 -m 'not simulation' tests/unit tests/simulation tests/verdicts tests/system/cluster/test_smoke.py
+	$(PYTEST) -q -n 4 --dist worksteal --timeout 900 $(if $(HALF),--half=$(HALF)) -m 'not simulation' tests/unit tests/simulation tests/verdicts tests/system/cluster/test_smoke.py
 
 coverage: $(READY)
 	PYTEST_ADDOPTS="$$PYTEST_ADDOPTS --cov=raftchaos --cov-report=term:skip-covered --cov-report=html:build/coverage" $(MAKE) test

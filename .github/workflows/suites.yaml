@@ -15,7 +15,7 @@ jobs:
         suite:
           [gate, simulations, timing, scans, system, wheel, operator, console, dashboards, vm, image, upgrade, guides, running-system, mutants, verdicts,
            experiments, metrics, objectives, templates, systemd, weaknesses, repaired-shops, applications, advice, queues, busy-leader, busy-scans,
-           rule-mutants, all-shops, all-busy-scans, all-scans, all-advice, all-experiments]
+           rule-mutants, halves, all-shops, all-busy-scans, all-scans, all-advice, all-experiments]
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     container:

@@ -16,6 +16,7 @@ from typing import NamedTuple
 import pytest
 import yaml
 
+from tests.support.halves import Half, half_of
 from tests.support.paths import REPOSITORY_ROOT
 from tests.support.requirements import require_programs
 
@@ -30,6 +31,7 @@ class Suite(NamedTuple):
     """A line of `.ci/suites`."""
 
     tier: str
+    half: str
     name: str
     command: str
 
@@ -38,7 +40,7 @@ def read(path: str) -> str:
     return (REPOSITORY_ROOT / path).read_text()
 
 
-SUITES = [Suite(*line.split(maxsplit=2)) for line in re.findall(r"^[a-z].*", read(".ci/suites"), re.M)]
+SUITES = [Suite(*line.split(maxsplit=3)) for line in re.findall(r"^[a-z].*", read(".ci/suites"), re.M)]
 
 
 def run(command: list[str], timeout_seconds: float = 300) -> subprocess.CompletedProcess[str]:
@@ -72,8 +74,12 @@ def collected_tests(argument_lists: list[list[str]]) -> list[set[str]]:
     return [set(test_ids) for test_ids in json.loads(collection.stdout)]
 
 
+def half_of_test(test_id: str) -> Half | None:
+    return half_of(REPOSITORY_ROOT / test_id.partition("::")[0])
+
+
 @pytest.mark.timeout(COLLECTION_TIMEOUT_SECONDS)
-def test_every_test_is_in_exactly_one_suite_and_so_in_one_tier() -> None:
+def test_every_test_is_in_exactly_one_suite_and_each_suite_names_the_half_of_its_tests() -> None:
     commands = [(suite, arguments) for suite in SUITES for arguments in pytest_arguments_of(suite)]
     all_tests, *selections = collected_tests([["tests"], *(arguments for _, arguments in commands)])
 
@@ -81,6 +87,8 @@ def test_every_test_is_in_exactly_one_suite_and_so_in_one_tier() -> None:
     soak_tests: set[str] = set()
     for (suite, _), selection in zip(commands, selections, strict=True):
         assert selection, f"the suite {suite.name} selects no test"
+        halves = {half_of_test(test) or "both" for test in selection}
+        assert suite.half == (halves.pop() if len(halves) == 1 else "both"), f"correct the half of {suite.name}"
         if suite.tier == "soak":
             soak_tests |= selection
         elif not REPETITION.search(suite.command):
@@ -88,6 +96,15 @@ def test_every_test_is_in_exactly_one_suite_and_so_in_one_tier() -> None:
     # A suite of the soak tier is the long form of another, so it also repeats that suite's tests.
     suite_counts.update(soak_tests - suite_counts.keys())
     assert {test: suite_counts[test] for test in all_tests if suite_counts[test] != 1} == {}, "correct .ci/suites"
+
+
+@pytest.mark.timeout(COLLECTION_TIMEOUT_SECONDS)
+def test_a_half_has_its_own_tests_and_the_shared_ones() -> None:
+    paths = ["tests/unit/common", "tests/unit/scan/model", "tests/system/cluster", "tests/unit/test_coordinator.py"]
+    all_tests, *selections = collected_tests([paths, *([*paths, f"--half={half}"] for half in Half)])
+    assert {half_of_test(test) for test in all_tests} == {*Half, None}
+    for half, selection in zip(Half, selections, strict=True):
+        assert selection == {test for test in all_tests if half_of_test(test) is not half.other}
 
 
 @pytest.mark.gate
@@ -137,6 +154,11 @@ def test_make_help_lists_all_of_the_few_targets() -> None:
         (["background"], 1, "FAILED background"),
         (["last", "other"], 1, "passed other, FAILED last"),
         (["gate", "unknown"], 2, ""),
+        (["scan", "release"], 1, "passed waits, passed signals, FAILED background"),
+        (["cluster", "full"], 0, "passed waits, passed signals, passed other"),
+        (["cluster"], 0, "passed waits, passed signals"),
+        (["cluster", "background"], 2, ""),
+        (["scan", "soak"], 0, "passed long"),
     ],
 )
 def test_a_run_reports_all_of_its_suites(tmp_path: Path, arguments: list[str], exit_code: int, summary: str) -> None:
@@ -146,17 +168,18 @@ def test_a_run_reports_all_of_its_suites(tmp_path: Path, arguments: list[str], e
     shutil.copy(REPOSITORY_ROOT / ".ci/run", scripts)
     (scripts / "install-packages").touch()
     (scripts / "suites").write_text(
-        "gate     waits       timeout 60 sh -c 'until [ -e signal ]; do sleep 0.1; done' &\n"
-        "gate     signals     touch signal\n"
-        "full     background  exit 3 &\n"
-        "full     other       true\n"
-        "release  last        false\n"
-        "soak     long        true\n"
+        "gate     both     waits       timeout 60 sh -c 'until [ -e signal ]; do sleep 0.1; done' &\n"
+        "gate     both     signals     touch signal\n"
+        "full     scan     background  exit 3 &\n"
+        "full     cluster  other       true\n"
+        "release  cluster  last        false\n"
+        'soak     both     long        echo "options: $PYTEST_ADDOPTS"\n'
     )
     (tmp_path / "Makefile").write_text(".venv/.ready:\n")
 
     result = run(["bash", str(scripts / "run"), *arguments])
 
     assert result.returncode == exit_code, result.stderr
+    assert ("--half=scan" in result.stdout) is (arguments == ["scan", "soak"])
     outcomes = re.findall(r"^(passed|FAILED) .* (\S+)$", result.stdout.partition("==== summary")[2], re.M)
     assert ", ".join(map(" ".join, outcomes)) == summary
