@@ -1,4 +1,4 @@
-"""Measure one scan from outside: the service counts its requests and starts, and the kernel the CPU time."""
+"""Measure one scan from outside: the service counts its requests and starts, and the kernel its resources."""
 
 from __future__ import annotations
 
@@ -27,6 +27,7 @@ from tests.applications.processes import START_TIMEOUT_SECONDS, ProcessGroup, Su
 
 _SAMPLE_SECONDS = 0.2
 """The resolution of the times. More samples would take noticeable CPU time from the scan."""
+_MIB = 2**20
 _MAX_SCAN_SECONDS = 3600
 _STOP_TIMEOUT_SECONDS = 120.0
 """Enough for an interrupted scan to finish its trial and to stop its service."""
@@ -46,12 +47,29 @@ ROLES = (*dict.fromkeys(_ROLE_BY_COMMAND.values()), _OTHER_ROLE)
 _HOME_VARIABLES = ("HOME", "XDG_CONFIG_HOME", "XDG_STATE_HOME", "XDG_RUNTIME_DIR", "TMPDIR")
 
 
+class Usage(NamedTuple):
+    """The resources that the processes of raftchaos have used in a scan."""
+
+    cpu_seconds: dict[str, float]
+    """The CPU time for each of `ROLES`."""
+    peak_pss_mib: float
+    """The peak of the sum of their proportional set sizes, in which a shared page counts only once."""
+    peak_rss_mib: float
+    """The peak of the sum of their resident set sizes, which does not depend on the machine's other processes."""
+
+
+class _Sample(NamedTuple):
+    role: str
+    cpu_seconds: float
+    pss_bytes: int
+    rss_bytes: int
+
+
 class ScanRun(NamedTuple):
     """The output and the cost of a scan that has ended."""
 
     report_file: Path
-    cpu_seconds: dict[str, float]
-    """The CPU time of the processes of raftchaos, for each of `ROLES`."""
+    usage: Usage
     wall_seconds: float
 
 
@@ -75,7 +93,7 @@ def measure_scan(prepare: Callable[[ProcessGroup], Invocation], output_folder: P
         requests=events["http"],
         restarts=events["lifespan"] - 1,
         findings=tuple(sorted(finding.fingerprint for finding in result.findings)),
-        cpu_seconds=round(sum(run.cpu_seconds.values()), 1),
+        cpu_seconds=round(sum(run.usage.cpu_seconds.values()), 1),
         load_per_core=round(conditions["load"] / conditions["cores"], 1),
     )
     return figures, run.wall_seconds
@@ -108,11 +126,11 @@ def run_scan(
         )
     processes.callback(process.kill)
     try:
-        cpu_seconds = _wait_and_sample_cpu(process)
+        usage = _wait_and_sample(process)
     finally:
         process.terminate()
         process.wait(_STOP_TIMEOUT_SECONDS)
-    return ScanRun(report_file, cpu_seconds, time.monotonic() - started_at)
+    return ScanRun(report_file, usage, time.monotonic() - started_at)
 
 
 def _complete_result(report_file: Path) -> ScanResult:
@@ -125,31 +143,37 @@ def _complete_result(report_file: Path) -> ScanResult:
     return report.result
 
 
-def _wait_and_sample_cpu(process: subprocess.Popen[bytes]) -> dict[str, float]:
-    """Wait until the scan ends, and return the CPU seconds of the processes of raftchaos below it, by their role."""
+def _wait_and_sample(process: subprocess.Popen[bytes]) -> Usage:
+    """Wait until the scan ends, and return what it and the processes of raftchaos below it have used."""
     deadline = time.monotonic() + _MAX_SCAN_SECONDS + _STOP_TIMEOUT_SECONDS
     root = psutil.Process(process.pid)
-    samples: dict[psutil.Process, tuple[str, float]] = {}
+    last_samples: dict[psutil.Process, _Sample] = {}
+    peak_pss_bytes = 0
+    peak_rss_bytes = 0
     while process.returncode is None:
         if time.monotonic() > deadline:
             raise SuiteError(f"The scan has outlasted its limit of {_MAX_SCAN_SECONDS} s. See its log.")
-        samples |= _sample_own_processes(root)
+        samples = _sample_own_processes(root)
+        last_samples |= samples
+        peak_pss_bytes = max(peak_pss_bytes, sum(sample.pss_bytes for sample in samples.values()))
+        peak_rss_bytes = max(peak_rss_bytes, sum(sample.rss_bytes for sample in samples.values()))
         with contextlib.suppress(subprocess.TimeoutExpired):
             process.wait(_SAMPLE_SECONDS)
     cpu_seconds = dict.fromkeys(ROLES, 0.0)
-    for role, seconds in samples.values():
-        cpu_seconds[role] += seconds
-    return cpu_seconds
+    for sample in last_samples.values():
+        cpu_seconds[sample.role] += sample.cpu_seconds
+    return Usage(cpu_seconds, peak_pss_bytes / _MIB, peak_rss_bytes / _MIB)
 
 
-def _sample_own_processes(root: psutil.Process) -> dict[psutil.Process, tuple[str, float]]:
-    """Return the role and the CPU time of each process of raftchaos. Its children's times would include the service."""
+def _sample_own_processes(root: psutil.Process) -> dict[psutil.Process, _Sample]:
+    """Return a sample of each process of raftchaos. The times of its children would include the service."""
     samples = {}
     for process in (root, *root.children(recursive=True)):
         with contextlib.suppress(psutil.NoSuchProcess):
             if own_command := _OWN_COMMAND.search(" ".join(process.cmdline())):
                 times = process.cpu_times()
-                samples[process] = (_role_of(own_command[1]), times.user + times.system)
+                memory = process.memory_full_info()
+                samples[process] = _Sample(_role_of(own_command[1]), times.user + times.system, memory.pss, memory.rss)
     return samples
 
 

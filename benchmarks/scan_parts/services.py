@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 import shutil
 import sys
@@ -15,10 +16,13 @@ from tests.applications.dependencies import POSTGRESQL, REDIS, STARTERS, databas
 from tests.applications.installation import install_from_pypi
 from tests.applications.processes import ProcessGroup, SuiteError, is_listening
 from tests.applications.scan import prepare_flows
+from tests.support.doc_pages import files_to_save, read_page, shell_commands
 from tests.support.requirements import require_programs
 
 _PROVIDER_PORT = 9731
 """The port is fixed, because the provider's name, and with it a fingerprint, contains it."""
+_TUTORIAL_SHOP_PORT = "9000"
+_TUTORIAL_PROVIDER_PORT = "9001"
 _FOLDER = Path(__file__).parent
 
 
@@ -60,6 +64,20 @@ def flows_through_application(processes: ProcessGroup, application: FlowApplicat
         application, Deployment(processes, application.install(), free_port(), server_ports)
     )
     return Invocation([*options, "--", *server.command], server.environment)
+
+
+def tutorial_shop(processes: ProcessGroup) -> Invocation:
+    """Prepare the first scan of the tutorial, with its files and its arguments, but on free ports."""
+    require_programs("curl")
+    ports = {_TUTORIAL_SHOP_PORT: free_port(), _TUTORIAL_PROVIDER_PORT: free_port()}
+    documented_port = re.compile(rf"\b(?:{'|'.join(ports)})\b")
+    page = documented_port.sub(lambda match: str(ports[match[0]]), read_page("tutorials/scan"))
+    for name, text in files_to_save(page).items():
+        (processes.folder / name).write_text(text)
+    processes.start("provider", [sys.executable, "payments.py"])
+    processes.wait_until(lambda: is_listening(ports[_TUTORIAL_PROVIDER_PORT]), "the provider listens")
+    scan = next(command for command in shell_commands(page) if command.startswith("raftchaos scan "))
+    return Invocation(shlex.split(scan.removeprefix("raftchaos scan ")), {})
 
 
 def _prepare_api(processes: ProcessGroup, resources: int) -> _Api:

@@ -36,6 +36,11 @@ def shell_commands(text: str) -> list[str]:
     return [line.strip() for line in lines if line.strip()]
 
 
+def files_to_save(text: str) -> dict[str, str]:
+    """Return the content of each file that a page tells its reader to save, by its name."""
+    return dict(re.findall(r" as `(\S+)`:\n\n```\w+\n(.*?)^```", text, re.MULTILINE | re.DOTALL))
+
+
 def fenced_block(text: str, language: str) -> str:
     """Return the only fenced block in the given language."""
     (block,) = re.findall(rf"^```{language}\n(.*?)^```", text, re.MULTILINE | re.DOTALL)

@@ -7,6 +7,7 @@ import subprocess
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from tests.support.doc_pages import files_to_save
 from tests.support.processes.cluster_driver import wait_until
 
 COMMAND_TIMEOUT_SECONDS: Final = 300
@@ -54,5 +55,5 @@ class Shell:
 
     def save_files(self, page: str) -> None:
         """Write the files that a page tells its reader to save."""
-        for name, text in re.findall(r" as `(\S+)`:\n\n```\w+\n(.*?)^```", page, re.MULTILINE | re.DOTALL):
+        for name, text in files_to_save(page).items():
             (self.folder / name).write_text(text)
