@@ -32,10 +32,10 @@ from raftchaos.cluster.state_machine.apply import dispatch as apply_dispatch  # 
 from raftchaos.cluster.state_machine.apply.transaction import Transaction  # noqa: E402
 from raftchaos.cluster.state_machine.results import CommandResult  # noqa: E402
 from raftchaos.peer.agent.context import PeerContext  # noqa: E402 - after the version and the protocol
-from raftchaos.peer.lifecycle import membership  # noqa: E402
+from raftchaos.peer.lifecycle import join  # noqa: E402
 
 if VARIANT == "snapshot":
-    membership.ReplicaConfig = partial(membership.ReplicaConfig, entries_before_snapshot=4)
+    join.ReplicaConfig = partial(join.ReplicaConfig, entries_before_snapshot=4)
 
 
 class NoteNode(commands.Command, frozen=True):
