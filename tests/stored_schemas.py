@@ -31,8 +31,8 @@ from raftchaos.cluster.messages.access import AuditLine
 from raftchaos.cluster.state_machine import commands, snapshot
 from raftchaos.cluster.state_machine.backup import Backup
 from raftchaos.cluster.state_machine.state import HaltRecord
-from raftchaos.cluster.state_machine.task_history import TaskRecord
 from raftchaos.cluster.state_machine.task_summary import FinishedTask
+from raftchaos.cluster.task_records.task_history import TaskRecord
 from raftchaos.common.identity.address_book import AddressBook
 from raftchaos.common.identity.callers import Caller
 from raftchaos.common.records import checksummed, formats

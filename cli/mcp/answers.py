@@ -16,7 +16,8 @@ from raftchaos.cluster.messages.reverts import RevertConfirmation
 from raftchaos.cluster.reverts.wording import advise, describe_unconfirmed
 from raftchaos.experiments.results.explanations import explain_task, explain_verdict
 from raftchaos.experiments.results.tasks import PlannedMetricProbe, PlannedStep, PreviewResponse, TaskRow, TaskView
-from raftchaos.experiments.results.unconfirmed import describe_faults, left_behind, node_names
+from raftchaos.experiments.results.unconfirmed import left_behind, node_names
+from raftchaos.experiments.results.unconfirmed_text import describe_faults
 from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES
 
 

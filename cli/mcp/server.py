@@ -40,7 +40,7 @@ from raftchaos.common.errors import InvalidDocument, NotFound, RaftchaosError, U
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments import scenarios
 from raftchaos.experiments.report import render_reports
-from raftchaos.experiments.results.unconfirmed import describe_faults
+from raftchaos.experiments.results.unconfirmed_text import describe_faults
 from raftchaos.experiments.spec.templates import TEMPLATES
 from raftchaos.experiments.spec.variables import VariableOverrides
 from raftchaos.experiments.validation.document import referenced_documents, top_level_experiments

@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING
 
 from raftchaos.cli.views.output import escape
 from raftchaos.common.errors import RevertFailed
-from raftchaos.experiments.results.unconfirmed import UnconfirmedFault, advise_on_faults, describe_faults, left_behind
+from raftchaos.experiments.results.unconfirmed import UnconfirmedFault, left_behind
+from raftchaos.experiments.results.unconfirmed_text import advise_on_faults, describe_faults
 
 if TYPE_CHECKING:
     from raftchaos.cluster.messages.reverts import RevertConfirmation

@@ -22,7 +22,8 @@ from raftchaos.experiments.results.explanations import (
     explain_verdict,
     status_label,
 )
-from raftchaos.experiments.results.unconfirmed import UnconfirmedFault, UnconfirmedStatus, summarize_reverts
+from raftchaos.experiments.results.unconfirmed import UnconfirmedFault, UnconfirmedStatus
+from raftchaos.experiments.results.unconfirmed_text import summarize_reverts
 from raftchaos.experiments.state.statuses import (
     FINAL_TASK_STATUSES,
     InterruptReason,

@@ -8,9 +8,12 @@ reads that state and proposes the next commands.
 - `planning` turns a submitted experiment into a task, and decides what each task does next.
 - `leases` ensures that a peer's faults are reverted before the cluster declares that peer failed.
 - `reverts` decides whether faults may be called reverted.
+- `restore` turns a backup into the initial state of a new cluster.
+- `task_records` defines what each node has observed during a task.
 - `log_clock` supplies timestamps that do not jump during a task.
 - `client` calls the API of a cluster, and `messages` has the requests and responses.
-- `no_quorum` words the error for a request that found no quorum, and `state_difference` that for unequal states.
+- `no_quorum` words the error for a request that found no quorum, `state_difference` that for unequal states, and
+  `event_text` the reasons in events.
 
 `state_machine`, `planning` and `leases` are deterministic and do no I/O, so the copies stay identical and a new leader
 continues where the old one stopped. DESIGN.md gives the reasons for the design.

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple, Protocol
 
 from msgspec import Struct
 
-from raftchaos.cluster.messages.cluster import Quorum
+from raftchaos.cluster.messages.quorum import Quorum
 from raftchaos.common import limits
 
 

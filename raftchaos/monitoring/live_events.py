@@ -11,6 +11,7 @@ import logging
 import re
 from typing import Any
 
+from raftchaos.cluster.event_text import with_reason_text
 from raftchaos.cluster.planning.estimate import StepStatus, step_status
 from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.cluster.state_machine.task_summary import decode_summary
@@ -49,7 +50,7 @@ class LiveEvents:
         self._meter.event(event.type)
         if event.type is not EventType.RUN_STATUS:  # A run's status is logged by the node that executes it.
             with log_context(task=event.task):
-                log.info("%s", _format_event(event))
+                log.info("%s", _format_event(with_reason_text(event)))
         # For a status change, `data["to"]` is the new status.
         if event.type is EventType.RUN_STATUS and event.run and event.data.get("to") in _FINAL_RUN_STATUSES:
             self._on_run_ended(RunId.parse(event.run), state)

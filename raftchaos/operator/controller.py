@@ -35,7 +35,7 @@ from raftchaos.common.errors import (
 from raftchaos.common.system.clock import Clock
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.results.tasks import TaskRow
-from raftchaos.experiments.results.unconfirmed import summarize_reverts
+from raftchaos.experiments.results.unconfirmed_text import summarize_reverts
 from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES, TaskStatus
 from raftchaos.operator.api_client import ApiServerClient
 from raftchaos.operator.authorization import ExperimentAuthorizer

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 
 from raftchaos.cluster.consensus.raft.node import RaftNode
 from raftchaos.cluster.consensus.transport.handshake import Refusal
-from raftchaos.cluster.messages.cluster import Quorum
+from raftchaos.cluster.messages.quorum import Quorum
 from raftchaos.cluster.replicated_log import ReplicaMetrics, ReplicaStatus
 
 

@@ -3,7 +3,7 @@
 The Python client returns these classes, so their fields are public, and their docstrings appear in the API reference.
 A class whose name ends in `Body` is a request. The bodies for tasks are in `raftchaos.experiments.results`.
 
-- `cluster` covers the status of the cluster, its nodes and its halts.
+- `cluster` covers the status of the cluster, its nodes and its halts, and `quorum` its voters.
 - `faults` covers faults and proxies, and `reverts` the confirmation that faults are reverted.
 - `temporary_proxies` covers the proxies of captured programs.
 - `objectives` covers objectives.

@@ -13,6 +13,7 @@ from msgspec import Meta, field
 
 from raftchaos.analytics.results.views import InsightWarning, ObjectiveSummary, UncheckedCause, UncheckedNode
 from raftchaos.cluster.messages.faults import ActiveFault
+from raftchaos.cluster.messages.quorum import Quorum
 from raftchaos.cluster.messages.reverts import RevertConfirmation
 from raftchaos.common import limits
 from raftchaos.common.network.address import parse_address
@@ -30,23 +31,6 @@ from raftchaos.common.schema.api_body import (
 )
 from raftchaos.experiments.results.unconfirmed import UnconfirmedFault
 from raftchaos.experiments.state.nodes import NodeStatus
-
-
-class Quorum(ApiObject, frozen=True, omit_defaults=True):
-    """The voters of the cluster, and which of them the responding peer can reach."""
-
-    voters: tuple[str, ...]
-    """The sorted names of all voters."""
-    reachable: tuple[str, ...]
-    """The sorted names of the voters with a live connection, including the peer itself if it is a voter."""
-    has_quorum: bool
-    """Whether a majority of the voters is reachable, not recovering, and has disk space."""
-    missing: int
-    """The number of additional voters that are needed for a majority, or 0 if a majority is reachable."""
-    recovering: tuple[str, ...] = ()
-    """The reachable voters that do not count yet, because they were restored from a backup and have not caught up."""
-    disk_full: tuple[str, ...] = ()
-    """The reachable members that do not count because their disk is full. The responding peer may be one of them."""
 
 
 class NodeCounts(ApiObject, frozen=True):

@@ -48,17 +48,6 @@ _REPLACEMENT_REPORT_SECONDS: Final = 3.0
 """The time by which a node may report the replacement of a client later for its redirect than for its fault."""
 
 
-def missing_redirects(progress: Progress) -> list[RunId]:
-    """Return the IDs of the next runs of the redirects that have not begun, were late, or have a new client."""
-    task = progress.task
-    run_ids = (
-        progress.next_redirect(index, node)
-        for index, redirect in enumerate(task.orchestration.redirects)
-        for node in task.nodes_of(redirect)
-    )
-    return [run_id for run_id in run_ids if run_id is not None]
-
-
 def gate_on_start(round_: PlanningRound, progress: Progress, commands: list[Command]) -> list[Command]:
     """Return a task's planned commands, unless they plan runs whose redirects have to begin first."""
     task = progress.task
@@ -76,7 +65,7 @@ def gate_on_start(round_: PlanningRound, progress: Progress, commands: list[Comm
 
     if _late_redirects(progress):
         return []  # `supervise` decides whether they get a second attempt.
-    missing = [str(run_id) for run_id in missing_redirects(progress) if task.redirect is None or is_needed(run_id)]
+    missing = [str(run_id) for run_id in progress.missing_redirects if task.redirect is None or is_needed(run_id)]
     if missing:
         return [PlanRedirects(round_.state.term, task.id, missing)]
     needed_runs = [run for run in progress.redirects if not run.ended and is_needed(run.id)]
@@ -127,7 +116,7 @@ def supervise(round_: PlanningRound, progress: Progress, state: RedirectState) -
 
 def _late_redirects(progress: Progress) -> dict[RunId, Run]:
     """Return the late runs that wait for their second attempt, by the ID of that attempt."""
-    last_runs = {run_id: progress.last_redirect(run_id.step, run_id.node) for run_id in missing_redirects(progress)}
+    last_runs = {run_id: progress.last_redirect(run_id.step, run_id.node) for run_id in progress.missing_redirects}
     return {run_id: run for run_id, run in last_runs.items() if run and run.reason == run_reasons.FIRST_ATTEMPT_LATE}
 
 

@@ -9,7 +9,7 @@ import msgspec
 
 from raftchaos.cluster.messages.reverts import RevertConfirmation, RevertObstacle, UnconfirmedNode, UnrevertedFault
 from raftchaos.common.errors import RevertFailed
-from raftchaos.experiments.results.unconfirmed import advise_on_faults, describe_faults
+from raftchaos.experiments.results.unconfirmed_text import advise_on_faults, describe_faults
 
 _MAX_FAULTS_PER_LINE: Final = 3
 _MAX_LINES_PER_OBSTACLE: Final = 3

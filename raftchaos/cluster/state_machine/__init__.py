@@ -14,6 +14,5 @@ describe the change. The command handlers are in `apply`.
 - `task_summary` limits the size of a finished task's record, and `truncation` shortens the explanations in it.
 - `unconfirmed_faults` says which faults may still be active.
 
-Four modules hold data that is not replicated: `events` buffers recent events, `audit` builds the audit trail, and
-`task_history` records what each node observed during a task, including the totals of `client_traffic`.
+Two modules hold data that is not replicated: `events` buffers recent events, and `audit` builds the audit trail.
 """

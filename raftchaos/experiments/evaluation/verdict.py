@@ -49,7 +49,7 @@ from raftchaos.experiments.reasons.explanation import AnyReason, Explanation
 from raftchaos.experiments.reasons.steady_state import TargetLost
 from raftchaos.experiments.state import run_reasons
 from raftchaos.experiments.state.evaluation import Evaluation
-from raftchaos.experiments.state.progress import FAILING_STATES, Progress, SlotState, may_have_happened, slot_of
+from raftchaos.experiments.state.progress import Progress, SlotState, may_have_happened, slot_of
 from raftchaos.experiments.state.resolved import AssertionKind
 from raftchaos.experiments.state.runs import ANY_NODE, Run
 from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus
@@ -244,13 +244,10 @@ def _tolerated_losses(progress: Progress) -> ContinuedWithoutNodes | None:
 
 def first_failure(progress: Progress) -> StepFailed | None:
     """Return the failure of the first step that had to succeed and did not, or None."""
-    for index, step in enumerate(progress.task.orchestration.steps):
-        if step.continue_on_failure:
-            continue
-        for slot, state in progress.states(index).items():
-            if state in FAILING_STATES:
-                return step_failure(progress, index, slot, state)
-    return None
+    if progress.first_failed_slot is None:
+        return None
+    index, slot = progress.first_failed_slot
+    return step_failure(progress, index, slot, progress.state(index, slot))
 
 
 def step_failure(progress: Progress, index: int, slot: str, state: SlotState) -> StepFailed:

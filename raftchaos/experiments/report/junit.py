@@ -19,7 +19,8 @@ from raftchaos.experiments.report import text as report_text
 from raftchaos.experiments.results.explanations import explain_run_reason
 from raftchaos.experiments.results.report import ReportedProbe, TaskReport
 from raftchaos.experiments.results.tasks import StepView
-from raftchaos.experiments.results.unconfirmed import describe_faults, left_behind
+from raftchaos.experiments.results.unconfirmed import left_behind
+from raftchaos.experiments.results.unconfirmed_text import describe_faults
 from raftchaos.reports.junit import STATUS_BY_VERDICT, Case, Result, Status, Suite
 
 _FAILED_STATUSES: Final = (RunStatus.FAILED, RunStatus.REVERT_FAILED)

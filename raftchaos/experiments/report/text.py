@@ -15,7 +15,7 @@ from raftchaos.common.text import format_names
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.results.report import ReportedProbe, TaskPeriod, TaskReport
 from raftchaos.experiments.results.tasks import AssertionOutcome, FaultView, RunView, StepView
-from raftchaos.experiments.results.unconfirmed import describe_faults
+from raftchaos.experiments.results.unconfirmed_text import describe_faults
 from raftchaos.experiments.state.statuses import InterruptReason, ReasonCategory
 from raftchaos.probes.traffic.operation_view import OperationView
 from raftchaos.proxy.results.effects import AFFECTED_COUNTER, AWAY_MS_COUNTER, PROXY_TARGET_PREFIX

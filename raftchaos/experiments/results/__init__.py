@@ -8,7 +8,7 @@ A class whose name ends in `Body` is a request. A *view* is the public form of s
 
 - `tasks` covers validating, previewing, submitting and inspecting tasks, and `report` covers a task's report.
 - `diagnosis` defines the causes of a failure that a report can name.
-- `unconfirmed` has the faults that may still be active, and the sentences about them.
+- `unconfirmed` has the faults that may still be active, and `unconfirmed_text` the sentences about them.
 - `explanations` explains a finished task in plain language.
 - `redaction` removes secrets from experiments before they are shown, and `request_names` names their requests.
 

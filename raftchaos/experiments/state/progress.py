@@ -172,6 +172,17 @@ class Progress:
         """Return the state of each slot of a step."""
         return {slot: self.state(step, slot) for slot in slots(self.task, step, self.iteration)}
 
+    @property
+    def first_failed_slot(self) -> tuple[int, str] | None:
+        """The step index and the name of the first slot that had to succeed and did not, or None."""
+        for index, step in enumerate(self.task.orchestration.steps):
+            if step.continue_on_failure:
+                continue
+            for slot, state in self.states(index).items():
+                if state in FAILING_STATES:
+                    return index, slot
+        return None
+
     def condition_held(self, step: int) -> bool | None:
         """Return whether a step's condition held when the step was planned, or None if it is not planned yet."""
         runs = [run for run in self.runs if (run.id.iteration, run.id.step) == (self.iteration, step)]
@@ -288,6 +299,16 @@ class Progress:
         if last_run.ended and last_run.reason in (TARGET_REPLACED, run_reasons.FIRST_ATTEMPT_LATE):
             return last_run.id._replace(attempt=last_run.id.attempt + 1)
         return None
+
+    @property
+    def missing_redirects(self) -> list[RunId]:
+        """The IDs of the next runs of the redirects that have not begun, were late, or have a new client."""
+        run_ids = (
+            self.next_redirect(index, node)
+            for index, redirect in enumerate(self.task.orchestration.redirects)
+            for node in self.task.nodes_of(redirect)
+        )
+        return [run_id for run_id in run_ids if run_id is not None]
 
     @property
     def needs_pod_lookup(self) -> bool:

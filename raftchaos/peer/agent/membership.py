@@ -21,7 +21,8 @@ import logging
 from collections import OrderedDict
 from typing import Any, Final, Literal, NamedTuple
 
-from raftchaos.cluster.messages.cluster import JoinBody, Quorum
+from raftchaos.cluster.messages.cluster import JoinBody
+from raftchaos.cluster.messages.quorum import Quorum
 from raftchaos.cluster.no_quorum import no_quorum_hint, no_quorum_message
 from raftchaos.cluster.replicated_log import ReplicaStatus
 from raftchaos.cluster.state_machine.commands import AdmitNode, RemoveNode

@@ -19,6 +19,7 @@ from typing import Any, Final
 
 from aiohttp import web
 
+from raftchaos.cluster.event_text import with_reason_text
 from raftchaos.cluster.state_machine.events import EventLog
 from raftchaos.common import limits
 from raftchaos.common.events import Event
@@ -171,6 +172,5 @@ def _to_sse_message(event: Event | EventGap) -> ServerSentEvent:
     if isinstance(event, EventGap):
         data = {"type": "gap", "after": str(event.after), "before": str(event.before)}
         return ServerSentEvent("gap", json.dumps(data), str(event.before))
-    return ServerSentEvent(
-        str(event.type), json.dumps(event.to_dict(), ensure_ascii=False), str(EventId(event.index, event.number))
-    )
+    text = json.dumps(with_reason_text(event).to_dict(), ensure_ascii=False)
+    return ServerSentEvent(str(event.type), text, str(EventId(event.index, event.number)))

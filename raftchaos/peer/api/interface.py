@@ -31,7 +31,7 @@ from raftchaos.cluster.messages.temporary_proxies import TemporaryProxyBody
 from raftchaos.cluster.replicated_log import ProposalResult, ReplicaStatus
 from raftchaos.cluster.state_machine.commands import Command
 from raftchaos.cluster.state_machine.state import ClusterState, HaltRecord
-from raftchaos.cluster.state_machine.task_history import TaskRecord
+from raftchaos.cluster.task_records.task_history import TaskRecord
 from raftchaos.common.errors import UsageError, error_from_code
 from raftchaos.common.events import Event
 from raftchaos.common.hints import HINT_KEYS, decode_hint

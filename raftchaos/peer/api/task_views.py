@@ -14,7 +14,6 @@ from msgspec.structs import asdict, replace
 
 from raftchaos.cluster.planning.estimate import completed_fraction, current_step
 from raftchaos.cluster.state_machine.state import ClusterState
-from raftchaos.cluster.state_machine.task_history import TaskWithRuns
 from raftchaos.cluster.state_machine.task_summary import (
     NOT_REACHED,
     FinishedTask,
@@ -23,6 +22,7 @@ from raftchaos.cluster.state_machine.task_summary import (
     worst_status,
 )
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
+from raftchaos.cluster.task_records.task_history import TaskWithRuns
 from raftchaos.common.errors import NotFound, UsageError
 from raftchaos.common.hints import DidYouMean, InspectWith
 from raftchaos.common.runs import RunStatus

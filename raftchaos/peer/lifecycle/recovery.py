@@ -11,8 +11,8 @@ from pathlib import Path
 from raftchaos.cluster.consensus.storage import bootstrap
 from raftchaos.cluster.consensus.storage import force_new_cluster as raft_files
 from raftchaos.cluster.consensus.storage.force_new_cluster import LogSummary
+from raftchaos.cluster.restore import RestoredState, prepare_restored_state
 from raftchaos.cluster.state_machine import backup
-from raftchaos.cluster.state_machine.apply.restore import RestoredState, prepare_restored_state
 from raftchaos.common.errors import Conflict, DataCorrupt, HostEnvironmentError, NotFound, UsageError
 from raftchaos.common.identity.certificates import CertificateAuthority
 from raftchaos.common.identity.keystore import Keystore

@@ -20,14 +20,14 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from raftchaos._version import VERSION
-from raftchaos.cluster.state_machine.client_traffic import (
+from raftchaos.cluster.state_machine.state import ClusterState
+from raftchaos.cluster.task_records.client_traffic import (
     TrafficBySelector,
     TrafficSecond,
     TrafficSelector,
     observed_selector,
 )
-from raftchaos.cluster.state_machine.state import ClusterState
-from raftchaos.cluster.state_machine.task_history import (
+from raftchaos.cluster.task_records.task_history import (
     BASELINE_SECONDS,
     MAX_LIVE_SECONDS,
     MAX_RECORDED_SECONDS,

@@ -13,8 +13,9 @@ from raftchaos.analytics.results.collection import CollectionState
 from raftchaos.analytics.results.objectives import ObjectiveAnalysis
 from raftchaos.analytics.results.views import HealthScore
 from raftchaos.cluster.leases.node_lease import NodeLease
-from raftchaos.cluster.messages.cluster import Quorum, StateDifference
+from raftchaos.cluster.messages.cluster import StateDifference
 from raftchaos.cluster.messages.faults import ActiveFault
+from raftchaos.cluster.messages.quorum import Quorum
 from raftchaos.cluster.replicated_log import CommittedEntry, ReplicaMetrics, ReplicaStatus
 from raftchaos.cluster.state_machine import commands
 from raftchaos.cluster.state_machine.commands import Command

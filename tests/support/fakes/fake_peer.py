@@ -19,8 +19,9 @@ from raftchaos.analytics.results.views import HealthScore, Insight, Insights
 from raftchaos.analytics.spec.objective import PrometheusSource
 from raftchaos.cluster.client import Client, Credentials
 from raftchaos.cluster.messages.access import AuditLine, IssuedToken
-from raftchaos.cluster.messages.cluster import HaltResponse, JoinBody, JoinResponse, Quorum
+from raftchaos.cluster.messages.cluster import HaltResponse, JoinBody, JoinResponse
 from raftchaos.cluster.messages.faults import ActiveFault
+from raftchaos.cluster.messages.quorum import Quorum
 from raftchaos.cluster.messages.reverts import RevertConfirmation, UnrevertedFault
 from raftchaos.cluster.messages.temporary_proxies import TemporaryProxyBody
 from raftchaos.cluster.replicated_log import CommittedEntry, ProposalResult, ReplicaStatus
@@ -31,7 +32,7 @@ from raftchaos.cluster.state_machine.backup import encode as encode_backup
 from raftchaos.cluster.state_machine.commands import Command
 from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.cluster.state_machine.state import ClusterState, HaltRecord
-from raftchaos.cluster.state_machine.task_history import TaskRecord
+from raftchaos.cluster.task_records.task_history import TaskRecord
 from raftchaos.common.errors import AnalystUnavailable, Conflict, NoQuorum, NotFound, RaftchaosError, Refused
 from raftchaos.common.events import Event
 from raftchaos.common.identity.callers import CALLER, Caller

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from raftchaos.cluster.consensus.notify import Waiters
-from raftchaos.cluster.messages.cluster import Quorum
+from raftchaos.cluster.messages.quorum import Quorum
 from raftchaos.cluster.replicated_log import CommittedEntry, ProposalResult, ReplicaStatus, StateMachine
 from raftchaos.common import limits
 from raftchaos.common.errors import Busy, Conflict, NoQuorum, NotFound, OutcomeUnknown, RaftchaosError, Refused

@@ -6,8 +6,8 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from raftchaos.cluster.state_machine.task_history import RecordedOperation, TaskWithRuns, build_record
 from raftchaos.cluster.state_machine.task_summary import full_summary
+from raftchaos.cluster.task_records.task_history import RecordedOperation, TaskWithRuns, build_record
 from raftchaos.common.counters.histogram import LogHistogram
 from raftchaos.common.runs import RunId, RunStatus
 from raftchaos.experiments.evaluation.samples import ProbeSample, ProbeSource, TaskSample

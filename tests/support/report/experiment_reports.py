@@ -11,8 +11,8 @@ from msgspec.structs import replace
 
 from raftchaos.analytics.results.views import Anomaly, AnomalyType
 from raftchaos.cluster.state_machine import task_summary
-from raftchaos.cluster.state_machine.client_traffic import TrafficSecond, TrafficSelector
-from raftchaos.cluster.state_machine.task_history import TaskRecord, TaskWithRuns, build_record
+from raftchaos.cluster.task_records.client_traffic import TrafficSecond, TrafficSelector
+from raftchaos.cluster.task_records.task_history import TaskRecord, TaskWithRuns, build_record
 from raftchaos.common.counters.histogram import LogHistogram
 from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.records.record import pack

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from raftchaos.cluster.messages.reverts import UnrevertedFault
+from raftchaos.cluster.restore import prepare_restored_state
 from raftchaos.cluster.state_machine import snapshot
-from raftchaos.cluster.state_machine.apply.restore import prepare_restored_state
 from raftchaos.peer.lifecycle.recovery import read_backup
 from tests.support.cli import LATENCY_EXPERIMENT, AsyncCliRunner
 from tests.support.fakes.fake_peer import ServedPeers, TaskDriver

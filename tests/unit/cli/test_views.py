@@ -27,7 +27,8 @@ from raftchaos.cli.views.progress import (
 )
 from raftchaos.cli.views.series import series_format
 from raftchaos.cli.views.task import format_active_seconds, format_affected, format_counters, task_exit_code, task_parts
-from raftchaos.cluster.messages.cluster import ClusterStatus, NodeCounts, NotificationCounts, Quorum
+from raftchaos.cluster.messages.cluster import ClusterStatus, NodeCounts, NotificationCounts
+from raftchaos.cluster.messages.quorum import Quorum
 from raftchaos.common.errors import NoQuorum, error_classes_by_code
 from raftchaos.experiments.results.explanations import explain_run_reason
 from raftchaos.experiments.results.tasks import PreviewResponse

@@ -10,7 +10,6 @@ returns a refusal instead of raising an exception.
 - `nodes`, `tasks`, `runs`, `redirects`, `schedules`, `objectives`, `halts` and `access` contain the handlers.
 - `outbox` turns important events into notifications for external receivers, and keeps each notification until it is
   delivered.
-- `restore` turns a backup into the initial state of a new cluster.
 
 To add a command, define it in `raftchaos.cluster.state_machine.commands`, write its handler, and register the handler
 in `dispatch.HANDLERS`.

@@ -6,7 +6,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftchaos.cluster.planning.redirects import missing_redirects
 from raftchaos.cluster.state_machine import commands, results
 from raftchaos.cluster.state_machine.apply import transitions
 from raftchaos.cluster.state_machine.apply.tasks import stop_redirects
@@ -33,7 +32,7 @@ def plan_redirects(transaction: Transaction, command: commands.PlanRedirects) ->
     if task.status not in (TaskStatus.PENDING, TaskStatus.RUNNING) or state.ending_since_ms:
         return results.refuse(results.REFUSED, f"the task {task.id} is {task.status}, or its redirects have ended")
     progress = Progress(task, transaction.runs_of(task.id))
-    run_ids = [run_id for run_id in missing_redirects(progress) if str(run_id) in command.runs]
+    run_ids = [run_id for run_id in progress.missing_redirects if str(run_id) in command.runs]
     if not run_ids or len(run_ids) != len(command.runs):
         return results.refuse(results.REFUSED, f"these are not the next redirects of the task {task.id}")
     now_ms = transaction.context.wall_ms

@@ -10,7 +10,7 @@ with which it will end is stored in `Task.final_status`. The task *finishes* onc
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -26,7 +26,7 @@ from raftchaos.common.hints import InspectWith
 from raftchaos.common.records.record import pack
 from raftchaos.common.runs import RunStatus
 from raftchaos.common.text import clip, shorten_message
-from raftchaos.experiments.evaluation.verdict import conclude, first_failure
+from raftchaos.experiments.evaluation.verdict import conclude
 from raftchaos.experiments.reasons.execution import CancelRequested, EndHookFailed
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.state import run_reasons
@@ -39,7 +39,6 @@ from raftchaos.experiments.state.schedules import Schedule
 from raftchaos.experiments.state.statuses import TaskStatus
 from raftchaos.experiments.state.tasks import HookCall, Task
 from raftchaos.faults.results import early_end_reasons
-from raftchaos.probes.results.probe_failure_text import describe_failure
 
 MAX_PAUSED_RUNS: Final = 32
 """The maximum number of a task's runs that may be interrupted by pausing the task.
@@ -212,7 +211,7 @@ def replace_pods(transaction: Transaction, command: commands.ReplacePods) -> Com
             results.REFUSED, f"the task {task.id} is {task.status}, or the pods do not match its steps"
         )
     progress = Progress(task, transaction.runs_of(task.id))
-    if not first_failure(progress):
+    if progress.first_failed_slot is None:
         progress = progress.for_next_runs
     steps = tuple(
         replace(step, pods=progress.pods_after_replacement(index, command.pods[index]))
@@ -365,9 +364,9 @@ def hook_called(transaction: Transaction, command: commands.HookCalled) -> Comma
         return results.ok(task=task.id, existing=True)
     call = HookCall(command.hook, command.at, command.failure)
     transaction.tasks.put(task.id, replace(task, hook_calls=(*task.hook_calls, call)))
-    data = {"hook": hooks[command.hook].action.name, "at": str(command.at), "reason": ""}
+    data: dict[str, Any] = {"hook": hooks[command.hook].action.name, "at": str(command.at), "reason": ""}
     if command.failure is not None:
-        data |= {"reason": describe_failure(command.failure), "code": command.failure.code}
+        data |= {"reason": command.failure, "code": command.failure.code}
     transaction.emit(EventType.HOOK_CALLED, data, task=task.id)
     return results.ok(task=task.id)
 

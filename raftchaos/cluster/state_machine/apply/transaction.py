@@ -21,7 +21,6 @@ from raftchaos.common.events import Event, EventType
 from raftchaos.common.identity.callers import Caller
 from raftchaos.common.records.record import to_plain
 from raftchaos.common.runs import RunId, RunStatus
-from raftchaos.experiments.reasons.sentences import describe_explanation
 from raftchaos.experiments.state.nodes import Node
 from raftchaos.experiments.state.runs import Run, UnrevertedRun
 from raftchaos.experiments.state.schedules import Freeze, Schedule
@@ -196,8 +195,7 @@ class Transaction:
         transitions.check_task(task.status, cause, status)
         updated = replace(task, status=status, **changes)
         self.tasks.put(task.id, updated)
-        reason = describe_explanation(updated.explanation)
-        data = {"from": str(task.status), "to": str(status), "reason": reason}
+        data = {"from": str(task.status), "to": str(status), "reason": updated.explanation}
         self.emit(EventType.TASK_STATUS, data, task=task.id)
         return updated
 

@@ -40,9 +40,9 @@ from raftchaos.cluster.state_machine.commands import (
     PauseTask,
     ResumeTask,
 )
-from raftchaos.cluster.state_machine.task_history import TaskRecord
 from raftchaos.cluster.state_machine.task_summary import decode_summary, fingerprint
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
+from raftchaos.cluster.task_records.task_history import TaskRecord
 from raftchaos.common import limits
 from raftchaos.common.errors import Conflict, Forbidden, Refused, Unauthenticated, UsageError
 from raftchaos.common.hints import RunCommand

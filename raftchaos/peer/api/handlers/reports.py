@@ -23,8 +23,9 @@ from msgspec.structs import replace
 from raftchaos.analytics.results.anomaly_merge import merge_anomalies
 from raftchaos.analytics.results.moved import MovedMetrics, MovedMetricsResponse
 from raftchaos.analytics.results.views import Anomalies, Anomaly
-from raftchaos.cluster.state_machine.client_traffic import merge_clients, timeline_subject
-from raftchaos.cluster.state_machine.task_history import (
+from raftchaos.cluster.state_machine.task_summary import FinishedTask, decode_summary
+from raftchaos.cluster.task_records.client_traffic import merge_clients, timeline_subject
+from raftchaos.cluster.task_records.task_history import (
     MAX_LIVE_SECONDS,
     SpanGrid,
     TaskRecord,
@@ -34,7 +35,6 @@ from raftchaos.cluster.state_machine.task_history import (
     merge_recorded_operations,
     merge_traffic,
 )
-from raftchaos.cluster.state_machine.task_summary import FinishedTask, decode_summary
 from raftchaos.common.errors import RaftchaosError, Refused
 from raftchaos.common.hints import RunCommand
 from raftchaos.common.http_server.fair_queue import WORKER_THREAD_BUDGET

@@ -6,8 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.cluster.replicated_log import CommittedEntry
+from raftchaos.cluster.restore import prepare_restored_state
 from raftchaos.cluster.state_machine import commands as c
-from raftchaos.cluster.state_machine.apply.restore import prepare_restored_state
 from raftchaos.cluster.state_machine.backup import Backup, decode, encode
 from raftchaos.cluster.state_machine.invariants import check
 from raftchaos.cluster.state_machine.machine import ReplicatedState

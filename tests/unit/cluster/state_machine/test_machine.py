@@ -14,6 +14,7 @@ import msgpack
 import pytest
 from msgspec.structs import replace
 
+from raftchaos.cluster.event_text import with_reason_text
 from raftchaos.cluster.replicated_log import CommittedEntry, StateMachine
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine import snapshot
@@ -278,7 +279,7 @@ def test_events_are_emitted_in_order() -> None:
     assert positions == sorted(set(positions))
     kinds = [str(event.type) for event in events if event.task == "t"]
     assert kinds == ["taskSubmitted", "taskStatus", *["runStatus"] * 4, "taskStatus"]
-    assert events[-1].data == {
+    assert with_reason_text(events[-1]).data == {
         "from": "running",
         "to": "completed",
         "reason": "",

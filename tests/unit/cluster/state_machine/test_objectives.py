@@ -11,9 +11,9 @@ from msgspec.structs import replace
 from raftchaos.analytics.spec.objective import PrometheusSource, RecordedSource
 from raftchaos.cluster.planning import admission
 from raftchaos.cluster.replicated_log import CommittedEntry
+from raftchaos.cluster.restore import prepare_restored_state
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine import snapshot
-from raftchaos.cluster.state_machine.apply.restore import prepare_restored_state
 from raftchaos.cluster.state_machine.audit import summarize_command
 from raftchaos.cluster.state_machine.invariants import check
 from raftchaos.cluster.state_machine.objectives import MAX_CANDIDATES, ObjectiveAccess, StoredObjective

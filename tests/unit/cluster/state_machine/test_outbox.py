@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from raftchaos.cluster.restore import prepare_restored_state
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine import snapshot
-from raftchaos.cluster.state_machine.apply.restore import prepare_restored_state
 from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.cluster.state_machine.notices import Notice
 from raftchaos.common import limits

@@ -7,9 +7,9 @@ from collections.abc import Callable
 import pytest
 
 from raftchaos.cluster.planning.blast_radius import runs_in_blast_radius
+from raftchaos.cluster.restore import prepare_restored_state
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine import snapshot
-from raftchaos.cluster.state_machine.apply.restore import prepare_restored_state
 from raftchaos.cluster.state_machine.apply.reverts import MAX_OLD_DISMISSALS
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
 from raftchaos.common import limits

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from raftchaos.cli.views.output import render
 from raftchaos.cli.views.task import task_parts
-from raftchaos.cluster.state_machine.client_traffic import FaultPeriod, merge_clients, record_clients
+from raftchaos.cluster.task_records.client_traffic import FaultPeriod, merge_clients, record_clients
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.evaluation.samples import ProbeSample
 from raftchaos.experiments.reasons.assertions import (

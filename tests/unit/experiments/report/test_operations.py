@@ -5,7 +5,7 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
-from raftchaos.cluster.state_machine.task_history import TaskOperations, merge_recorded_operations
+from raftchaos.cluster.task_records.task_history import TaskOperations, merge_recorded_operations
 from raftchaos.common.counters.histogram import LogHistogram, bucket_index
 from raftchaos.probes.traffic.operations import Operation
 

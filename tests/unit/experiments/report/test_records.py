@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from raftchaos.cluster.state_machine.client_traffic import TrafficSecond, TrafficSelector
-from raftchaos.cluster.state_machine.task_history import (
+from raftchaos.cluster.task_records.client_traffic import TrafficSecond, TrafficSelector
+from raftchaos.cluster.task_records.task_history import (
     BASELINE_SECONDS,
     MAX_RECORDED_SECONDS,
     SpanGrid,

@@ -7,7 +7,8 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.cluster.messages.cluster import JoinBody, Quorum
+from raftchaos.cluster.messages.cluster import JoinBody
+from raftchaos.cluster.messages.quorum import Quorum
 from raftchaos.cluster.state_machine.commands import FinishTask, RecordStepEvaluation
 from raftchaos.common.errors import Conflict, Halted, InvalidDocument, NoQuorum, NotFound, Refused, UsageError
 from raftchaos.experiments.results.tasks import BreachPoint, ReasonView

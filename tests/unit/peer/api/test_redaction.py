@@ -6,7 +6,7 @@ from typing import Any
 
 import aiohttp
 
-from raftchaos.cluster.state_machine.task_history import TaskWithRuns, build_record
+from raftchaos.cluster.task_records.task_history import TaskWithRuns, build_record
 from raftchaos.peer.api.routes import ROUTES
 from tests.support.fakes.fake_peer import ServedPeers, TaskDriver
 

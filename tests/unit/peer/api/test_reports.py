@@ -8,7 +8,7 @@ import aiohttp
 import pytest
 
 from raftchaos.cluster.state_machine.machine import ReplicatedState
-from raftchaos.cluster.state_machine.task_history import TaskRecord, TaskWithRuns, build_record
+from raftchaos.cluster.task_records.task_history import TaskRecord, TaskWithRuns, build_record
 from raftchaos.common.errors import NotFound, Refused
 from raftchaos.common.records.record import unpack
 from tests.support.api.plain_http import insecure_client

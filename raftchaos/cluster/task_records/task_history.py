@@ -9,7 +9,7 @@ on all nodes, and records can be added up span by span.
 
 A record also totals the *operations* (such as database commands and queries) that passed through the node's proxies in
 each of three *periods*: before, during and after the faults. It has such totals for each proxy and each *client* too;
-see `raftchaos.cluster.state_machine.client_traffic`.
+see `raftchaos.cluster.task_records.client_traffic`.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from typing import Final, Self
 import msgspec
 from msgspec.structs import replace
 
-from raftchaos.cluster.state_machine.client_traffic import (
+from raftchaos.cluster.task_records.client_traffic import (
     TRAFFIC_SAMPLE_DELAY_MS,
     FaultPeriod,
     RecordedClient,
