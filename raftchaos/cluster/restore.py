@@ -7,18 +7,24 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from raftchaos.cluster.planning.ending import summarize
+from raftchaos.cluster.planning.summarizing import fit_summary
 from raftchaos.cluster.state_machine import commands, snapshot
 from raftchaos.cluster.state_machine.access import Access
 from raftchaos.cluster.state_machine.apply import objectives, outbox, reverts
 from raftchaos.cluster.state_machine.apply.tasks import finish, stop_redirects, wind_down
 from raftchaos.cluster.state_machine.apply.transaction import EntryContext, Transaction
 from raftchaos.cluster.state_machine.dedup import ResultCache
+from raftchaos.cluster.state_machine.task_summary import decode_summary
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
+from raftchaos.common.records.record import pack
 from raftchaos.common.runs import RunStatus
 from raftchaos.experiments.reasons.execution import RestoredFromBackup
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.results.unconfirmed import UnconfirmedFault
 from raftchaos.experiments.state import run_reasons
+from raftchaos.experiments.state.evaluation import Evaluation
+from raftchaos.experiments.state.progress import Progress
 from raftchaos.experiments.state.statuses import TaskStatus
 
 _RESTORED_EXPLANATION: Final = Explanation.of(None, RestoredFromBackup())
@@ -59,6 +65,9 @@ def prepare_restored_state(data: bytes, wall_ms: int) -> RestoredState:
     backup = snapshot.unpack(data)
     index = backup.applied_index + 1
     transaction = Transaction(backup.state, EntryContext(index, wall_ms, 0))
+    for task_id, encoded in backup.state.finished_tasks.items():
+        # The summary of an earlier release may be larger in this release's encoding.
+        transaction.finished_tasks.put(task_id, pack(fit_summary(decode_summary(encoded))))
     unfinished_task_ids = tuple(sorted(transaction.tasks))
     for task_id in unfinished_task_ids:
         _halt_task(transaction, task_id)
@@ -98,5 +107,5 @@ def _halt_task(transaction: Transaction, task_id: str) -> None:
                 run, commands.NodeFailed.kind, RunStatus.INTERRUPTED, reason=run_reasons.NODE_FAILED
             )
             reverts.record_lost_run(transaction, run)
-    task = transaction.tasks[task_id]
-    finish(transaction, task, commands.FinishTask.kind)
+    progress = Progress(transaction.tasks[task_id], transaction.runs_of(task_id))
+    finish(transaction, summarize(progress, Evaluation(), transaction.context.wall_ms))

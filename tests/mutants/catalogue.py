@@ -1169,6 +1169,25 @@ MUTANTS = (
     ),
     # ---- verdicts
     Mutant(
+        "a stale verdict is refused",
+        "cluster.state_machine.apply.tasks:finish_task",
+        "revision",
+        "unit/cluster/state_machine/test_verdicts.py",
+    ),
+    Mutant(
+        "a task whose samples were lost cannot pass",
+        "experiments.evaluation.evaluator:SteadyStateEvaluator.has_lost_samples",
+        "",
+        "unit/peer/agent/test_term_planner.py",
+        "return False",
+    ),
+    Mutant(
+        "an error in the evaluation reverts the faults",
+        "cluster.planning.after_error:plan_after_error",
+        "REVERTING",
+        "unit/cluster/planning/test_after_error.py",
+    ),
+    Mutant(
         "metrics that may have missed a failure cannot pass",
         "experiments.evaluation.metric_series:MetricSeries.blind_spot",
         "",
@@ -1235,8 +1254,8 @@ MUTANTS = (
     ),
     Mutant(
         "no fault begins before the start hooks succeed",
-        "cluster.planning.hooks:gate_on_hooks",
-        "all_hooks_called",
+        "cluster.planning.hooks:gate_on_start_hooks",
+        "_all_hooks_called",
         "unit/cluster/planning/test_hooks.py",
         "True",
     ),

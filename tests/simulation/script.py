@@ -20,7 +20,7 @@ their current output.
     hang-inject n2                           one more injection there takes effect, but does not return
     trap n2 inject kill                      at the next injection there main is killed (or: freeze)
     advance 5s · until task t1 ended · until fault t1 · until leader [n2] · until node n2 failed
-    until voter n4
+    until voter n4 · until runs t1 ended
     expect task t1 completed observed · expect faults none · expect node n2 failed · expect halted|running
     show task t1 · show nodes · show members · show faults
 

@@ -33,6 +33,8 @@ class Views:
                 return lambda: not self._faults()
             case ["task", task, "ended"]:
                 return lambda: task in self._state.finished_tasks
+            case ["runs", task, "ended"]:
+                return lambda: bool(runs := self._state.runs_of(task)) and all(run.ended for run in runs)
             case ["task", task, status]:
                 return lambda: task in self._state.tasks and self._state.tasks[task].status == status
             case ["node", name, status]:
@@ -103,7 +105,7 @@ class Views:
     def _task(self, task: str) -> list[str]:
         if task in self._state.finished_tasks:
             summary = decode_summary(self._state.finished_tasks[task])
-            return [summary.status, summary.verdict, *summary.reason.split()]
+            return [summary.status, summary.verdict, *describe_explanation(summary.explanation).split()]
         if task in self._state.tasks:
             return [
                 str(self._state.tasks[task].status),

@@ -18,6 +18,7 @@ from raftchaos.cluster.consensus.transport import handshake
 from raftchaos.common.system.threads import ComputeThread
 from raftchaos.faults.journal import plan
 from raftchaos.faults.reaper import main as reaper_main
+from raftchaos.peer.agent.term_planner import TermPlanner
 from raftchaos.peer.lifecycle import join
 from tests.simulation.joining import request_join_once
 from tests.simulation.process_loop import ProcessLoop
@@ -63,6 +64,11 @@ async def _compute(thread: ComputeThread, function: Callable[..., Any], *argumen
     return await ProcessLoop.running.compute(function, *arguments)
 
 
+def _raise_error(planner: TermPlanner, subject: str, error: Exception) -> None:
+    """Fail the simulation with a bug in the evaluation, which a real leader survives."""
+    raise error
+
+
 @contextlib.contextmanager
 def installed(
     proxy_answer: ProxyAnswer,
@@ -90,6 +96,7 @@ def installed(
             mock.patch.object(plan.UndoPass, "_request", ask_proxy),
             mock.patch.dict(plan._STEP_HANDLERS, {"processes.simulated": f"{__name__}:undo_simulated"}),
             mock.patch.object(ComputeThread, "run", _compute),
+            mock.patch.object(TermPlanner, "_log_error", _raise_error),
             mock.patch.object(os, "fsync", sync),
             mock.patch.object(os, "fdatasync", sync),
             mock.patch.object(hard_state, "file_identity", file_identity),

@@ -20,6 +20,7 @@ QUICK_TRANSCRIPTS = (
     "everything_of_a_peer_is_killed",
     "halt_during_an_injection_that_hangs",
     "halt_without_a_quorum",
+    "the_leader_is_killed_before_its_verdict",
     "the_leader_is_killed_during_a_task",
 )
 

@@ -19,6 +19,11 @@ While a task runs:
 - `conditions` evaluates a step's `when` condition.
 - `hooks` schedules the calls to external systems at a task's start and end.
 - `redirects` begins the redirects before the baseline, and ends them after the verdict.
+- `ending` proposes a task's verdict, and `summarizing` writes the summary that holds it.
+- `after_error` ends a task whose evaluation has raised an exception.
+- `planning_round` holds the inputs of one round.
 - `blast_radius` decides whether a planned run may start.
 - `estimate` computes the progress that users see.
+
+The state machine calls only `admission`, `capability` and `blast_radius`, so these must not import the evaluation.
 """

@@ -46,6 +46,7 @@ _RUN_BYTES: Final = 440
 """The size of a run, without its effects and without the names of the proxies or other resources that it affects."""
 _OVERHEAD_BYTES = 512
 """The size of the keys, numbers and statuses in the record of a task or schedule."""
+_REVISION_BYTES = limits.MAX_TASK_ID_LENGTH + 11
 _HOOK_RESULT_BYTES = MAX_FAILURE_BYTES + 16
 _PROBE_RESULT_BYTES = 96
 """The size of a health probe's results, without the probe's name."""
@@ -183,6 +184,7 @@ def max_task_bytes(task: Task, nodes: dict[str, Node]) -> int:
     evaluation_bytes += _max_dependency_calls_bytes(task, nodes)
     return (
         _OVERHEAD_BYTES
+        + _REVISION_BYTES
         + limits.MAX_TASK_REASONS_BYTES
         + _SERVICE_NAMES_BYTES
         + evaluation_bytes

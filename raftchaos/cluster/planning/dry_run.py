@@ -10,8 +10,9 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from raftchaos.cluster.planning import admission
-from raftchaos.cluster.planning.modes import PlanningRound, next_commands
+from raftchaos.cluster.planning.modes import next_commands
 from raftchaos.cluster.planning.planner import count_runs_per_node
+from raftchaos.cluster.planning.planning_round import PlanningRound
 from raftchaos.cluster.state_machine import snapshot
 from raftchaos.cluster.state_machine.access import Access
 from raftchaos.cluster.state_machine.commands import OmitRuns, PlanRuns

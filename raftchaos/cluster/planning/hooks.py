@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.cluster.planning.modes import PlanningRound
-from raftchaos.cluster.state_machine.commands import CallHooks, Command, FinishTask, PlanRuns, WindDownTask
+from raftchaos.cluster.planning.planning_round import PlanningRound
+from raftchaos.cluster.state_machine.commands import CallHooks, Command, PlanRuns, WindDownTask
 from raftchaos.experiments.reasons.execution import StartHookFailed
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.state import run_reasons
@@ -17,47 +17,52 @@ from raftchaos.experiments.state.evaluation import Evaluation
 from raftchaos.experiments.state.progress import Progress
 from raftchaos.experiments.state.resolved import HookAt
 from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus
+from raftchaos.experiments.state.tasks import Task
 
 _END_HOOK_TIMEOUT_SECONDS: Final = 300.0
 """The longest wait for a task's end hooks. Without a limit, the task would hang if no node were left to call them."""
 
 
-def gate_on_hooks(round_: PlanningRound, progress: Progress, planned_commands: list[Command]) -> list[Command]:
-    """Return a task's planned commands, unless hooks have to be called first.
+def gate_on_start_hooks(round_: PlanningRound, progress: Progress, planned_commands: list[Command]) -> list[Command]:
+    """Return a task's planned commands, unless they plan its first runs and the start hooks have not succeeded.
 
     In that case, the planned commands are held back, and the result is one of the following:
 
     - the command that marks the hooks as due;
     - an empty list, while some hooks have not reported a result;
-    - the command that aborts the task, if a start hook has failed.
+    - the command that aborts the task, if a hook has failed.
     """
     task = progress.task
     term = round_.state.term
+    no_step_ran = all(run.reason == run_reasons.CONDITION_FALSE for run in progress.runs)
+    plans_first_runs = no_step_ran and any(isinstance(command, PlanRuns) for command in planned_commands)
+    if not plans_first_runs or not _count_hooks(task, HookAt.START):
+        return planned_commands
+    if task.hook_phase is not HookAt.START:
+        return [CallHooks(term, task.id, HookAt.START)]
+    for call in task.hook_calls:
+        if call.failure is not None:
+            reason = StartHookFailed(task.orchestration.hooks[call.hook_index].action.name, call.failure)
+            return [WindDownTask(term, task.id, str(TaskStatus.ABORTED), Explanation.of(ReasonCategory.HOOK, reason))]
+    return planned_commands if _all_hooks_called(task, HookAt.START) else []
+
+
+def plan_end_hooks(round_: PlanningRound, task: Task, evaluation: Evaluation) -> list[Command] | None:
+    """Return the command that marks a task's end hooks as due, an empty list while they run, or None to go on."""
     # The end hooks must run even if no fault was injected, because they may have to undo what a start hook did, such as
     # silencing alerts.
     has_begun = task.started_ms or task.hook_phase is not None
-    finish_command = next((command for command in planned_commands if isinstance(command, FinishTask)), None)
-    no_step_ran = all(run.reason == run_reasons.CONDITION_FALSE for run in progress.runs)
-    if no_step_ran and any(isinstance(command, PlanRuns) for command in planned_commands):
-        hook_phase = HookAt.START
-    elif finish_command is not None and has_begun and not round_.state.halted:
-        hook_phase = HookAt.END
-    else:
-        return planned_commands
-    hook_indexes = [index for index, hook in enumerate(task.orchestration.hooks) if hook_phase in hook.at]
-    if not hook_indexes:
-        return planned_commands
-    if task.hook_phase is not hook_phase:
-        return [
-            CallHooks(term, task.id, hook_phase, Evaluation() if finish_command is None else finish_command.evaluation)
-        ]
-    failure_or_none_by_hook = {call.hook_index: call.failure for call in task.hook_calls if call.phase is hook_phase}
-    for hook_index, failure in failure_or_none_by_hook.items():
-        if hook_phase is HookAt.START and failure is not None:
-            reason = StartHookFailed(task.orchestration.hooks[hook_index].action.name, failure)
-            return [WindDownTask(term, task.id, str(TaskStatus.ABORTED), Explanation.of(ReasonCategory.HOOK, reason))]
+    if not has_begun or round_.state.halted or not _count_hooks(task, HookAt.END):
+        return None
+    if task.hook_phase is not HookAt.END:
+        return [CallHooks(round_.state.term, task.id, HookAt.END, evaluation)]
     timed_out = round_.now_ms - task.hooks_due_ms >= _END_HOOK_TIMEOUT_SECONDS * 1000
-    all_hooks_called = len(failure_or_none_by_hook) == len(hook_indexes)
-    if all_hooks_called or (hook_phase is HookAt.END and timed_out):
-        return planned_commands
-    return []
+    return None if timed_out or _all_hooks_called(task, HookAt.END) else []
+
+
+def _count_hooks(task: Task, phase: HookAt) -> int:
+    return sum(phase in hook.at for hook in task.orchestration.hooks)
+
+
+def _all_hooks_called(task: Task, phase: HookAt) -> bool:
+    return sum(call.phase is phase for call in task.hook_calls) == _count_hooks(task, phase)

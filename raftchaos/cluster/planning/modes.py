@@ -13,7 +13,6 @@ to more nodes in *stages*. To *wind down* a task is to revert its faults and end
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Final
 
@@ -21,9 +20,10 @@ from msgspec.structs import replace
 
 from raftchaos.cluster.planning import capability
 from raftchaos.cluster.planning.conditions import evaluate_condition
+from raftchaos.cluster.planning.ending import plan_ending
+from raftchaos.cluster.planning.planning_round import PlanningRound
 from raftchaos.cluster.state_machine.commands import (
     Command,
-    FinishTask,
     OmitRuns,
     PlanRuns,
     RecordStepEvaluation,
@@ -35,7 +35,6 @@ from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.common.records.record import MAX_INT64
 from raftchaos.common.schema.errors import ExpressionError
 from raftchaos.experiments.evaluation import bisection
-from raftchaos.experiments.evaluation.evaluator import Evaluator
 from raftchaos.experiments.evaluation.recovery import CONFIRMATION_SECONDS
 from raftchaos.experiments.evaluation.verdict import first_failure, late_attempt_harm, step_failure
 from raftchaos.experiments.reasons.execution import ConditionNotEvaluated
@@ -52,18 +51,6 @@ from raftchaos.probes.spec.resolved import ProbePhase
 
 OFFER_TIMEOUT: Final = 8.0
 """The time for which the leader offers a planned run. The run is skipped if no node asks to start it by then."""
-
-
-@dataclass(slots=True)
-class PlanningRound:
-    """The inputs of one round of planning."""
-
-    state: ClusterState
-    now_ms: int
-    runs_per_node: dict[str, int] = field(default_factory=dict)
-    """The number of runs on each node, including those planned in this round."""
-    evaluator: Evaluator = field(default_factory=Evaluator)
-    """The leader's evaluation of the tasks' services."""
 
 
 def next_commands(round_: PlanningRound, progress: Progress) -> list[Command]:
@@ -276,36 +263,31 @@ def plan_finish(round_: PlanningRound, progress: Progress) -> list[Command]:
     task = progress.task
     if not progress.all_ended:
         return []
-    if task.status is TaskStatus.RECOVERING:
-        recovery_is_decided = round_.evaluator.assess_health(task).is_decided
-        return _with_full_evaluation(FinishTask, round_, task) if recovery_is_decided else []
+    if task.status is TaskStatus.RECOVERING and not round_.evaluator.assess_health(task).is_decided:
+        return []
     needs_evaluation = (
         task.may_have_injected and not task.recovering_since_ms and task.final_status in (None, TaskStatus.ABORTED)
     )
     if needs_evaluation and not round_.evaluator.has_samples_until(progress.last_ended_ms):
         return []  # The verdict needs all samples up to the end of the last fault.
-    may_watch_recovery = needs_evaluation and not round_.state.halted
-    orchestration = task.orchestration
-    has_recovery_probes = any(ProbePhase.AFTER in probe.during for probe in orchestration.steady_state)
-    # These assertions are decided only after the faults. `AUDIT` checks that confirmed writes can still be read.
-    has_late_assertions = any(
-        assertion.kind in (AssertionKind.MAX_UNEXPECTED_ANOMALIES, AssertionKind.AUDIT)
-        for assertion in orchestration.assertions
-    )
-    if may_watch_recovery and (has_recovery_probes or has_late_assertions):
-        return _with_full_evaluation(WatchRecovery, round_, task)
-    return _with_full_evaluation(FinishTask, round_, task)
-
-
-def _with_full_evaluation(
-    command_type: type[FinishTask | WatchRecovery], round_: PlanningRound, task: Task
-) -> list[Command]:
-    """Return a command with the evaluation of a task whose runs have ended, or an empty list while that is computed."""
     result = round_.evaluator.evaluate_reach(task)
     if result is None:
-        return []
+        return []  # It is being computed.
     evaluation = replace(round_.evaluator.evaluate(task), dependency_calls=result.dependency_calls, reach=result.reach)
-    return [command_type(round_.state.term, task.id, evaluation)]
+    if needs_evaluation and not round_.state.halted and _checks_recovery(task):
+        return [WatchRecovery(round_.state.term, task.id, evaluation)]
+    return plan_ending(round_, progress, evaluation)
+
+
+def _checks_recovery(task: Task) -> bool:
+    """Return whether a task has probes or assertions that are decided only after its faults."""
+    has_recovery_probes = any(ProbePhase.AFTER in probe.during for probe in task.orchestration.steady_state)
+    # `AUDIT` checks that confirmed writes can still be read.
+    has_late_assertions = any(
+        assertion.kind in (AssertionKind.MAX_UNEXPECTED_ANOMALIES, AssertionKind.AUDIT)
+        for assertion in task.orchestration.assertions
+    )
+    return has_recovery_probes or has_late_assertions
 
 
 def _waits_for_health(round_: PlanningRound, progress: Progress, step: int) -> bool:

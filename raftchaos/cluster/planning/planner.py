@@ -10,20 +10,25 @@ end of a task.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 from raftchaos.cluster.planning import modes, redirects
+from raftchaos.cluster.planning.after_error import plan_after_error
 from raftchaos.cluster.planning.blast_radius import runs_in_blast_radius
-from raftchaos.cluster.planning.hooks import gate_on_hooks
-from raftchaos.cluster.planning.modes import PlanningRound, next_commands, plan_finish, skip_reason
+from raftchaos.cluster.planning.ending import plan_ending
+from raftchaos.cluster.planning.hooks import gate_on_start_hooks
+from raftchaos.cluster.planning.modes import next_commands, plan_finish, skip_reason
+from raftchaos.cluster.planning.planning_round import PlanningRound
 from raftchaos.cluster.state_machine.commands import (
     Command,
-    FinishTask,
     PlanRuns,
     RecordBaselines,
     RecordStepEvaluation,
     SkipRun,
     WindDownTask,
+    decode,
+    encode,
 )
 from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.common.runs import RunStatus
@@ -46,12 +51,23 @@ HALT_COMMIT_TIMEOUT: Final = 5.0
 _EMPTY_EVALUATOR = Evaluator()
 
 
-def plan(state: ClusterState, now_ms: int, evaluator: Evaluator = _EMPTY_EVALUATOR) -> list[Command]:
+ErrorHandler = Callable[[str, Exception], None]
+"""A function that reports an exception, given the ID of the task for which it was raised."""
+
+
+def _raise(task: str, error: Exception) -> None:
+    raise error
+
+
+def plan(
+    state: ClusterState, now_ms: int, evaluator: Evaluator = _EMPTY_EVALUATOR, on_error: ErrorHandler = _raise
+) -> list[Command]:
     """Return the commands that are due, in the order in which to propose them. Each carries the current Raft term.
 
     Args:
         now_ms: The leader's time on the clock of the replicated log.
         evaluator: The leader's evaluation of the tasks' services.
+        on_error: Gets each exception. If it returns, the affected task is ended, and the others continue.
     """
     runs_by_task: dict[str, list[Run]] = {}
     for run in state.runs.values():
@@ -60,19 +76,35 @@ def plan(state: ClusterState, now_ms: int, evaluator: Evaluator = _EMPTY_EVALUAT
     commands: list[Command] = []
     for task_id in sorted(state.tasks):
         progress = Progress(state.tasks[task_id], runs_by_task.get(task_id, []))
-        commands += _plan_task(round_, progress)
+        commands += _plan_task_despite_errors(round_, progress, on_error)
     return commands
+
+
+def _plan_task_despite_errors(round_: PlanningRound, progress: Progress, on_error: ErrorHandler) -> list[Command]:
+    task = progress.task
+    if not round_.evaluator.has_lost_samples(task):
+        try:
+            # The state machine would refuse an invalid command each time, and the task would never end.
+            return [decode(encode(command)) for command in _plan_task(round_, progress)]
+        except Exception as error:  # noqa: BLE001 - `on_error` gets it
+            on_error(task.id, error)
+    try:
+        return plan_after_error(round_, progress)
+    except Exception as error:  # noqa: BLE001 - `on_error` gets it
+        on_error(task.id, error)
+        return []
 
 
 def _plan_task(round_: PlanningRound, progress: Progress) -> list[Command]:
     """Return the next commands for one task, or an empty list if the task has to wait."""
     task = progress.task
-    if task.hook_phase is HookAt.END:
-        return gate_on_hooks(round_, progress, [FinishTask(round_.state.term, task.id, task.evaluation)])
+    is_skipped = not task.targets and task.status is not TaskStatus.PAUSED  # This needs `onNoTargets: skip`.
+    if is_skipped or task.hook_phase is HookAt.END:
+        return plan_ending(round_, progress, task.evaluation)
     if task.redirect is not None and task.redirect.ending_since_ms:
-        return gate_on_hooks(round_, progress, redirects.plan_end(round_, progress, task.redirect))
+        return redirects.plan_end(round_, progress, task.redirect)
     if task.status in (TaskStatus.REVERTING, TaskStatus.RECOVERING):
-        return gate_on_hooks(round_, progress, redirects.gate_on_end(progress, plan_finish(round_, progress)))
+        return plan_finish(round_, progress)
     if round_.now_ms >= task.deadline_ms:
         return [_wind_down(round_, task, TaskStatus.FAILED, _explain_deadline(round_, progress))]
     if task.status in (TaskStatus.PAUSED, TaskStatus.AWAITING_APPROVAL):
@@ -104,7 +136,7 @@ def _plan_steps(round_: PlanningRound, progress: Progress) -> list[Command]:
     if breach:
         return [_wind_down(round_, task, TaskStatus.ABORTED, breach.extended(progress.rollout_position))]
     commands = _plan_skips(round_, task, progress.runs) + next_commands(round_, progress)
-    commands = gate_on_hooks(round_, progress, redirects.gate_on_end(progress, commands))
+    commands = gate_on_start_hooks(round_, progress, commands)
     return _gate_on_baselines(round_, task, redirects.gate_on_start(round_, progress, commands))
 
 

@@ -13,11 +13,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.cluster.planning.modes import PlanningRound
+from raftchaos.cluster.planning.ending import plan_ending
+from raftchaos.cluster.planning.planning_round import PlanningRound
 from raftchaos.cluster.state_machine.commands import (
     Command,
-    EndRedirects,
-    FinishTask,
     PlanRedirects,
     PlanRuns,
     RecordSwitch,
@@ -133,14 +132,6 @@ def _plan_second_attempts(round_: PlanningRound, progress: Progress, late_runs: 
     return [WindDownTask(round_.state.term, task.id, str(TaskStatus.FAILED), explanation)]
 
 
-def gate_on_end(progress: Progress, commands: list[Command]) -> list[Command]:
-    """Return a task's planned commands, unless they finish it, in which case its redirects have to end first."""
-    for command in commands:
-        if isinstance(command, FinishTask) and progress.task.redirect is not None:
-            return [EndRedirects(command.term, command.id, command.evaluation)]
-    return commands
-
-
 def plan_end(round_: PlanningRound, progress: Progress, state: RedirectState) -> list[Command]:
     """Return the next commands for a task whose redirects are ending, or an empty list while it waits."""
     task = progress.task
@@ -149,7 +140,7 @@ def plan_end(round_: PlanningRound, progress: Progress, state: RedirectState) ->
     has_verdict = not task.awaits_verdict or round_.state.halted or task.evaluation.recovery_failure
     if state.end is None and not has_verdict:
         return _plan_switch_outcome(round_, progress, at_end=True)
-    return [FinishTask(round_.state.term, task.id, task.evaluation)]
+    return plan_ending(round_, progress, task.evaluation)
 
 
 def _plan_switch_outcome(round_: PlanningRound, progress: Progress, *, at_end: bool) -> list[Command]:

@@ -27,6 +27,7 @@ from msgspec import Raw, Struct, field
 
 from raftchaos.analytics.spec.objective import Objective
 from raftchaos.cluster.state_machine.objectives import ObjectiveAccess
+from raftchaos.cluster.state_machine.task_summary import FinishedTask
 from raftchaos.common.errors import RaftchaosError, UsageError
 from raftchaos.common.identity.callers import Caller
 from raftchaos.common.identity.roles import ASSIGNABLE_ROLES
@@ -314,11 +315,13 @@ class HookCalled(Command, frozen=True):
 
 
 class FinishTask(LeaderCommand, frozen=True):
-    """Finish a task after all its runs have ended: set its final status, and derive its verdict from `evaluation`."""
+    """Move a task whose runs have all ended to the history, with the verdict that the leader has computed."""
 
     id: str
-    evaluation: Evaluation = Evaluation()
-    """The leader's final evaluation of the service."""
+    revision: Count
+    """The revision of the task from which the summary was computed. The command is refused if there is a later one."""
+    summary: FinishedTask
+    """The task's final status, verdict and details. Its `ended_ms` is replaced by the time of the log entry."""
 
 
 class StartRun(Command, frozen=True):

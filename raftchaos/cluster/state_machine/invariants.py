@@ -84,6 +84,8 @@ def _check_references(state: ClusterState) -> Iterator[str]:
             yield f"the run {key} is on {run.node}, which is not a target"
         elif key.node != ANY_NODE and key.node != run.node:
             yield f"the run {key} is on {run.node}, not on the node in its id"
+    for task_id in sorted(state.task_revisions.keys() - state.tasks.keys()):
+        yield f"the task {task_id} has a revision, but is not unfinished"
     for key in sorted(state.unreverted_runs):
         record = state.unreverted_runs[key]
         run = record.run

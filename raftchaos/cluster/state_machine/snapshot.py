@@ -12,8 +12,7 @@ import hashlib
 from collections.abc import Iterable, Mapping
 from typing import Annotated, Any, Final, NamedTuple
 
-from msgspec import Meta, Struct
-from msgspec.structs import replace
+from msgspec import Meta, Struct, field
 
 from raftchaos.cluster.state_machine import task_summary
 from raftchaos.cluster.state_machine.access import Access, ApiToken, JoinToken, NodeIdentity, TrustedAuthority
@@ -116,6 +115,7 @@ class _StoredSnapshot(Record, frozen=True, array_like=True):
     schedules: tuple[Schedule, ...] = ()
     freezes: tuple[Freeze, ...] = ()
     objectives: tuple[StoredObjective, ...] = ()
+    task_revisions: _Counts = field(default_factory=dict)
 
 
 def pack(snapshot: Snapshot) -> bytes:
@@ -157,6 +157,7 @@ def pack(snapshot: Snapshot) -> bytes:
             schedules=_values_sorted_by_key(state.schedules),
             freezes=_values_sorted_by_key(state.freezes),
             objectives=_values_sorted_by_key(state.objectives),
+            task_revisions=state.task_revisions,
         )
     )
 
@@ -190,10 +191,7 @@ def unpack(data: bytes) -> Snapshot:
             hint=UPGRADE_HINT if header.version > VERSION else EARLIER_BUILD_HINT,
         )
     try:
-        stored = unpack_record(data, _StoredSnapshot)
-        if header.version != VERSION:
-            stored = replace(stored, finished=tuple(map(task_summary.encode_again, stored.finished)))
-        snapshot = _from_stored(stored)
+        snapshot = _from_stored(unpack_record(data, _StoredSnapshot))
     except ValueError as error:
         if header.version != VERSION:  # A release may have kept tasks of a development build, which no longer fit.
             message = f"cannot convert a snapshot of version {header.version}: {error}"
@@ -245,6 +243,7 @@ def _from_stored(stored: _StoredSnapshot) -> Snapshot:
         schedules=_index_by("name", stored.schedules),
         freezes=_index_by("id", stored.freezes),
         objectives=_index_by("name", stored.objectives),
+        task_revisions=stored.task_revisions,
     )
     requests = ResultCache(stored.older_results, stored.younger_results)
     return Snapshot(stored.applied_index, state, requests, stored.last_audited_index, stored.wall_ms)

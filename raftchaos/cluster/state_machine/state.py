@@ -32,6 +32,8 @@ class HaltRecord(Record, frozen=True):
 class ClusterState(ExecutionState, frozen=True):
     """Everything that the peers agree on."""
 
+    task_revisions: dict[str, int] = field(default_factory=dict)
+    """For each unfinished task, the log index of the last command that changed the task or one of its runs."""
     retired_task_hashes: dict[bytes, None] = field(default_factory=dict)
     """The hashed IDs of the tasks that were evicted from `finished_tasks`, as an ordered set with the oldest first.
 
@@ -62,3 +64,7 @@ class ClusterState(ExecutionState, frozen=True):
     def halted(self) -> bool:
         """Whether a halt is in effect, in which case no task or run may start."""
         return bool(self.halts)
+
+    def revision_of(self, task: str) -> int:
+        """Return the revision of an unfinished task, or 0 if no entry of this cluster's log has changed the task."""
+        return self.task_revisions.get(task, 0)

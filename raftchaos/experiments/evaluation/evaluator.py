@@ -151,6 +151,10 @@ class Evaluator:
         """Return whether the nodes have reported their clients' traffic up to this time, or the wait has timed out."""
         return True
 
+    def has_lost_samples(self, task: Task) -> bool:
+        """Return whether an error has destroyed samples of a task, which can then no longer be evaluated."""
+        return False
+
     def response_baselines(self, task: Task) -> TaskBaselines | None:
         """Return the shapes of the good HTTP responses so far, or None if there are none."""
         return None
@@ -171,9 +175,19 @@ class Evaluator:
 class SteadyStateEvaluator(Evaluator):
     """The evaluator of a leader, which tracks the probes of all tasks and the traffic of their clients."""
 
-    def __init__(self, start_analysis: Callable[[ReachAnalysis], None] = ReachAnalysis.run) -> None:
-        """Create an evaluator without samples. `start_analysis` must run the analysis, either at once or later."""
+    def __init__(
+        self,
+        start_analysis: Callable[[ReachAnalysis], None] = ReachAnalysis.run,
+        tasks_with_lost_samples: Collection[str] = (),
+    ) -> None:
+        """Create an evaluator without samples.
+
+        Args:
+            start_analysis: Runs an analysis, either at once or later.
+            tasks_with_lost_samples: The IDs of the tasks whose samples only an earlier evaluator has received.
+        """
         self._start_analysis = start_analysis
+        self._tasks_with_lost_samples = tasks_with_lost_samples
         self._monitors: dict[str, TaskMonitor] = {}
         self._clients: dict[str | None, ClientTraffic] = {None: ClientTraffic()}
         """The traffic of each task's loads, keyed by task ID. The key None holds the traffic through the proxies."""
@@ -186,6 +200,8 @@ class SteadyStateEvaluator(Evaluator):
     def on_samples(self, now_ms: int, state: ExecutionState, node: str, samples: Iterable[TaskSample]) -> None:
         """Record new samples of a node, which must be in their original order."""
         for task_sample in samples:
+            if task_sample.task in self._tasks_with_lost_samples:
+                continue
             task = state.tasks.get(task_sample.task)
             if (host_load := task_sample.sample.host_load) is not None:
                 self._host_load.add(node, task_sample.sample.at_ms, host_load)
@@ -377,6 +393,9 @@ class SteadyStateEvaluator(Evaluator):
             traffic.has_samples_until(nodes, until_ms) for traffic in self._clients.values()
         )
 
+    def has_lost_samples(self, task: Task) -> bool:
+        return task.id in self._tasks_with_lost_samples
+
     def response_baselines(self, task: Task) -> TaskBaselines | None:
         return self._monitor_for(task).baselines.baselines()
 
@@ -443,6 +462,8 @@ class SteadyStateEvaluator(Evaluator):
             analysis = ReachAnalysis(monitor.reach.copy(), task, runs, self._state.nodes)
             monitor.reach_analysis = analysis
             self._start_analysis(analysis)
+        if analysis.error is not None:
+            raise analysis.error
         return analysis.result
 
     def _evaluate_assertions(

@@ -498,10 +498,15 @@ class ReachAnalysis:
     nodes: Mapping[str, Node]
     result: ReachResult | None = None
     """None until `run` has finished."""
+    error: Exception | None = None
+    """The exception that took the place of the result, if any."""
 
     def run(self) -> None:
         """Compute `result`. This can take seconds."""
-        self.result = self.evaluator.evaluate(self.task, self.runs, self.nodes)
+        try:
+            self.result = self.evaluator.evaluate(self.task, self.runs, self.nodes)
+        except Exception as error:  # noqa: BLE001 - the thread that asks for the result raises it
+            self.error = error
 
 
 def _dependency_names(injected: _InjectedFault) -> NameSample:

@@ -64,7 +64,13 @@ class EndHookFailed(BaseReason, frozen=True):
     failure: ProbeFailure
 
 
-ExecutionFailure = StepFailed | FaultNotReverted | ConditionNotEvaluated | StartHookFailed | EndHookFailed
+class EvaluationFailed(BaseReason, frozen=True):
+    """The leader could not evaluate the task, because of a bug in raftchaos. The leader's log has the details."""
+
+
+ExecutionFailure = (
+    StepFailed | FaultNotReverted | ConditionNotEvaluated | StartHookFailed | EndHookFailed | EvaluationFailed
+)
 """Any failure to carry out the experiment."""
 
 

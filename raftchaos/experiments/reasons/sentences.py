@@ -618,6 +618,8 @@ def _execution_failure(reason: execution.ExecutionFailure, plain: bool) -> str:
             return f"the fault of {run} on {node} could not be reverted: {_run_reason(run_reason, plain)}"
         case execution.ConditionNotEvaluated(step, error):
             return f"it is unknown whether the step {_quoted(step)} should run: {error}"
+        case execution.EvaluationFailed():
+            return "a bug in raftchaos stopped the evaluation; please report it with the leader's log"
         case execution.StartHookFailed(hook, failure):
             return f"{_quoted(hook)} failed, so no fault was injected: {describe_failure(failure)}"
         case execution.EndHookFailed(hook, failure):

@@ -21,7 +21,7 @@ class ExecutionState(Struct, frozen=True):
     finished_tasks: dict[str, bytes] = field(default_factory=dict)
     """The summaries of the finished tasks by ID, oldest first.
 
-    Each summary is encoded by `raftchaos.cluster.state_machine.task_summary.summarize`.
+    Each summary is an encoded `raftchaos.cluster.state_machine.task_summary.FinishedTask`.
     """
     unreverted_runs: dict[RunId, UnrevertedRun] = field(default_factory=dict)
     """The runs that have ended without a confirmed revert, including those of finished tasks and of removed nodes."""

@@ -57,6 +57,8 @@ def assigned_nodes(
         placement: Where the probe or load is configured to run.
         preferred_nodes: The nodes that are known to have access. A single node is chosen among them if possible.
     """
+    if not task.targets:  # The task is skipped, and only waits for the leader to finish it.
+        return []
     eligible_nodes = sorted(
         name
         for name, node in nodes.items()

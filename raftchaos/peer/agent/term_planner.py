@@ -6,6 +6,8 @@ safe, because the state machine checks every command against the state and the t
 
 The slowest part of a verdict, the `ReachAnalysis`, has a second thread. The planner meanwhile keeps watching the other
 tasks, so a breach never has to wait for another task's verdict before its faults are reverted.
+
+An exception in the evaluation is logged, and ends the tasks that it concerns (see `planning.after_error`).
 """
 
 from __future__ import annotations
@@ -14,6 +16,7 @@ import logging
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
+from raftchaos.cluster.planning.planner import ErrorHandler
 from raftchaos.cluster.state_machine.commands import Command, encode
 from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.common.system.threads import ComputeThread
@@ -28,8 +31,8 @@ MAX_QUEUED_SAMPLE_BYTES: Final = 32 * 1024 * 1024
 _PLANNING_THREAD: Final = ComputeThread("planning")
 _VERDICT_THREAD: Final = ComputeThread("verdicts")
 
-Planner = Callable[[ClusterState, int, Evaluator], list[Command]]
-"""A function that returns the commands that are due, given the state, the time in ms, and the evaluator."""
+Planner = Callable[[ClusterState, int, Evaluator, ErrorHandler], list[Command]]
+"""A function like `raftchaos.cluster.planning.planner.plan`, which returns the commands that are due."""
 
 
 class ReceivedSamples(NamedTuple):
@@ -51,9 +54,10 @@ class TermPlanner:
         self._queued_samples: list[ReceivedSamples] = []
         self._queued_bytes = 0
         self._queued_analyses: dict[str, ReachAnalysis] = {}  # By task.
-        # These two belong to the planning thread.
+        # These belong to the planning thread.
         self._new_analyses: list[ReachAnalysis] = []
         self._evaluator = SteadyStateEvaluator(start_analysis=self._new_analyses.append)
+        self._logged_errors: set[tuple[str, type[Exception]]] = set()
 
     @property
     def has_queued_analyses(self) -> bool:
@@ -86,6 +90,18 @@ class TermPlanner:
         self, queued_samples: list[ReceivedSamples], state: ClusterState, now_ms: int
     ) -> tuple[list[bytes], list[ReachAnalysis]]:
         """Return the encoded commands that are due, and the analyses that other commands wait for."""
+        try:
+            self._update_evaluator(queued_samples, state, now_ms)
+        except Exception as error:  # noqa: BLE001 - a bug in the evaluation must not stop one leader after another
+            self._log_error("the samples", error)
+            # It is unknown which samples the evaluator has missed, and any of them could have shown a failure.
+            self._evaluator = SteadyStateEvaluator(self._new_analyses.append, frozenset(state.tasks))
+        commands = [encode(command) for command in self._plan(state, now_ms, self._evaluator, self._log_error)]
+        analyses = self._new_analyses.copy()
+        self._new_analyses.clear()
+        return commands, analyses
+
+    def _update_evaluator(self, queued_samples: list[ReceivedSamples], state: ClusterState, now_ms: int) -> None:
         for received in queued_samples:
             try:
                 samples = received.batch.decode_samples()[received.duplicate_count :]
@@ -94,7 +110,9 @@ class TermPlanner:
             else:
                 self._evaluator.on_samples(received.at_ms, received.state, received.node, samples)
         self._evaluator.update(now_ms, state)
-        commands = [encode(command) for command in self._plan(state, now_ms, self._evaluator)]
-        analyses = self._new_analyses.copy()
-        self._new_analyses.clear()
-        return commands, analyses
+
+    def _log_error(self, subject: str, error: Exception) -> None:
+        """Log an exception, unless an earlier round has logged one of its type for the same subject."""
+        if (subject, type(error)) not in self._logged_errors:
+            self._logged_errors.add((subject, type(error)))
+            LOGGER.error("a bug in raftchaos: could not evaluate %s", subject, exc_info=error)

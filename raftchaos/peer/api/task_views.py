@@ -13,14 +13,9 @@ from collections.abc import Iterator, Sequence
 from msgspec.structs import asdict, replace
 
 from raftchaos.cluster.planning.estimate import completed_fraction, current_step
+from raftchaos.cluster.planning.summarizing import NOT_REACHED, full_summary, worst_status
 from raftchaos.cluster.state_machine.state import ClusterState
-from raftchaos.cluster.state_machine.task_summary import (
-    NOT_REACHED,
-    FinishedTask,
-    decode_summary,
-    full_summary,
-    worst_status,
-)
+from raftchaos.cluster.state_machine.task_summary import FinishedTask, decode_summary
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
 from raftchaos.cluster.task_records.task_history import TaskWithRuns
 from raftchaos.common.errors import NotFound, UsageError
@@ -222,7 +217,7 @@ def _summary_row(task: FinishedTask) -> TaskRow:
         status=task.status,
         final_status=task.status,
         verdict=task.verdict,
-        reason=task.reason,
+        reason=describe_explanation(task.explanation),
         reason_category=task.explanation.category,
         reasons=tuple(map(reason_view, task.explanation.reasons)),
         targets=tuple(task.nodes),

@@ -1,7 +1,7 @@
 """Check the replicated state after every applied command.
 
-The state is valid (G5 and G7 in the registry) and equal on all peers (G8). No run is granted twice (G3), and no
-schedule fires twice for the same instant.
+The state is valid (G5 and G7 in the registry) and equal on all peers (G8). No run is granted twice (G3), no
+schedule fires twice for the same instant, and a stored verdict is that of the state in which it is stored.
 """
 
 from __future__ import annotations
@@ -13,16 +13,17 @@ from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine.invariants import check
 from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.common.errors import RaftchaosError
-from raftchaos.common.records.record import to_plain
+from raftchaos.common.records.record import pack, to_plain
 from raftchaos.experiments.reasons.sentences import describe, describe_explanation
 from raftchaos.experiments.state.statuses import ConcurrencyPolicy, CoordinationMode
+from tests.support.core.state_machine_driver import finish_command
 
 if TYPE_CHECKING:
     from tests.simulation.cluster import Cluster
     from tests.simulation.peer import PeerProcess
 
 HASH_EVERY = 7
-UNTRACED_FIELDS = ("orchestration", "directory", "term", "evaluation")
+UNTRACED_FIELDS = ("orchestration", "directory", "term", "evaluation", "revision", "summary")
 
 
 class StateCheck:
@@ -76,8 +77,18 @@ class StateCheck:
             first_index = self._granted.setdefault(command.run, entry.index)
             if first_index != entry.index:
                 self._world.violated("G3", f"{command.run} was granted at {first_index} and {entry.index}")
+        if isinstance(command, c.FinishTask) and result.get("ok") and not result.get("repeated"):
+            self._check_verdict_is_current(peer.state.previous_state, command)
         self._check_schedules(command, result)
         self._world.note("log", f"{entry.index}: {_format_command(command, result)}")
+
+    def _check_verdict_is_current(self, state: ClusterState, command: c.FinishTask) -> None:
+        """Check that a verdict follows from the state just before its entry, whichever state the leader has seen."""
+        current = finish_command(state, command.id, command.summary.evaluation).summary
+        stored = command.summary
+        is_complete = not stored.omitted_details  # Otherwise the evaluation may lack what the verdict was based on.
+        if stored.status is not current.status or (is_complete and pack(stored) != pack(current)):
+            self._world.violated("VERDICT", f"{command.id} has the summary {stored}, expected {current}")
 
     def _check_schedules(self, command: c.Command, result: dict[str, Any]) -> None:
         # A user who got no response may save the schedule again. Its task then has the same ID.
@@ -100,7 +111,7 @@ def _format_command(command: c.Command, result: dict[str, Any]) -> str:
     if isinstance(command, c.RegisterNode):
         fields = {"node": command.name, "incarnation": command.incarnation}
     if isinstance(command, c.FinishTask):
-        fields["evaluation"] = to_plain(command.evaluation)
+        fields["evaluation"] = to_plain(command.summary.evaluation)
     if isinstance(command, c.WindDownTask):
         fields["reason"] = describe_explanation(fields.pop("explanation"))
     if isinstance(command, c.RecordStepEvaluation):

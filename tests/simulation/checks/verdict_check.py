@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from raftchaos.cluster.state_machine.task_summary import decode_summary
 from raftchaos.common import limits
 from raftchaos.common.verdict import Verdict
+from raftchaos.experiments.reasons.sentences import describe_explanation
 from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus
 from tests.simulation.service import PROBE, PROBE_INTERVAL_SECONDS
 
@@ -55,7 +56,6 @@ class VerdictCheck:
         min_unhealthy_seconds = (PROBE.failure_threshold - 1) * PROBE_INTERVAL_SECONDS * 0.9
         unhealthy_seconds = service.longest_period(started_at, self._cluster.world.now, healthy=False)
         if breached and unhealthy_seconds < min_unhealthy_seconds:
-            message = (
-                f"{name} ended for {summary.reason}, and its service was sick for {unhealthy_seconds:.1f} s at most"
-            )
+            reason = describe_explanation(summary.explanation)
+            message = f"{name} ended for {reason}, and its service was sick for {unhealthy_seconds:.1f} s at most"
             self._cluster.world.violated("VERDICT", message)

@@ -110,7 +110,7 @@ def peer_context(log: FaultyReplica, incarnation: int = 1, clock: VirtualClock |
 class LeasePeer:
     """The lease renewer, the leader role and the registration of one peer."""
 
-    def __init__(self, cluster: LeaseCluster, name: str, plan: Planner = lambda _state, _now_ms, _health: []) -> None:
+    def __init__(self, cluster: LeaseCluster, name: str, plan: Planner = lambda *_: []) -> None:
         self.name = name
         self.log = cluster.logs[name]
         self.clock = VirtualClock(1000.0 + 100 * len(name))

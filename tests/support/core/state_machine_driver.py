@@ -9,19 +9,24 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
+from raftchaos.cluster.planning.ending import summarize
 from raftchaos.cluster.planning.planner import plan
 from raftchaos.cluster.replicated_log import CommittedEntry
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine.invariants import check
 from raftchaos.cluster.state_machine.machine import ReplicatedState
+from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.cluster.state_machine.task_summary import FinishedTask, decode_summary
 from raftchaos.common.identity.callers import Caller
 from raftchaos.common.node_selection import TargetRule
+from raftchaos.common.records.record import MAX_INT64
 from raftchaos.common.runs import RunId, RunStatus
 from raftchaos.experiments.evaluation.evaluator import SteadyStateEvaluator
 from raftchaos.experiments.evaluation.samples import AssertionSource, ProbeSample, ProbeSource, SampleSource, TaskSample
+from raftchaos.experiments.state.evaluation import Evaluation
 from raftchaos.experiments.state.nodes import NodeStatus
 from raftchaos.experiments.state.probe_assignment import assigned_nodes
+from raftchaos.experiments.state.progress import Progress
 from raftchaos.experiments.state.resolved import ResolvedOrchestration, SafetyLimits
 from raftchaos.experiments.state.runs import ANY_NODE, Run
 from raftchaos.experiments.state.statuses import CoordinationMode
@@ -65,6 +70,13 @@ def orchestration(mode: str = "parallel", *steps: ResolvedStep, **changes: Any) 
     return ResolvedOrchestration(**{**values, **changes})
 
 
+def finish_command(state: ClusterState, task: str, evaluation: Evaluation | None = None) -> c.FinishTask:
+    """Return the command with which the leader would finish a task in this state."""
+    progress = Progress(state.tasks[task], state.runs_of(task) + state.redirects_of(task))
+    summary = summarize(progress, evaluation or Evaluation(), MAX_INT64)
+    return c.FinishTask(state.term, task, state.revision_of(task), summary)
+
+
 @dataclass
 class SimulatedNode:
     """The local state and the behavior of a simulated node."""
@@ -102,6 +114,7 @@ class StateMachineDriver:
         self.activated_runs: list[RunId] = []
         self.lines: list[str] = []
         self.services = SteadyStateEvaluator()
+        self.planner: Callable[..., list[c.Command]] = plan
         self.metric_readings: dict[str, MetricReading] = {}
         """The reading that accompanies the results of a probe, by its name."""
         self.answers: dict[str, tuple[int, int]] = {}
@@ -204,8 +217,8 @@ class StateMachineDriver:
     def plan(self) -> int:
         """Run the planner once, assert that its commands are accepted, and return their number."""
         self.services.update(self.now_ms, self.state)
-        planned_commands = plan(self.state, self.now_ms, self.services)
-        assert planned_commands == plan(self.state, self.now_ms, self.services)
+        planned_commands = self.planner(self.state, self.now_ms, self.services)
+        assert planned_commands == self.planner(self.state, self.now_ms, self.services)
         for command in planned_commands:
             self.must(command)
         return len(planned_commands)

@@ -31,6 +31,7 @@ from raftchaos.experiments.validation.loader import parse_submission
 from raftchaos.monitoring.metrics.source import ProcessUsage
 from raftchaos.monitoring.peer_health import DriftReport, PeerHealth
 from raftchaos.probes.traffic.traffic_totals import TrafficTotals
+from tests.support.core.state_machine_driver import finish_command
 
 TERM = 4
 NOW_MS = 1_700_000_000_000
@@ -153,7 +154,7 @@ def large_cluster_source(nodes: int, tasks: int, running: int) -> FakeMetricsSou
     for number in range(min(tasks - running, 200)):
         source.submit(f"ended-{number}")
         source.do(commands.CancelTask(f"ended-{number}"))
-        source.do(commands.FinishTask(TERM, f"ended-{number}"))
+        source.do(finish_command(source.state, f"ended-{number}"))
     state = source.machine.state
     template_node = state.nodes["node-1"]
     names = [f"node-{number}" for number in range(1, nodes + 1)]

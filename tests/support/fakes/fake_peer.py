@@ -50,6 +50,7 @@ from raftchaos.peer.discovery import Discovery
 from raftchaos.peer.objectives.collector import uncollected_states
 from raftchaos.probes.traffic.traffic_totals import TrafficTotals
 from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
+from tests.support.core.state_machine_driver import finish_command
 
 TERM = 3
 DIRECTORY = "d" * 32
@@ -79,6 +80,10 @@ class SharedLog:
                     version=VERSION,
                 )
             )
+
+    def newest_state(self) -> ClusterState:
+        """Return the state after all commands, which a lagging peer does not have."""
+        return max(self.peers, key=lambda peer: peer.machine.applied_index).machine.state
 
     def append(self, command: Command) -> None:
         self.now_ms += 10
@@ -488,7 +493,7 @@ class TaskDriver:
         self._log.append(commands.RunFinished(run, node, 1, status, "", [{"affected": affected, "requests": affected}]))
 
     def finish(self) -> None:
-        self._log.append(commands.FinishTask(TERM, self._task))
+        self._log.append(finish_command(self._log.newest_state(), self._task))
 
 
 @dataclass

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from raftchaos.cluster.state_machine.task_summary import full_summary
+from raftchaos.cluster.planning.summarizing import full_summary
 from raftchaos.cluster.task_records.task_history import RecordedOperation, TaskWithRuns, build_record
 from raftchaos.common.counters.histogram import LogHistogram
 from raftchaos.common.runs import RunId, RunStatus

@@ -10,6 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from raftchaos.analytics.results.views import Anomaly, AnomalyType
+from raftchaos.cluster.planning.ending import summarize
 from raftchaos.cluster.state_machine import task_summary
 from raftchaos.cluster.task_records.client_traffic import TrafficSecond, TrafficSelector
 from raftchaos.cluster.task_records.task_history import TaskRecord, TaskWithRuns, build_record
@@ -18,7 +19,6 @@ from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.records.record import pack
 from raftchaos.common.runs import RunId, RunStatus
 from raftchaos.experiments.evaluation.samples import ProbeSample, ProbeSource, TaskSample
-from raftchaos.experiments.evaluation.verdict import conclude
 from raftchaos.experiments.reasons.assertions import SuccessRate
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.observations import FailedChecks, FailedRequests, ProbeCouldNotRun, TooManyErrors
@@ -146,9 +146,7 @@ def _finish_task(
     """Return the end time and the summary of a task."""
     ended_ms = START_MS + (44 + last_step_seconds) * 1000
     progress = Progress(finished_task, list(_runs(finished_task, last_step_seconds)))
-    return ended_ms, task_summary.decode_summary(
-        task_summary.summarize(progress, conclude(progress, evaluation), evaluation, ended_ms)
-    )
+    return ended_ms, task_summary.decode_summary(pack(summarize(progress, evaluation, ended_ms)))
 
 
 def _report(

@@ -340,6 +340,10 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         "the fault of t/1/0/n1/1 on n1 could not be reverted: stuck",
     ),
     (execution.ConditionNotEvaluated("then", "no value"), "it is unknown whether the step 'then' should run: no value"),
+    (
+        execution.EvaluationFailed(),
+        "a bug in raftchaos stopped the evaluation; please report it with the leader's log",
+    ),
     (execution.StartHookFailed("warm", STATUS_503), f"'warm' failed, so no fault was injected: {FAILURE}"),
     (execution.EndHookFailed("mark", STATUS_503), f"the end hook 'mark' failed: {FAILURE}"),
     (execution.NoNodeMatched(), "no node matched"),

@@ -13,6 +13,8 @@ from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.common.counters.interface import Meter
 from raftchaos.common.events import Event, EventType
 from raftchaos.common.system import logs
+from raftchaos.experiments.reasons.execution import HaltRequested
+from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.monitoring.live_events import LiveEvents
 
 BY = {"name": "ops", "role": "operator", "address": "10.0.0.7", "authMethod": "token:abc"}
@@ -60,6 +62,12 @@ def test_an_event_is_a_line(log_output: io.StringIO, event: Event, line: str) ->
     (entry,) = map(json.loads, log_output.getvalue().splitlines())
     assert entry["message"] == line
     assert entry.get("task", "") == event.task
+
+
+def test_the_reason_of_a_task_is_logged_as_text(log_output: io.StringIO) -> None:
+    data = {"to": "reverting", "reason": Explanation.of(None, HaltRequested("smoke"))}
+    LiveEvents(Meter()).on_event(Event(9, 0, EventType.TASK_STATUS, 5, "t", data=data), ClusterState())
+    assert json.loads(log_output.getvalue())["message"] == "taskStatus to=reverting reason='halted: smoke'"
 
 
 def test_run_status_events_are_not_logged_cluster_wide(log_output: io.StringIO) -> None:

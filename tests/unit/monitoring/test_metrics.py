@@ -35,6 +35,7 @@ from raftchaos.monitoring.peer_health import DriftReport
 from raftchaos.probes.traffic.operations import Operation
 from raftchaos.probes.traffic.traffic_totals import TrafficTotals
 from tests.support.analytics.insights import WARNING
+from tests.support.core.state_machine_driver import finish_command
 from tests.support.fakes.fake_metrics_source import NOW_MS, TERM, FakeMetricsSource, FixedClock, large_cluster_source
 from tests.support.requirements import require_programs
 from tests.support.sample_objectives import objective
@@ -166,7 +167,7 @@ def test_a_running_task_shows_its_step_and_progress(source: FakeMetricsSource, m
 def test_an_ended_task_counts_by_its_result(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
     source.submit("t-1", mode="sequential")
     source.do(commands.CancelTask("t-1"))
-    source.do(commands.FinishTask(TERM, "t-1"))
+    source.do(finish_command(source.state, "t-1"))
     samples = scrape(metrics)
     assert samples[key("raftchaos_task_completed_total", result="cancelled", mode="sequential")] == 1
     assert samples[key("raftchaos_task_status", task="t-1", status="cancelled")] == 1
@@ -178,7 +179,7 @@ def test_series_of_tasks_are_bounded(source: FakeMetricsSource, metrics: Metrics
     for number in range(limits.MAX_TASK_SERIES + 20):
         source.submit(f"t-{number}")
         source.do(commands.CancelTask(f"t-{number}"))
-        source.do(commands.FinishTask(TERM, f"t-{number}"))
+        source.do(finish_command(source.state, f"t-{number}"))
     for number in range(30):
         source.submit(f"u-{number}")
     samples = scrape(metrics)
@@ -429,7 +430,7 @@ def test_tasks_and_steps_are_timed_from_their_events(
     deliver_events()
     source.do(commands.CancelTask("t-1"), at_ms=NOW_MS + 9_000)
     deliver_events()
-    source.do(commands.FinishTask(TERM, "t-1"), at_ms=NOW_MS + 20_000)
+    source.do(finish_command(source.state, "t-1"), at_ms=NOW_MS + 20_000)
     deliver_events()
     samples = scrape(metrics)
     assert samples[key("raftchaos_failed_steps_total")] == 1

@@ -115,6 +115,7 @@ def apply(state: ClusterState, command: Command, context: EntryContext) -> Apply
     if refusal is not None:
         return ApplyOutcome(state, refusal, ())
     result = HANDLERS[type(command)](transaction, command)
+    transaction.update_task_revisions()
     objectives.reassign(transaction)
     outbox.enqueue_notices(transaction)
     return ApplyOutcome(transaction.commit(), result, tuple(transaction.events))

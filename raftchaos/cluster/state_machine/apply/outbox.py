@@ -15,18 +15,16 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from raftchaos.cluster.state_machine import task_summary
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
 from raftchaos.cluster.state_machine.commands import NoticesDelivered
 from raftchaos.cluster.state_machine.notices import Notice, NoticeKind
 from raftchaos.cluster.state_machine.results import CommandResult, ok
-from raftchaos.cluster.state_machine.truncation import abridge_explanation
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
 from raftchaos.common import limits
 from raftchaos.common.events import Event, EventType
 from raftchaos.common.runs import RunStatus
 from raftchaos.common.schema.reason import NameSample
-from raftchaos.common.text import clip, shorten_message
+from raftchaos.common.text import clip
 from raftchaos.experiments.results.unconfirmed import left_behind, node_names
 from raftchaos.experiments.state.nodes import Node
 
@@ -52,12 +50,8 @@ def enqueue_notices(transaction: Transaction) -> None:
     for event, kind in important_events:
         notice = _build_notice(event, kind, names)
         if kind is NoticeKind.VERDICT:
-            explanation = task_summary.decode_summary(transaction.finished_tasks[event.task]).explanation
-            notice = replace(
-                notice,
-                explanation=abridge_explanation(explanation),
-                unconfirmed_nodes=_unconfirmed_nodes(transaction, event.task),
-            )
+            unconfirmed_nodes = _unconfirmed_nodes(transaction, event.task)
+            notice = replace(notice, explanation=event.data["reason"], unconfirmed_nodes=unconfirmed_nodes)
         transaction.notices.put(notice.id, notice)
     while len(transaction.notices) > limits.MAX_PENDING_NOTICES:
         transaction.notices.drop(next(iter(transaction.notices)))
@@ -109,10 +103,8 @@ def _unconfirmed_nodes(transaction: Transaction, task: str) -> NameSample | None
 
 
 def _build_notice(event: Event, kind: NoticeKind, names: tuple[str, ...]) -> Notice:
+    """Return the notice of an event. Its reason is already in the state, so it is short enough to be copied."""
     data = event.data
-    # The reason in a verdict event is generated text whose wording may differ between releases of raftchaos. It is left
-    # out, because the replicated state must be identical on all nodes.
-    reason = "" if kind is NoticeKind.VERDICT else str(data["reason"])
     return Notice(
         id=f"{event.index}-{event.number}",
         kind=str(kind),
@@ -122,7 +114,7 @@ def _build_notice(event: Event, kind: NoticeKind, names: tuple[str, ...]) -> Not
         node=event.node,
         status="" if kind is NoticeKind.HALTED else str(data["to"]),
         verdict=str(data.get("verdict", "")),
-        reason=shorten_message(reason, limits.MAX_REASON_LENGTH),
+        reason="" if kind is NoticeKind.VERDICT else data["reason"],
         caller_name=clip(str(data.get("by", {}).get("name", "")), limits.MAX_NAME_LENGTH),
         pending_receivers=names,
     )

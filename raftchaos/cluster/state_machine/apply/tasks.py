@@ -5,7 +5,8 @@ the part of the leader that decides what each task does next. A *hook* is an act
 end of a task.
 
 A task that ends early is first *wound down*: its planned runs are skipped, its live runs are reverted, and the status
-with which it will end is stored in `Task.final_status`. The task *finishes* once all runs have ended.
+with which it will end is stored in `Task.final_status`. The task *finishes* once all runs have ended,
+and the leader has proposed its verdict.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from msgspec.structs import replace
 
 from raftchaos.cluster.planning import admission
 from raftchaos.cluster.state_machine import commands, results, task_summary
+from raftchaos.cluster.state_machine.apply import transitions
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
 from raftchaos.cluster.state_machine.results import CommandResult
 from raftchaos.cluster.state_machine.state import ClusterState
@@ -26,11 +28,10 @@ from raftchaos.common.hints import InspectWith
 from raftchaos.common.records.record import pack
 from raftchaos.common.runs import RunStatus
 from raftchaos.common.text import clip, shorten_message
-from raftchaos.experiments.evaluation.verdict import conclude
-from raftchaos.experiments.reasons.execution import CancelRequested, EndHookFailed
+from raftchaos.experiments.reasons.execution import CancelRequested
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.state import run_reasons
-from raftchaos.experiments.state.evaluation import Evaluation, StoredProbeSummary
+from raftchaos.experiments.state.evaluation import StoredProbeSummary
 from raftchaos.experiments.state.probe_counts import CountsDuringFaults
 from raftchaos.experiments.state.progress import Progress
 from raftchaos.experiments.state.resolved import HookAt, ResolvedOrchestration
@@ -47,8 +48,6 @@ If the task has more target nodes than this, the number of target nodes is the l
 """
 WIND_DOWN_STATUSES = frozenset({TaskStatus.FAILED, TaskStatus.ABORTED, TaskStatus.REVERT_FAILED})
 """The final statuses that the planner may give a task that it winds down."""
-_EMPTY_EVALUATION = Evaluation()
-_FINISHABLE_STATUSES = (TaskStatus.RUNNING, TaskStatus.REVERTING, TaskStatus.RECOVERING)
 
 
 def submit_task(
@@ -94,11 +93,7 @@ def submit_task(
         "steps": len(orchestration.steps),
     }
     transaction.emit(EventType.TASK_SUBMITTED, data, task=task.id)
-    status = task.status
-    if not task.targets:
-        # A task without target nodes is accepted only with `onNoTargets: skip`. It finishes immediately.
-        status = finish(transaction, task, command.kind)
-    return results.ok(task=task.id, status=str(status), targets=len(task.targets), maxNodes=task.max_nodes)
+    return results.ok(task=task.id, status=str(task.status), targets=len(task.targets), maxNodes=task.max_nodes)
 
 
 def approve_task(transaction: Transaction, command: commands.ApproveTask) -> CommandResult:
@@ -397,15 +392,27 @@ def watch_recovery(transaction: Transaction, command: commands.WatchRecovery) ->
 
 
 def finish_task(transaction: Transaction, command: commands.FinishTask) -> CommandResult:
-    """Give a task its final status and verdict, and move it to the history. All its runs must have ended."""
+    """Store the leader's verdict of a task, unless the task or its runs have changed since the leader computed it."""
     task = transaction.tasks.get(command.id)
     if task is None:
         return results.task_not_found(command.id)
-    progress = Progress(task, transaction.runs_of(task.id))
-    if task.status not in _FINISHABLE_STATUSES or not all(run.ended for run in progress.all_runs):
+    if command.revision != transaction.base.revision_of(task.id):
+        return results.refuse(results.CONFLICT, f"the task {task.id} has changed since its verdict was computed")
+    summary = replace(command.summary, ended_ms=transaction.context.wall_ms)
+    has_ended = all(run.ended for run in transaction.runs_of(task.id))
+    is_waiting_to_start = task.status is TaskStatus.PENDING and bool(task.targets)
+    if is_waiting_to_start or not has_ended:
         return results.refuse(results.REFUSED, f"the task {task.id} is {task.status} and has not ended")
-    status = finish(transaction, task, command.kind, abridge_evaluation(command.evaluation))
-    return results.ok(task=task.id, status=str(status))
+    if not transitions.is_legal_for_task(task.status, command.kind, summary.status):
+        return results.refuse(results.REFUSED, f"the task {task.id} is {task.status}, and cannot be {summary.status}")
+    is_too_large = (
+        len(pack(summary)) > limits.MAX_FINISHED_TASK_BYTES
+        or len(pack(summary.explanation)) > limits.MAX_TASK_REASONS_BYTES
+    )
+    if summary.id != task.id or is_too_large:
+        return results.refuse(results.USAGE, f"the summary is too large, or is not that of the task {task.id}")
+    finish(transaction, summary)
+    return results.ok(task=task.id, status=str(summary.status))
 
 
 def wind_down(
@@ -456,31 +463,22 @@ def _stop_run(transaction: Transaction, run: Run, cause: str, reason: str) -> No
         transaction.transition_run(run, cause, RunStatus.REVERTING, reason=reason)
 
 
-def finish(transaction: Transaction, task: Task, cause: str, evaluation: Evaluation = _EMPTY_EVALUATION) -> TaskStatus:
-    """Move a task whose runs have all ended to the history, and return its final status."""
-    progress = Progress(task, transaction.runs_of(task.id))
-    conclusion = conclude(progress, evaluation)
-    hook_failures = [
-        EndHookFailed(task.orchestration.hooks[call.hook_index].action.name, call.failure)
-        for call in task.hook_calls
-        if call.failure is not None and call.phase is HookAt.END
-    ]
-    conclusion = conclusion._replace(explanation=abridge_explanation(conclusion.explanation.extended(*hook_failures)))
-    transaction.transition_task(task, cause, conclusion.status, explanation=conclusion.explanation)
+def finish(transaction: Transaction, summary: task_summary.FinishedTask) -> None:
+    """Replace a task whose runs have all ended with its summary."""
+    task = transaction.tasks[summary.id]
+    transaction.transition_task(task, transitions.FINISH, summary.status, explanation=summary.explanation)
     # Add the verdict to the event that `transition_task` has just emitted.
     status_event = transaction.events.pop()
-    transaction.events.append(replace(status_event, data={**status_event.data, "verdict": str(conclusion.verdict)}))
-    transaction.finished_tasks.put(
-        task.id, task_summary.summarize(progress, conclusion, evaluation, transaction.context.wall_ms)
-    )
+    transaction.events.append(replace(status_event, data={**status_event.data, "verdict": str(summary.verdict)}))
+    transaction.finished_tasks.put(task.id, pack(summary))
     transaction.tasks.drop(task.id)
-    for run in progress.all_runs:
+    transaction.task_revisions.drop(task.id)
+    for run in transaction.runs_of(task.id):
         transaction.runs.drop(run.id)
-    outcome = str(conclusion.verdict) if conclusion.status is TaskStatus.COMPLETED else str(conclusion.status)
+    outcome = str(summary.verdict) if summary.status is TaskStatus.COMPLETED else str(summary.status)
     outcome_key = f"{outcome}/{task.orchestration.mode}"
     transaction.outcome_counts.put(outcome_key, transaction.outcome_counts.get(outcome_key, 0) + 1)
     _trim_history(transaction)
-    return conclusion.status
 
 
 def _trim_history(transaction: Transaction) -> None:

@@ -46,11 +46,12 @@ class EntryContext(Struct, frozen=True):
 class CopyOnWriteDict(Mapping[K, V], Generic[K, V]):
     """A view of a dict in the previous state, which is copied on the first change."""
 
-    __slots__ = ("_is_copied", "_items")
+    __slots__ = ("_items", "_original", "_written_keys")
 
     def __init__(self, items: dict[K, V]) -> None:
+        self._original = items
         self._items = items
-        self._is_copied = False
+        self._written_keys: list[K] = []
 
     def __getitem__(self, key: K) -> V:
         return self._items[key]
@@ -63,21 +64,25 @@ class CopyOnWriteDict(Mapping[K, V], Generic[K, V]):
 
     def put(self, key: K, value: V) -> None:
         """Set an item. A new key is added at the end."""
-        self._writable()[key] = value
+        self._writable(key)[key] = value
 
     def drop(self, key: K) -> None:
         """Remove an item, if it exists."""
         if key in self._items:
-            del self._writable()[key]
+            del self._writable(key)[key]
 
     def to_dict(self) -> dict[K, V]:
         """Return the dict for the new state, which is the original if nothing was changed."""
         return self._items
 
-    def _writable(self) -> dict[K, V]:
-        if not self._is_copied:
-            self._items = dict(self._items)
-            self._is_copied = True
+    def changed_keys(self) -> list[K]:
+        """Return the keys of the items that were added, removed or given another value. A key may occur twice."""
+        return [key for key in self._written_keys if self._items.get(key) != self._original.get(key)]
+
+    def _writable(self, key: K) -> dict[K, V]:
+        if not self._written_keys:
+            self._items = dict(self._original)
+        self._written_keys.append(key)
         return self._items
 
 
@@ -90,6 +95,8 @@ class Transaction:
     nodes: CopyOnWriteDict[str, Node]
     tasks: CopyOnWriteDict[str, Task]
     runs: CopyOnWriteDict[RunId, Run]
+    task_revisions: CopyOnWriteDict[str, int]
+    """For each unfinished task, the log index of its last change."""
     finished_tasks: CopyOnWriteDict[str, bytes]
     """The encoded summaries of finished tasks."""
     retired_task_hashes: CopyOnWriteDict[bytes, None]
@@ -198,6 +205,13 @@ class Transaction:
         data = {"from": str(task.status), "to": str(status), "reason": updated.explanation}
         self.emit(EventType.TASK_STATUS, data, task=task.id)
         return updated
+
+    def update_task_revisions(self) -> None:
+        """Give a new revision to each unfinished task that this command has changed, or whose runs it has changed."""
+        changed_runs = (*self.runs.changed_keys(), *self.unreverted_runs.changed_keys())
+        for task_id in (*self.tasks.changed_keys(), *(run.task for run in changed_runs)):
+            if task_id in self.tasks:
+                self.task_revisions.put(task_id, self.context.index)
 
     def commit(self) -> ClusterState:
         """Return the state after the command."""

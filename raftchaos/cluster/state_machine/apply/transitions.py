@@ -91,7 +91,7 @@ TASK_TRANSITIONS: tuple[TaskTransition, ...] = (
     TaskTransition(None, SUBMIT, TaskStatus.PENDING),
     TaskTransition(None, SUBMIT, TaskStatus.AWAITING_APPROVAL),
     TaskTransition(TaskStatus.AWAITING_APPROVAL, APPROVE, TaskStatus.PENDING),
-    TaskTransition(TaskStatus.PENDING, SUBMIT, TaskStatus.COMPLETED),
+    TaskTransition(TaskStatus.PENDING, FINISH, TaskStatus.COMPLETED),
     TaskTransition(TaskStatus.PENDING, PLAN, TaskStatus.RUNNING),
     TaskTransition(TaskStatus.PENDING, PAUSE, TaskStatus.PAUSED),
     TaskTransition(TaskStatus.RUNNING, PAUSE, TaskStatus.PAUSED),
@@ -103,7 +103,7 @@ TASK_TRANSITIONS: tuple[TaskTransition, ...] = (
         for cause in (CANCEL, WIND_DOWN, HALT)
     ),
     *(TaskTransition(before, RECOVER, TaskStatus.RECOVERING) for before in (TaskStatus.RUNNING, TaskStatus.REVERTING)),
-    *(TaskTransition(TaskStatus.RECOVERING, cause, TaskStatus.REVERTING) for cause in (CANCEL, HALT)),
+    *(TaskTransition(TaskStatus.RECOVERING, cause, TaskStatus.REVERTING) for cause in (CANCEL, WIND_DOWN, HALT)),
     *(
         TaskTransition(before, FINISH, after)
         for before in (TaskStatus.RUNNING, TaskStatus.RECOVERING)

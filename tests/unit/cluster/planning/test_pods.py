@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from raftchaos.cli.views.task import tasks_table
 from raftchaos.cluster.state_machine.commands import RunFinished
+from raftchaos.experiments.reasons.sentences import describe_explanation
 from raftchaos.experiments.state.resolved import SafetyLimits
 from raftchaos.peer.api.task_views import find_task, page_of_tasks
 from tests.support.core.assertions import assert_refused
@@ -52,7 +53,7 @@ def test_a_verdict_names_the_pods_unless_the_fault_acts_on_their_nodes(fault: st
     for name, node in driver.state.nodes.items():
         driver.state.nodes[name] = replace(node, capabilities=(fault,))
     driver.accept("t", orchestration("parallel", pod_step("a", "n1", "n2", fault=fault), steady_state=(probe(),)))
-    assert f"under {fault} on {place} for " in driver.finish("t").reason
+    assert f"under {fault} on {place} for " in describe_explanation(driver.finish("t").explanation)
 
 
 def test_a_fault_that_fell_short_names_its_pod() -> None:
@@ -61,7 +62,7 @@ def test_a_fault_that_fell_short_names_its_pod() -> None:
     driver.pass_time(1)
     (run,) = driver.state.runs_of("t")
     driver.must(RunFinished(str(run.id), "n1", 1, "succeeded", "", [{"affected": 9, "unreadable_tls": 2}]))
-    assert driver.finish("t").reason.endswith("on the pod shop/web-n1")
+    assert describe_explanation(driver.finish("t").explanation).endswith("on the pod shop/web-n1")
 
 
 def test_the_list_of_tasks_shows_pods_instead_of_nodes() -> None:

@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
+from raftchaos.cluster.planning.planner import plan
 from raftchaos.cluster.state_machine import commands
 from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.runs import RunStatus
 from raftchaos.experiments.evaluation.evaluator import SteadyStateEvaluator
 from raftchaos.experiments.evaluation.recovery import CONFIRMATION_SECONDS
 from raftchaos.experiments.evaluation.samples import ClientTrafficSource, ProbeSample, ProbeSource, TaskSample
-from raftchaos.experiments.reasons.execution import FaultAffectedNothing
+from raftchaos.experiments.reasons.execution import EvaluationFailed, FaultAffectedNothing
 from raftchaos.experiments.reasons.observations import TooManyErrors
 from raftchaos.experiments.reasons.redirect import (
     HealthyOnlyWithoutRedirect,
@@ -22,6 +24,7 @@ from raftchaos.experiments.reasons.redirect import (
     RedirectErrorsIgnored,
     RedirectFailed,
 )
+from raftchaos.experiments.reasons.sentences import describe_explanation
 from raftchaos.experiments.state.progress import Progress
 from raftchaos.experiments.state.resolved import ResolvedOrchestration, ResolvedRollout, SafetyLimits
 from raftchaos.experiments.state.run_reasons import FIRST_ATTEMPT_LATE
@@ -36,6 +39,7 @@ from tests.support.core.state_machine_driver import (
     PROBE_FAILED,
     PROBE_PASSED,
     StateMachineDriver,
+    finish_command,
     orchestration,
     probe,
     step,
@@ -246,7 +250,7 @@ def test_a_redirect_is_neither_planned_twice_nor_paused_nor_left_behind(driver: 
     assert not driver.do(commands.PlanRedirects(driver.term, "t", ["t/0/0/n1/1"]))["ok"]
     assert not driver.do(commands.PlanRedirects(driver.term, "t", ["t/0/0/n1/2"]))["ok"]
     assert not driver.do(commands.PauseTask("t"))["ok"]
-    assert not driver.do(commands.FinishTask(driver.term, "t"))["ok"]
+    assert not driver.do(finish_command(driver.state, "t"))["ok"]
 
 
 @pytest.mark.parametrize(
@@ -305,7 +309,7 @@ def test_a_late_redirect_is_tried_once_more_and_the_report_says_so(driver: State
     assert activations(driver) == ["t/0/0/n1/1", "t/0/0/n2/2", "t/1/0/n1/1", "t/1/0/n2/1"]
     assert result.verdict == "passed"
     assert_reason(result.explanation, RedirectFailed, node="n2", run_reason=FIRST_ATTEMPT_LATE)
-    assert "the redirect on n2 was not active in time at the first attempt" in result.reason
+    assert "the redirect on n2 was not active in time at the first attempt" in describe_explanation(result.explanation)
 
 
 def test_a_redirect_that_is_late_twice_fails_its_task(driver: StateMachineDriver) -> None:
@@ -387,3 +391,17 @@ def test_successes_at_a_proxy_say_nothing_about_a_packet_fault(
     driver.services.on_samples(driver.now_ms, driver.state, "n1", [sample])
     result = driver.finish("t")
     assert (result.verdict, result.evaluation.client_summary is not None) == ("observed", is_reported)
+
+
+@pytest.mark.parametrize("stage", ["baseline", "fault", "recovery"])
+def test_a_bug_in_the_evaluation_ends_the_redirect_and_the_task(
+    driver: StateMachineDriver, stage: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    advance_to(driver, stage)
+    driver.planner = partial(plan, on_error=lambda *_: None)
+    for method in ("assess_health", "evaluate", "switch_outcome"):
+        monkeypatch.setattr(driver.services, method, lambda *_: 1 / 0)
+    driver.settle()
+    assert driver.result("t").verdict == "inconclusive"
+    assert driver.result("t").explanation.reasons == (EvaluationFailed(),)
+    assert not driver.state.runs

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from raftchaos.cluster.planning import admission
 from raftchaos.cluster.state_machine import commands as c
@@ -27,6 +28,7 @@ from tests.support.core.state_machine_driver import (
     PROBE_FAILED,
     PROBE_PASSED,
     StateMachineDriver,
+    finish_command,
     orchestration,
     probe,
     step,
@@ -230,8 +232,8 @@ def test_lifted_halts_are_forgotten_in_time(monkeypatch: pytest.MonkeyPatch) -> 
 def test_a_task_does_not_finish_while_runs_are_open() -> None:
     driver = StateMachineDriver(1)
     active_run(driver)
-    assert_refused(driver.do(c.FinishTask(1, "t")), "refused")
-    assert_refused(driver.do(c.FinishTask(1, "ghost")), "not-found")
+    assert_refused(driver.do(finish_command(driver.state, "t")), "refused")
+    assert_refused(driver.do(replace(finish_command(driver.state, "t"), id="ghost")), "not-found")
     assert_refused(driver.do(c.WindDownTask(1, "t", "completed")), "usage")
 
 

@@ -27,6 +27,7 @@ from raftchaos.common import limits
 from raftchaos.common.errors import HostEnvironmentError
 from raftchaos.common.events import Event, EventType
 from raftchaos.common.node_selection import TargetRule
+from raftchaos.experiments.reasons.sentences import describe_explanation
 from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration, step
 
 
@@ -251,7 +252,10 @@ def test_texts_of_the_state_do_not_depend_on_what_python_can_print() -> None:
     driver = StateMachineDriver(1)
     driver.nodes["n1"].affected = 0
     driver.accept("t", orchestration("parallel", step("\ue000")))
-    assert driver.finish("t").reason == "noEvidence: latency of the step '\ue000' affected nothing"
+    assert (
+        describe_explanation(driver.finish("t").explanation)
+        == "noEvidence: latency of the step '\ue000' affected nothing"
+    )
     assert "'\ue000?'" in driver.do(c.CancelTask("\ue000\n"))["error"]
 
 

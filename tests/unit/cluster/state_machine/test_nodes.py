@@ -32,7 +32,6 @@ def test_every_command_has_a_handler() -> None:
         c.PlanRuns(4, "t", [("t/1/0/n1/1", 1.0)]),
         c.SkipRun(4, "t/1/0/n1/1", "x"),
         c.WindDownTask(4, "t", "failed"),
-        c.FinishTask(4, "t"),
     ],
 )
 def test_commands_of_an_earlier_leader_are_refused(command: c.Command) -> None:

@@ -15,7 +15,7 @@ from raftchaos.common.schema.reason import NameSample
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.observations import NoResponseInTime
 from raftchaos.experiments.state.statuses import ReasonCategory
-from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration
+from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, finish_command, orchestration
 
 
 def cluster_with_receivers(*names: str, nodes: int = 1) -> StateMachineDriver:
@@ -45,7 +45,7 @@ def test_a_halt_and_a_verdict_are_kept_with_their_reasons() -> None:
     driver = cluster_with_receivers("pager")
     driver.must(c.SubmitTask("t", orchestration()))
     halt(driver, "h", "smoke in the room")
-    driver.must(c.FinishTask(driver.term, "t"))
+    driver.must(finish_command(driver.state, "t"))
     halted, verdict = notices(driver)
     assert (halted.kind, halted.reason, halted.node, halted.pending_receivers) == (
         "halted",
@@ -65,7 +65,7 @@ def test_the_end_of_a_task_creates_one_notice() -> None:
             driver.term, "t", "aborted", Explanation.of(ReasonCategory.UNHEALTHY_BASELINE, NoResponseInTime("shop"))
         )
     )
-    driver.must(c.FinishTask(driver.term, "t"))
+    driver.must(finish_command(driver.state, "t"))
     (notice,) = notices(driver)
     assert (notice.kind, notice.reason) == ("verdict", "")
     assert notice.explanation == Explanation.of(ReasonCategory.UNHEALTHY_BASELINE, NoResponseInTime("shop"))

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from raftchaos.cluster.planning import admission, capability
 from raftchaos.cluster.planning.modes import OFFER_TIMEOUT, is_offer_expired
+from raftchaos.cluster.planning.summarizing import fit_summary, full_summary
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine import invariants, snapshot, task_summary
 from raftchaos.cluster.state_machine.access import Access, ApiToken, JoinToken, NodeIdentity, TrustedAuthority
@@ -21,6 +22,7 @@ from raftchaos.cluster.state_machine.notices import Notice
 from raftchaos.cluster.state_machine.state import ClusterState, HaltRecord
 from raftchaos.common import limits
 from raftchaos.common.node_selection import TargetRule
+from raftchaos.common.records.record import pack
 from raftchaos.common.runs import RunId, RunStatus
 from raftchaos.common.schema.reason import NameSample
 from raftchaos.common.verdict import Verdict
@@ -267,7 +269,7 @@ def _summarize_task(
         for node in names
     ]
     end = Conclusion(TaskStatus.FAILED, Verdict.FAILED, Explanation.of(None, NoNodeMatched()))
-    data = task_summary.summarize(Progress(task, runs), end, Evaluation(), START_MS + 9)
+    data = pack(fit_summary(full_summary(Progress(task, runs), end, Evaluation(), START_MS + 9)))
     assert len(data) <= limits.MAX_FINISHED_TASK_BYTES
     return task_summary.decode_summary(data)
 

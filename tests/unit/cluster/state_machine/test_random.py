@@ -17,15 +17,17 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
+from msgspec.structs import replace
 
 from raftchaos.cluster.replicated_log import CommittedEntry
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine.invariants import check
 from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.cluster.state_machine.objectives import ObjectiveAccess
+from raftchaos.cluster.state_machine.task_summary import FinishedTask
 from raftchaos.common.identity.callers import Caller
 from raftchaos.common.node_selection import TargetRule
-from raftchaos.common.records.record import to_plain
+from raftchaos.common.records.record import pack, to_plain
 from raftchaos.common.runs import RunStatus
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.steady_state import SteadyStateReason
@@ -41,7 +43,14 @@ from raftchaos.faults.results.target_loss import TargetLoss
 from raftchaos.faults.spec.resolved import Pod
 from raftchaos.probes.results.probe_failures import ProbeFailure
 from raftchaos.probes.results.response_shapes import TaskBaselines
-from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration, probe, step
+from tests.support.core.state_machine_driver import (
+    START_MS,
+    StateMachineDriver,
+    finish_command,
+    orchestration,
+    probe,
+    step,
+)
 from tests.support.probe_results import STATUS_503
 from tests.support.sample_objectives import objective
 from tests.support.sweeps import sweep
@@ -376,6 +385,7 @@ _BY_NAME = {
     "orchestration": _DOCUMENTS,
     "incarnation": st.integers(0, 3),
     "term": st.integers(0, 3),
+    "revision": st.integers(0, 30),
     "status": st.sampled_from([str(status) for status in RunStatus]),
     "node": st.sampled_from(["n1", "n2", "x"]),
     "name": st.sampled_from(["n1", "n2", "n3", "*"]),
@@ -388,6 +398,15 @@ _BY_NAME = {
     "issuer": st.sampled_from([letter * 64 for letter in "abc"]),
     "trusts": st.lists(st.sampled_from([letter * 64 for letter in "abc"]), max_size=3),
 }
+
+
+def _summary(task: str, status: TaskStatus, description: str) -> Any:
+    driver = StateMachineDriver(1)
+    driver.accept(task, orchestration())
+    summary = replace(finish_command(driver.state, task).summary, status=status, description=description)
+    return msgpack.unpackb(pack(summary))
+
+
 _REASONS = st.tuples(st.just("noResponseInTime"), _TEXT | st.just("long " * 400))
 _BY_TYPE: dict[Any, st.SearchStrategy[Any]] = {
     str: _TEXT,
@@ -396,6 +415,7 @@ _BY_TYPE: dict[Any, st.SearchStrategy[Any]] = {
     float: st.floats(-1, 100),
     HookAt: st.sampled_from(["start", "end", "never"]),
     Survival: st.sampled_from(["survived", "broke", "unclear", "maybe"]),
+    FinishedTask: st.builds(_summary, st.sampled_from("abc"), st.sampled_from(TaskStatus), _TEXT | st.just("x" * 5000)),
     Evaluation: st.fixed_dictionaries({"broken": _REASONS}),
     ProbeFailure | None: st.sampled_from([None, to_plain(STATUS_503)]),
     SteadyStateReason | None: st.none() | _REASONS,

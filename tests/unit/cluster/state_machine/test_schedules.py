@@ -10,7 +10,7 @@ from raftchaos.cluster.state_machine.snapshot import unpack
 from raftchaos.experiments.state.schedules import Freeze, Schedule, ScheduleTiming
 from raftchaos.experiments.state.statuses import ConcurrencyPolicy, TaskStatus
 from tests.support.core.assertions import assert_refused
-from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration
+from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, finish_command, orchestration
 
 DUE = START_MS + 60_000
 
@@ -83,7 +83,7 @@ def test_a_replaced_task_ends_before_the_next_one_starts() -> None:
     task = driver.must(_fire())["task"]
     assert driver.must(_fire(DUE + 60_000))["waiting"] == [task]
     assert driver.state.tasks[task].status is TaskStatus.REVERTING
-    driver.must(c.FinishTask(1, task))
+    driver.must(finish_command(driver.state, task))
     following = driver.must(_fire(DUE + 60_000))["task"]
     assert list(driver.state.tasks) == [following]
 

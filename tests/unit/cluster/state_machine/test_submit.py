@@ -114,12 +114,15 @@ def test_a_refusal_says_why_a_node_is_degraded() -> None:
     assert_refused(result, "refused", "n2 is degraded (the disk is full)")
 
 
-def test_a_selector_that_matches_nothing_fails_or_ends_at_once() -> None:
+def test_a_selector_that_matches_nothing_fails_or_is_skipped() -> None:
     driver = StateMachineDriver(2)
     rule = TargetRule(selector={"zone": "eu"})
     assert_refused(driver.submit("a", orchestration(targets=rule)), "refused", "no node matches", "zone=eu")
     result = driver.submit("b", orchestration(targets=rule, on_no_targets=OnNoTargets.SKIP))
-    assert (result["ok"], result["status"]) == (True, "completed")
+    assert result["ok"]
+    assert assigned_nodes(SourcePolicy.ONE, driver.state.tasks["b"], driver.state.nodes) == []
+    assert driver.plan() == 1
+    assert driver.result("b").status == "completed"
     assert driver.result("b").verdict == "inconclusive"
     assert driver.result("b").explanation.reasons == (NoNodeMatched(),)
 

@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
+from raftchaos.cluster.planning.planner import ErrorHandler
 from raftchaos.cluster.state_machine.commands import Command, LeaderStarted, NodeDegraded, NodeFailed, WindDownTask
 from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.common import limits
@@ -32,7 +33,7 @@ class FakePlanner:
         self.plans_refused_command = False
         self.calls: list[tuple[int, int]] = []
 
-    def __call__(self, state: ClusterState, now_ms: int, evaluator: Evaluator) -> list[Command]:
+    def __call__(self, state: ClusterState, now_ms: int, evaluator: Evaluator, on_error: ErrorHandler) -> list[Command]:
         self.calls.append((state.term, now_ms))
         if self.plans_refused_command:
             return [WindDownTask(state.term, "nobodys", "failed")]

@@ -8,11 +8,12 @@ from pathlib import Path
 import pytest
 
 from raftchaos.cluster.messages.reverts import RevertConfirmation, RevertObstacle
-from raftchaos.cluster.state_machine.commands import CancelTask, DismissFault, FinishTask, NodeFailed, RunFinished
+from raftchaos.cluster.state_machine.commands import CancelTask, DismissFault, NodeFailed, RunFinished
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
 from raftchaos.common.runs import RunId, RunStatus
 from raftchaos.peer.api.task_views import find_task
 from tests.support.agent.agent_driver import TIMEOUT_SECONDS, AgentCluster, status_is
+from tests.support.core.state_machine_driver import finish_command
 from tests.support.waiting import until
 
 SHORT_WAIT_SECONDS = 0.05
@@ -99,7 +100,7 @@ async def test_a_lost_node_stays_unconfirmed_after_its_task_has_ended(cluster: A
     await cluster.say(CancelTask(run.task))
     await until(lambda: not any(other.live for other in first.state.runs.values()))
     assert [fault.node for fault in find_task(first.state, run.task, 0).unconfirmed_faults] == ["b"]
-    assert (await cluster.say(FinishTask(1, run.task)))["ok"]
+    assert (await cluster.say(finish_command(first.state, run.task)))["ok"]
     assert [fault.node for fault in find_task(first.state, run.task, 0).unconfirmed_faults] == ["b"]
     result = await confirm_until(cluster, run.task, {"b": RevertObstacle.UNREACHABLE})
     assert [fault.fault for fault in result.unconfirmed_nodes[0].faults] == ["latency"]

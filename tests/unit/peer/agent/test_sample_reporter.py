@@ -10,7 +10,6 @@ from raftchaos.analytics.results.analyst_report import AnalystReport
 from raftchaos.cluster.state_machine.commands import (
     ApproveTask,
     CancelTask,
-    FinishTask,
     PauseTask,
     PlanRuns,
     RecordBaselines,
@@ -36,7 +35,14 @@ from raftchaos.probes.spec.load_parameters import LoadParameters
 from raftchaos.probes.spec.resolved import ResolvedLoad, ResolvedProbe, SourcePolicy
 from raftchaos.probes.traffic.traffic_bucket import LOAD, REQUEST, TrafficBucket
 from tests.support.agent.lease_cluster import LeaseCluster, LeasePeer
-from tests.support.core.state_machine_driver import PROBE_FAILED, PROBE_PASSED, PROBE_UNAVAILABLE, orchestration, probe
+from tests.support.core.state_machine_driver import (
+    PROBE_FAILED,
+    PROBE_PASSED,
+    PROBE_UNAVAILABLE,
+    finish_command,
+    orchestration,
+    probe,
+)
 from tests.support.probe_results import FAILURE_BY_OUTCOME, STATUS_503
 from tests.support.virtual_time import run_virtually
 from tests.support.waiting import until
@@ -200,8 +206,9 @@ def test_traffic_under_an_earlier_task_is_not_reported_for_the_next_one() -> Non
     async def scenario(harness: ReporterHarness) -> None:
         await harness.submit()
         harness.reporter.on_bucket(encoded_bucket(10, 10))
-        for command in (CancelTask("t"), FinishTask(harness.peers["a"].state().term, "t")):
-            await harness.peers["a"].log.propose(command.kind, encode(command))
+        leader = harness.peers["a"]
+        await leader.log.propose("cancel", encode(CancelTask("t")))
+        await leader.log.propose("finish", encode(finish_command(leader.state(), "t")))
         assert not harness.peers["b"].state().tasks
         await harness.peers["a"].log.propose("u", encode(SubmitTask("u", orchestration(steady_state=(TRAFFIC,)))))
         await asyncio.sleep(2.0)
@@ -277,7 +284,7 @@ def test_a_load_is_sent_by_the_nodes_that_it_names_and_seen_by_its_probes() -> N
         await harness.peers["a"].log.propose("r", encode(ResumeTask("t")))
         assert harness.loads[-1]
         await harness.peers["a"].log.propose("c", encode(CancelTask("t")))
-        await harness.peers["a"].log.propose("f", encode(FinishTask(harness.peers["a"].state().term, "t")))
+        await harness.peers["a"].log.propose("f", encode(finish_command(harness.peers["a"].state(), "t")))
         assert not harness.loads[-1]
         harness.reporter.on_load_bucket("t/1", TrafficBucket(1, counts=counts).encode())
 

@@ -15,7 +15,7 @@ from raftchaos.analytics.results.views import (
     UncheckedCause,
     UncheckedNode,
 )
-from raftchaos.cluster.state_machine.commands import CancelTask, FinishTask, SaveObjectives, SaveSchedule
+from raftchaos.cluster.state_machine.commands import CancelTask, SaveObjectives, SaveSchedule
 from raftchaos.common.errors import ApiServerFailed, Refused
 from raftchaos.experiments.spec.cron import next_due_ms
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
@@ -23,7 +23,7 @@ from raftchaos.experiments.state.schedules import Schedule, ScheduleTiming
 from raftchaos.peer.agent.scheduler import Scheduler
 from raftchaos.probes.spec.resolved import ResolvedProbe
 from tests.support.agent.lease_cluster import LeaseCluster, LeasePeer
-from tests.support.core.state_machine_driver import orchestration
+from tests.support.core.state_machine_driver import finish_command, orchestration
 from tests.support.sample_objectives import objective
 from tests.support.virtual_time import run_virtually
 from tests.support.waiting import until
@@ -184,7 +184,7 @@ def test_a_clock_that_is_set_back_past_a_firing_starts_no_second_task() -> None:
         await until(lambda: _firings(peers["a"]), 400)
         ((task, _),) = _firings(peers["a"])
         await peers["a"].this.write(CancelTask(task, ""))
-        await peers["a"].this.write(FinishTask(peers["a"].state().term, task))
+        await peers["a"].this.write(finish_command(peers["a"].state(), task))
         for clock in (cluster.clock, *(peer.clock for peer in peers.values())):
             clock.wall_offset = -30.0
         await asyncio.sleep(120)
@@ -291,7 +291,7 @@ def test_a_warning_that_the_previous_run_has_left_behind_only_delays_the_next() 
         ((task, _),) = _firings(leader)
         await asyncio.sleep(290)
         await leader.this.write(CancelTask(task, ""))
-        await leader.this.write(FinishTask(leader.state().term, task))
+        await leader.this.write(finish_command(leader.state(), task))
         answers.warnings = [breach_at(name) for name in peers]
         await asyncio.sleep(50)
         assert len(_firings(leader)) == 1

@@ -29,6 +29,8 @@ from raftchaos.experiments.evaluation.samples import (
     SampleBatch,
     TaskSample,
 )
+from raftchaos.experiments.evaluation.task_monitor import TaskMonitor
+from raftchaos.experiments.reasons.execution import EvaluationFailed
 from raftchaos.experiments.state.dependency_calls import DependencyUse
 from raftchaos.experiments.state.statuses import TaskStatus
 from raftchaos.peer.agent import term_planner
@@ -203,6 +205,24 @@ async def test_the_verdict_of_a_deposed_leader_is_discarded(release_verdicts: as
         release_verdicts.set()
         await harness.result("t")
         assert [command.term for command in harness.cluster.commands(commands.FinishTask)] == [2]
+
+
+@pytest.mark.parametrize("method", ["on_sample", "update"])
+async def test_a_bug_that_loses_samples_ends_the_task_but_not_the_leader(
+    method: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with running_harness() as harness:
+        await harness.submit("first")
+        await until(lambda: any(run.active_ms for run in harness.node.state().runs_of("first")))
+        with monkeypatch.context() as patch:
+            patch.setattr(TaskMonitor, method, lambda *_: 1 / 0)
+            await until(lambda: harness.node.state().runs_of("first")[0].status is RunStatus.REVERTING)
+        await harness.node.this.write(commands.RunFinished("first/1/0/b/1", "b", 1, "interrupted"))
+        result = await harness.result("first")
+        assert (result.verdict, result.explanation.reasons) == ("inconclusive", (EvaluationFailed(),))
+        await harness.submit("second")
+        assert (await harness.result("second")).verdict == "passed"
+    assert caplog.text.count("ZeroDivisionError") == 1
 
 
 async def test_samples_that_find_the_queue_full_are_not_acknowledged(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -9,13 +9,14 @@ from msgspec.structs import replace
 
 from raftchaos.cluster.messages.cluster import JoinBody
 from raftchaos.cluster.messages.quorum import Quorum
-from raftchaos.cluster.state_machine.commands import FinishTask, RecordStepEvaluation
+from raftchaos.cluster.state_machine.commands import RecordStepEvaluation
 from raftchaos.common.errors import Conflict, Halted, InvalidDocument, NoQuorum, NotFound, Refused, UsageError
 from raftchaos.experiments.results.tasks import BreachPoint, ReasonView
 from raftchaos.experiments.state import evaluation
 from raftchaos.experiments.state.runs import Survival
 from raftchaos.operator.status import ResourceStatus
 from tests.support.api.plain_http import insecure_client
+from tests.support.core.state_machine_driver import finish_command
 from tests.support.fakes.fake_peer import TERM, Document, ServedPeers, TaskDriver
 
 # ---- reads
@@ -179,7 +180,7 @@ async def test_the_breaching_step_is_reported_during_and_after_the_task(
     running = await served.client.task("t")
     assert running.breach == BreachPoint(step=0, at_ms=5_000, after_ms=700)
     driver.end("node-1")
-    served.log.append(FinishTask(TERM, "t", served.peers[0].state.tasks["t"].evaluation))
+    served.log.append(finish_command(served.peers[0].state, "t", served.peers[0].state.tasks["t"].evaluation))
     assert (await served.client.task("t")).breach == running.breach
 
 

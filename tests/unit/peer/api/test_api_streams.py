@@ -14,8 +14,12 @@ import pytest
 from raftchaos.common import limits
 from raftchaos.common.events import Event, EventType
 from raftchaos.common.network.sse import Decoder, ServerSentEvent
+from raftchaos.experiments.reasons.execution import HaltRequested
+from raftchaos.experiments.reasons.explanation import Explanation
+from raftchaos.probes.results.probe_failure_text import describe_failure
 from tests.support.api.plain_http import API, assert_problem
 from tests.support.fakes.fake_peer import ServedPeers, TaskDriver
+from tests.support.probe_results import STATUS_503
 from tests.support.waiting import until
 
 
@@ -28,6 +32,20 @@ async def read_messages(response: aiohttp.ClientResponse, count: int) -> list[Se
             if len(messages) >= count:
                 break
     return messages
+
+
+async def test_a_stream_has_the_reasons_of_tasks_and_hooks_as_text(
+    http: aiohttp.ClientSession, served: ServedPeers
+) -> None:
+    async with http.get(f"{API}/events") as response:
+        served.peers[0].machine.events.add(
+            [
+                Event(99, 0, EventType.TASK_STATUS, 5, data={"reason": Explanation.of(None, HaltRequested("smoke"))}),
+                Event(99, 1, EventType.HOOK_CALLED, 5, data={"reason": STATUS_503}),
+            ]
+        )
+        reasons = [json.loads(message.data)["data"]["reason"] for message in await read_messages(response, 2)]
+    assert reasons == ["halted: smoke", describe_failure(STATUS_503)]
 
 
 async def test_a_stream_resumes_after_the_last_event_id(
