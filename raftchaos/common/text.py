@@ -1,4 +1,8 @@
-"""Texts of bounded length, and lists of names for messages."""
+"""Texts of bounded length, and lists of names for messages.
+
+The replicated state machine stores what `clip` and `shorten_message` return, so their results are part of the stored
+format, and must not change.
+"""
 
 from __future__ import annotations
 

@@ -341,13 +341,13 @@ MUTANTS = (
     Mutant("no run starts during a halt", "cluster.state_machine.apply.runs:_check_start_request", "halts", CORE),
     Mutant(
         "the limit on affected nodes is enforced",
-        "cluster.planning.blast_radius:BlastRadius.wait_reason",
+        "cluster.planning.blast_radius:BlastRadius.find_obstacle",
         "limiting_task",
         CORE,
     ),
     Mutant(
         "runs with overlapping targets wait",
-        "cluster.planning.blast_radius:BlastRadius.wait_reason",
+        "cluster.planning.blast_radius:BlastRadius.find_obstacle",
         "shared_targets",
         CORE,
     ),
@@ -359,7 +359,7 @@ MUTANTS = (
     ),
     Mutant(
         "sequential mode runs one node at a time",
-        "cluster.planning.blast_radius:BlastRadius.wait_reason",
+        "cluster.planning.blast_radius:BlastRadius.find_obstacle",
         "SEQUENTIAL",
         CORE,
     ),
@@ -1168,6 +1168,13 @@ MUTANTS = (
         "unit/probes/test_response_checks.py",
     ),
     # ---- verdicts
+    Mutant(
+        "the wording of a refusal is not replicated",
+        "cluster.state_machine.dedup:ResultCache.remember",
+        "data pack",
+        "unit/cluster/state_machine/test_rewording.py",
+        "data = pack(result)",
+    ),
     Mutant(
         "a stale verdict is refused",
         "cluster.state_machine.apply.tasks:finish_task",

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator
 from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.cluster.state_machine.task_summary import decode_summary
 from raftchaos.experiments.reasons.sentences import describe_explanation
+from raftchaos.experiments.results.obstacle_text import run_reason_text
 from tests.simulation.cluster import Cluster
 
 
@@ -120,7 +121,7 @@ class Views:
                 yield f"  {summary.expand_run(run).id} on {run.node}: {run.status} {run.reason}".rstrip()
         else:
             for run in self._state.runs_of(task):
-                yield f"  {run.id} on {run.node}: {run.status} {run.reason}".rstrip()
+                yield f"  {run.id} on {run.node}: {run.status} {run_reason_text(run)}".rstrip()
 
     def _faults(self) -> list[str]:
         return [

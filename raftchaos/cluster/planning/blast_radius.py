@@ -7,16 +7,23 @@ its faults may be active or may become active. A fault's *matcher* selects the t
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
 
 from raftchaos.cluster.state_machine.state import ClusterState
-from raftchaos.common.text import join_names
+from raftchaos.common.schema.reason import NameSample
+from raftchaos.common.text import clip
+from raftchaos.experiments.state import obstacles
 from raftchaos.experiments.state.runs import Run
 from raftchaos.experiments.state.statuses import CoordinationMode, TaskStatus
 from raftchaos.experiments.state.tasks import Task
 from raftchaos.faults.spec.resolved import ResolvedFault
+
+# An obstacle uses the space that is reserved for the reason and the effects of its run, which a planned run lacks.
+_MAX_NAMED_TARGETS: Final = 3
+_MAX_NAMED_TARGET_BYTES: Final = 128
 
 
 def runs_in_blast_radius(state: ClusterState) -> list[Run]:
@@ -92,7 +99,7 @@ class BlastRadius:
             return self._running_tasks
         return [other_task for other_task in self._running_tasks if other_task.id in self._live_task_ids]
 
-    def wait_reason(self, task: Task, run: Run, node: str, targets: Sequence[str]) -> str | None:
+    def find_obstacle(self, task: Task, run: Run, node: str, targets: Sequence[str]) -> obstacles.RunObstacle | None:
         """Return why a run has to wait before starting on this node, or None if it can start now.
 
         The rules are:
@@ -108,16 +115,13 @@ class BlastRadius:
             (other_task for other_task in limiting_tasks if len(affected_nodes) > other_task.max_nodes), None
         )
         if limiting_task is not None:
-            return (
-                f"limit: {len(affected_nodes)} nodes would have faults, "
-                f"but the task {limiting_task.id} allows {limiting_task.max_nodes}"
-            )
+            return obstacles.TooManyNodes(len(affected_nodes), limiting_task.id, limiting_task.max_nodes)
         pod_limits = [other_task.orchestration.limits.max_pods for other_task in limiting_tasks]
         pod_limit = min((limit for limit in pod_limits if limit is not None), default=None)
         if pod_limit is not None:
             pods = pods_of(self.state, [*self._runs, replace(run, node=node)])
             if len(pods) > pod_limit:
-                return f"limit: {len(pods)} pods would have faults, but a running task allows {pod_limit}"
+                return obstacles.TooManyPods(len(pods), pod_limit)
         keys = fault_keys(self.state, run)
         # An unreverted run of an ended task has no known keys, so it is assumed to conflict with every fault.
         busy_targets = {
@@ -128,17 +132,17 @@ class BlastRadius:
         }
         shared_targets = sorted(busy_targets.intersection(targets))
         if shared_targets:
-            names = join_names(shared_targets, 3)
-            return f"overlapping target: another run injects a conflicting fault into {names} of {node}"
+            names = [clip(target, _MAX_NAMED_TARGET_BYTES) for target in shared_targets]
+            return obstacles.TargetsBusy(NameSample.from_names(names, _MAX_NAMED_TARGETS), node)
         task_runs = [other_run for other_run in self._runs if other_run.id.task == task.id]
         other_nodes = sorted(nodes_of(task_runs) - {node})
         if task.orchestration.mode is CoordinationMode.SEQUENTIAL and other_nodes:
-            return f"sequential: the task still has a run on {other_nodes[0]}"
+            return obstacles.TaskOnOtherNode(other_nodes[0])
         if any(
             (other_run.id.step, other_run.id.is_redirect) == (run.id.step, run.id.is_redirect)
             and other_run.node == node
             and other_run.live
             for other_run in task_runs
         ):
-            return f"{node} already has a run of this step"
+            return obstacles.StepOnSameNode(node)
         return None

@@ -37,6 +37,7 @@ from raftchaos.experiments.evaluation.verdict import not_reverted
 from raftchaos.experiments.evaluation.windows import unevaluated_windows
 from raftchaos.experiments.reasons.execution import DeadlinePassed, HealthNeverEstablished, NeverApproved, RunUnfinished
 from raftchaos.experiments.reasons.explanation import Explanation
+from raftchaos.experiments.results.obstacle_text import run_reason_text
 from raftchaos.experiments.state import run_reasons
 from raftchaos.experiments.state.progress import Progress, SlotState
 from raftchaos.experiments.state.resolved import HookAt
@@ -262,7 +263,7 @@ def _explain_deadline(round_: PlanningRound, progress: Progress) -> Explanation:
         return explanation.extended(NeverApproved())
     for run in (*progress.runs, *progress.redirects):
         if not run.ended:
-            return explanation.extended(RunUnfinished(str(run.id), str(run.status), run.reason))
+            return explanation.extended(RunUnfinished(str(run.id), str(run.status), run_reason_text(run)))
     return explanation
 
 

@@ -33,6 +33,7 @@ from raftchaos.experiments.evaluation.redirects import (
 )
 from raftchaos.experiments.reasons.execution import HaltRequested
 from raftchaos.experiments.reasons.explanation import Explanation
+from raftchaos.experiments.results.obstacle_text import run_reason_text
 from raftchaos.experiments.state import run_reasons
 from raftchaos.experiments.state.progress import Progress
 from raftchaos.experiments.state.redirects import RedirectState
@@ -106,7 +107,7 @@ def supervise(round_: PlanningRound, progress: Progress, state: RedirectState) -
     for run in progress.redirects:
         waited_ms = round_.now_ms - max(holding_since_ms, run.planned_ms)
         if run.status is RunStatus.PLANNED and waited_ms > 1000 * GRANT_TIMEOUT_SECONDS:
-            return [SkipRun(term, str(run.id), run.reason or run_reasons.NOT_REQUESTED)]
+            return [SkipRun(term, str(run.id), run_reason_text(run) or run_reasons.NOT_REQUESTED)]
     if late_runs:
         # Faults that are active on other nodes must still be judged while this waits.
         return _plan_second_attempts(round_, progress, late_runs) or ([] if state.is_starting else None)

@@ -1,8 +1,8 @@
 """The results of commands. The replicated state machine returns each result to the peer that proposed the command.
 
-A result is a plain dict that is identical on every peer. It is either `{"ok": True, ...}`, or a *refusal* with the keys
-`ok` (False), `code`, `error` and optionally a hint. The codes are those of `raftchaos.common.errors`, plus
-`STALE_TERM`, which only a deposed leader receives.
+A result is a plain dict. It is either `{"ok": True, ...}`, or a *refusal* with the keys `ok` (False), `code`, `error`
+and optionally a hint. The codes are those of `raftchaos.common.errors`, plus `STALE_TERM`, which only a deposed leader
+receives. Except for the error and the hint, a result is part of the replicated state (see `dedup`).
 """
 
 from __future__ import annotations

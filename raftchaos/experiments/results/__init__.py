@@ -9,7 +9,7 @@ A class whose name ends in `Body` is a request. A *view* is the public form of s
 - `tasks` covers validating, previewing, submitting and inspecting tasks, and `report` covers a task's report.
 - `diagnosis` defines the causes of a failure that a report can name.
 - `unconfirmed` has the faults that may still be active, and `unconfirmed_text` the sentences about them.
-- `explanations` explains a finished task in plain language.
+- `explanations` explains a finished task in plain language, and `obstacle_text` why a run has to wait.
 - `redaction` removes secrets from experiments before they are shown, and `request_names` names their requests.
 
 The command line imports these classes at startup, so they must need no third-party library other than msgspec.

@@ -16,5 +16,6 @@ milliseconds since the Unix epoch.
 - `probe_counts` has the counters of a probe's results.
 - `execution` is the part of the state from which tasks are evaluated.
 - `progress` derives a task's progress from its runs, and `run_reasons` lists why a run can end early.
+- `obstacles` lists why a planned run can have to wait.
 - `targeting` selects an experiment's nodes, and `probe_assignment` those of each probe and load.
 """

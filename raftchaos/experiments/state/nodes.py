@@ -72,13 +72,22 @@ class Node(Record, frozen=True):
     The node must apply the log up to this index before it can become active again.
     """
     reasons: tuple[str, ...] = ()
-    """The reasons why the node is degraded or failed."""
+    """The reasons why the node is degraded, as it has reported them."""
     notifiers: tuple[str, ...] = ()
     """The names of the notification receivers, such as webhooks, that the node calls while it is the leader."""
     environment: str = ""
     """The deployment environment, such as "prod". If it is set, the node accepts only experiments for it."""
     incidents: tuple[NodeIncident, ...] = ()
     """The most recent incidents, oldest first."""
+
+    @property
+    def status_reasons(self) -> tuple[str, ...]:
+        """The reasons why the node is degraded or failed, for messages."""
+        if self.status is not NodeStatus.FAILED:
+            return self.reasons
+        if not self.incarnation:
+            return ("the peer has not yet started as a member of the cluster",)
+        return ("the leader could not renew its lease",)
 
     @property
     def schedulable(self) -> bool:

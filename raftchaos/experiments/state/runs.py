@@ -13,6 +13,7 @@ from enum import StrEnum
 
 from raftchaos.common.records.record import MAX_INT64, Count, Finite, Integer, Record
 from raftchaos.common.runs import RunId, RunStatus
+from raftchaos.experiments.state.obstacles import RunObstacle
 from raftchaos.faults.results.target_loss import TargetLoss
 
 ANY_NODE = "*"
@@ -75,13 +76,15 @@ class Run(Record, frozen=True, array_like=True):
     duration_seconds: Finite = 0.0
     """The time for which the run is to be active: the step's duration, or the remainder after a pause."""
     reason: str = ""
-    """The reason why the run is waiting, was interrupted, failed or was skipped."""
+    """The reason why the run was interrupted, failed or was skipped."""
     effects: tuple[Effect, ...] = ()
     """The counters of each of the step's faults, in order. Empty until the run has ended."""
     survival: Survival | None = None
     """Whether the service survived the step on all nodes together. None until the step has been evaluated."""
     target_loss: TargetLoss | None = None
     """The loss of a target, such as a pod, or None if the run has kept all its targets."""
+    obstacle: RunObstacle | None = None
+    """The reason why the last request to start the planned run had to wait, or None."""
 
     @property
     def faults_ended_ms(self) -> int:

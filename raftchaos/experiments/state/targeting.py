@@ -112,7 +112,7 @@ def max_nodes(rule: SafetyLimits, active_nodes: int) -> int:
 def unavailable_reason(node: Node) -> str | None:
     """Return why a node accepts no new runs, or None if it accepts them."""
     if node.status is not NodeStatus.ACTIVE:
-        return f"{node.status} ({node.reasons[0]})" if node.reasons else str(node.status)
+        return f"{node.status} ({node.status_reasons[0]})" if node.status_reasons else str(node.status)
     return "drained" if node.drained else None
 
 

@@ -1,4 +1,7 @@
-"""The reasons for which a node ends a run early, and on which the cluster acts. They are stored, and shown to users."""
+"""The reasons for which a node ends a run early, and on which the cluster acts.
+
+Like `raftchaos.experiments.state.run_reasons`, they are stored identifiers, and must not change.
+"""
 
 from __future__ import annotations
 

@@ -10,6 +10,8 @@ import logging
 from collections.abc import Awaitable, Callable
 from typing import Final
 
+from msgspec.structs import replace
+
 from raftchaos.cluster.log_clock import MAX_DRIFT_SECONDS
 from raftchaos.cluster.planning.objective_probes import resolve_objectives
 from raftchaos.cluster.state_machine.commands import FireSchedule
@@ -142,7 +144,9 @@ class Scheduler:
 
     async def _propose(self, command: FireSchedule) -> None:
         try:
-            await self._peer.propose(command)
+            result = (await self._peer.propose(command)).result
+            if result.get("cannotStart"):
+                await self._peer.propose(replace(command, orchestration=None, reason=result["error"]))
         except RaftchaosError as error:  # The next iteration or the next leader retries.
             LOGGER.warning("the schedule %s is due, but could not start: %s", command.name, error.message)
 

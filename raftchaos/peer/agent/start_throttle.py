@@ -70,7 +70,7 @@ class StartThrottle:
             return False
         if self._blast_radius.state is not state:
             self._blast_radius = BlastRadius(state)
-        return self._blast_radius.wait_reason(task, desired_run, node, request.targets) is not None
+        return self._blast_radius.find_obstacle(task, desired_run, node, request.targets) is not None
 
     def keep_only(self, runs: set[RunId]) -> None:
         """Forget the requests for all runs that are not in `runs`."""

@@ -26,6 +26,7 @@ from raftchaos.experiments.evaluation.verdict import Conclusion
 from raftchaos.experiments.reasons.explanation import AnyReason
 from raftchaos.experiments.reasons.sentences import describe, describe_explanation
 from raftchaos.experiments.results.explanations import explain_run
+from raftchaos.experiments.results.obstacle_text import run_reason_text
 from raftchaos.experiments.results.redaction import fault_view
 from raftchaos.experiments.results.request_names import first_url
 from raftchaos.experiments.results.tasks import (
@@ -347,7 +348,7 @@ def _run_view(run: Run) -> RunView:
         active_ms=run.active_ms,
         ended_ms=run.ended_ms,
         duration_seconds=run.duration_seconds,
-        reason=run.reason,
+        reason=run_reason_text(run),
         effects=run.effects,
         coverage=tuple(map(Coverage.from_effect, run.effects)),
         target_lost_ms=run.faults_ended_ms if run.target_loss else 0,

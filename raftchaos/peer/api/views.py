@@ -247,7 +247,7 @@ def _node_view(
         recently_used_proxies=node.recently_used_proxies,
         version=node.version,
         failed_index=node.failed_index,
-        reasons=node.reasons,
+        reasons=node.status_reasons,
         notifiers=node.notifiers,
         environment=node.environment,
         role=role,

@@ -10,11 +10,14 @@ from typing import TYPE_CHECKING, Any
 
 from raftchaos.cluster.replicated_log import CommittedEntry
 from raftchaos.cluster.state_machine import commands as c
+from raftchaos.cluster.state_machine.dedup import WORDING_KEYS
 from raftchaos.cluster.state_machine.invariants import check
 from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.records.record import pack, to_plain
+from raftchaos.common.runs import RunId
 from raftchaos.experiments.reasons.sentences import describe, describe_explanation
+from raftchaos.experiments.results.obstacle_text import run_reason_text
 from raftchaos.experiments.state.statuses import ConcurrencyPolicy, CoordinationMode
 from tests.support.core.state_machine_driver import finish_command
 
@@ -46,7 +49,7 @@ class StateCheck:
     def applied(self, peer: PeerProcess, entry: CommittedEntry, result: dict[str, Any]) -> None:
         """Check one command that one peer has applied."""
         first = self._results.setdefault(entry.index, (entry.command, result))
-        if first[0] != entry.command or first[1] != result:
+        if first[0] != entry.command or _replicated_part(first[1]) != _replicated_part(result):
             self._world.violated(
                 "G8", f"{peer.name} answers entry {entry.index} by {result}, another one by {first[1]}"
             )
@@ -80,7 +83,7 @@ class StateCheck:
         if isinstance(command, c.FinishTask) and result.get("ok") and not result.get("repeated"):
             self._check_verdict_is_current(peer.state.previous_state, command)
         self._check_schedules(command, result)
-        self._world.note("log", f"{entry.index}: {_format_command(command, result)}")
+        self._world.note("log", f"{entry.index}: {_format_command(command, result, self.state)}")
 
     def _check_verdict_is_current(self, state: ClusterState, command: c.FinishTask) -> None:
         """Check that a verdict follows from the state just before its entry, whichever state the leader has seen."""
@@ -105,7 +108,12 @@ class StateCheck:
                 self._world.violated("SCHEDULE", f"{schedule.name} has several unfinished tasks: {live}")
 
 
-def _format_command(command: c.Command, result: dict[str, Any]) -> str:
+def _replicated_part(result: dict[str, Any]) -> dict[str, Any]:
+    """Return a result without the wording of a repeated refusal, which a snapshot does not hold."""
+    return {key: value for key, value in result.items() if key not in WORDING_KEYS or not result.get("repeated")}
+
+
+def _format_command(command: c.Command, result: dict[str, Any], state: ClusterState) -> str:
     names = [name for name in command.__struct_fields__ if name not in UNTRACED_FIELDS]
     fields = {name: getattr(command, name) for name in names}
     if isinstance(command, c.RegisterNode):
@@ -117,5 +125,9 @@ def _format_command(command: c.Command, result: dict[str, Any]) -> str:
     if isinstance(command, c.RecordStepEvaluation):
         fields["inconclusiveReason"] = describe(command.inconclusive_reason)
     arguments = " ".join(f"{name}={value}" for name, value in fields.items() if value not in ("", [], {}, None))
-    answer = "" if result.get("ok") else f" -> REFUSED {result.get('code')}: {result.get('error')}"
+    error = result.get("error")
+    if isinstance(command, c.StartRun) and result.get("retryable") and not result.get("repeated"):
+        run = state.runs[RunId.parse(command.run)]
+        error = run_reason_text(run) if run.obstacle else error
+    answer = "" if result.get("ok") else f" -> REFUSED {result.get('code')}: {error}"
     return f"{command.kind} {arguments[:160]}{answer}{' (repeated)' if result.get('repeated') else ''}"

@@ -78,7 +78,6 @@ def admit_node(transaction: Transaction, command: commands.AdmitNode) -> Command
         raft_address=command.raft_address,
         api_address=command.api_address,
         status=NodeStatus.FAILED,
-        reasons=("the peer has not yet started as a member of the cluster",),
     )
     if admission.used_bytes(transaction.base) + admission.max_node_bytes(node) > limits.MAX_ACTIVE_STATE_BYTES:
         return results.refuse(results.REFUSED, f"the replicated state has no space for {command.name}")
@@ -166,12 +165,8 @@ def node_failed(transaction: Transaction, command: commands.NodeFailed) -> Comma
         return _incarnation_not_found(command.name, command.incarnation)
     if node.status is NodeStatus.FAILED:
         return results.ok(existing=True)
-    # This reason is shown with the node, so "its lease" is the node's lease. The leader grants each renewal.
-    status_reason = "the leader could not renew its lease"
     incidents = _updated_incidents(node, transaction.context.wall_ms, run_reasons.NODE_FAILED)
-    _set_status(
-        transaction, node, NodeStatus.FAILED, (status_reason,), incidents, failed_index=transaction.context.index
-    )
+    _set_status(transaction, node, NodeStatus.FAILED, (), incidents, failed_index=transaction.context.index)
     for run_id in sorted(transaction.runs):
         run = transaction.runs[run_id]
         if run.node != node.name:
@@ -220,7 +215,7 @@ def drain_node(transaction: Transaction, command: commands.DrainNode) -> Command
     if node.drained != command.drained:
         transaction.nodes.put(node.name, replace(node, drained=command.drained))
         status = str(node.status)
-        data = {"from": status, "to": status, "drained": command.drained, "reasons": list(node.reasons)}
+        data = {"from": status, "to": status, "drained": command.drained, "reasons": list(node.status_reasons)}
         transaction.emit(EventType.NODE_STATUS, data, node=node.name)
     return results.ok(drained=command.drained)
 
@@ -337,14 +332,18 @@ def _set_status(
     transaction: Transaction,
     node: Node,
     status: NodeStatus,
-    status_reasons: tuple[str, ...],
+    degraded_reasons: tuple[str, ...],
     incidents: tuple[NodeIncident, ...],
     **changes: Any,
 ) -> None:
-    transaction.nodes.put(
-        node.name, replace(node, status=status, reasons=status_reasons, incidents=incidents, **changes)
-    )
-    data = {"from": str(node.status), "to": str(status), "drained": node.drained, "reasons": list(status_reasons)}
+    updated = replace(node, status=status, reasons=degraded_reasons, incidents=incidents, **changes)
+    transaction.nodes.put(node.name, updated)
+    data = {
+        "from": str(node.status),
+        "to": str(status),
+        "drained": node.drained,
+        "reasons": list(updated.status_reasons),
+    }
     transaction.emit(EventType.NODE_STATUS, data, node=node.name)
 
 

@@ -22,7 +22,7 @@ from raftchaos.experiments.state.runs import Run, UnrevertedRun
 
 MAX_OLD_DISMISSALS: Final = 20
 """The number of dismissed records that are kept after their tasks have left the history."""
-_UNKNOWN_CALLER: Final = "an unknown caller"
+_UNKNOWN_CALLER: Final = "unknown"
 
 
 def record_failed_revert(transaction: Transaction, run: Run) -> None:

@@ -123,14 +123,11 @@ def start_run(transaction: Transaction, command: commands.StartRun) -> CommandRe
         if run.node != ANY_NODE:  # A run that is offered to any node stays available to the other nodes.
             transaction.transition_run(run, command.kind, RunStatus.SKIPPED, reason=run_reasons.NO_TARGET)
         return results.refuse(results.REFUSED, f"{command.node} has no target for this run; another node must take it")
-    wait_reason = blast_radius.BlastRadius(transaction.base).wait_reason(task, run, command.node, command.targets)
-    if wait_reason:
+    obstacle = blast_radius.BlastRadius(transaction.base).find_obstacle(task, run, command.node, command.targets)
+    if obstacle is not None:
         # Record the time of the request, so that the planner does not skip a run that a node is waiting for.
-        waiting_run = replace(
-            run, deferred_ms=transaction.context.wall_ms, reason=transaction.reserve_reason(run, wait_reason)
-        )
-        transaction.runs.put(run.id, waiting_run)
-        return results.refuse(results.REFUSED, wait_reason, retryable=True)
+        transaction.runs.put(run.id, replace(run, deferred_ms=transaction.context.wall_ms, obstacle=obstacle))
+        return results.refuse(results.REFUSED, "the run has to wait until other faults have ended", retryable=True)
     transaction.transition_run(
         run,
         command.kind,
@@ -139,7 +136,6 @@ def start_run(transaction: Transaction, command: commands.StartRun) -> CommandRe
         incarnation=command.incarnation,
         targets=tuple(sorted(set(command.targets))),
         granted_ms=transaction.context.wall_ms,
-        reason="",
     )
     services = _affected_services(task, command)
     if services != task.services and not run.id.is_redirect:

@@ -87,7 +87,11 @@ def drop_schedule(transaction: Transaction, command: commands.DropSchedule) -> C
 
 
 def fire_schedule(transaction: Transaction, command: commands.FireSchedule) -> CommandResult:
-    """Start the task of a due schedule exactly once, and set the next due time."""
+    """Start the task of a due schedule exactly once, and set the next due time.
+
+    If the task may not start, the refusal has `cannotStart`. The schedule stays due, and the leader then proposes a
+    skipped firing with the refusal's message as its reason.
+    """
     schedule = transaction.schedules.get(command.name)
     if schedule is None:
         return _schedule_not_found(command.name)
@@ -97,19 +101,21 @@ def fire_schedule(transaction: Transaction, command: commands.FireSchedule) -> C
     if not (command.reason or command.orchestration):
         transaction.schedules.put(schedule.name, _rescheduled(transaction, schedule, command.next_ms))
         return results.ok(schedule=schedule.name)
-    unfinished_task_ids = [firing.task for firing in schedule.firings if _is_unfinished(transaction, firing)]
-    skip_reason = command.reason or _skip_reason(transaction, schedule, unfinished_task_ids)
-    if skip_reason or command.orchestration is None:
-        skipped = Firing(command.at_ms, reason=shorten_message(skip_reason or "", limits.MAX_REASON_LENGTH))
+    if command.reason or command.orchestration is None:
+        skipped = Firing(command.at_ms, reason=shorten_message(command.reason, limits.MAX_REASON_LENGTH))
         return _record_firing(transaction, schedule, command, skipped)
+    unfinished_task_ids = [firing.task for firing in schedule.firings if _is_unfinished(transaction, firing)]
+    if skip_reason := _skip_reason(transaction, schedule, unfinished_task_ids):
+        return results.refuse(results.REFUSED, skip_reason, cannotStart=True)
     if unfinished_task_ids and schedule.policy is ConcurrencyPolicy.REPLACE:
         _cancel_replaced_tasks(transaction, unfinished_task_ids)
         # The schedule stays due until these tasks have ended.
         return results.ok(schedule=schedule.name, waiting=unfinished_task_ids)
     task_id = scheduled_task_id(schedule.name, command.at_ms)
     result = submit_task(transaction, commands.SubmitTask(task_id, command.orchestration), schedule)
-    error = "" if result["ok"] else shorten_message(str(result["error"]), limits.MAX_REASON_LENGTH)
-    return _record_firing(transaction, schedule, command, Firing(command.at_ms, "" if error else task_id, error))
+    if not result["ok"]:
+        return {**result, "cannotStart": True}
+    return _record_firing(transaction, schedule, command, Firing(command.at_ms, task_id))
 
 
 def _is_unfinished(transaction: Transaction, firing: Firing) -> bool:

@@ -172,8 +172,8 @@ class Transaction:
         """
         transitions.check_run(run.status, cause, status)
         if "reason" in changes:
-            changes["reason"] = self.reserve_reason(run, changes["reason"])
-        updated = replace(run, status=status, **changes)
+            changes["reason"] = self._reserve_reason(run, changes["reason"])
+        updated = replace(run, status=status, obstacle=None, **changes)
         if updated.ended:
             # The targets of a run's faults matter only while the faults may be active. Dropping the targets keeps an
             # ended run small.
@@ -183,7 +183,7 @@ class Transaction:
         self.emit_run_status(updated, str(run.status))
         return updated
 
-    def reserve_reason(self, run: Run, reason: str) -> str:
+    def _reserve_reason(self, run: Run, reason: str) -> str:
         """Return a run's new reason as it can be stored, and add the space for a long one to the run's task."""
         if len(reason.encode(errors="replace")) > limits.RESERVED_RUN_REASON_BYTES:
             reason = admission.fit_run_reason(self.commit(), reason)

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from raftchaos.cli.views.task import tasks_table
 from raftchaos.cluster.state_machine.commands import RunFinished
 from raftchaos.experiments.reasons.sentences import describe_explanation
+from raftchaos.experiments.results.obstacle_text import run_reason_text
 from raftchaos.experiments.state.resolved import SafetyLimits
 from raftchaos.peer.api.task_views import find_task, page_of_tasks
 from tests.support.core.assertions import assert_refused
@@ -90,7 +91,8 @@ def test_no_more_pods_than_allowed_have_faults_at_once() -> None:
     driver.plan()
     (own_run,), (other_run,), (same_pod_run,) = (driver.state.runs_of(task) for task in ("t", "other", "same"))
     assert driver.start(own_run, "n1")["granted"]
-    assert assert_refused(driver.start(other_run, "n2"), "refused", "2 pods would have faults")["retryable"]
+    assert assert_refused(driver.start(other_run, "n2"), "refused")["retryable"]
+    assert "2 pods would have faults" in run_reason_text(driver.run(str(other_run.id)))
     assert driver.start(same_pod_run, "n1")["granted"]
 
 

@@ -28,6 +28,7 @@ from raftchaos.common.errors import HostEnvironmentError
 from raftchaos.common.events import Event, EventType
 from raftchaos.common.node_selection import TargetRule
 from raftchaos.experiments.reasons.sentences import describe_explanation
+from tests.support.core.assertions import assert_refused
 from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration, step
 
 
@@ -85,6 +86,17 @@ def test_a_refusal_is_repeated_too() -> None:
     assert not driver.state.tasks
 
 
+def test_a_replica_that_has_only_the_snapshot_repeats_a_refusal_without_its_message() -> None:
+    driver = StateMachineDriver(1)
+    refusal = driver.do(c.CancelTask("t"), "n1:1:7")
+    driver.accept("t", orchestration())
+    replica = ReplicatedState()
+    replica.restore(driver.machine.snapshot())
+    assert driver.do(c.CancelTask("t"), "n1:1:7") == {**refusal, "repeated": True}
+    assert_refused(replica.apply(driver.log[-1]), "not-found", "no longer knows why")
+    assert replica.state_hash() == driver.machine.state_hash()
+
+
 def test_the_result_cache_keeps_at_least_half_of_its_capacity_and_never_exceeds_it() -> None:
     cache = ResultCache()
     for number in range(limits.MAX_DEDUP_REQUESTS * 2):
@@ -99,7 +111,7 @@ def test_the_result_cache_keeps_at_least_half_of_its_capacity_and_never_exceeds_
 def test_the_result_cache_is_bounded_in_bytes() -> None:
     cache = ResultCache()
     for number in range(3000):
-        cache.remember(f"r{number}", {"ok": False, "error": "x" * 1000})
+        cache.remember(f"r{number}", {"ok": True, "task": "x" * 1000})
     older, younger = cache.generations()
     assert sum(len(key) + len(value) for key, value in older + younger) <= MAX_DEDUP_BYTES
 

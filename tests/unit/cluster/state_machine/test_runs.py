@@ -11,7 +11,9 @@ from raftchaos.cluster.planning import admission
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.common import limits
 from raftchaos.common.node_selection import TargetRule
+from raftchaos.common.records.record import pack
 from raftchaos.experiments.reasons.execution import FaultNotReverted
+from raftchaos.experiments.results.obstacle_text import run_reason_text
 from raftchaos.experiments.state.resolved import SafetyLimits
 from raftchaos.faults.spec.resolved import ResolvedFault
 from tests.support.core.assertions import active_run, assert_refused
@@ -76,6 +78,12 @@ def test_nothing_is_granted_while_halted_paused_or_over() -> None:
     assert_refused(start_run(driver, second), "not-found")
 
 
+def wait_reason(driver: StateMachineDriver, run: str, **changes: Any) -> str:
+    """Request a run that has to wait, and return the reason that users see."""
+    assert assert_refused(start_run(driver, run, **changes), "refused")["retryable"]
+    return run_reason_text(driver.run(run))
+
+
 def test_a_limit_counts_every_node_that_may_be_under_a_fault() -> None:
     driver = StateMachineDriver(3)
     one_node = SafetyLimits(max_nodes=1)
@@ -83,16 +91,14 @@ def test_a_limit_counts_every_node_that_may_be_under_a_fault() -> None:
     other = plan_first_run(driver, "leaderAssigned", "other", targets=TargetRule(names=("n2",)))
     assert start_run(driver, other, node="n2", directory="dir-n2")["granted"]
     driver.now_ms += 500
-    result = assert_refused(start_run(driver, limited), "refused", "limit: 2 nodes", "limited allows 1")
-    assert result["retryable"]
+    assert wait_reason(driver, limited) == "limit: 2 nodes would have faults, but the task limited allows 1"
     assert driver.run(limited).deferred_ms == driver.now_ms
-    assert driver.run(limited).reason.startswith("limit: ")
     driver.must(c.RunFinished(other, "n2", 1, "revertFailed", "stuck"))
-    assert_refused(start_run(driver, limited), "refused", "limit")
+    assert "limit" in wait_reason(driver, limited)
     driver.nodes["n2"].incarnation = 2
     driver.must(driver.registration("n2", incarnation=2))  # it has reverted everything
     assert start_run(driver, limited)["granted"]
-    assert driver.run(limited).reason == ""
+    assert run_reason_text(driver.run(limited)) == ""
 
 
 def test_the_limit_of_every_running_task_holds() -> None:
@@ -100,7 +106,7 @@ def test_the_limit_of_every_running_task_holds() -> None:
     strict = plan_first_run(driver, "leaderAssigned", "strict", limits=SafetyLimits(max_nodes=1))
     loose = plan_first_run(driver, "leaderAssigned", "loose", targets=TargetRule(names=("n2",)))
     assert start_run(driver, strict)["granted"]
-    assert_refused(start_run(driver, loose, node="n2", directory="dir-n2"), "refused", "the task strict allows 1")
+    assert "the task strict allows 1" in wait_reason(driver, loose, node="n2", directory="dir-n2")
 
 
 def test_two_runs_do_not_share_a_target() -> None:
@@ -108,7 +114,7 @@ def test_two_runs_do_not_share_a_target() -> None:
     first = plan_first_run(driver, task="a")
     second = plan_first_run(driver, task="b")
     assert start_run(driver, first, targets=["proxy:web", "proxy:api"])["granted"]
-    assert assert_refused(start_run(driver, second), "refused", "overlapping target", "proxy:web")["retryable"]
+    assert "conflicting fault into proxy:web of n1" in wait_reason(driver, second)
     assert start_run(driver, second, targets=["proxy:other"])["granted"]
 
 
@@ -120,7 +126,7 @@ def test_faults_of_different_types_compose_on_a_target() -> None:
     assert start_run(driver, first, targets=["proxy:web"])["granted"]
     assert start_run(driver, second, targets=["proxy:web"])["granted"]
     third = plan_first_run(driver, task="c", steps=(errors,))
-    assert assert_refused(start_run(driver, third), "refused", "overlapping target", "proxy:web")["retryable"]
+    assert "conflicting fault into proxy:web of n1" in wait_reason(driver, third)
 
 
 def test_faults_of_one_type_share_a_proxy_if_their_matchers_differ() -> None:
@@ -133,9 +139,17 @@ def test_faults_of_one_type_share_a_proxy_if_their_matchers_differ() -> None:
     assert request_run("a", match={"path": ["/a"], "method": ["GET"]})["granted"]
     assert request_run("b", match={"path": ["/b"], "method": ["GET"]})["granted"]
     assert request_run("c")["granted"]
-    assert_refused(
-        request_run("d", match={"method": ["GET"], "path": ["/a"]}, statusCode=500), "refused", "overlapping target"
-    )
+    assert_refused(request_run("d", match={"method": ["GET"], "path": ["/a"]}, statusCode=500), "refused")
+    assert "overlapping target" in run_reason_text(driver.run("d/1/0/n1/1"))
+
+
+def test_the_obstacle_of_a_run_fits_into_the_space_of_that_run() -> None:
+    driver = StateMachineDriver(1)
+    targets = [f"{number}".ljust(256, "x") for number in range(5)]
+    assert start_run(driver, plan_first_run(driver, task="a"), targets=targets)["granted"]
+    waiting = plan_first_run(driver, task="b")
+    assert wait_reason(driver, waiting, targets=targets).endswith("x… and 2 more of n1")
+    assert len(pack(driver.run(waiting))) <= admission.max_run_bytes(driver.state.tasks["b"], 0)
 
 
 def test_a_sequential_task_is_on_one_node_even_if_its_runs_were_planned() -> None:
@@ -144,7 +158,7 @@ def test_a_sequential_task_is_on_one_node_even_if_its_runs_were_planned() -> Non
     driver.must(c.PlanRuns(1, "t", [("t/1/0/n1/1", 1.0), ("t/1/0/n2/1", 1.0)]))
     assert start_run(driver, "t/1/0/n1/1")["granted"]
     other = {"node": "n2", "directory": "dir-n2"}
-    assert assert_refused(start_run(driver, "t/1/0/n2/1", **other), "refused", "sequential")["retryable"]
+    assert "sequential" in wait_reason(driver, "t/1/0/n2/1", **other)
     driver.must(c.RunFinished("t/1/0/n1/1", "n1", 1, "succeeded"))
     assert start_run(driver, "t/1/0/n2/1", **other)["granted"]
 
@@ -237,7 +251,7 @@ def test_a_failed_revert_ends_the_task_and_keeps_the_target_blocked() -> None:
     assert_reason(result.explanation, FaultNotReverted, run="t/1/0/n1/1")
     assert [str(key) for key in driver.state.unreverted_runs] == ["t/1/0/n1/1"]
     next_run = plan_first_run(driver, task="u")
-    assert_refused(start_run(driver, next_run), "refused", "overlapping target")
+    assert "overlapping target" in wait_reason(driver, next_run)
     assert driver.must(c.RunFinished("t/1/0/n1/1", "n1", 1, "revertFailed"))["existing"]
     assert driver.must(c.RunFinished("t/1/0/n1/1", "n1", 1, "succeeded"))["reverted"]
     assert start_run(driver, next_run)["granted"]

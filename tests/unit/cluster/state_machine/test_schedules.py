@@ -27,6 +27,16 @@ def _fire(at_ms: int = DUE, **changes: Any) -> c.FireSchedule:
     return c.FireSchedule(1, "test", at_ms, at_ms + 60_000, **{"orchestration": orchestration(), **changes})
 
 
+def _skip(driver: StateMachineDriver, at_ms: int = DUE) -> str:
+    """Fire a schedule whose task may not start, record the skipped firing as the leader does, and return its reason."""
+    before = driver.state
+    refusal = driver.do(_fire(at_ms))
+    assert refusal["cannotStart"]
+    assert driver.state == before
+    driver.must(_fire(at_ms, orchestration=None, reason=refusal["error"]))
+    return str(driver.state.schedules["test"].firings[-1].reason)
+
+
 def test_a_schedule_fires_once_for_each_due_time() -> None:
     driver = _scheduled()
     task = driver.must(_fire())["task"]
@@ -38,7 +48,7 @@ def test_a_schedule_fires_once_for_each_due_time() -> None:
 def test_while_its_last_task_is_unfinished_nothing_starts() -> None:
     driver = _scheduled()
     task = driver.must(_fire())["task"]
-    assert driver.must(_fire(DUE + 60_000))["reason"] == f"{task} is unfinished"
+    assert _skip(driver, DUE + 60_000) == f"{task} is unfinished"
     assert [firing.task for firing in driver.state.schedules["test"].firings] == [task, ""]
 
 
@@ -46,7 +56,7 @@ def test_skipped_firings_do_not_evict_an_unfinished_task_from_the_history() -> N
     driver = _scheduled(history_limit=2)
     task = driver.must(_fire())["task"]
     for minute in range(1, 5):
-        assert driver.must(_fire(DUE + 60_000 * minute))["reason"] == f"{task} is unfinished"
+        assert _skip(driver, DUE + 60_000 * minute) == f"{task} is unfinished"
     assert [firing.task for firing in driver.state.schedules["test"].firings] == [task, ""]
 
 
@@ -69,13 +79,13 @@ def test_a_schedule_starts_nothing_once_the_token_of_its_author_is_invalid() -> 
     driver.do(c.SaveSchedule(schedule), by="ada", way=f"token:{0:016x}")
     driver.must(c.RevokeToken("ada"))
     driver.must(c.CreateToken(f"{2:016x}", "ada", "operator", bytes(32), 3600))  # another ada
-    assert "the token of ada, who saved the schedule, was revoked" in driver.must(_fire())["reason"]
+    assert "the token of ada, who saved the schedule, was revoked" in _skip(driver)
     driver.do(c.SuspendSchedule("test", False, DUE), by="grace", way=f"token:{1:016x}")
     assert driver.must(_fire())["task"]
     driver.now_ms += 3_600_000
-    assert "the token of grace" in driver.must(_fire(DUE + 60_000))["reason"]
+    assert "the token of grace" in _skip(driver, DUE + 60_000)
     driver.do(c.SuspendSchedule("test", False, DUE), by="root")
-    assert "is unfinished" in driver.must(_fire())["reason"]
+    assert "is unfinished" in _skip(driver)
 
 
 def test_a_replaced_task_ends_before_the_next_one_starts() -> None:
@@ -92,7 +102,7 @@ def test_the_previous_task_is_not_replaced_during_a_freeze() -> None:
     driver = _scheduled(policy=ConcurrencyPolicy.REPLACE)
     task = driver.must(_fire())["task"]
     driver.must(c.AddFreeze(Freeze("f", DUE, DUE + 90_000, "Christmas sale")))
-    assert "Christmas sale" in driver.must(_fire(DUE + 60_000))["reason"]
+    assert "Christmas sale" in _skip(driver, DUE + 60_000)
     assert driver.state.tasks[task].status is not TaskStatus.REVERTING
 
 
@@ -107,7 +117,7 @@ def test_a_skipped_firing_records_its_reason() -> None:
     driver = _scheduled(history_limit=1)
     driver.must(_fire(reason="it could not start"))
     driver.must(c.Halt("h", "customers complain", "n1"))
-    driver.must(_fire(DUE + 60_000))
+    _skip(driver, DUE + 60_000)
     [firing] = driver.state.schedules["test"].firings
     assert "customers complain" in firing.reason
 
