@@ -2,7 +2,8 @@
 
 Raft delivers committed log *entries* in the same order to every node of the cluster. Each entry carries a *command*.
 Applying the command yields a new immutable *state*, a *result* for the node that proposed it, and *events* that
-describe the change. The command handlers are in `apply`.
+describe the change. The command handlers are in `apply`. They compute no verdict and store no sentence of their own.
+The leader proposes both.
 
 - `machine` is the entry point that Raft calls. `dedup` makes retried proposals harmless.
 - `commands` defines the commands, and `results` defines their results.
@@ -11,7 +12,7 @@ describe the change. The command handlers are in `apply`.
 - `objectives` defines the stored objectives, and divides them among the nodes.
 - `invariants` lists the conditions that every state must satisfy.
 - `snapshot` and `backup` encode the state.
-- `task_summary` limits the size of a finished task's record, and `truncation` shortens the explanations in it.
+- `task_summary` defines the record of a finished task, and `truncation` limits the size of stored reasons.
 - `unconfirmed_faults` says which faults may still be active.
 
 Two modules hold data that is not replicated: `events` buffers recent events, and `audit` builds the audit trail.

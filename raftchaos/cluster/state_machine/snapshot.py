@@ -165,7 +165,7 @@ def pack(snapshot: Snapshot) -> bytes:
 def hash_state(state: ClusterState) -> str:
     """Return the SHA-256 hash of a state's canonical encoding, in hexadecimal.
 
-    Cached results are left out. They contain messages, which a peer words anew if it applies its log after an upgrade.
+    Cached results are left out.
     """
     return hashlib.sha256(pack(Snapshot(0, state, ResultCache()))).hexdigest()
 
