@@ -13,19 +13,28 @@ To use raftchaos from Python, start with one of these:
 - `raftchaos.testing` injects faults from pytest.
 - `ChaosAnalytics` records events, and `AdvancedAnalyticsEngine` analyzes them.
 
-The code is in twelve packages. Each imports only from those listed before it:
+The code has two halves on a shared base. Neither half imports the other, and each package imports only from those
+listed before it. The base:
 
 - `common` has the building blocks: errors, schemas, records, networking, identity and child processes.
 - `probes` checks a service and sends load to it.
 - `proxy` relays traffic and injects faults into it.
+- `capture` routes the connections of an unchanged program through proxies.
+- `reports` writes HTML, Markdown, JUnit and JSON.
+
+The scan's half:
+
+- `scan` finds the weaknesses of a service by injecting a fault at each of its calls. It needs no peer.
+
+The cluster's half:
+
 - `faults` injects the faults of a node, and guarantees that they end.
 - `analytics` records metrics and analyzes them.
-- `experiments` validates documents, reaches verdicts and renders reports.
+- `experiments` validates documents, reaches verdicts and describes them in reports.
 - `cluster` replicates the state with Raft, and plans the tasks.
 - `monitoring` has the metrics, dashboards and notifications.
 - `operator` runs experiments that are defined as Kubernetes resources.
 - `peer` wires the parts into a running server.
-- `scan` finds the weaknesses of a service by injecting a fault at each of its calls.
 - `testing` injects faults from a test suite.
 
 The entry points build on them: `cli` (the command line), `coordinator` and `pytest_plugin`.

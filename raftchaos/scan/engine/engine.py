@@ -74,6 +74,8 @@ class Engine:
         acceptance: Acceptance | None = None,
     ) -> None:
         self._cancelled = asyncio.Event()
+        self.end_error: ScanEnded | None = None
+        """The reason why the scan has lost its faults or its trace, if that has ended the trials."""
         self._context = ScanContext(
             budget_seconds=budget_seconds,
             acceptance=acceptance or Acceptance(),
@@ -156,7 +158,8 @@ class Engine:
             task.result()
         except ScanStopped as stop:
             return stop.reason
-        except ScanEnded:
+        except ScanEnded as error:
+            self.end_error = error
             return Gap.CANCELLED
         return None
 

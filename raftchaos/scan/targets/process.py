@@ -8,7 +8,6 @@ import dataclasses
 import fcntl
 import os
 import tempfile
-import time
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from pathlib import Path
@@ -20,9 +19,9 @@ import psutil
 from raftchaos.capture.process import ProcessOptions, SqliteListener, SupervisedProcess, start_process
 from raftchaos.capture.proxies import ProxyProvider
 from raftchaos.capture.unavailable import CaptureUnavailable
-from raftchaos.common import limits
 from raftchaos.scan.inputs.declared_requests import MAX_NAME_LENGTH
 from raftchaos.scan.inputs.plan import CaptureSkipped, ScanNotice, ScanPlan
+from raftchaos.scan.proxies.session import ScanEnded
 from raftchaos.scan.secrets.env_files import secrets_in_env_files
 from raftchaos.scan.secrets.redaction import Redactor, secrets_in, secrets_in_command
 from raftchaos.scan.targets import ports
@@ -285,10 +284,15 @@ class LoggedCommand(LoggedProgram):
         """Suspend the command and its descendants within a block, except for those that belong to another user.
 
         Like every fault of a scan, this has a lease. The supervisor resumes them if the scan itself is frozen.
+
+        Raises:
+            ScanEnded: That has happened, so the block has not run as intended.
         """
         assert self._process is not None, "the command was started"
-        with _resumed_without_renewal(self._process), self._suspended():
+        with self._process.leased_pause() as lease, self._suspended():
             yield
+        if lease.has_expired:
+            raise ScanEnded("the scan has ended, because it was suspended or the machine was overloaded during a trial")
 
     @contextlib.contextmanager
     def _suspended(self) -> Iterator[None]:
@@ -311,25 +315,6 @@ class LoggedCommand(LoggedProgram):
         self.on_stopping()
         if self._process is not None:
             await self._process.stop(grace_seconds=0)
-
-
-@contextlib.contextmanager
-def _resumed_without_renewal(process: SupervisedProcess) -> Iterator[None]:
-    """Have the supervisor resume a command as soon as this process stops renewing its lease within a block."""
-    loop = asyncio.get_running_loop()
-    renewal: asyncio.TimerHandle
-
-    def renew() -> None:
-        nonlocal renewal
-        process.resume_at(time.monotonic() + limits.SCAN_LEASE)
-        renewal = loop.call_later(limits.SCAN_RENEWAL_INTERVAL, renew)
-
-    renew()
-    try:
-        yield
-    finally:
-        renewal.cancel()
-        process.resume_at(None)
 
 
 def _signal_all(processes: Sequence[psutil.Process], number: Signals) -> None:

@@ -323,6 +323,7 @@ class Scan:
         self._cancel_on_danger(engine.cancel)
         try:
             await asyncio.wait([trials])
+            self.end_error = engine.end_error
             await flows.finish(target, is_interrupted=trials.result().stopped_by is Gap.CANCELLED)
             result = await self._verify_batch_job(trials.result())
             if not result.is_replay:
@@ -386,7 +387,7 @@ class Scan:
             has_unfinished_flow=flows.has_unfinished_run,
         )
         await session.revert_all()
-        self.end_error = session.end_error
+        self.end_error = self.end_error or session.end_error
         if session.end_error is not None:  # The last trial may have lacked its faults.
             self.result = replace(self.result, stopped_by=main_ending(result.stopped_by, Gap.CANCELLED))
         return self.result

@@ -21,7 +21,9 @@ def no_response_error(environment: ScanEnvironment, problem: str) -> ScanNotStar
     """Return the error for a service that has not become ready in time."""
     message = f"{problem} within {environment.plan.start_timeout:g} s"
     if environment.program is None:
-        hint = "start the service first, or put its command after `--`"
+        hint = (
+            "start the service first; if it needs the proxies for that, raise --start-timeout and start it afterwards"
+        )
         return ScanNotStarted.because(StartProblem.NO_RESPONSE, message, hint=hint)
     return silent_command_error(message, environment.program)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import signal
 import sys
 import time
@@ -11,6 +12,7 @@ import psutil
 import pytest
 
 from raftchaos.common import limits
+from raftchaos.scan.proxies.session import ScanEnded
 from raftchaos.scan.targets.process import LoggedCommand
 from tests.support.processes.cluster_driver import wait_until
 
@@ -54,12 +56,15 @@ async def test_the_supervisor_resumes_a_command_when_the_scan_stops_renewing_its
     async with LoggedCommand(["sleep", "600"]) as command:
         await command.start()
         (process,) = command.processes()
-        async with command.frozen():
-            wait_until(lambda: process.status() == psutil.STATUS_STOPPED, TIMEOUT_SECONDS, "a suspended command")
+        pause = contextlib.AsyncExitStack()
+        await pause.enter_async_context(command.frozen())
+        wait_until(lambda: process.status() == psutil.STATUS_STOPPED, TIMEOUT_SECONDS, "a suspended command")
 
-            monkeypatch.setattr(limits, "SCAN_LEASE", 0.3)
-            earliest_end = time.monotonic() + limits.SCAN_LEASE
-            await asyncio.sleep(2 * limits.SCAN_RENEWAL_INTERVAL)  # The next renewal is due before this ends.
-            # This wait blocks the event loop, as a freeze of the scan does.
-            wait_until(lambda: process.status() == psutil.STATUS_SLEEPING, TIMEOUT_SECONDS, "a resumed command")
-            assert time.monotonic() >= earliest_end
+        monkeypatch.setattr(limits, "SCAN_LEASE", 0.3)
+        earliest_end = time.monotonic() + limits.SCAN_LEASE
+        await asyncio.sleep(2 * limits.SCAN_RENEWAL_INTERVAL)  # The next renewal is due before this ends.
+        # This wait blocks the event loop, as a freeze of the scan does.
+        wait_until(lambda: process.status() == psutil.STATUS_SLEEPING, TIMEOUT_SECONDS, "a resumed command")
+        assert time.monotonic() >= earliest_end
+        with pytest.raises(ScanEnded):
+            await pause.aclose()
