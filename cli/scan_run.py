@@ -89,7 +89,7 @@ def run_scan(
     scan = Scan(plan)
     display = ScanDisplay(findings, scan.addresses, scan.untouched_destinations, output=output, accepted=plan.accepted)
     try:
-        return scan, _run(scan, display)
+        result = _run(scan, display)
     except (KeyboardInterrupt, SystemExit):
         # Many users press Ctrl-C twice, which must not cut the findings short.
         previous_handler = signal.signal(signal.SIGINT, signal.SIG_IGN)
@@ -98,9 +98,23 @@ def run_scan(
             if scan.result is not None:
                 show_partial_result(scan, scan.result)
             print_note("the scan's faults are reverted")  # They have ended with its proxy process.
+            _print_closed_proxies(plan)
         finally:
             signal.signal(signal.SIGINT, previous_handler)
         raise
+    _print_closed_proxies(plan)
+    return scan, result
+
+
+def _print_closed_proxies(plan: ScanPlan) -> None:
+    """Say that a service which the user has started is still pointed at proxies that have ended with the scan."""
+    if plan.starts_program:
+        return
+    for proxy in plan.proxies:
+        print_note(
+            f"note: the proxy at {proxy.listen} is closed, so your service cannot reach {proxy.name} through it. "
+            f"Scan again, or point the service back at {proxy.upstream}."
+        )
 
 
 def print_scan_notes(scan: Scan) -> None:

@@ -34,6 +34,7 @@ def test_a_running_application_is_scanned(project: Project) -> None:
     assert (project.folder / "scan.xml").exists()
     assert probe(port)[2] == "ConnectionRefusedError"
     assert probe(project.port, "/health")[2] == 200
+    assert f"point the service back at 127.0.0.1:{project.dependency_port}" in project.errors.read_text()
 
 
 def test_a_401_during_the_outage_of_an_opaque_store_is_found_among_other_traffic(project: Project) -> None:
