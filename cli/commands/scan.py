@@ -361,6 +361,9 @@ def command(**values: Any) -> int:
     With --enqueue, COMMAND is the worker of a job queue. The scan keeps it busy, disturbs its connections, kills it,
     and counts the jobs that are not done or are done twice.
 
+    Ctrl-C reverts the faults, stops COMMAND, and reports the findings so far. A service that you have started keeps
+    running, but each --proxy closes when the scan ends.
+
     The exit code is 0 without new findings, 1 with new findings, 2 for wrong usage, and 4 if the scan could not tell.
 
     \b
@@ -370,6 +373,7 @@ def command(**values: Any) -> int:
       raftchaos scan --flow ./checkout.sh -- gunicorn --threads 4 shop:app
       raftchaos scan --openapi http://localhost:8000/openapi.json --user ann --allow-writes -- uvicorn shop:app
       raftchaos scan --compose shop --url http://localhost:8080/cart
+      raftchaos scan --url http://localhost:8000/cart --proxy 'redis 127.0.0.1:16379 127.0.0.1:6379'
       raftchaos scan -- python import_orders.py
       raftchaos scan --enqueue ./enqueue.py --done done.log -- celery -A shop worker
     """
