@@ -118,7 +118,8 @@ def _halt_cluster(
             peers, halt_own_peer, lambda client: client.halt(reason), even_if_named=True
         )
     except Unreachable as error:
-        hint_text = f"{error.hint}; to revert the faults of a machine without its peer"
+        scan_hint = "to end a scan, press Ctrl-C in its terminal"
+        hint_text = f"{error.hint}; {scan_hint}; to revert the faults of a machine without its peer"
         error.hint = RunCommand(hint_text, "raftchaos fault revert --all")
         raise
     if absent_peer is None or absent_peer.is_running:
