@@ -48,7 +48,9 @@ _NAME: Final = "cache"
 _NO_CALL_OF_CACHE: Final = NotApplicable("no_call_of_cache", "the call neither reads, updates nor fills a cache")
 NOT_A_CACHE: Final = NotApplicable("not_a_cache", "after a miss, the request does not restore the value from elsewhere")
 MAY_NEED_WRITES: Final = NotTested(
-    "may_need_writes", "the request also writes to Redis, and may need it for that", GapKind.NOTE
+    "may_need_writes",
+    "the scan cannot tell whether the request should work without this read, since it also writes to Redis",
+    GapKind.NOTE,
 )
 NOT_VISIBLE: Final = NotTested(
     "not_visible",

@@ -381,7 +381,7 @@ def describe_limits(result: ScanResult) -> Iterator[str]:
         if case.gap_kind is GapKind.OUT_OF_SCOPE and case.reason != Gap.ONE_RUN_AT_A_TIME
     )
     if limits := [_LIMITS.get(case.reason) or f"some trials of {check_label(case.check)}" for case in cases]:
-        yield f"Limits with this workload, which do not count: {'; '.join(dict.fromkeys(limits))}."
+        yield f"Limits with this workload, which do not prevent a pass: {'; '.join(dict.fromkeys(limits))}."
     if any(case.reason == Gap.ONE_RUN_AT_A_TIME for case in result.not_tested):
         explanation = _SHARED_ACCOUNT if result.operations else _GAPS[Gap.ONE_RUN_AT_A_TIME]
         yield f"Some races of two users, which do not count: {explanation}."

@@ -37,7 +37,9 @@ _MAY_BE_MISTAKEN: Final = NotTested(
     GapKind.UNTESTED,
 )
 _MAY_BE_CACHED: Final = NotTested(
-    "may_be_cached", "it made no call, perhaps because of a cache. Let the scan start the service", GapKind.UNTESTED
+    "may_be_cached",
+    "it made no call. If a cache in memory hides its calls, let the scan start the service",
+    GapKind.UNTESTED,
 )
 
 

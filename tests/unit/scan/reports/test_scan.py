@@ -450,7 +450,8 @@ def test_rare_gaps_of_commit_points_do_not_hide_that_most_calls_have_lacked_time
 def test_no_cache_is_blamed_for_the_calls_that_only_some_sends_make() -> None:
     result = result_with(REQUIRED)
     report = build_scan_report(replace(result, cases=(untested(Gap.COLD_CALL, "leak", TIMEOUT.site), *result.cases)))
-    assert report.not_tested == ("Limits with this workload, which do not count: calls that only some sends make.",)
+    limits = "Limits with this workload, which do not prevent a pass: calls that only some sends make."
+    assert report.not_tested == (limits,)
 
 
 def test_a_scan_whose_trials_are_undecided_does_not_say_that_it_has_tried_nothing() -> None:
