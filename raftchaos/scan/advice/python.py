@@ -81,8 +81,9 @@ def _redis_py_timeouts(name: str, library: Library) -> Advice:
         libraries=(library,),
         problems=(Problem.TIMEOUT, Problem.FAILOVER),
         text="In redis-py, set both socket timeouts and `retry=Retry(NoBackoff(), 0)`, since each retry waits "
-        "again and can repeat a write. `retry_on_error` closes a connection whose server has become read-only. "
-        "With WATCH, `transaction()` still retries without limit, and repeats a change whose reply was lost.",
+        "again and can repeat a write. `retry_on_error=[redis.ReadOnlyError]` closes a connection whose server has "
+        "become read-only. With WATCH, `transaction()` still retries without limit, and repeats a change whose reply "
+        "was lost.",
         snippet=f"""
             import {module}
             from redis.backoff import NoBackoff
