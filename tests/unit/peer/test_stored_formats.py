@@ -16,11 +16,11 @@ from pathlib import Path
 import msgpack
 import msgspec
 import pytest
-from raftchaos.cluster.state_machine.apply.restore import prepare_restored_state
 
 from raftchaos._version import VERSION
 from raftchaos.analytics.recording import storage
 from raftchaos.analytics.results.recorded_metrics import RECORDING_FILE_NAME
+from raftchaos.cluster.restore import prepare_restored_state
 from raftchaos.cluster.state_machine import commands
 from raftchaos.cluster.state_machine.invariants import check
 from raftchaos.cluster.state_machine.machine import ReplicatedState
