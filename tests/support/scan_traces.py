@@ -31,7 +31,7 @@ _KINDS = {
     **dict.fromkeys(("INSERT", "UPDATE", "DELETE", "PUT", "POST", "SET", "HSET", "INCR", "LPUSH"), CallKind.WRITE),
     **dict.fromkeys(("EVAL", "CALL", "exchange"), CallKind.UNKNOWN),
     **dict.fromkeys(("WATCH", "SAVEPOINT"), CallKind.CONTROL),
-    "PUBLISH": CallKind.WRITE,
+    **dict.fromkeys(("PUBLISH", "DEL"), CallKind.WRITE),
     "MULTI": CallKind.BEGIN,
     "EXEC": CallKind.COMMIT,
     "ROLLBACK": CallKind.ROLLBACK,

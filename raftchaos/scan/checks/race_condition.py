@@ -8,7 +8,8 @@ server error after a constraint has rejected a write. A lost update shows in num
 Not a finding: a second copy that waits for a lock, is refused, or is asked to retry, and a total that both copies
 compute anew. The case is not tested if the second copy makes no call or waits inside the service, since a second
 process may not wait. Two successes in place of any other refusal are suspicious: they are harmless for a mere change of
-state, but not for a voucher. Two calls with the same idempotency key are one change.
+state, but not for a voucher, or for a secret that is deleted when it is read. Two calls with the same idempotency key
+are one change.
 
 In SQLite, each writing transaction is held before it takes the write lock. If it does not wait for that lock, a real
 second request must get status 500, or succeed without its write, for the finding "database is locked".
@@ -119,15 +120,35 @@ def judge_copies(comparison: CopyComparison, knowledge: Knowledge) -> Judgment:
         return weakness_of_copies(comparison, _rejected_call(comparison), lost_edit=shared_write)
     if _shows_weakness(comparison):
         return weakness_of_copies(comparison, _rejected_call(comparison))
-    return _reason_not_to_pass(comparison) if shared_write is None else BOTH_SUCCEEDED
+    if shared_write is not None or _both_have_consumed(comparison):
+        return BOTH_SUCCEEDED
+    return _reason_not_to_pass(comparison)
+
+
+def _has_two_winners(comparison: CopyComparison) -> bool:
+    """Return whether both copies have succeeded, although the second is refused in sequence."""
+    is_refused_in_sequence = (comparison.baseline.second_status or 0) >= HTTPStatus.BAD_REQUEST
+    return is_refused_in_sequence and all(outcome.is_good for outcome in comparison.run.outcomes)
+
+
+def _both_have_consumed(comparison: CopyComparison) -> bool:
+    """Return whether both copies have got what only one should, such as a secret that is deleted when it is read.
+
+    The second deletion changes nothing, so the data looks as after a sequence. That is harmless only if deleting is
+    all that the client asks for, as the method DELETE or a response without a page of its own shows.
+    """
+    profile = comparison.baseline.profile
+    changes = [write.example.change for write in profile.effect]
+    deletes = any(change is not None and change.operation is WriteOperation.DELETE for change in changes)
+    has_pages = all(outcome.status == HTTPStatus.OK for outcome in comparison.run.outcomes)
+    return _has_two_winners(comparison) and deletes and has_pages and not profile.name.startswith("DELETE ")
 
 
 def _write_of_both_winners(comparison: CopyComparison) -> Call | None:
     """Return a write that both successful copies have made, although the second is refused in sequence."""
-    baseline = comparison.baseline
-    is_refused_in_sequence = (baseline.second_status or 0) >= HTTPStatus.BAD_REQUEST
-    if not is_refused_in_sequence or not all(outcome.is_good for outcome in comparison.run.outcomes):
+    if not _has_two_winners(comparison):
         return None
+    baseline = comparison.baseline
     race_counts = count_distinct_writes(comparison.run.effect.all_writes)
     serial_counts = count_distinct_writes(baseline.twice.all_writes)
     essential = essential_writes(baseline.profile, baseline.classifier)

@@ -193,6 +193,19 @@ def test_two_successes_in_place_of_a_refusal_do_not_pass() -> None:
     assert Service([change], second_status=400).race(change, [change]) is race_condition.BOTH_SUCCEEDED
 
 
+@pytest.mark.parametrize(
+    ("name", "status", "is_suspicious"),
+    [("POST /secrets/*", 200, True), ("POST /secrets/*", 302, False), ("DELETE /secrets/*", 200, False)],
+)
+def test_two_copies_that_both_get_a_record_which_is_deleted_on_reading_do_not_pass(
+    name: str, status: int, is_suspicious: bool
+) -> None:
+    deletion = call("redis", "DEL", change=Change(WriteOperation.DELETE, "secret"), rows_changed=1)
+    without_effect = structs.replace(deletion, rows_changed=0)
+    judgment = Service([deletion], second_status=404, name=name).race(without_effect, [deletion], (status, status))
+    assert (judgment is race_condition.BOTH_SUCCEEDED) is is_suspicious
+
+
 def test_two_successes_whose_only_write_has_one_idempotency_key_pass() -> None:
     keyed = charge("order-7")
     assert Service([keyed], second_status=404).race(keyed, [keyed]) is None
