@@ -83,7 +83,8 @@ def plan(
 
 def _plan_task_despite_errors(round_: PlanningRound, progress: Progress, on_error: ErrorHandler) -> list[Command]:
     task = progress.task
-    if not round_.evaluator.has_lost_samples(task):
+    needs_samples = task.hook_phase is not HookAt.END  # From then on, the log holds all that the verdict depends on.
+    if not (needs_samples and round_.evaluator.has_lost_samples(task)):
         try:
             # The state machine would refuse an invalid command each time, and the task would never end.
             return [decode(encode(command)) for command in _plan_task(round_, progress)]

@@ -14,6 +14,7 @@ from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.runs import RunStatus
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.evaluation import verdict
+from raftchaos.experiments.evaluation.evaluator import SteadyStateEvaluator
 from raftchaos.experiments.evaluation.reach import ReachEvaluator
 from raftchaos.experiments.reasons.execution import EvaluationFailed, FaultNotReverted
 from raftchaos.experiments.reasons.steady_state import DuringFaults, NotRecovered
@@ -113,6 +114,15 @@ def test_the_end_hooks_are_still_called_and_the_receivers_notified(monkeypatch: 
     driver.finish("t")
     (notice,) = driver.state.notices.values()
     assert (notice.verdict, notice.explanation.reasons) == ("inconclusive", (EvaluationFailed(),))
+
+
+def test_lost_samples_do_not_change_a_verdict_that_only_waits_for_the_end_hooks() -> None:
+    driver, _ = with_active_fault(hooks=(ResolvedHook((HookAt.END,), probe()),))
+    driver.until(lambda: driver.state.tasks["t"].hook_phase is HookAt.END)
+    driver.services = SteadyStateEvaluator(tasks_with_lost_samples={"t"})
+    driver.plan()
+    driver.must(c.HookCalled("t", 0, HookAt.END))
+    assert driver.finish("t").verdict is Verdict.PASSED
 
 
 def test_a_task_that_cannot_even_be_summarized_holds_up_no_other(monkeypatch: pytest.MonkeyPatch) -> None:
