@@ -17,10 +17,11 @@ from raftchaos.common.network.address import parse_service
 from raftchaos.common.subprocesses import spawn
 from raftchaos.common.system.files import is_locked
 from raftchaos.common.system.runtime_directory import runtime_directory
+from raftchaos.common.system.threads import shielded
 from raftchaos.proxy.control.client import ProxyClient
 from raftchaos.proxy.control.listening import bound_address, call_resolving, listen_on
 from raftchaos.proxy.control.process_handle import ProxyProcessHandle
-from raftchaos.proxy.control.temporary_pool import PoolResources, TemporaryProxyPool
+from raftchaos.proxy.control.temporary_pool import PoolResources, PreparedProxy, TemporaryProxyPool
 from raftchaos.proxy.spec.proxy_spec import ProxySpec
 from raftchaos.proxy.spec.temporary import ProxyEndpoint, ProxyRequest
 from raftchaos.scan.model.named_proxies import NamedProxy
@@ -103,10 +104,15 @@ class LocalProxies:
     async def open(self, request: ProxyRequest) -> ProxyEndpoint:
         if request.upstream not in self._by_upstream:
             prepared = await self._pool.prepare(request)
-            async with self._lock:
-                if request.upstream not in self._by_upstream:
-                    self._by_upstream[request.upstream] = (await self._pool.start(prepared)).endpoint
+            # A cancelled start would keep its name, and the next one would get another, which changes fingerprints.
+            await shielded(asyncio.ensure_future(self._start_once(prepared)))
         return self._by_upstream[request.upstream]
+
+    async def _start_once(self, prepared: PreparedProxy) -> None:
+        upstream = prepared.request.upstream
+        async with self._lock:
+            if upstream not in self._by_upstream:
+                self._by_upstream[upstream] = (await self._pool.start(prepared)).endpoint
 
     async def redirect(self, name: str, upstream: str) -> ProxyEndpoint:
         proxy = self._pool.proxies.get(name)

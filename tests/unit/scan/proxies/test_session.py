@@ -16,6 +16,7 @@ from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.common.system.runtime_directory import runtime_directory
 from raftchaos.proxy.spec.proxy_spec import encode_for_proxy
+from raftchaos.proxy.spec.temporary import ProxyRequest
 from raftchaos.scan.model.named_proxies import NamedProxy
 from raftchaos.scan.model.trace import TrialFault
 from raftchaos.scan.proxies.local import LocalProxies, running_proxies
@@ -208,3 +209,13 @@ async def test_a_named_proxy_may_not_forward_to_another() -> None:
     with pytest.raises(UsageError, match="the proxy second"):
         async with running_proxies([second, first]):
             pass
+
+
+async def test_a_proxy_keeps_its_name_if_the_first_request_for_it_is_cancelled(proxies: LocalProxies) -> None:
+    request = ProxyRequest("redis", "127.0.0.1:6379")
+    (process,) = proxy_processes()
+    process.suspend()
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(proxies.open(request), 0.05)
+    process.resume()
+    assert (await proxies.open(request)).name == "redis"
