@@ -92,10 +92,6 @@ class Task(Record, frozen=True):
     redirect: RedirectState | None = None
     """The progress of the task's redirects, or None if none has been planned."""
 
-    def is_submitted_by(self, name: str, token_id: str) -> bool:
-        """Return whether the caller with this name and token has submitted the task."""
-        return (self.submitted_by, self.token_id) == (name, token_id)
-
     @property
     def iterations(self) -> int:
         """The number of times that the sequence of steps runs. A rollout has one iteration per stage."""

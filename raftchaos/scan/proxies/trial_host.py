@@ -81,9 +81,9 @@ class TrialHost:
             return
         self._lease_end = command.sent_at + limits.SCAN_LEASE
         if command.faults is not None:
-            wanted = self._prepare(command.faults, proxies)
-            self._reverted += [hosted for fault_id, hosted in self._active.items() if fault_id not in wanted]
-            self._active = wanted
+            next_faults = self._prepare(command.faults, proxies)
+            self._reverted += [hosted for fault_id, hosted in self._active.items() if fault_id not in next_faults]
+            self._active = next_faults
             self._sought_patterns = spellings(command.sought_values)
             for recorder in self._recorders.values():
                 recorder.sought_patterns = self._sought_patterns

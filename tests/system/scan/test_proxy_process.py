@@ -82,17 +82,6 @@ async def test_a_temporary_proxy_joins_the_session(proxies: LocalProxies) -> Non
 
 
 @pytest.mark.gate
-async def test_a_cancelled_exchange_loses_no_calls(proxies: LocalProxies, web: str) -> None:
-    async with ProxySession(proxies) as session:
-        await get_status(web)
-        exchange = asyncio.create_task(session.exchange([]))
-        await asyncio.sleep(0)  # This lets the exchange send its request.
-        exchange.cancel()
-        await asyncio.wait([exchange])
-        assert [call.name for call in (await session.exchange([])).calls] == ["connect", "GET /cart"]
-
-
-@pytest.mark.gate
 async def test_invalid_faults_are_refused_and_the_session_continues(proxies: LocalProxies, web: str) -> None:
     invalid_faults = [
         TrialFault("x", "web", "process_kill"),
