@@ -18,7 +18,7 @@ from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.reports.details import fix_code_lines, location_lines, trial_lines
 from raftchaos.scan.reports.excerpts import excerpt
 from raftchaos.scan.reports.findings import fix_text, replay_advice, status_label
-from raftchaos.scan.results.finding_details import FindingDetails, details_of
+from raftchaos.scan.results.finding_details import FindingDetails
 from raftchaos.scan.results.report import ReportedFinding
 
 _SENTENCE_BREAK: Final = re.compile(r"(?<=\.) ")
@@ -80,7 +80,7 @@ class FindingsView:
         return [title, *(escape(line).rstrip() for line in body)]
 
     def _details(self, finding: ReportedFinding) -> FindingDetails:
-        return details_of(finding) if self.verbose else excerpt(details_of(finding), finding.text)
+        return finding.details if self.verbose else excerpt(finding.details, finding.text)
 
     def _evidence_lines(self, finding: ReportedFinding, earlier: ReportedFinding | None, indent: str) -> list[str]:
         details = self._details(finding)
@@ -97,16 +97,16 @@ class FindingsView:
         if earlier is not None:
             text = _new_sentences(text, self._fix_text(earlier))
         lines = wrap(f"Fix: {text}", indent, indent) if text else []
-        code = details_of(finding).fix_code
-        if not self.verbose or not code or (earlier is not None and details_of(earlier).fix_code == code):
+        code = finding.details.fix_code
+        if not self.verbose or not code or (earlier is not None and earlier.details.fix_code == code):
             return lines
         first_number = self._first_number_by_code.setdefault(code, finding.number)
         if first_number != finding.number:
             return [*lines, f"{indent}The code under finding {first_number} fixes this too."]
-        return [*lines, *(indent + line for line in (*fix_code_lines(details_of(finding)), ""))]
+        return [*lines, *(indent + line for line in (*fix_code_lines(finding.details), ""))]
 
     def _fix_text(self, finding: ReportedFinding) -> str:
-        if details_of(finding).fix_code and not self.verbose:
+        if finding.details.fix_code and not self.verbose:
             return f"{finding.fix} `--verbose` and `--report` add tested code."
         return fix_text(finding)
 
@@ -140,4 +140,4 @@ def _new_sentences(text: str, earlier_text: str) -> str:
 
 
 def _has_trial(finding: ReportedFinding) -> bool:
-    return bool(trial_lines(details_of(finding)))
+    return bool(trial_lines(finding.details))

@@ -30,7 +30,7 @@ from raftchaos.scan.reports.findings import check_label, status_label
 from raftchaos.scan.results import progress
 from raftchaos.scan.wording.coverage import describe_destinations
 from raftchaos.scan.wording.sentences import describe_damage, site_label
-from raftchaos.scan.wording.summary import describe_new_finding
+from raftchaos.scan.wording.summary import describe_finding
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -170,7 +170,7 @@ class ScanDisplay:
             case progress.TrialStarted():
                 self._show_trial(event)
             case progress.FindingConfirmed(finding, number):
-                self._print_finding(describe_new_finding(finding, number, self._accepted))
+                self._print_finding(describe_finding(finding, number, self._accepted))
             case progress.ServiceRestarting(restart):
                 self._show_restart(restart)
             case progress.RateLimitReached():

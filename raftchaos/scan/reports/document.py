@@ -40,7 +40,7 @@ from raftchaos.scan.reports.findings import (
     suspicion_notes,
 )
 from raftchaos.scan.reports.sequence_diagram import sequence_diagram
-from raftchaos.scan.results.finding_details import FindingDetails, details_of
+from raftchaos.scan.results.finding_details import FindingDetails
 from raftchaos.scan.results.report import DependencyMatrix, ReportedFinding, ScanReport, TrialTable
 
 _MAX_OPEN_ENTRIES: Final = 8
@@ -98,7 +98,7 @@ def _finding_section(finding: ReportedFinding) -> Section:
 
 
 def _finding_blocks(finding: ReportedFinding) -> Iterator[Block]:
-    details = details_of(finding)
+    details = finding.details
     yield Paragraph(finding.text)
     yield CodeBlock("\n".join(location_lines(details)))
     yield _timelines(details)

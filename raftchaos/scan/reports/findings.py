@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from raftchaos.common.text import format_names
-from raftchaos.scan.results.finding_details import details_of
 from raftchaos.scan.results.report import ReasonKind, ReasonStatus, ReportedFinding, ScanReport
 
 
@@ -72,7 +71,7 @@ def check_label(check: str) -> str:
 
 def fix_text(finding: ReportedFinding) -> str:
     """Return the fix of a finding, for a format that also shows its code."""
-    return f"{finding.fix} {details_of(finding).fix_code_note}".rstrip()
+    return f"{finding.fix} {finding.details.fix_code_note}".rstrip()
 
 
 def replay_advice(finding: ReportedFinding) -> str:

@@ -18,7 +18,6 @@ from raftchaos.scan.reports.findings import (
     replay_advice,
     suspicion_notes,
 )
-from raftchaos.scan.results.finding_details import details_of
 from raftchaos.scan.results.report import CheckOutcome, ReportedFinding, ScanReport
 
 
@@ -60,8 +59,8 @@ def _check_result(entry: CheckOutcome, report: ScanReport) -> Result:
 def _finding_result(finding: ReportedFinding, report: ScanReport) -> Result:
     if finding.accepted is not None and not finding.is_newly_accepted:
         return Result(Status.SKIPPED, f"{headline(finding)}. {finding.text} {finding.accepted.reason}".strip())
-    fix = "\n".join([fix_text(finding), *fix_code_lines(details_of(finding))])
-    evidence = "\n".join([f"{headline(finding)}. {finding.text}", *detail_lines(details_of(finding))])
+    fix = "\n".join([fix_text(finding), *fix_code_lines(finding.details)])
+    evidence = "\n".join([f"{headline(finding)}. {finding.text}", *detail_lines(finding.details)])
     # The findings that fail the scan come first. The others are accepted, or below the severity of `--fail-on`.
     return Result(
         Status.FAILURE if report.findings.index(finding) < report.counts.new_findings else Status.SKIPPED,

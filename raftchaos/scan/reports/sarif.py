@@ -10,7 +10,7 @@ from raftchaos._version import VERSION
 from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.reports.details import fix_code_lines
 from raftchaos.scan.reports.findings import check_label, fix_text, replay_advice, suspicion_notes
-from raftchaos.scan.results.finding_details import SourceLine, details_of
+from raftchaos.scan.results.finding_details import SourceLine
 from raftchaos.scan.results.report import ReportedFinding, ScanReport
 
 _LEVELS: Final = {Severity.HIGH: "error", Severity.MEDIUM: "warning", Severity.LOW: "note"}
@@ -38,7 +38,7 @@ def sarif_log(report: ScanReport) -> dict[str, Any]:
 
 
 def _result(finding: ReportedFinding, project_file: str | None) -> dict[str, Any]:
-    details = details_of(finding)
+    details = finding.details
     lines = list(filter(_is_in_project, details.location))
     if not lines and project_file is not None:  # SARIF allows a result without a location, but GitHub does not.
         lines = [SourceLine(project_file, 1)]

@@ -5,7 +5,6 @@ from __future__ import annotations
 from enum import StrEnum
 
 from raftchaos.common.schema.api_body import ApiObject
-from raftchaos.scan.results.report import ReportedFinding
 
 
 class SourceLine(ApiObject, frozen=True):
@@ -83,14 +82,3 @@ class FindingDetails(ApiObject, frozen=True):
     partner_location: SourceLine | None = None
     partner_read_location: SourceLine | None = None
     """The counterparts of `location` and `read_location` in the second of two different requests."""
-
-
-class DetailedFinding(ReportedFinding, frozen=True, kw_only=True):
-    """A finding in the output of `raftchaos scan` itself."""
-
-    details: FindingDetails
-
-
-def details_of(finding: ReportedFinding) -> FindingDetails:
-    """Return the details of a finding. They are empty if it comes from a peer."""
-    return finding.details if isinstance(finding, DetailedFinding) else FindingDetails()

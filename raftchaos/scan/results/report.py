@@ -16,6 +16,7 @@ from raftchaos.scan.model.accepted_entries import AcceptedFinding
 from raftchaos.scan.model.cases import CaseStatus
 from raftchaos.scan.model.criticality import Criticality
 from raftchaos.scan.model.harms import Severity
+from raftchaos.scan.results.finding_details import FindingDetails
 
 FORMAT_VERSION: Final = 4
 """The version of the JSON form. It is raised if a field is removed or changes its meaning, but not if one is added."""
@@ -63,6 +64,7 @@ class ReportedFinding(ApiObject, frozen=True):
     """The entry that accepts the finding, or null if the finding is new."""
     is_newly_accepted: bool = False
     """Whether this scan has added that entry, because of `--update-accepted`."""
+    details: FindingDetails = FindingDetails()
 
 
 class ReportedReason(ApiObject, frozen=True, kw_only=True):

@@ -18,7 +18,6 @@ from raftchaos.scan.model.cases import Gap, GapKind, kind_of_gap
 from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.model.settings import MIN_COVERAGE_PERCENT
 from raftchaos.scan.results.acceptance import acceptance_of, new_requests, new_variants
-from raftchaos.scan.results.finding_details import DetailedFinding
 from raftchaos.scan.results.merge import merge_results
 from raftchaos.scan.results.report import FORMAT_VERSION, ReportedFinding, ScanReport
 from raftchaos.scan.results.scan_result import (
@@ -74,7 +73,7 @@ def build_scan_report(
     policy = Policy(accepted, fail_on, min_coverage)
     fingerprints = dict.fromkeys([*result.announced, *(finding.fingerprint for finding in result.findings)])
     numbers = {fingerprint: number for number, fingerprint in enumerate(fingerprints, start=1)}
-    findings = [_describe(finding, numbers[finding.fingerprint], accepted) for finding in result.findings]
+    findings = [describe_finding(finding, numbers[finding.fingerprint], accepted) for finding in result.findings]
     if accepts_all:
         accepted = updated_entries(result, policy)
         findings = [_accept(finding, accepted) for finding in findings]
@@ -125,19 +124,8 @@ def merge_reports(reports: Sequence[ReportWithResult]) -> ReportWithResult:
 
 
 def with_result(report: ScanReport, result: ScanResult) -> ReportWithResult:
-    """Return a report together with its data and the details of its findings, for the user's machine only."""
-    details = {finding.fingerprint: finding.details for finding in result.findings}
-    findings = tuple(
-        DetailedFinding(**msgspec.structs.asdict(finding), details=details[finding.fingerprint])
-        for finding in report.findings
-    )
-    fields = msgspec.structs.asdict(report) | {"findings": findings}
-    return ReportWithResult(**fields, coverage=tuple(result.coverage.values()), result=result)
-
-
-def describe_new_finding(finding: Finding, number: int, accepted: Sequence[AcceptedEntry]) -> DetailedFinding:
-    """Return a finding as the report would have it if the scan ended now."""
-    return DetailedFinding(**msgspec.structs.asdict(_describe(finding, number, accepted)), details=finding.details)
+    """Return a report together with the data from which it was made."""
+    return ReportWithResult(**msgspec.structs.asdict(report), coverage=tuple(result.coverage.values()), result=result)
 
 
 def _accept(finding: ReportedFinding, accepted: Sequence[AcceptedEntry]) -> ReportedFinding:
@@ -163,7 +151,8 @@ def _former_findings(result: ScanResult, numbers: Mapping[str, int]) -> tuple[st
     return tuple(sentences)
 
 
-def _describe(finding: Finding, number: int, accepted: Sequence[AcceptedEntry]) -> ReportedFinding:
+def describe_finding(finding: Finding, number: int, accepted: Sequence[AcceptedEntry]) -> ReportedFinding:
+    """Return a finding as the report would have it if the scan ended now."""
     descriptions = (finding.description, *finding.symptoms)
     caveats = dict.fromkeys(description.caveat for description in descriptions)
     text = paragraph(*(description.text for description in descriptions), *caveats)
@@ -183,6 +172,7 @@ def _describe(finding: Finding, number: int, accepted: Sequence[AcceptedEntry]) 
         fix=finding.description.fix,
         replay=finding.replay,
         accepted=None if entry is None else entry.as_reported(),
+        details=finding.details,
     )
 
 
