@@ -68,7 +68,8 @@ def find_difference(
 ) -> StateDifference | None:
     """Return which members differ from the state that a majority of the voters has, or None if none is known to.
 
-    A member that has differed from a majority stays listed until it agrees with one, or is removed.
+    A member that has differed from a majority stays listed until it agrees with one, or is removed. A difference
+    without a majority stays until one is found, or all of its members agree.
 
     Args:
         index: The log index at which the states were hashed.
@@ -89,6 +90,8 @@ def find_difference(
         return replace(previous, nodes=tuple(sorted(outvoted_before)))
     elif len(names_by_hash) > 1:
         differing = answered
+    elif previous is not None and not answered.issuperset(members.intersection(previous.nodes)):
+        return previous
     else:
         return None
     if not differing:

@@ -58,6 +58,8 @@ NO_MAJORITY = StateDifference(5, nodes=("a", "c"), majority=())
         pytest.param({"a": "x", "c": "x"}, C_DIFFERS, None, id="it agrees again"),
         pytest.param({"a": "x", "b": "x"}, replace(C_DIFFERS, nodes=("removed",)), None, id="it was removed"),
         pytest.param({"a": "x", "b": "x", "c": "y"}, NO_MAJORITY, C_DIFFERS, id="the third voter decides"),
+        pytest.param({"a": "x"}, NO_MAJORITY, NO_MAJORITY, id="silence settles no difference"),
+        pytest.param({"a": "x"}, replace(NO_MAJORITY, nodes=("a", "removed")), None, id="its rival was removed"),
     ],
 )
 def test_the_nodes_outside_the_majority_of_voters_differ(
