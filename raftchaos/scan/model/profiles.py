@@ -352,6 +352,11 @@ class RequestProfile(RequestTraits):
         return tuple(dict.fromkeys(call.dependency for call in self.calls))
 
     @property
+    def all_dependencies(self) -> tuple[str, ...]:
+        """The `dependencies`, followed by those that have only other calls, such as a bare connect."""
+        return tuple(dict.fromkeys(call.dependency for call in self.all_calls.values()))
+
+    @property
     def response_timeout_seconds(self) -> float:
         """The time within which the request ends unless something holds it up, even on a busy machine."""
         return _RESPONSE_TIMEOUT_BASE_SECONDS + _RESPONSE_TIMEOUT_FACTOR * self.seconds

@@ -129,7 +129,7 @@ class Schedule:
         if trial.impact is Impact.HELD_CALL:
             self._held_call_counts[trial.request, trial.dependency] += 1
             turn = self._held_call_counts[trial.request, trial.dependency]
-            position = self._knowledge.profiles[trial.request].dependencies.index(trial.dependency)
+            position = self._knowledge.profiles[trial.request].all_dependencies.index(trial.dependency)
             held_call = _HeldCallEntry(entry.urgency.priority, (turn, -position), entry.number, trial)
             heapq.heappush(self._held_calls[key], held_call)
         elif key is not None:

@@ -5,15 +5,17 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
+from msgspec import structs
 from multidict import CIMultiDict
 
 from raftchaos.probes.http.response import HttpResponse
+from raftchaos.proxy.results.calls import CONNECT_CALL, CallKind
 from raftchaos.scan.checks.framework.check import Check
 from raftchaos.scan.checks.framework.registry import select_checks
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.criticality import Criticality
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
-from raftchaos.scan.model.profiles import WARM_SENDS, RequestKind
+from raftchaos.scan.model.profiles import WARM_SENDS, DistinctCall, RequestKind
 from raftchaos.scan.model.trials import Impact, ProcedureName, Trial
 from raftchaos.scan.planning import faults, matrix
 from raftchaos.scan.planning.priorities import Priorities
@@ -72,6 +74,17 @@ def batches_of(request, *, is_separated=False):
     while pending:
         batches.append([pending.pop(trial.key) for trial in schedule.next_batch(pending)])
     return batches
+
+
+def test_a_dependency_to_which_a_request_only_connects_can_be_held():
+    connect = DistinctCall(structs.replace(QUERY, name=CONNECT_CALL, kind=CallKind.CONNECT))
+    request = replace(CART, other_calls=(connect,))
+    knowledge = knowledge_of(request)
+    trials = [faults.held_call(request, each) for each in request.all_calls.values()]
+    schedule = Schedule(knowledge, Priorities(knowledge))
+    schedule.add(trials)
+    batch = schedule.next_batch({trial.key for trial in trials})
+    assert {trial.dependency for trial in batch} == {"redis", "postgresql"}
 
 
 def test_held_calls_overlap_with_the_later_call_first():
