@@ -12,5 +12,5 @@ In the proxy process:
 - `process` is its program: the data plane of `raftchaos.proxy`, with one more operation.
 - `trial_host` holds the faults until their lease ends, and `recorder` collects the calls of one proxy.
 
-`messages` defines that operation for both.
+Both use `messages`, which defines that operation, and `folder`, which holds the files of a scan until it ends.
 """

@@ -5,18 +5,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import secrets
-import shutil
 import subprocess
 from collections.abc import AsyncIterator, Sequence
-from pathlib import Path
 from typing import Final
 
 from raftchaos.common.errors import HostEnvironmentError, NotFound, Refused, UsageError
 from raftchaos.common.network.address import parse_service
 from raftchaos.common.subprocesses import spawn
-from raftchaos.common.system.files import is_locked
-from raftchaos.common.system.runtime_directory import runtime_directory
 from raftchaos.common.system.threads import shielded
 from raftchaos.proxy.control.client import ProxyClient
 from raftchaos.proxy.control.listening import bound_address, call_resolving, listen_on
@@ -25,11 +20,9 @@ from raftchaos.proxy.control.temporary_pool import PoolResources, PreparedProxy,
 from raftchaos.proxy.spec.proxy_spec import ProxySpec
 from raftchaos.proxy.spec.temporary import ProxyEndpoint, ProxyRequest
 from raftchaos.scan.model.named_proxies import NamedProxy
-from raftchaos.scan.proxies.messages import LOCK_FILE_NAME
+from raftchaos.scan.proxies.folder import ScanFolder, choose_folder, remove_abandoned_folders
 
 _PROCESS_MODULE: Final = "raftchaos.scan.proxies.process"
-_FOLDER_PREFIX: Final = "scan-"
-_SOCKET_NAME: Final = "control"
 
 
 class LocalProxies:
@@ -40,19 +33,19 @@ class LocalProxies:
 
     peer_address = None
 
-    def __init__(self, client: ProxyClient, folder: Path) -> None:
+    def __init__(self, client: ProxyClient, folder: ScanFolder) -> None:
         self.client = client
         """The connection to the proxy process."""
         self.folder = folder
-        """A private folder that is removed when the scan ends, even if it is killed."""
+        """The folder that is removed when the scan ends, even if it is killed."""
         self._named: list[ProxyEndpoint] = []
         self._lock = asyncio.Lock()
         self._by_upstream: dict[str, ProxyEndpoint] = {}
         resources = PoolResources(
             process=client,
-            data_dir=folder,
-            certificates=folder / "certificates",
-            socket_prefix=lambda: folder / "proxy-",
+            data_dir=folder.path,
+            certificates=folder.path / "certificates",
+            socket_prefix=lambda: folder.path / "proxy-",
             own_ports=(),
             configured_names=lambda: [proxy.name for proxy in self._named],
             configured_addresses=lambda: [proxy.listen for proxy in self._named],
@@ -143,32 +136,24 @@ async def running_proxies(named: Sequence[NamedProxy] = ()) -> AsyncIterator[Loc
         ProxyUnavailable: The process does not respond.
         UsageError: A proxy would forward to itself or to another.
     """
-    _remove_abandoned_folders()
-    control_socket = runtime_directory() / f"{_FOLDER_PREFIX}{secrets.token_hex(8)}" / _SOCKET_NAME
-    process = _start_process(control_socket)
+    remove_abandoned_folders()
+    folder = choose_folder()
+    process = _start_process(folder)
     try:
-        client = await process.connect_when_ready(control_socket)
-        with contextlib.closing(LocalProxies(client, control_socket.parent)) as proxies:
+        client = await process.connect_when_ready(folder.control_socket)
+        with contextlib.closing(LocalProxies(client, folder)) as proxies:
             await proxies.open_named(named)
             yield proxies
     finally:
         try:
             await process.wait_or_kill(0.0)  # It has nothing to save, and a frozen process would ignore a request.
         finally:
-            shutil.rmtree(control_socket.parent, ignore_errors=True)  # The process may not have created it.
+            folder.remove()
 
 
-def _remove_abandoned_folders() -> None:
-    """Remove the folders of the scans that were killed together with their proxy processes."""
-    # A proxy process creates its socket only after it has taken its lock.
-    for folder in runtime_directory().glob(f"{_FOLDER_PREFIX}*"):
-        if (folder / _SOCKET_NAME).exists() and not is_locked(folder / LOCK_FILE_NAME):
-            shutil.rmtree(folder, ignore_errors=True)  # Another scan may be removing it, too.
-
-
-def _start_process(control_socket: Path) -> ProxyProcessHandle:
+def _start_process(folder: ScanFolder) -> ProxyProcessHandle:
     """Start the process in a session of its own, so that Ctrl-Z does not keep it from ending the faults."""
-    command = spawn.python_command("-m", _PROCESS_MODULE, str(control_socket), str(os.getpid()))
+    command = spawn.python_command("-m", _PROCESS_MODULE, str(folder.path), str(os.getpid()))
     try:
         popen = spawn.start(
             command, spawn.inherited_environment(), stdout=subprocess.DEVNULL, stderr=None, start_new_session=True

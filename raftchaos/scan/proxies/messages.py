@@ -11,8 +11,6 @@ from raftchaos.proxy.spec.proxy_spec import BootTime
 from raftchaos.scan.model.trace import Trace, TrialFault
 
 OPERATION: Final = "trial"
-LOCK_FILE_NAME: Final = "lock"
-"""The file beside the control socket that the proxy process keeps locked for as long as it runs."""
 
 
 class TrialCommand(Record, frozen=True):

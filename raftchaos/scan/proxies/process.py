@@ -1,19 +1,17 @@
 """The proxy process of a scan: the data plane of `raftchaos.proxy`, with the recorders and faults of a `TrialHost`.
 
-    python -m raftchaos.scan.proxies.process CONTROL_SOCKET SCAN_PID
+    python -m raftchaos.scan.proxies.process FOLDER SCAN_PID
 
-It creates the folder of its control socket, in which the scan also stores certificates and hooks. It exits and removes
-that folder as soon as the scan's process has ended, however that happens. All of its faults end with it.
+It creates the `ScanFolder`. It exits and removes that folder as soon as the scan's process has ended, however that
+happens. All of its faults end with it.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import fcntl
 import gc
 import os
-import shutil
 import signal
 import sys
 from pathlib import Path
@@ -24,10 +22,10 @@ from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.subprocesses.spawn import new_event_loop
 from raftchaos.common.system import logs, portability
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.common.system.files import open_lock
 from raftchaos.proxy.control.server import ControlServer, HandlerResult
 from raftchaos.proxy.runtime.data_plane import DataPlane
-from raftchaos.scan.proxies.messages import LOCK_FILE_NAME, TrialCommand, TrialReply
+from raftchaos.scan.proxies.folder import ScanFolder
+from raftchaos.scan.proxies.messages import TrialCommand, TrialReply
 from raftchaos.scan.proxies.trial_host import TrialHost
 
 
@@ -62,10 +60,10 @@ class TrialServer(ControlServer):
             self._lease_timer = asyncio.get_running_loop().call_later(expires_at - now, self._update_proxies)
 
 
-async def serve(control_socket: Path, scan_pid: int, log_buffer: logs.RingBufferHandler) -> None:
+async def serve(folder: ScanFolder, scan_pid: int, log_buffer: logs.RingBufferHandler) -> None:
     """Run until the scan has ended, or until SIGTERM. Raises `HostEnvironmentError` if the socket cannot be opened."""
     loop = asyncio.get_running_loop()
-    server = TrialServer(control_socket, log_buffer)
+    server = TrialServer(folder.control_socket, log_buffer)
     loop.add_signal_handler(signal.SIGTERM, server.stop)
     try:
         scan_watch = portability.watch_exit(loop, scan_pid, server.stop)
@@ -75,22 +73,21 @@ async def serve(control_socket: Path, scan_pid: int, log_buffer: logs.RingBuffer
         if os.getppid() != scan_pid:  # The scan has ended, and the watched process has only taken its ID.
             return
         gc.freeze()  # The objects created so far live as long as the process.
-        control_socket.parent.mkdir(mode=0o700)
         try:
-            fcntl.flock(open_lock(control_socket.parent / LOCK_FILE_NAME), fcntl.LOCK_EX)  # It is never released.
+            folder.create()
             await server.run()
         finally:
-            shutil.rmtree(control_socket.parent, ignore_errors=True)  # The scan may be removing it, too.
+            folder.remove()
 
 
 def main() -> int:
     """Run the process that the command line describes, and return its exit code."""
-    control_socket, scan_pid = sys.argv[1:]
+    folder, scan_pid = sys.argv[1:]
     log_buffer = logs.set_up_buffered()
     portability.raise_open_file_limit()
     try:
         with asyncio.Runner(loop_factory=new_event_loop) as runner:
-            runner.run(serve(Path(control_socket), int(scan_pid), log_buffer))
+            runner.run(serve(ScanFolder(Path(folder)), int(scan_pid), log_buffer))
     except RaftchaosError as error:
         sys.stderr.write(f"{error}\n")
         return error.spec.exit_code

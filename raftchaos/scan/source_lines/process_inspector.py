@@ -8,7 +8,6 @@ fork, and are not captured as a dependency.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import itertools
 import json
 import linecache
@@ -16,9 +15,8 @@ import logging
 import os
 import re
 import shutil
-import tempfile
 import zipfile
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -101,14 +99,10 @@ class ProcessInspector:
         self._jvm_stacks = JvmStacks()
         self.command_words = command_words(command.arguments)
 
-    @contextlib.contextmanager
-    def hooks_installed(self, parent: Path) -> Iterator[None]:
-        """Make the command load the hooks whenever it starts within this block. Their folder is in `parent`."""
-        with tempfile.TemporaryDirectory(prefix="raftchaos-hooks-", dir=parent, ignore_cleanup_errors=True) as name:
-            folder = Path(name)
-            self._hooks = HookFolder(folder, exchange_mode=0o700)
-            self._command.adjust_environment = lambda environment: hook_variables(folder, environment)
-            yield
+    def install_hooks(self, folder: Path) -> None:
+        """Make the command load the hooks from an empty folder. Other users must be able to reach that folder."""
+        self._hooks = HookFolder(folder, exchange_mode=0o700)
+        self._command.adjust_environment = lambda environment: hook_variables(folder, environment)
 
     @property
     def can_locate(self) -> bool:

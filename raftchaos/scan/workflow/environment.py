@@ -112,7 +112,7 @@ class ScanEnvironment:
         self.program = command
         self.inspector = inspector
         if self._uses_hooks:
-            cleanup.enter_context(inspector.hooks_installed(proxies.folder))
+            inspector.install_hooks(proxies.folder.create_outside_folder())
         if self.plan.has_requests and self.plan.worker is None and self.plan.reads_rows and can_read_sqlite():
             command.sqlite_listener = self.sqlite_databases.handle
         await cleanup.enter_async_context(command)

@@ -7,6 +7,7 @@ import contextlib
 import os
 import signal
 import sys
+import tempfile
 import zipfile
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -16,7 +17,10 @@ import pytest
 from raftchaos.scan.evidence.stacks import Frame, Origin, Stack
 from raftchaos.scan.source_lines.process_inspector import HookFolder, ProcessInspector, hook_variables
 from raftchaos.scan.targets.process import LoggedCommand
+from tests.support.account_project import Project, project
 from tests.support.requirements import require_programs
+
+__all__ = ["project"]  # fixtures
 
 PROGRAM = """#!/usr/bin/env node
 process.argv.length = 0;
@@ -109,3 +113,16 @@ async def test_a_snapshot_does_not_wait_for_the_process_of_an_earlier_job(tmp_pa
         os.kill(job, signal.SIGKILL)
         await output.readline()
         assert await hooks.snapshot(is_running=lambda pid: True)
+
+
+@pytest.mark.root
+def test_node_starts_after_a_change_of_the_user(project: Project) -> None:
+    require_programs("node", "setpriv")
+    job = f"require('http').get('http://127.0.0.1:{project.dependency_port}/', response => response.resume())"
+    command = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups", "node", "--eval", job]
+    with tempfile.TemporaryDirectory(dir="/tmp") as folder:  # Other users cannot enter the folders of pytest.
+        Path(folder).chmod(0o755)
+        project.environment["TMPDIR"] = folder
+        plan = project.scan("--dry-run", "--", *command, code=0)
+        assert list(plan["targets"].values()) == [f"127.0.0.1:{project.dependency_port}"]
+        assert not os.listdir(folder)

@@ -165,3 +165,15 @@ def test_a_frozen_proxy_process_is_killed_and_makes_the_scan_inconclusive(projec
         proxy_process.wait(limits.CONTROL_CALL_TIMEOUT + PROMISED_SECONDS)
         scan.assert_inconclusive("because its proxy process has exited or does not respond")
         scan.assert_nothing_is_left()
+
+
+def test_the_next_scan_removes_the_files_of_one_that_was_killed_with_its_proxy_process(project: Project) -> None:
+    with hanging_scan(project) as scan:
+        proxy_process = scan.proxy_process
+        proxy_process.suspend()
+        scan.process.kill()
+        proxy_process.kill()
+        wait_until(lambda: not project.processes(), WAIT_SECONDS, "the processes end")
+        assert os.listdir(project.temporary_folder)
+        project.scan("--dry-run", f"--url={project.origin}/profile", "--", *project.service, code=0)
+        scan.assert_nothing_is_left()
