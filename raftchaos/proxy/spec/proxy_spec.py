@@ -133,7 +133,7 @@ class ProxySpec(Record, frozen=True, forbid_unknown_fields=False):
     is_temporary: bool = False
     """Whether the proxy serves a captured program. Its upstream may then change, and may be a Unix socket."""
     extra_cas: tuple[str, ...] = ()
-    """For a temporary proxy, the files with the CAs that it trusts in addition to the system's."""
+    """For a temporary proxy or that of a scan, the files with the CAs that it trusts in addition to the system's."""
     forward_proxy: str = ""
     """For a temporary proxy, the URL of the HTTP proxy through which it reaches its upstream, if any."""
     forbidden_ports: tuple[int, ...] = ()

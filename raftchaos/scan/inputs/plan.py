@@ -91,7 +91,7 @@ class ScanPlan:
     allowed_traffic: tuple[str, ...] = ()
     """Further destinations on other machines, as `HOST:PORT`, that may get more than reads, but no faults."""
     ca_files: tuple[Path, ...] = ()
-    """The CA bundles that the command uses for the HTTPS calls to those destinations."""
+    """The CA bundles that the command uses for the HTTPS calls to those destinations. Named proxies trust them."""
     proxies: tuple[NamedProxy, ...] = ()
     """The proxies that the scan opens at addresses of the user's choice, besides those for captured connections."""
     settings: ScanSettings = field(default_factory=ScanSettings)

@@ -7,6 +7,7 @@ import contextlib
 import os
 import subprocess
 from collections.abc import AsyncIterator, Sequence
+from pathlib import Path
 from typing import Final
 
 from raftchaos.common.errors import HostEnvironmentError, NotFound, Refused, UsageError
@@ -52,17 +53,19 @@ class LocalProxies:
         )
         self._pool = TemporaryProxyPool(resources)
 
-    async def open_named(self, proxies: Sequence[NamedProxy]) -> None:
-        """Start the proxies that the user has named.
+    async def open_named(self, proxies: Sequence[NamedProxy], ca_files: Sequence[Path]) -> None:
+        """Start the proxies that the user has named. Those for HTTPS trust the CA bundles, besides the system's CAs.
 
         Raises:
             HostEnvironmentError: One of their addresses is taken, or is not one of this machine.
             UsageError: One of them would forward to itself or to another.
         """
+        extra_cas = tuple(str(file.absolute()) for file in ca_files)
         for proxy in proxies:
             with await call_resolving(proxy.listen, listen_on, proxy.listen) as listener:
                 listen = bound_address(listener)
-                await self.client.add_proxy(ProxySpec(proxy.name, listen, proxy.upstream), listener)
+                spec = ProxySpec(proxy.name, listen, proxy.upstream, extra_cas=extra_cas)
+                await self.client.add_proxy(spec, listener)
             self._named.append(
                 ProxyEndpoint(name=proxy.name, listen=listen, upstream=proxy.upstream, is_temporary=False)
             )
@@ -128,7 +131,9 @@ class LocalProxies:
 
 
 @contextlib.asynccontextmanager
-async def running_proxies(named: Sequence[NamedProxy] = ()) -> AsyncIterator[LocalProxies]:
+async def running_proxies(
+    named: Sequence[NamedProxy] = (), ca_files: Sequence[Path] = ()
+) -> AsyncIterator[LocalProxies]:
     """Run a proxy process with these proxies during a block. Afterwards it has exited, and so its faults have ended.
 
     Raises:
@@ -142,7 +147,7 @@ async def running_proxies(named: Sequence[NamedProxy] = ()) -> AsyncIterator[Loc
     try:
         client = await process.connect_when_ready(folder.control_socket)
         with contextlib.closing(LocalProxies(client, folder)) as proxies:
-            await proxies.open_named(named)
+            await proxies.open_named(named, ca_files)
             yield proxies
     finally:
         try:

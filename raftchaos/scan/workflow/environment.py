@@ -75,7 +75,7 @@ class ScanEnvironment:
 
     async def open(self, cleanup: contextlib.AsyncExitStack) -> LocalProxies:
         """Start the proxy process, and make the program ready to be started. `cleanup` stops all of that."""
-        proxies = await cleanup.enter_async_context(running_proxies(self.plan.proxies))
+        proxies = await cleanup.enter_async_context(running_proxies(self.plan.proxies, self.plan.ca_files))
         self._proxies = proxies
         cleanup.push_async_callback(self.guard.close)
         cleanup.push_async_callback(self.sqlite.close)

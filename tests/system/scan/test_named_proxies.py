@@ -17,6 +17,7 @@ from tests.support.processes.cluster_driver import wait_until
 from tests.support.processes.http_traffic import probe
 from tests.support.services import token_service
 from tests.support.terminal import accepts_connections
+from tests.support.tls.server_certificates import write_certificate
 
 __all__ = ["project"]  # fixtures
 
@@ -97,6 +98,19 @@ def test_a_proxy_that_leads_to_itself_is_an_error(project: Project, proxies: lis
     error = project.scan(*options, f"--url={project.origin}", code=2)
     assert "the proxy users, but a proxy listens there" in error["detail"]
     assert not project.processes()
+
+
+def test_a_proxy_for_https_trusts_the_ca_file(project: Project) -> None:
+    certificate, key = write_certificate(project.folder, "localhost")
+    tls_port = free_port()
+    project.start(f"openssl s_server -quiet -www -accept 127.0.0.1:{tls_port} -cert {certificate} -key {key}")
+    wait_until(lambda: accepts_connections(str(tls_port)), 30, "the dependency listens")
+    port = free_port()
+    job = f"import sys, urllib.request; sys.tracebacklimit = 0; urllib.request.urlopen('http://127.0.0.1:{port}/')"
+    options = ["--dry-run", f"--proxy=api 127.0.0.1:{port} https://localhost:{tls_port}"]
+
+    project.scan(*options, "--", sys.executable, "-c", job, code=4)
+    project.scan(*options, "--ca-file", os.path.basename(certificate), "--", sys.executable, "-c", job, code=0)
 
 
 def test_within_exec_the_named_proxies_are_the_targets(project: Project) -> None:
