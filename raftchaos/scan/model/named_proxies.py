@@ -47,8 +47,14 @@ def _parse_named_proxy(text: str) -> NamedProxy:
     proxy = NamedProxy(*words)
     if not is_proxy_name(proxy.name):
         raise UsageError(f"found the proxy name {proxy.name!r}, expected {PROXY_NAME_RULE}")
-    parse_address(proxy.listen, what=f"the address of the proxy {proxy.name}")
+    listen_host, _ = parse_address(proxy.listen, what=f"the address of the proxy {proxy.name}")
     upstream_host, _, _ = parse_service(proxy.upstream, what=f"the dependency of the proxy {proxy.name}")
     if is_wildcard_domain(upstream_host):
         raise UsageError(f"found {proxy.upstream} for the proxy {proxy.name}, expected a single host")
+    for host in (listen_host, upstream_host):
+        try:
+            host.encode("idna")  # Python does this before each lookup.
+        except UnicodeError:
+            expected = "a name whose parts have 1 to 63 characters"
+            raise UsageError(f"found the host {host!r} for the proxy {proxy.name}, expected {expected}") from None
     return proxy

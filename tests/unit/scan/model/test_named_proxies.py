@@ -26,6 +26,8 @@ def test_a_proxy_has_a_name_its_own_address_and_that_of_its_dependency() -> None
         (["redis nowhere 127.0.0.1:2"], "the address of the proxy redis"),
         (["redis 127.0.0.1:1 127.0.0.1:port"], "the dependency of the proxy redis"),
         (["api 127.0.0.1:1 https://*.example.com"], "expected a single host"),
+        (["api 127.0.0.1:1 https://pay..example.com"], "the host 'pay..example.com'"),
+        (["api 127.0..1:1 127.0.0.1:2"], "the host '127.0..1'"),
         (["db 127.0.0.1:1 127.0.0.1:2", "db 127.0.0.1:3 127.0.0.1:4"], "two proxies named db"),
         ([f"db{number} 127.0.0.1:1 127.0.0.1:2" for number in range(limits.MAX_PROXIES + 1)], "expected at most"),
     ],
