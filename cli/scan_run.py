@@ -144,7 +144,7 @@ def _run(scan: Scan, display: ScanDisplay) -> ScanResult | None:
         return asyncio.run(cancel_on_signal(scan.run(display.update, on_notice, ask, ask_token)))
 
 
-def _describe_notice(notice: ScanNotice) -> str:
+def _describe_notice(notice: ScanNotice) -> str:  # noqa: C901 - one flat case for each notice
     from raftchaos.scan.inputs import plan
     from raftchaos.scan.wording.databases import describe_access
     from raftchaos.scan.wording.left_behind import describe_left_behind
@@ -153,6 +153,8 @@ def _describe_notice(notice: ScanNotice) -> str:
     match notice:
         case plan.CaptureSkipped(explanation):
             return f"note: {explanation}. Only the proxies of --proxy get faults. Other traffic is not checked."
+        case plan.DependencyUnreachable(proxy):
+            return f"note: the proxy {proxy.name} cannot connect to {proxy.upstream}. Is that dependency running?"
         case plan.StillWaitingForService(origins, timeout_seconds):
             return f"Waiting for {', '.join(origins)}, for at most {timeout_seconds:g} s."
         case plan.RequestStillFails(request, detail, timeout_seconds):

@@ -182,6 +182,13 @@ class CaptureSkipped:
 
 
 @dataclass(frozen=True)
+class DependencyUnreachable:
+    """The dependency of a named proxy accepts no connection at the start. The service sees only a reset."""
+
+    proxy: NamedProxy
+
+
+@dataclass(frozen=True)
 class StillWaitingForService:
     """The service has not responded for a while."""
 
@@ -264,6 +271,7 @@ class RowsNotice:
 
 ScanNotice = (
     CaptureSkipped
+    | DependencyUnreachable
     | StillWaitingForService
     | RequestStillFails
     | RequestLeftOut

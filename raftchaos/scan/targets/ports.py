@@ -1,4 +1,4 @@
-"""Finds out whether a target accepts connections at its origins."""
+"""Finds out whether a target accepts connections at its origins, or a dependency at its address."""
 
 from __future__ import annotations
 
@@ -8,6 +8,8 @@ from collections.abc import Iterable
 from typing import Final
 
 from yarl import URL
+
+from raftchaos.common.network.address import format_address, parse_service
 
 _CONNECT_INTERVAL_SECONDS: Final = 0.02
 _CONNECT_TIMEOUT_SECONDS: Final = 2.0
@@ -32,6 +34,12 @@ async def is_listening(origins: Iterable[str]) -> bool:
             return all([await _accepts_connection(URL(origin)) for origin in origins])
     except TimeoutError:
         return False
+
+
+async def is_reachable(upstream: str) -> bool:
+    """Return whether a dependency at `HOST:PORT` or `https://HOST[:PORT]` accepts connections."""
+    host, port, _ = parse_service(upstream)
+    return await is_listening([f"tcp://{format_address(host, port)}"])
 
 
 async def _accepts_connection(origin: URL) -> bool:

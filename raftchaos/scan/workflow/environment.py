@@ -20,7 +20,7 @@ from raftchaos.scan.databases.scanned_databases import ScannedDatabases
 from raftchaos.scan.databases.server import ServerAddress
 from raftchaos.scan.databases.sqlite.session import SqliteDatabases, can_read_sqlite
 from raftchaos.scan.inputs.declared_requests import application_requests, without_duplicates
-from raftchaos.scan.inputs.plan import RowsNotice, ScanNotice, ScanPlan
+from raftchaos.scan.inputs.plan import DependencyUnreachable, RowsNotice, ScanNotice, ScanPlan
 from raftchaos.scan.proxies.local import LocalProxies, running_proxies
 from raftchaos.scan.proxies.tracer import now
 from raftchaos.scan.results.progress import ScanEvent
@@ -32,6 +32,7 @@ from raftchaos.scan.source_lines.inspector import Inspector
 from raftchaos.scan.source_lines.process_inspector import ProcessInspector
 from raftchaos.scan.targets.compose_service import ComposeService, ScannedProgram
 from raftchaos.scan.targets.other_clients import find_other_clients
+from raftchaos.scan.targets.ports import is_reachable
 from raftchaos.scan.targets.process import ScannedCommand
 from raftchaos.scan.targets.sqlite_files import SqliteWatch, local_name
 from raftchaos.scan.targets.traffic_guard import TrafficGuard
@@ -77,6 +78,7 @@ class ScanEnvironment:
         """Start the proxy process, and make the program ready to be started. `cleanup` stops all of that."""
         proxies = await cleanup.enter_async_context(running_proxies(self.plan.proxies, self.plan.ca_files))
         self._proxies = proxies
+        await self._announce_unreachable_dependencies()
         cleanup.push_async_callback(self.guard.close)
         cleanup.push_async_callback(self.sqlite.close)
         cleanup.push_async_callback(self.databases.close)
@@ -87,6 +89,13 @@ class ScanEnvironment:
         self.renew_redactor()
         self.opened_at = now()  # The time to build and start a Compose project is not that of the service's start.
         return proxies
+
+    async def _announce_unreachable_dependencies(self) -> None:
+        """Name the proxies that lead nowhere. That is no error, since the dependency may start with the service."""
+        answers = await asyncio.gather(*(is_reachable(proxy.upstream) for proxy in self.plan.proxies))
+        for proxy, has_accepted in zip(self.plan.proxies, answers, strict=True):
+            if not has_accepted:
+                self.on_notice(DependencyUnreachable(proxy))
 
     @property
     def _uses_hooks(self) -> bool:

@@ -62,6 +62,16 @@ def test_an_unused_proxy_prevents_a_pass(project: Project) -> None:
     assert report["result"]["undisturbedDependencies"] == ["cache"]
 
 
+def test_a_dependency_that_is_down_is_named(project: Project) -> None:
+    port = free_port()
+    closed_port = free_port()
+    project.start_service(port)
+    proxies = [proxy_option("users", port, closed_port), proxy_option("cache", free_port(), project.dependency_port)]
+    project.scan(*proxies, "--start-timeout=1", f"--url={project.origin}/account", code=4)
+    assert f"the proxy users cannot connect to 127.0.0.1:{closed_port}" in project.errors.read_text()
+    assert "the proxy cache" not in project.errors.read_text()
+
+
 def test_a_service_that_bypasses_its_only_proxy_does_not_pass(project: Project) -> None:
     project.start_service(project.dependency_port)
     proxy = proxy_option("users", free_port(), project.dependency_port)
