@@ -218,13 +218,25 @@ class Router:
 
     def _route_to_raftchaos(self, address: str) -> Route | None:
         """Return the route to one of the proxies or to their peer, or None for any other address."""
-        if (proxy := self._proxies_by_address.get(address)) is not None:
+        if (proxy := self._configured_proxy_at(address)) is not None:
             self._record_dependency(proxy)  # The program is configured to use this proxy.
             return Route(is_reusable=True)
         if any(address in (proxy.listen, proxy.listen_ipv6) for proxy in self._proxies.temporary()):
             return Route(is_reusable=True)  # The program has asked one of its sockets for the address of its server.
         if address == self._peer_address:
             return Route(reason=UntouchedReason.RAFTCHAOS, is_reusable=True)
+        return None
+
+    def _configured_proxy_at(self, address: str) -> ProxyEndpoint | None:
+        """Return the configured proxy that listens at an address, which a wildcard address does at many."""
+        if address in self._proxies_by_address or unix_socket_name(address) is not None:
+            return self._proxies_by_address.get(address)
+        host, port = split_address(address)
+        wildcard_hosts = ("::",) if ":" in host else ("::", "0.0.0.0")  # A proxy at `::` also accepts IPv4.
+        wildcard_addresses = {format_address(wildcard_host, port) for wildcard_host in wildcard_hosts}
+        for proxy in self._proxies_by_address.values():
+            if proxy.listen in wildcard_addresses and is_local_host(host):
+                return proxy
         return None
 
     # ---- HTTPS

@@ -123,6 +123,16 @@ def test_a_proxy_for_https_trusts_the_ca_file(project: Project) -> None:
     project.scan(*options, "--ca-file", os.path.basename(certificate), "--", sys.executable, "-c", job, code=0)
 
 
+@pytest.mark.parametrize("listen_host", ["0.0.0.0", "[::]"])
+def test_a_captured_command_may_use_any_address_of_a_wildcard_proxy(project: Project, listen_host: str) -> None:
+    port = free_port()
+    request = f"urllib.request.urlopen('http://127.0.0.2:{port}/', timeout=1)"
+    job = f"import sys, urllib.request; sys.tracebacklimit = 0; {request}"
+    proxy = f"--proxy=web {listen_host}:{port} 127.0.0.1:{project.dependency_port}"
+    report = project.scan(proxy, "--check=timeout", "--timeout=5", "--", sys.executable, "-Ic", job, code=0)
+    assert not report["result"].get("untouchedDestinations")
+
+
 def test_within_exec_the_named_proxies_are_the_targets(project: Project) -> None:
     project.write_peer_settings()
     # The service does not call the proxy, so capture would not list it. A captured program cannot capture.
