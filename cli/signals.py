@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import errno
+import os
 import signal
+import termios
 import threading
 from collections.abc import Awaitable
 from typing import Final, TypeVar
@@ -14,6 +17,7 @@ SIGNAL_EXIT_BASE: Final = 128
 """Shells report a fatal signal as this plus the signal's number."""
 CLEANUP_GRACE_SECONDS: Final = 2.0
 """How long cleanup may continue after a second Ctrl-C. This is enough to finish a submission and cancel its task."""
+_OUTPUT_DESCRIPTORS: Final = (1, 2)
 
 
 async def cancel_on_signal(work: Awaitable[T]) -> T:
@@ -33,6 +37,8 @@ async def cancel_on_signal(work: Awaitable[T]) -> T:
                 loop.call_later(CLEANUP_GRACE_SECONDS, lambda: cancel(repeat=True))
 
     def on_signal(signal_number: int) -> None:
+        if signal_number == signal.SIGHUP:
+            _discard_output_to_closed_terminal()
         if not received_signals:
             cancel(repeat=False)
         # Only a repeated SIGINT shortens the cleanup, because the `timeout` program always sends SIGTERM twice.
@@ -52,3 +58,14 @@ async def cancel_on_signal(work: Awaitable[T]) -> T:
         raise SystemExit(SIGNAL_EXIT_BASE + received_signals[0]) from None
     finally:
         current_asyncio_task = None  # The command is ending, so later signals have nothing to cancel.
+
+
+def _discard_output_to_closed_terminal() -> None:
+    """Redirect output to /dev/null if its terminal is closed, since each write would fail and end the cleanup."""
+    for descriptor in _OUTPUT_DESCRIPTORS:
+        try:
+            termios.tcgetattr(descriptor)
+        except termios.error as error:
+            if error.args[0] == errno.EIO:  # A file or a pipe gives another error.
+                with open(os.devnull, "wb") as null:
+                    os.dup2(null.fileno(), descriptor)

@@ -217,7 +217,8 @@ class ScanDisplay:
             if self._live is None:
                 print_note(line)
             else:
-                self._live.console.print(line, markup=False, soft_wrap=True)
+                with suppress(OSError):  # The terminal may be closed, and its SIGHUP still on the way.
+                    self._live.console.print(line, markup=False, soft_wrap=True)
 
     def _render_status(self) -> RenderableType:
         """Return the status as a single line with a progress bar."""

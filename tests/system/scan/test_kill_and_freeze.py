@@ -6,6 +6,7 @@ The scanned request is sound, so any finding would be false.
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import signal
 import subprocess
@@ -19,6 +20,7 @@ import pytest
 from raftchaos.common import limits
 from raftchaos.common.subprocesses.ports import free_port
 from tests.support.account_project import Project, project, proxy_option
+from tests.support.live_scans import live_scan
 from tests.support.processes.cluster_driver import command_line_of, wait_until
 from tests.support.processes.http_traffic import probe
 from tests.support.services import account_service
@@ -177,3 +179,24 @@ def test_the_next_scan_removes_the_files_of_one_that_was_killed_with_its_proxy_p
         assert os.listdir(project.temporary_folder)
         project.scan("--dry-run", f"--url={project.origin}/profile", "--", *project.service, code=0)
         scan.assert_nothing_is_left()
+
+
+def test_a_scan_whose_terminal_is_closed_writes_its_report(project: Project) -> None:
+    options = ["--check=timeout", "--report=scan.json", f"--url={project.origin}/profile", "--", *project.service]
+    user, terminal = os.openpty()
+    with (
+        live_scan() as command,
+        subprocess.Popen(
+            ["setsid", "--ctty", *command, *options],
+            cwd=project.folder,
+            env=project.environment | {"TERM": "xterm"},
+            stdin=terminal,
+            stdout=terminal,
+            stderr=terminal,
+        ) as scan,
+    ):
+        os.close(terminal)
+        with open(user, "rb") as screen:
+            assert any(b"Faults will be injected" in line for line in screen)
+        assert scan.wait(WAIT_SECONDS) == 128 + signal.SIGHUP
+    assert json.loads((project.folder / "scan.json").read_text())["verdict"] == "inconclusive"
