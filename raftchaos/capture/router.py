@@ -31,7 +31,7 @@ from raftchaos.capture.proxies import ProxyProvider
 from raftchaos.capture.traffic_relay import TrafficRelay
 from raftchaos.capture.unavailable import CaptureUnavailable, UnavailableReason
 from raftchaos.capture.untouched import OVERRIDABLE_REASONS, UntouchedDestination, UntouchedReason
-from raftchaos.common.errors import Forbidden, RaftchaosError, Refused, Unreachable
+from raftchaos.common.errors import Forbidden, HostEnvironmentError, RaftchaosError, Refused, Unreachable
 from raftchaos.common.network.address import (
     HTTPS_PREFIX,
     format_address,
@@ -209,7 +209,7 @@ class Router:
                 assert isinstance(decision, policy.ProxyDecision)
                 proxy = await self._temporary_proxy(address, destination, decision)
             return await self._route_through(proxy, is_reusable=destination.has_listener)
-        except (Forbidden, Refused) as error:
+        except (Forbidden, Refused, HostEnvironmentError) as error:
             log.warning("there can be no proxy for %s: %s", address, error)
             return Route(reason=UntouchedReason.NO_PROXY, is_reusable=destination.has_listener)
         except RaftchaosError as error:

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Final, NamedTuple
+from urllib.parse import urlsplit
 
 from raftchaos.common import limits
 from raftchaos.common.errors import UsageError
-from raftchaos.common.network.address import is_wildcard_domain, parse_address, parse_service
+from raftchaos.common.network.address import is_loopback, is_wildcard_domain, parse_address, parse_service
 from raftchaos.common.schema.names import PROXY_NAME_RULE, is_proxy_name
 
 PROXY_EXAMPLE: Final = "--proxy 'redis 127.0.0.1:16379 127.0.0.1:6379'"
+_WILDCARD_HOSTS: Final = ("0.0.0.0", "::")
+_DEFAULT_PORTS: Final = {"http": 80, "https": 443}
 
 
 class NamedProxy(NamedTuple):
@@ -35,6 +38,25 @@ def parse_named_proxies(texts: Iterable[str]) -> tuple[NamedProxy, ...]:
     if len(proxies) > limits.MAX_PROXIES:
         raise UsageError(f"found {len(proxies)} proxies, expected at most {limits.MAX_PROXIES}")
     return tuple(proxies.values())
+
+
+def refuse_proxies_of_service(proxies: Iterable[NamedProxy], origins: Collection[str]) -> None:
+    """Raise `UsageError` if the scan would send its own requests to a proxy, whose faults would then fail them.
+
+    Args:
+        origins: The origins of the requests, such as `http://localhost:8000`.
+    """
+    for proxy in proxies:
+        listen_host, listen_port = parse_address(proxy.listen)
+        is_on_loopback = is_loopback(listen_host) or listen_host in _WILDCARD_HOSTS
+        for origin in map(urlsplit, origins):
+            host = origin.hostname or ""
+            port = origin.port or _DEFAULT_PORTS.get(origin.scheme)
+            if port == listen_port and (host == listen_host or (is_on_loopback and is_loopback(host))):
+                raise UsageError(
+                    f"found requests to the proxy {proxy.name}, expected only calls of the service there",
+                    hint="send the requests to the service itself, and give --proxy the address of a dependency",
+                )
 
 
 def _parse_named_proxy(text: str) -> NamedProxy:

@@ -40,6 +40,7 @@ from raftchaos.scan.inputs.plan import (
 )
 from raftchaos.scan.model.accepted_entries import Acceptance
 from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.model.named_proxies import refuse_proxies_of_service
 from raftchaos.scan.model.profiles import RequestKind
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning.knowledge import Knowledge
@@ -163,6 +164,7 @@ class Scan:
         self._startup.ask_token = ask_token
         if not (self._plan.proxies or self._plan.starts_program):
             raise start_errors.no_proxy_error(self._plan)
+        refuse_proxies_of_service(self._plan.proxies, self._startup.origins)
         async with contextlib.AsyncExitStack() as cleanup:
             proxies = await environment.open(cleanup)
             cleanup.push_async_callback(self._announce_data_left_behind)  # It runs after the clean-up of the flows.

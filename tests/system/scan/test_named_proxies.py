@@ -110,6 +110,14 @@ def test_a_proxy_that_leads_to_itself_is_an_error(project: Project, proxies: lis
     assert not project.processes()
 
 
+@pytest.mark.parametrize("listen_host", ["127.0.0.1", "0.0.0.0"])
+def test_a_proxy_in_front_of_the_service_is_an_error(project: Project, listen_host: str) -> None:
+    port = free_port()
+    proxy = f"--proxy=shop {listen_host}:{port} 127.0.0.1:{free_port()}"
+    error = project.scan(proxy, f"--url=http://localhost:{port}/", code=2)
+    assert "found requests to the proxy shop" in error["detail"]
+
+
 def test_a_proxy_for_https_trusts_the_ca_file(project: Project) -> None:
     certificate, key = write_certificate(project.folder, "localhost")
     tls_port = free_port()
