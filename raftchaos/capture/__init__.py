@@ -14,6 +14,7 @@ In the process that starts the command:
 - `containers` asks Docker which container is behind an address.
 - `https` chooses the HTTPS hosts that get faults, and `name_relay` tells their connections from others by name.
 - `traffic_relay` lets a scan see what goes to other machines without a proxy, and `traffic_reader` classifies that.
+- `leases` limits the time for which a program stays suspended if its scan freezes.
 - `untouched` and `traffic` describe the destinations without a proxy, and what they got.
 
 In the supervisor:

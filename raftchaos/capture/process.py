@@ -5,17 +5,16 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import math
 import os
 import signal
 import socket
-import time
-from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from subprocess import DEVNULL
 from typing import IO, Any, Final, Protocol
 
+from raftchaos.capture.leases import renewing
 from raftchaos.capture.messages import (
     MAX_MESSAGE_BYTES,
     ClientMessage,
@@ -38,7 +37,6 @@ from raftchaos.capture.messages import (
 )
 from raftchaos.capture.unavailable import CaptureUnavailable
 from raftchaos.capture.untouched import UntouchedReason
-from raftchaos.common import limits
 from raftchaos.common.errors import HostEnvironmentError, UsageError
 from raftchaos.common.records.frames import encode_frame, frame_receiver
 from raftchaos.common.subprocesses import spawn
@@ -105,22 +103,6 @@ async def start_process(command: Sequence[str], options: ProcessOptions | None =
     return process
 
 
-class PauseLease:
-    """The time for which a command may stay suspended."""
-
-    def __init__(self) -> None:
-        self.has_expired = False
-        """Whether a renewal has come too late, so that the supervisor has resumed the command."""
-        self._end = math.inf
-
-    def renew(self) -> float:
-        """Extend the lease, and return its end on the monotonic clock."""
-        now = time.monotonic()
-        self.has_expired |= now >= self._end
-        self._end = now + limits.SCAN_LEASE
-        return self._end
-
-
 class SupervisedProcess:
     """A command and its descendants. `stop` or `release` must be called in the end, even if the command has exited."""
 
@@ -183,22 +165,9 @@ class SupervisedProcess:
         """Pass a signal on to the command, unless the command got it from the terminal too."""
         self._current.forward_signal(number)
 
-    @contextlib.contextmanager
-    def leased_pause(self) -> Iterator[PauseLease]:
-        """Have the supervisor send SIGCONT to all processes if this process is frozen for a lease within a block."""
-        supervision = self._current
-        lease = PauseLease()
-
-        def renew() -> None:
-            supervision.send(ResumeAt(lease.renew()))
-
-        renew()
-        try:
-            with _renewing(renew):
-                yield lease
-        finally:
-            lease.renew()  # This notices an expiry since the last renewal.
-            supervision.send(ResumeAt(None))
+    def resume_at(self, deadline: float | None) -> None:
+        """Have the supervisor send SIGCONT to all processes at a time of the monotonic clock, or None for never."""
+        self._current.send(ResumeAt(deadline))
 
     async def stop(self, grace_seconds: float = STOP_GRACE_SECONDS) -> None:
         """Send SIGTERM to the command and its descendants, SIGKILL after the grace period, and wait for their end.
@@ -372,7 +341,7 @@ class _Supervision:
         assert self._options.sqlite_listener is not None
         error_number = None
         try:
-            with _renewing(lambda: self.send(SqliteRenewal())):
+            with renewing(lambda: self.send(SqliteRenewal())):
                 error_number = await self._options.sqlite_listener(event)
         finally:
             self.send(SqliteAnswer(event.id, error_number))
@@ -403,24 +372,6 @@ class _Supervision:
                 os.killpg(self.command_pid, signal.SIGKILL)
         if not self.exited.done():
             self.exited.set_result(await _wait_for_orphan(self.command_pid))
-
-
-@contextlib.contextmanager
-def _renewing(renew: Callable[[], None]) -> Iterator[None]:
-    """Call a function after each `limits.SCAN_RENEWAL_INTERVAL` that passes within a block."""
-    loop = asyncio.get_running_loop()
-    timer: asyncio.TimerHandle
-
-    def renew_and_repeat() -> None:
-        nonlocal timer
-        renew()
-        timer = loop.call_later(limits.SCAN_RENEWAL_INTERVAL, renew_and_repeat)
-
-    timer = loop.call_later(limits.SCAN_RENEWAL_INTERVAL, renew_and_repeat)
-    try:
-        yield
-    finally:
-        timer.cancel()
 
 
 def open_pipe() -> tuple[IO[bytes], IO[bytes]]:

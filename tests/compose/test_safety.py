@@ -17,6 +17,7 @@ from raftchaos.capture.compose.project import Project
 from raftchaos.capture.compose.session import running_originals
 from raftchaos.common.errors import UsageError
 from raftchaos.scan.model.cases import Gap
+from tests.support.docker import pausing_scan
 from tests.support.docker.images import PYTHON_IMAGE, REDIS_IMAGE
 from tests.support.docker.projects import RAFTCHAOS, WAIT_SECONDS, Background, ComposeProject
 from tests.support.docker.scripted_shop import ScriptedShop
@@ -87,6 +88,27 @@ def test_a_freeze_that_ends_within_the_lease_discards_the_trial(shop: ScriptedSh
     assert scan.process.wait(WAIT_SECONDS) == 4, scan.log.read_text()
     result = shop.project.report().result
     assert (result.stopped_by, result.findings) == (Gap.SIDECAR_FAILED, ())
+
+
+@pytest.mark.release
+def test_a_pause_of_the_copy_ends_with_the_lease_of_a_frozen_scan(shop: ScriptedShop) -> None:
+    project = shop.project
+    shop.up()
+    before = project.engine_state()
+    scan = project.start(sys.executable, pausing_scan.__file__)
+    scan.wait_for("paused ")
+    copy = scan.log.read_text().partition("paused ")[2].split()[0]
+
+    def status() -> str:
+        return project.run("docker", "inspect", "--format={{.State.Status}}", copy).strip()
+
+    assert status() == "paused"
+    wait_until(lambda: status() != "paused", WAIT_SECONDS, "the pause has ended")
+    assert status() == "running"  # At the end of the watchdog's own lease, the copy would be removed instead.
+    scan.process.send_signal(signal.SIGCONT)
+    assert scan.process.wait(WAIT_SECONDS) == 0, scan.log.read_text()
+    assert "the scan has ended, because it was suspended" in scan.log.read_text()
+    assert project.engine_state() == before
 
 
 def test_the_lease_and_the_undo_record_outlast_the_watchdog(shop: ScriptedShop) -> None:

@@ -203,6 +203,10 @@ class ComposeCapture:
             await self.copy.stop()
             raise
 
+    def announce_pause(self, lease_end: float | None) -> None:
+        """Have the watchdog resume paused copies unless this is called again within a lease. None ends that."""
+        self._watchdog.announce_pause(is_paused=lease_end is not None)
+
     async def verify(self) -> None:
         """Raise `SidecarFailed` unless all connections were relayed, and update `untouched_destinations`."""
         await self.router.collect_untouched()

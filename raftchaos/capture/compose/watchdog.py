@@ -3,6 +3,8 @@
 Each change is written to an undo record before it is made. The watchdog process carries out the record when its
 heartbeats end, so an orderly exit, SIGKILL and SIGSTOP all take the same path. If the watchdog dies too, the next
 capture of the project finds the record.
+
+While a scan has paused a copy, the heartbeats say so. The watchdog then resumes it if one is late for a scan's lease.
 """
 
 from __future__ import annotations
@@ -36,6 +38,7 @@ from raftchaos.capture.compose.volumes import (
     describe_cleanup,
     plan_cleanup,
 )
+from raftchaos.common import limits
 from raftchaos.common.errors import Conflict, HostEnvironmentError, RaftchaosError
 from raftchaos.common.network.container_engine import (
     COMPOSE_PROJECT_LABEL,
@@ -45,6 +48,8 @@ from raftchaos.common.network.container_engine import (
 from raftchaos.common.subprocesses import spawn
 from raftchaos.common.system.files import open_lock, state_home, write_atomically
 
+_HEARTBEAT: Final = b"."
+_HEARTBEAT_DURING_PAUSE: Final = b"p"
 _RECORD_NAME: Final = "undo.json"
 _CREATION_LOG_NAME: Final = "creation.log"
 """What Compose has printed while it created the project. It is a file, so that it outlasts a killed capture."""
@@ -96,6 +101,7 @@ class Watchdog:
             services=list(project.services),
         )
         self._stopped: list[Container] = []
+        self._heartbeat = _HEARTBEAT
 
     @contextlib.asynccontextmanager
     async def guarding(self, *, has_lease: bool = True) -> AsyncIterator[None]:
@@ -172,9 +178,16 @@ class Watchdog:
         assert self._process.stdin is not None
         with contextlib.suppress(BrokenPipeError):
             while True:
-                self._process.stdin.write(b".")
+                self._process.stdin.write(self._heartbeat)
                 await asyncio.sleep(LEASE_SECONDS / 10)
         raise ConnectionAbortedError("the process that restores the project has ended")
+
+    def announce_pause(self, *, is_paused: bool) -> None:
+        """Send a heartbeat at once. It and the following ones say whether a copy is paused."""
+        assert self._process.stdin is not None
+        self._heartbeat = _HEARTBEAT_DURING_PAUSE if is_paused else _HEARTBEAT
+        with contextlib.suppress(BrokenPipeError):  # `send_heartbeats` reports that.
+            self._process.stdin.write(self._heartbeat)
 
     def save(self) -> None:
         """Write the record to the disk. Raises `HostEnvironmentError`, also if it has already been carried out."""
@@ -335,6 +348,29 @@ def _report(cleanup: VolumeCleanup) -> None:
             os.write(_STDERR, f"raftchaos: {sentence}\n".encode())
 
 
+def _wait_for_last_heartbeat(heartbeats: int, folder: Path, lease_seconds: float | None) -> None:
+    """Return once the pipe is closed, or has been silent for a lease. With None, only the former counts."""
+    received = _HEARTBEAT
+    while received:
+        remaining_seconds = lease_seconds
+        if lease_seconds is not None and received.endswith(_HEARTBEAT_DURING_PAUSE):
+            remaining_seconds = lease_seconds - limits.SCAN_LEASE
+            if not select.select([heartbeats], [], [], limits.SCAN_LEASE)[0]:
+                asyncio.run(_resume_copies(folder))
+        if not select.select([heartbeats], [], [], remaining_seconds)[0]:
+            return
+        received = os.read(heartbeats, select.PIPE_BUF)
+
+
+async def _resume_copies(folder: Path) -> None:
+    # The copies are removed at the end of the lease in any case, so an error must not end the watchdog.
+    with contextlib.suppress(OSError, msgspec.DecodeError, DockerFailed):
+        record = msgspec.json.decode((folder / _RECORD_NAME).read_bytes(), type=UndoRecord)
+        docker = Docker(("--host", record.engine))
+        copies = await docker.containers(f"{COMPOSE_PROJECT_LABEL}={record.replacement}", COMPOSE_SERVICE_LABEL)
+        await _apply(docker, ["unpause"], [copy.id for copy in copies if copy.state.paused])
+
+
 def _main(folder: Path, lease_seconds: float | None) -> None:
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGTTIN):
         signal.signal(number, lambda *_: None)
@@ -342,8 +378,7 @@ def _main(folder: Path, lease_seconds: float | None) -> None:
     with contextlib.suppress(BrokenPipeError):
         os.write(sys.stdout.fileno(), b"ready\n")
     heartbeats = sys.stdin.fileno()
-    while select.select([heartbeats], [], [], lease_seconds)[0] and os.read(heartbeats, select.PIPE_BUF):
-        pass
+    _wait_for_last_heartbeat(heartbeats, folder, lease_seconds)
     os.dup2(os.open(os.devnull, os.O_RDONLY), heartbeats)  # A capture that was only frozen learns of the end by this.
     # The capture's `docker` clients are in this group, and must make no further change.
     os.killpg(0, signal.SIGHUP)

@@ -34,7 +34,7 @@ from raftchaos.scan.proxies.session import ScanSession
 from raftchaos.scan.secrets.env_files import secrets_in_env_files
 from raftchaos.scan.secrets.redaction import secrets_in, secrets_in_command
 from raftchaos.scan.targets import ports
-from raftchaos.scan.targets.process import LoggedProgram, ScannedCommand
+from raftchaos.scan.targets.process import LoggedProgram, ScannedCommand, pause_within_lease
 
 T = TypeVar("T")
 
@@ -217,7 +217,7 @@ class ComposeService(LoggedProgram):
 
     @contextlib.asynccontextmanager
     async def frozen(self) -> AsyncIterator[None]:
-        with self._stopping_scan_on_failure():
+        with self._stopping_scan_on_failure(), pause_within_lease(self.capture.announce_pause):
             async with self.capture.copy.paused():
                 yield
 

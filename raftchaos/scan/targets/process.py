@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, BinaryIO, Final, Protocol, Self, TypeVar
 
 import psutil
 
+from raftchaos.capture.leases import leased_pause
 from raftchaos.capture.process import ProcessOptions, SqliteListener, SupervisedProcess, start_process
 from raftchaos.capture.proxies import ProxyProvider
 from raftchaos.capture.unavailable import CaptureUnavailable
@@ -289,10 +290,8 @@ class LoggedCommand(LoggedProgram):
             ScanEnded: That has happened, so the block has not run as intended.
         """
         assert self._process is not None, "the command was started"
-        with self._process.leased_pause() as lease, self._suspended():
+        with pause_within_lease(self._process.resume_at), self._suspended():
             yield
-        if lease.has_expired:
-            raise ScanEnded("the scan has ended, because it was suspended or the machine was overloaded during a trial")
 
     @contextlib.contextmanager
     def _suspended(self) -> Iterator[None]:
@@ -315,6 +314,15 @@ class LoggedCommand(LoggedProgram):
         self.on_stopping()
         if self._process is not None:
             await self._process.stop(grace_seconds=0)
+
+
+@contextlib.contextmanager
+def pause_within_lease(announce: Callable[[float | None], None]) -> Iterator[None]:
+    """Run a block under `leased_pause`. Raises `ScanEnded` at its end if the program was resumed too early."""
+    with leased_pause(announce) as lease:
+        yield
+    if lease.has_expired:
+        raise ScanEnded("the scan has ended, because it was suspended or the machine was overloaded during a trial")
 
 
 def _signal_all(processes: Sequence[psutil.Process], number: Signals) -> None:
