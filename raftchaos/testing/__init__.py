@@ -4,8 +4,8 @@ A test opens *proxies* in front of its program's dependencies and injects *fault
 submitted as an ordinary chaos experiment to a local peer when the `with` block begins. The experiment is cancelled when
 the block ends. Tests need no event loop.
 
-All processes of a test run, such as the workers of pytest-xdist, share that peer. It is a temporary peer, like that
-of a scan, and stops after the last test process has ended.
+All processes of a test run, such as the workers of pytest-xdist, share that peer. It is a temporary peer, which
+stops after the last test process has ended.
 
 - `chaos` defines the fixture's class, and exports the types that tests use in annotations.
 - `injection` injects and reverts faults, and defines the handles for proxies and faults.

@@ -112,8 +112,8 @@ def _key_facts(report: TaskReport) -> Facts:
     faults = sorted(
         {fault.type for step, run in report_text.all_runs(report) if run.active_ms for fault in step.faults}
     )
-    places = sorted(
-        {place for step, run in report_text.all_runs(report) if run.active_ms for place in step.pods or [run.node]}
+    pods_or_nodes = sorted(
+        {name for step, run in report_text.all_runs(report) if run.active_ms for name in step.pods or [run.node]}
     )
     targets = sorted(
         {
@@ -134,7 +134,7 @@ def _key_facts(report: TaskReport) -> Facts:
         "When": format_timestamp(task.started_ms or task.submitted_ms),
         "Faults were active": fault_duration,
         "What was broken": f"{format_names(targets)} ({fault_names})" if targets else fault_names,
-        "Where": format_names(places),
+        "Where": format_names(pods_or_nodes),
         "First failure": report_text.format_time_to_breach(report),
         "Detected after": report_text.format_time_to_detection(report),
         "Faults stopped": report_text.format_time_to_stop(report),

@@ -32,7 +32,7 @@ _ENDED_STATUSES = frozenset(map(str, ENDED_RUN_STATUSES))
 class AnalyticsFeed:
     """Forwards this node's data to the analyst, without ever waiting for the analyst.
 
-    A temporary peer starts its analyst only on demand, as for the first traffic. Messages sent with `start=False` do
+    A test run's peer starts its analyst only on demand, as for the first traffic. Messages sent with `start=False` do
     not start it, and stay queued until it runs.
     """
 
