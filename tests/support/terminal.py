@@ -15,11 +15,10 @@ from pathlib import Path
 import psutil
 import pytest
 
-from raftchaos.common.identity.unix_socket import remove_stale_socket
-from raftchaos.common.network.address import parse_address
+from raftchaos.common.identity.unix_socket import find_socket, remove_stale_socket
+from raftchaos.common.network.blocking_http import HttpEndpoint, fetch
 from raftchaos.common.subprocesses.ports import free_port
 from tests.support.processes.cluster_driver import wait_until
-from tests.support.processes.http_traffic import probe
 
 _PEER_PORTS = ("7480", "7481", "7482", "7483", "7484", "7485")
 _SERVICE_PORTS = ("8080", "9000", "9001", "9101")
@@ -130,6 +129,12 @@ def accepts_connections(port: str) -> bool:
         return True
 
 
+def _is_ready(address: str) -> bool:
+    """Return whether a peer is ready, or raise OSError. Its TCP port needs TLS, so this asks its Unix socket."""
+    endpoint = HttpEndpoint(address, unix_socket=find_socket(address))
+    return fetch(endpoint, "GET", "/readyz", timeout=2, max_bytes=4096).status == 200
+
+
 def start_and_wait(terminal: UserTerminal, line: str) -> None:
     """Start a long-running command and wait until it is ready."""
     if line.startswith("raftchaos peer ") and "listen" not in line:
@@ -138,8 +143,7 @@ def start_and_wait(terminal: UserTerminal, line: str) -> None:
     terminal.start(line)
     listen = re.search(r" --listen (\S+)", line)
     if listen:
-        _, api_port = parse_address(terminal.here(listen[1]))
-        wait_until(lambda: probe(api_port, "/readyz")[2] == 200, 30, f"{line} is ready")
+        wait_until(lambda: _is_ready(terminal.here(listen[1])), 30, f"{line} is ready")
     else:
         (port,) = re.findall(r"(?:http\.server|--port) (\d+)", line)
         wait_until(lambda: accepts_connections(terminal.ports[port]), 20, f"{line} listens")
