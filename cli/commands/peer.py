@@ -70,7 +70,13 @@ from raftchaos.peer.config import DEFAULT_RAFT_LISTEN, LOG_FORMATS, LOG_LEVELS, 
     metavar="NAME",
     help="Accept only experiments whose spec says `environment: NAME`, such as prod; default: any.",
 )
-@click.option("--join", metavar="HOST:PORT", help="API address of any live peer of the cluster to join.")
+@click.option(
+    "--join",
+    metavar="HOST:PORT",
+    multiple=True,
+    help="API address of a peer of the cluster to join; repeatable, or separated by commas. Every address is tried in "
+    "turn, including each address of a name.",
+)
 @click.option(
     "--observer",
     is_flag=True,

@@ -18,7 +18,7 @@ import ipaddress
 import os
 import re
 import socket
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, fields
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -78,8 +78,8 @@ class PeerSettings:
     """The upper limits with which insights compare forecasts, by metric, such as `{"latency_p95": 300}`."""
     environment: str = ""
     """If set, the peer accepts only experiments that name this environment."""
-    join: str | None = None
-    """The API address of an existing peer. This peer joins that peer's cluster."""
+    join: tuple[str, ...] = ()
+    """The API addresses of existing peers, which this peer asks in turn to admit it to their cluster."""
     insecure: bool = False
     """Whether to run without TLS and authentication."""
     proxies: tuple[tuple[str, ...], ...] = ()
@@ -174,6 +174,7 @@ def peer_settings(
         values["data-dir"] = default_data_dir(name, config_file if is_loopback(api_host) else None)
     converters: dict[str, Callable[[Any], object]] = {
         **{key: absolute_path for key, type_name in _TYPE_NAMES_BY_KEY.items() if type_name.startswith("Path")},
+        "join": split_addresses,
         "label": _parse_labels,
         "objective": parse_objectives,
         "proxies": _parse_proxies,
@@ -193,8 +194,8 @@ def _check_settings(settings: PeerSettings) -> None:
         raise UsageError(f"--listen and --raft-listen are both {settings.listen}, but they need different ports")
     if settings.environment:
         check_name(settings.environment, "--environment")
-    if settings.join is not None:
-        parse_address(settings.join, what="--join")
+    for address in settings.join:
+        parse_address(address, what="--join")
     if settings.log_level not in LOG_LEVELS:
         raise UsageError(f"found the log level {settings.log_level!r}, expected one of {', '.join(LOG_LEVELS)}")
     if settings.log_format not in LOG_FORMATS:
@@ -219,12 +220,9 @@ def _check_settings(settings: PeerSettings) -> None:
 
 def _check_serves_only_own_user(settings: PeerSettings) -> None:
     """Refuse the settings that let other users or machines call a peer that has no sandbox."""
-    addresses = {"--listen": settings.listen, "--raft-listen": settings.raft_listen, "--join": settings.join}
-    opening_options = [
-        f"{flag} {address}"
-        for flag, address in addresses.items()
-        if address is not None and not is_loopback(parse_address(address)[0])
-    ]
+    addresses = [("--listen", settings.listen), ("--raft-listen", settings.raft_listen)]
+    addresses += [("--join", address) for address in settings.join]
+    opening_options = [f"{flag} {address}" for flag, address in addresses if not is_loopback(parse_address(address)[0])]
     unauthenticated_access = {
         "--insecure": settings.insecure,
         "--toxiproxy-listen": settings.toxiproxy_listen,
@@ -262,6 +260,12 @@ def _check_toxiproxy(settings: PeerSettings) -> None:
             f"found the host {host} for --toxiproxy-listen, expected a loopback address such as 127.0.0.1",
             hint=f"to expose this API to other machines, set {TOXIPROXY_TOKEN_VARIABLE} to a token for its clients",
         )
+
+
+def split_addresses(value: str | Sequence[str]) -> tuple[str, ...]:
+    """Return the addresses in a string or in several. Each string may hold several addresses, separated by commas."""
+    text = value if isinstance(value, str) else ",".join(value)
+    return tuple(address.strip() for address in text.split(","))
 
 
 def _parse_proxies(proxies: list[dict[str, str]]) -> tuple[tuple[str, ...], ...]:
@@ -370,9 +374,9 @@ def _check_keys(data: Mapping[str, Any], origin: Origin, problems: Problems) -> 
             problems.add(origin, (key,), format_value(value), WrongType("true or false"))
         elif _TYPE_NAMES_BY_KEY[key] == "float" and (isinstance(value, bool) or not isinstance(value, int | float)):
             problems.add(origin, (key,), format_value(value), WrongType("a number of seconds"))
-        elif key == "metrics-allow" and not (
-            isinstance(value, list) and all(isinstance(network, str) for network in value)
-        ):
+        elif key == "join" and not (isinstance(value, str) or _is_list_of_strings(value)):
+            problems.add(origin, (key,), format_value(value), WrongType("HOST:PORT, or a list of such addresses"))
+        elif key == "metrics-allow" and not _is_list_of_strings(value):
             problems.add(origin, (key,), format_value(value), WrongType("a list of networks"))
         elif key == "label" and not isinstance(value, dict | list):
             problems.add(origin, (key,), format_value(value), WrongType("a mapping such as {zone: eu-1}"))
@@ -382,6 +386,10 @@ def _check_keys(data: Mapping[str, Any], origin: Origin, problems: Problems) -> 
             _check_proxies(value, origin, problems)
         elif key == "notifiers":
             check_notifiers(value, origin, problems)
+
+
+def _is_list_of_strings(value: object) -> bool:
+    return isinstance(value, list) and all(isinstance(entry, str) for entry in value)
 
 
 def _check_proxies(value: object, origin: Origin, problems: Problems) -> None:

@@ -22,7 +22,7 @@ class Settings(NamedTuple):
 
     machine: Machine
     name: str
-    join: str | None
+    join: tuple[str, ...]
 
 
 def _send_join_request(machine: Machine, identity: StoredIdentity, peer: PeerProcess) -> list[Any]:

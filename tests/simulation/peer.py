@@ -285,7 +285,7 @@ class PeerProcess:
 
     def _settings(self) -> Any:
         """Return the settings for joining. The cluster's founders have no peer to join."""
-        return Settings(self.machine, self.name, None if self.machine.installations == 1 else "any peer")
+        return Settings(self.machine, self.name, () if self.machine.installations == 1 else ("any peer",))
 
     async def _join_and_register(self) -> None:
         try:

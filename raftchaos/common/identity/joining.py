@@ -17,6 +17,10 @@ from raftchaos.common.identity.tls import explain_tls_error
 HANDSHAKE_TIMEOUT_SECONDS: Final = 5.0
 
 
+class OtherCluster(Refused):
+    """A server does not have the CA that a token pins, so it belongs to another cluster or is no peer at all."""
+
+
 async def fetch_pinned_ca(host: str, port: int, expected_fingerprint: str, *, now: float) -> bytes:
     """Connect to a server, and return the CA certificate (PEM) in its chain that has the expected fingerprint.
 
@@ -26,7 +30,7 @@ async def fetch_pinned_ca(host: str, port: int, expected_fingerprint: str, *, no
         now: The current Unix time. It is used only to explain a failed handshake.
 
     Raises:
-        Refused: The chain has no such certificate.
+        OtherCluster: The chain has no such certificate.
         Unreachable: No TLS server responds at the address.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -46,7 +50,7 @@ async def fetch_pinned_ca(host: str, port: int, expected_fingerprint: str, *, no
     for certificate in chain:
         if der_fingerprint(certificate) == expected_fingerprint:
             return ssl.DER_cert_to_PEM_cert(certificate).encode()
-    raise Refused(
+    raise OtherCluster(
         f"{host}:{port} does not belong to the token's cluster: the server has no CA with the fingerprint "
         f"{expected_fingerprint[:16]}…; nothing was sent to it",
         hint="if the cluster's CA was replaced, get the new fingerprint with `raftchaos ca show` on a peer's machine, "

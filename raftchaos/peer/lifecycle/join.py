@@ -48,6 +48,7 @@ from raftchaos.common.system.clock import Clock
 from raftchaos.peer.agent.data_directory import DataDirectory, StoredIdentity
 from raftchaos.peer.config import PeerSettings
 from raftchaos.peer.lifecycle.handover import Handover
+from raftchaos.peer.lifecycle.join_addresses import ask_in_turn
 from raftchaos.peer.lifecycle.peer_replica import PeerReplica
 from raftchaos.peer.security.identity import PeerIdentity
 from raftchaos.proxy.control.listening import listen_on
@@ -90,7 +91,7 @@ async def open_replica(
     if has_raft_files:
         if tls_identity is not None:
             tls_identity.resume(identity.cluster)
-        if settings.observer or settings.join is not None:
+        if settings.observer or settings.join:
             message = (
                 "--join and --observer are ignored: %s says which cluster this peer belongs to, and whether it votes; "
                 "to join another cluster, use an empty data directory"
@@ -99,7 +100,7 @@ async def open_replica(
         replica = PeerReplica.open(
             _replica_config(settings, directory, identity.cluster, tls_identity), machine, clock=clock
         )
-    elif settings.join is not None:
+    elif settings.join:
         answer = await _request_join(settings, identity, tls_identity)
         config = _replica_config(settings, directory, directory.adopt_cluster(answer.cluster).cluster, tls_identity)
         replica = PeerReplica.join(config, machine, members=answer.members, clock=clock)
@@ -143,13 +144,13 @@ async def wait_for_membership(
                         await replica.waiters.until(lambda: is_admitted(replica, identity))
                 if identity.was_admitted:
                     _check_removed(replica)
-                elif not is_admitted(replica, identity) and settings.join is not None:
+                elif not is_admitted(replica, identity) and settings.join:
                     with contextlib.suppress(Unreachable, NoQuorum, Busy, OutcomeUnknown):
                         await _request_join(settings, identity, tls_identity)
     except TimeoutError:
         advice = (
             "start this peer again"
-            if settings.join is not None
+            if settings.join
             else "start this peer with --join and the HOST:PORT of another peer"
         )
         raise NoQuorum(
@@ -196,9 +197,8 @@ async def _request_join(
     """Send a join request and return the response. With TLS, also install the certificate that the response contains.
 
     Raises:
-        Refused: If there is no join token and the `--join` address is on another machine.
+        Refused: If there is no join token and the `--join` addresses are on other machines.
     """
-    assert settings.join is not None
     needs_certificate = tls_identity is not None and not tls_identity.uses_external_ca
     body = JoinBody(
         name=settings.name,
@@ -211,21 +211,25 @@ async def _request_join(
         hosts=tuple(tls_identity.hosts) if tls_identity is not None else (),
         csr=tls_identity.certificate_request() if tls_identity is not None and needs_certificate else "",
     )
-    if tls_identity is None:
-        async with Client([settings.join], credentials=Credentials(insecure=True)) as client:
+    token = tls_identity.join_token() if tls_identity is not None else None
+
+    async def ask(address: str) -> JoinResponse:
+        if tls_identity is None:
+            credentials = Credentials(insecure=True)
+        elif token is not None:
+            trusted = tls_identity.external_authorities()
+            return await join_with_token(address, token, body, now=tls_identity.now(), trusted=trusted)
+        else:
+            # Without a token, connect through the other peer's Unix socket. Its TCP port is not safe, because another
+            # user's program may be listening there.
+            credentials = Credentials(socket=await _find_socket(address))
+        async with Client([address], credentials=credentials) as client:
             return await client.join(body)
-    token = tls_identity.join_token()
-    if token is not None:
-        answer = await join_with_token(
-            settings.join, token, body, now=tls_identity.now(), trusted=tls_identity.external_authorities()
-        )
-    else:
-        # Without a token, connect through the other peer's Unix socket. Its TCP port is not safe, because another
-        # user's program may be listening there.
-        credentials = Credentials(socket=await _find_socket(settings.join))
-        async with Client([settings.join], credentials=credentials) as client:
-            answer = await client.join(body)
-    tls_identity.accept_join(answer.cluster, answer.certificate, answer.authorities)
+
+    uses_unix_socket = tls_identity is not None and token is None
+    answer = await ask_in_turn(settings.join, ask, resolve=not uses_unix_socket)
+    if tls_identity is not None:
+        tls_identity.accept_join(answer.cluster, answer.certificate, answer.authorities)
     return answer
 
 

@@ -204,6 +204,20 @@ def test_a_man_in_the_middle_hears_nothing(cluster: Cluster, founder: PeerProces
     impostor.close()
 
 
+def test_a_dead_or_foreign_address_does_not_stop_a_join(cluster: Cluster, founder: PeerProcess) -> None:
+    impostor = Impostor(cluster.root, b"")
+    token_file = cluster.root / "token"
+    token_file.touch(0o600)
+    token_file.write_text(create_join_token(founder))
+    peer = cluster.peers["node-2"] = PeerProcess("node-2", cluster.root)
+    addresses = f"127.0.0.1:{impostor.port},localhost:{founder.api}"
+    peer.start(join=free_port(), extra=("--join", addresses, "--token-file", str(token_file)))
+    wait_until(peer.ready, 40, "node-2 is ready")
+    assert impostor.connections
+    assert impostor.received == b""
+    impostor.close()
+
+
 def test_a_founder_without_its_data_finds_no_cluster_under_its_members(cluster: Cluster) -> None:
     cluster.start(2)
     first = cluster["node-1"]

@@ -112,6 +112,13 @@ def test_invalid_identity_settings_are_refused(flags: dict[str, object], message
         peer_settings(flags)
 
 
+@pytest.mark.parametrize("value", ['"a:1, b:2,[::1]:3"', '[a:1, "b:2,[::1]:3"]'])
+def test_join_takes_several_addresses(tmp_path: Path, value: str) -> None:
+    config = tmp_path / "peer.yaml"
+    config.write_text(f"join: {value}\n")
+    assert peer_settings({}, read_config(config)).join == ("a:1", "b:2", "[::1]:3")
+
+
 def test_a_wildcard_address_needs_one_to_advertise() -> None:
     with pytest.raises(UsageError, match="every address") as error:
         peer_settings({"listen": "0.0.0.0:7400", "insecure": True})
@@ -123,6 +130,7 @@ def test_a_wildcard_address_needs_one_to_advertise() -> None:
     [
         ({"name": "Node 1"}, "--name"),
         ({"join": "here"}, "--join"),
+        ({"join": ["a:7480", "b:7480,"]}, "--join"),
         ({"advertise": "host:80"}, "--advertise"),
         ({"log-level": "loud"}, "log level"),
         ({"environment": "Prod!"}, "--environment"),
