@@ -81,10 +81,10 @@ QUERY_CHECK_TIMEOUT: Final = 20.0
 MAX_STEP_SERVICES: Final = 16
 MAX_STEP_PODS: Final = 100
 """The maximum number of pods of one step. Each takes about 150 bytes of the state."""
-MAX_ACTIVE_STATE_BYTES: Final = 2 * 1024 * 1024
+MAX_ACTIVE_STATE_BYTES: Final = 4 * 1024 * 1024
 """The maximum encoded size of the nodes, unfinished tasks and runs.
 
-Finished tasks take most of the rest of a snapshot.
+It allows ten steps of two faults each on 200 nodes. Finished tasks take most of the rest of a snapshot.
 """
 MAX_ACTIVE_HALTS: Final = 256
 MAX_SCHEDULE_FIRINGS: Final = 50
@@ -334,7 +334,7 @@ It is below the 30 s that both systemd and Kubernetes allow.
 
 MIN_FREE_DISK_BYTES: Final = 64 * 1024 * 1024
 """A node with less free space is degraded."""
-FREE_DISK_BYTES_TO_RESUME: Final = 16 * 1024 * 1024
+FREE_DISK_BYTES_TO_RESUME: Final = 20 * 1024 * 1024
 """A peer whose disk was full takes part in Raft again with this much free space: two copies of the largest snapshot."""
 
 # ---- recording

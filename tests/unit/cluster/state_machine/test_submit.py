@@ -201,6 +201,15 @@ def test_a_submit_that_the_snapshot_could_not_hold_is_refused() -> None:
     assert len(driver.machine.snapshot()) < MAX_SNAPSHOT_BYTES
 
 
+def test_ten_steps_of_two_faults_fit_on_200_nodes_with_the_longest_names() -> None:
+    driver = StateMachineDriver(1, check_all=False)
+    for number in range(199):
+        driver.add_node(f"{number}".rjust(limits.MAX_NAME_LENGTH, "n"))
+    faults = (ResolvedFault("latency", {"proxy": ["web"]}), ResolvedFault("http_error", {"proxy": ["web"]}))
+    driver.accept("t", orchestration("parallel", *(step(f"s{number}", faults=faults) for number in range(10))))
+    assert len(driver.state.tasks["t"].targets) == 200
+
+
 # ---- plan and skip
 
 
