@@ -44,7 +44,7 @@ def metrics_page() -> str:
         "cluster counts once. Their counters start when the peer starts. All other metrics describe the peer that",
         f"exports them. A value that is not listed, such as a fault from a plug-in, is reported as `{OTHER}`.",
         "",
-        f"A peer exports at most {_rounded(most_series())} series in a cluster of {limits.MAX_NODES} nodes with "
+        f"A voter exports at most {_rounded(most_series())} series in a cluster of {limits.MAX_NODES} nodes with "
         f"{RUNNING}",
         f"running tasks: up to {_rounded(max_series(0, 0, 0, 0))} that always exist, "
         f"{_series_per(nodes=1)} for each node,",
@@ -52,6 +52,8 @@ def metrics_page() -> str:
         f"{_series_per(ended=1)} for each of",
         f"the last {limits.MAX_TASK_SERIES} that ended. It also exports up to 2 for each objective, and up to 12",
         "for each series that it analyzes. Of the latter, an unknown value is left out.",
+        "An observer exports no series of other nodes, so the total grows linearly with the cluster. The response is",
+        "compressed if the request accepts gzip, as that of Prometheus does.",
         "",
         *_table(METRICS, usages),
         "",

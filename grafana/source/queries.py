@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Final, Literal
 
 from raftchaos.monitoring.metrics.catalog import BY_NAME
+from raftchaos.monitoring.metrics.catalog.metric import DynamicLabel
 
 SCOPE: Final = 'job=~"$job", instance=~"$instance"'
 """The matchers for the variables `job` and `instance`, which every selector includes."""
@@ -45,8 +46,12 @@ def cluster(metric: str, /, **labels: str) -> str:
     """Select a cluster-wide metric (see docs/reference/metrics.md) once per scrape job instead of once per peer.
 
     Only the peers with the highest applied index count, because a partitioned peer still reports old values.
+    For a metric about nodes, they are chosen among the voters if any is selected, since only those export all nodes.
     """
     applied = selector("raftchaos_raft_applied_index")
+    if BY_NAME[metric].labels.get("node") is DynamicLabel.NODES:
+        voters = f"{selector('raftchaos_is_voter')} == 1"
+        applied = f"({applied} and on (job, instance) {voters} or {applied} unless on (job) {voters})"
     newest = f"{applied} == on (job) group_left () max by (job) ({applied})"
     return _once_per_job(metric, f"{selector(metric, **labels)} and on (job, instance) ({newest})")
 

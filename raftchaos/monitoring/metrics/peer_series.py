@@ -29,7 +29,9 @@ def coordination_families(source: MetricsSource, counts: PeerCounters, now: floa
     state = source.state
     raft_status = source.status()
     health = source.health()
-    nodes = [state.nodes[name] for name in sorted(state.nodes)]
+    # If every peer exported every node, the number of series would grow with the square of the nodes.
+    is_voter = source.name in raft_status.quorum.voters
+    nodes = [state.nodes[name] for name in sorted(state.nodes) if is_voter or name == source.name]
     yield family(
         "raftchaos_node_status",
         [
@@ -44,6 +46,7 @@ def coordination_families(source: MetricsSource, counts: PeerCounters, now: floa
     yield by_label("raftchaos_node_heartbeat_total", {node.name: counts.heartbeats.get(node.name, 0) for node in nodes})
     yield unlabeled("raftchaos_leader_term", raft_status.term)
     yield unlabeled("raftchaos_is_leader", raft_status.role == "leader")
+    yield unlabeled("raftchaos_is_voter", is_voter)
     yield unlabeled("raftchaos_leader_changes_total", counts.events[EventType.LEADER_CHANGED])
     yield unlabeled("raftchaos_ready", health.live and health.ready)
     yield unlabeled("raftchaos_halted", state.halted or bool(source.local_halts()))

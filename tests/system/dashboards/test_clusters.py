@@ -63,6 +63,7 @@ def peer_series(
     for number in range(peers):
         target = f'job="{job}", instance="{job}-{number}"' + (f', {extra}="{job}-{number}"' if extra else "")
         series[f"raftchaos_is_leader{{{target}}}"] = f"{int(number == 0)}x60"
+        series[f"raftchaos_is_voter{{{target}}}"] = "1x60"
         series[f"raftchaos_raft_applied_index{{{target}}}"] = "70x60"
         series[f'raftchaos_health_score{{{target}, component="total"}}'] = f"{health}x60"
         series[f'raftchaos_unconfirmed_reverts{{{target}, status="nodeLost"}}'] = f"{lost_runs}x60"
@@ -184,6 +185,19 @@ def test_the_stale_view_of_a_cut_off_peer_is_ignored(check_panels: Callable[...,
             ("distributed", "Running tasks"): {"{}": 0},
         },
     )
+
+
+def test_an_observer_that_was_scraped_last_does_not_hide_the_other_nodes(check_panels: Callable[..., None]) -> None:
+    """It has the highest index, and exports only its own node. Without any voter, that node is all that is known."""
+    observer = 'job="east", instance="east-3"'
+    own_series = {
+        f"raftchaos_is_voter{{{observer}}}": "0x60",
+        f"raftchaos_raft_applied_index{{{observer}}}": "71x60",
+        f'raftchaos_node_status{{{observer}, node="node-3", status="active"}}': "1x60",
+    }
+    voters = {name: values for name, values in peer_series("east", 4).items() if observer not in name}
+    check_panels(voters | own_series, {("distributed", "Active nodes"): {"{}": 4}})
+    check_panels(own_series, {("distributed", "Active nodes"): {"{}": 1}})
 
 
 def test_a_cluster_that_is_not_scraped_is_not_shown_as_healthy(check_panels: Callable[..., None]) -> None:

@@ -121,6 +121,17 @@ def test_nodes_are_one_gauge_a_status_and_end_with_the_node(
     assert not [name for name, labels in scrape(metrics) if ("node", "node-2") in labels]
 
 
+def test_an_observer_exports_no_series_of_other_nodes(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
+    source.name = "node-4"
+    source.register("node-4")
+    samples = scrape(metrics)
+    assert {value for _, labels in samples for label, value in labels if label == "node"} == {"node-4"}
+    assert samples[key("raftchaos_node_status", node="node-4", status="active")] == 1
+    assert samples[key("raftchaos_is_voter")] == 0
+    source.register("node-5", "node-6")
+    assert scrape(metrics).keys() == samples.keys()
+
+
 def test_the_metrics_of_the_peer_and_of_raft(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
     samples = scrape(metrics)
     assert samples[key("raftchaos_leader_term")] == TERM

@@ -42,6 +42,7 @@ METRICS: Final = (
     ),
     Metric("raftchaos_leader_term", "gauge", "terms", "The current Raft term of this peer"),
     Metric("raftchaos_is_leader", "gauge", "0 or 1", "Whether this peer is the leader"),
+    Metric("raftchaos_is_voter", "gauge", "0 or 1", "Whether this peer votes, and so exports the series of all nodes"),
     Metric(
         "raftchaos_leader_changes_total",
         "counter",

@@ -24,7 +24,7 @@ class DynamicLabel(Enum):
     as a node or a task. When that object is removed, its series is no longer exported.
     """
 
-    NODES = "names of the registered nodes"
+    NODES = "names of the registered nodes; an observer exports only its own"
     """For a metric that every peer exports."""
     MEMBERS = "names of the registered nodes; exported only by the leader"
     """The same values as `NODES`, but for a metric that only the Raft leader exports."""

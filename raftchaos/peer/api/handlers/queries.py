@@ -8,9 +8,11 @@ be stale.
 from __future__ import annotations
 
 import asyncio
+import gzip
 
 import msgspec
 from aiohttp import web
+from prometheus_client.exposition import gzip_accepted
 
 from raftchaos.cluster.messages.access import AuditTrail
 from raftchaos.cluster.messages.cluster import HealthCheck, Nodes, TargetGroup
@@ -38,6 +40,7 @@ from raftchaos.peer.api.views import (
 from raftchaos.probes.traffic.operations import sort_by_requests
 
 METRICS_CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
+_GZIP_LEVEL = 6  # The default of zlib. That of Python is 9, which is slower and saves almost nothing more.
 
 
 async def status(context: Context, request: web.Request) -> web.StreamResponse:
@@ -136,9 +139,13 @@ async def audit(context: Context, request: web.Request) -> web.StreamResponse:
 
 
 async def metrics(context: Context, request: web.Request) -> web.StreamResponse:
-    """Return the metrics for Prometheus."""
-    text = await compute_view(context.services.metrics.capture())
-    return web.Response(body=text.encode(), headers={"Content-Type": METRICS_CONTENT_TYPE})
+    """Return the metrics for Prometheus, compressed if the request accepts gzip."""
+    body = (await compute_view(context.services.metrics.capture())).encode()
+    headers = {"Content-Type": METRICS_CONTENT_TYPE, "Vary": "Accept-Encoding"}
+    if gzip_accepted(request.headers.get("Accept-Encoding", "")):
+        body = await compute_view(gzip.compress, body, _GZIP_LEVEL)
+        headers["Content-Encoding"] = "gzip"
+    return web.Response(body=body, headers=headers)
 
 
 async def prometheus_targets(context: Context, request: web.Request) -> web.StreamResponse:

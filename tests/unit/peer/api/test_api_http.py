@@ -204,6 +204,15 @@ async def test_metrics_have_the_prometheus_content_type(http: aiohttp.ClientSess
         assert response.headers["Content-Type"] == "text/plain; version=0.0.4; charset=utf-8"
 
 
+@pytest.mark.parametrize(("accepted", "encoding"), [("zstd, gzip", "gzip"), ("identity", None)])
+async def test_metrics_are_compressed_if_the_scraper_accepts_gzip(
+    http: aiohttp.ClientSession, accepted: str, encoding: str | None
+) -> None:
+    async with http.get("/metrics", headers={"Accept-Encoding": accepted}) as response:
+        assert response.headers.get("Content-Encoding") == encoding
+        assert "raftchaos_is_leader 1.0" in await response.text()
+
+
 async def test_the_openapi_document_matches_the_route_table(http: aiohttp.ClientSession) -> None:
     async with http.get(f"{API}/openapi.json") as response:
         openapi = await response.json()
