@@ -201,6 +201,14 @@ class ReplicatedLog(Protocol):
         """
         ...
 
+    def is_connected(self, peer: str) -> bool:
+        """Return whether this peer has a connection to another. One to a resting peer may have broken unnoticed."""
+        ...
+
+    def set_resting(self, is_resting: bool) -> None:
+        """Check this peer's connections rarely, or as usual again. Only an observer may rest."""
+        ...
+
     def on_message(self, handler: Callable[[str, dict[str, Any]], None]) -> None:
         """Register the handler of application messages, which receives the sender's name and the message."""
         ...

@@ -115,6 +115,8 @@ class Peer:
             clock=log_clock,
             meter=self.counts,
         )
+        # A toxic can be set at any moment, and must end when this node loses its cluster.
+        peer_context.activity.may_rest = settings.toxiproxy_listen is None
         containers = ContainerReader(settings.label.get(NODE_LABEL))
         self.service_lookup = ServiceLookup(peer_context, lambda: read_inventory(containers.read()))
         self.data_plane = data_plane = DataPlane(
@@ -360,7 +362,7 @@ class Peer:
                 group.create_task(coroutine)
             if NODE_LABEL in self._settings.label:
                 orphan_cleanup = revert_for_lost_nodes(
-                    self._settings.name, lambda: self.machine.state.nodes, self.lease_renewer.has_lease
+                    self._settings.name, lambda: self.machine.state.nodes, self.replica.read_barrier
                 )
                 group.create_task(orphan_cleanup)
             if self._certificate_manager is not None:

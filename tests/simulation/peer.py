@@ -188,6 +188,7 @@ class PeerProcess:
         peer = PeerContext(
             name, incarnation, self.identity.directory_id, log=self.replica, machine=self.state, clock=clock
         )
+        self.activity = peer.activity
         self.proxy = ProxyLink(machine)
         self.reaper = ReaperLink(machine, self)
         host = Host(proxy=self.proxy, data_dir=machine.folder)

@@ -47,10 +47,12 @@ class Actions:
         return method(rest)
 
     def ready(self) -> bool:
-        """Return whether every machine's peer is registered and holds a lease."""
+        """Return whether every machine's peer is registered, and holds a lease or rests."""
         peers = list(self._cluster.peers())
         return len(peers) == len(self._cluster.machines) and all(
-            peer.services.peer.node and peer.lease_renewer.has_lease() and peer.registration.registered
+            peer.services.peer.node
+            and (peer.lease_renewer.has_lease() or peer.activity.is_resting)
+            and peer.registration.registered
             for peer in peers
         )
 

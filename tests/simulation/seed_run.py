@@ -153,7 +153,7 @@ class SeedRun:
                 return f"{machine.name} does not run"
             if node is None or node.status is not NodeStatus.ACTIVE or node.incarnation != machine.incarnation:
                 return f"{machine.name} is not active in the registry"
-            if not machine.main.lease_renewer.has_lease():
+            if not (machine.main.lease_renewer.has_lease() or machine.main.activity.is_resting):
                 return f"{machine.name} holds no lease"
             if machine.effects:
                 return f"{sorted(machine.effects)} was not reverted on {machine.name}"

@@ -376,6 +376,14 @@ class Replica:
             return False
         return self.network.send(peer, {"type": "application", "body": message})
 
+    def is_connected(self, peer: str) -> bool:
+        """Return whether this peer has a connection to another."""
+        return peer in self.network.connections
+
+    def set_resting(self, is_resting: bool) -> None:
+        """Check this peer's connections rarely, or as usual again."""
+        self.network.set_resting(is_resting)
+
     def on_message(self, handler: Callable[[str, dict[str, Any]], None]) -> None:
         """Register a handler of application messages, which receives the sender's name and the message."""
         self._message_handlers.append(handler)
@@ -453,6 +461,10 @@ class Replica:
                 self.membership_changes.on_removal_request(peer)
 
     # Methods that the network calls; see `transport.tcp.NetworkListener`
+
+    def is_observer(self, name: str) -> bool:
+        """Return whether the named peer is a member without a vote, and is not being promoted."""
+        return name in self.node.state.configuration.observers and name not in self.node.peer_tracker.learners
 
     def on_hello(self, peer: str, committed_configuration_index: int) -> None:
         """Check whether a connecting peer knows of a committed membership change that this peer lacks."""

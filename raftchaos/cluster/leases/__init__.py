@@ -9,6 +9,9 @@ which a quorum confirms that the leader has not been replaced.
 - The leader declares the node failed `limits.NODE_FAILURE_TIMEOUT` seconds after receiving the last ping that was
   eligible for a pong. From then on, the node is *fenced*: its pings are not answered until the node has learned that it
   was declared failed.
+- An observer that takes part in no task *rests* (see `participants`). It holds no lease, pings every
+  `limits.RESTING_PING_INTERVAL` seconds, and is declared failed after `limits.RESTING_FAILURE_TIMEOUT` seconds. Waiting
+  longer is always safe, so the two sides need not agree on the moment at which a rest begins or ends.
 
 Each side measures durations on its own boot clock (CLOCK_BOOTTIME), so clocks need not be synchronized. An
 *incarnation* lasts from one start of a node's process until its exit. An *epoch* is one uninterrupted lease within an

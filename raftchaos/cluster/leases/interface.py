@@ -14,6 +14,11 @@ class Lease(Protocol):
         ...
 
     @property
+    def confirmed_at(self) -> float:
+        """When the latest answered ping was sent, in seconds on `Clock.boot()`, or 0.0 if none has been answered."""
+        ...
+
+    @property
     def epoch(self) -> int:
         """The lease's sequence number, or 0 before the first lease.
 

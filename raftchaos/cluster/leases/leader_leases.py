@@ -11,6 +11,9 @@ passed since the ping arrived, the node's faults are therefore certain to be rev
 command `NodeFailed`, and the node is *fenced*: its pings are not answered until the node itself has applied the
 command.
 
+A node that may *rest* pings rarely, and gets `limits.RESTING_FAILURE_TIMEOUT` instead. When its rest must end, the
+shorter timeout counts from that moment, because the node pings often only from then on.
+
 A new leader needs no state from its predecessors. Every ping that an earlier leader answered was sent before the latest
 election, so the new leader counts the failure timeout from that election. All times are in seconds of the leader's boot
 clock.
@@ -18,7 +21,7 @@ clock.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final, NamedTuple
@@ -76,6 +79,8 @@ class Ping(PeerMessage, frozen=True):
     """The reasons why the node is unhealthy, as text for users. This is empty if it is healthy."""
     reverting_runs: Texts = ()
     """The IDs of the runs whose faults the node is still trying to revert."""
+    is_resting: bool = False
+    """Whether the node needs no lease, so that the pong is not urgent."""
 
 
 class Pong(PeerMessage, frozen=True):
@@ -121,6 +126,10 @@ class _NodeMonitor:
     knows_of_failure: bool = False
     """Whether the node is marked as failed, and a ping has shown that the node has applied its `NodeFailed`."""
     has_pinged: bool = False
+    has_pinged_at_rest: bool = False
+    """Whether the node was resting when it sent its latest ping."""
+    awake_since: float | None = float("-inf")
+    """The time from which the node must ping often, or None while it may rest."""
     health_problems: tuple[str, ...] = ()
     reverting_runs: frozenset[str] = frozenset()
     """The IDs of the runs whose faults the node is still trying to revert."""
@@ -156,6 +165,22 @@ class LeaderLeases:
             run_id: (run, self._status_since(now, run)) for run_id, run in state.runs.items() if run.live
         }
 
+    def update_resting(self, now: float, may_rest: Callable[[str], bool], is_connected: Callable[[str], bool]) -> None:
+        """Choose the failure timeout of each node that `observe` has seen.
+
+        A node whose connection has closed since its last ping has probably stopped, so it gets the shorter timeout. A
+        node that has not pinged this leader may still be connecting to it.
+
+        Args:
+            may_rest: Returns whether the named node is an observer that takes part in no task.
+            is_connected: Returns whether the leader has a connection to the named node.
+        """
+        for name, monitor in self._monitors.items():
+            if may_rest(name) and (is_connected(name) or not monitor.has_pinged):
+                monitor.awake_since = None
+            elif monitor.awake_since is None:
+                monitor.awake_since = now
+
     def on_ping(self, now: float, ping: Ping, node: Node | None) -> PingVerdict:
         """Record a ping from an authenticated sender. `node` is the sender's record in the latest applied state."""
         if node is None:
@@ -165,6 +190,7 @@ class LeaderLeases:
         monitor = self._monitors[node.name] = self._monitor_for(now, node)
         self._detect_lost_pongs(now, monitor, ping, node)
         monitor.has_pinged = True
+        monitor.has_pinged_at_rest = ping.is_resting
         monitor.health_problems = _normalize_reasons(ping.health_problems)
         monitor.reverting_runs = frozenset(ping.reverting_runs)
         if not monitor.is_stalled:
@@ -231,7 +257,7 @@ class LeaderLeases:
                 if monitor.knows_of_failure:
                     return False
                 continue
-            times_out = until - self._last_answerable_at(monitor) > limits.NODE_FAILURE_TIMEOUT
+            times_out = until > self._failure_deadline(monitor)
             if status is NodeStatus.DEGRADED or monitor.health_problems or monitor.is_fenced or times_out:
                 return False
         return not any(_is_overdue(run, until - since, MAX_RUN_OVERRUN) for run, since in self._live_runs.values())
@@ -259,10 +285,20 @@ class LeaderLeases:
     def _last_answerable_at(self, monitor: _NodeMonitor) -> float:
         return max(self._elected_at, monitor.answerable_at)
 
+    def _failure_deadline(self, monitor: _NodeMonitor) -> float:
+        """Return the time after which the node has failed. It is never before its lease and its revert have ended."""
+        answerable_at = self._last_answerable_at(monitor)
+        resting_deadline = answerable_at + limits.RESTING_FAILURE_TIMEOUT
+        if monitor.awake_since is None:
+            return resting_deadline
+        return min(resting_deadline, max(answerable_at, monitor.awake_since) + limits.NODE_FAILURE_TIMEOUT)
+
     @staticmethod
     def _detect_lost_pongs(now: float, monitor: _NodeMonitor, ping: Ping, node: Node) -> None:
         """Mark a node as stalled if its pings show that pongs no longer reach it."""
-        if not monitor.has_pinged or ping.newest_pong > monitor.newest_pong or node.status is NodeStatus.FAILED:
+        # A resting node pings too rarely for one lost pong to say anything.
+        expects_pong = monitor.has_pinged and not monitor.has_pinged_at_rest and node.status is not NodeStatus.FAILED
+        if not expects_pong or ping.newest_pong > monitor.newest_pong:
             monitor.newest_pong = max(monitor.newest_pong, ping.newest_pong)
             monitor.pong_acknowledged_at = now
         elif now - monitor.pong_acknowledged_at > _PONG_STALL_SECONDS:
@@ -295,7 +331,7 @@ class LeaderLeases:
     def _due_command(self, now: float, monitor: _NodeMonitor, node: Node) -> Command | None:
         if node.status is NodeStatus.FAILED:
             return NodeActive(self.term, node.name, node.incarnation) if monitor.knows_of_failure else None
-        if monitor.is_fenced or now - self._last_answerable_at(monitor) > limits.NODE_FAILURE_TIMEOUT:
+        if monitor.is_fenced or now > self._failure_deadline(monitor):
             monitor.is_fenced = True
             monitor.waiting_seq = 0
             return NodeFailed(self.term, node.name, node.incarnation)

@@ -41,6 +41,11 @@ class LeaseChange:
 UNCHANGED = LeaseChange()
 
 
+class _SentPing(NamedTuple):
+    sent_at: float
+    is_resting: bool
+
+
 class _PendingPong(NamedTuple):
     """A pong that takes effect once the node has applied the log up to `commit_index`."""
 
@@ -58,12 +63,13 @@ class NodeLease:
     """
 
     def __init__(self) -> None:
-        self._ping_sent_at: dict[int, float] = {}
+        self._sent_pings: dict[int, _SentPing] = {}
         self._pending_pongs: list[_PendingPong] = []
         self._seq = 0
         self._newest_pong = 0
         self._applied_index = 0
         self._end = 0.0
+        self._confirmed_at = 0.0
         self._epoch = 0
         self._epoch_is_open = False  # True from the start of an epoch until `check` reports its expiry.
 
@@ -71,6 +77,11 @@ class NodeLease:
     def end(self) -> float:
         """The expiry time of the latest lease in boot seconds, or 0.0 if there has never been one."""
         return self._end
+
+    @property
+    def confirmed_at(self) -> float:
+        """When the latest answered ping was sent, in boot seconds, or 0.0 if none has been answered."""
+        return self._confirmed_at
 
     @property
     def epoch(self) -> int:
@@ -89,14 +100,14 @@ class NodeLease:
         """Return whether the lease is valid now. This is correct even if `check` has not yet reported an expiry."""
         return self._epoch_is_open and now < self._end
 
-    def ping(self, now: float) -> int:
+    def ping(self, now: float, *, is_resting: bool = False) -> int:
         """Record a new ping and return its sequence number.
 
-        Only the last `MAX_OPEN_PINGS` pings are remembered.
+        Only the last `MAX_OPEN_PINGS` pings are remembered. The pong for the ping of a resting node renews nothing.
         """
         self._seq += 1
-        self._ping_sent_at[self._seq] = now
-        self._ping_sent_at.pop(self._seq - MAX_OPEN_PINGS, None)
+        self._sent_pings[self._seq] = _SentPing(now, is_resting)
+        self._sent_pings.pop(self._seq - MAX_OPEN_PINGS, None)
         return self._seq
 
     def on_pong(self, seq: int, commit_index: int, now: float) -> LeaseChange:
@@ -109,11 +120,14 @@ class NodeLease:
         leader before the next election. The new leader waits for at least a whole lease after the election before it
         declares any node failed.
         """
-        sent_at = self._ping_sent_at.get(seq)
-        if sent_at is None:
+        ping = self._sent_pings.get(seq)
+        if ping is None:
             return self.check(now)
         self._newest_pong = max(self._newest_pong, seq)
-        self._pending_pongs.append(_PendingPong(sent_at, commit_index))
+        self._confirmed_at = max(self._confirmed_at, ping.sent_at)
+        if ping.is_resting:
+            return self.check(now)
+        self._pending_pongs.append(_PendingPong(ping.sent_at, commit_index))
         del self._pending_pongs[:-MAX_PENDING_PONGS]
         return self._take_effect(now)
 

@@ -15,7 +15,7 @@ to this node with the runs that are in progress here, and injects or reverts fau
   `scheduler` starts scheduled tasks, and `pod_replacements` finds new Kubernetes pods for tasks that are in progress.
 - Between peers: `capability_check` asks nodes whether they can run a task, `revert_check` whether they have reverted
   their faults, and `state_comparison` whether their states are equal. `membership` adds and removes members.
-- Shared: `context`, `message_bus`, `wakeups` and `data_directory`.
+- Shared: `activity`, `context`, `message_bus`, `wakeups` and `data_directory`.
 
 Each component has a main coroutine named `run`, which ends only by cancellation or a fatal error. `raftchaos.peer`
 starts them all in one `asyncio.TaskGroup`, so a failing component stops the peer. The reaper, a watchdog process, then

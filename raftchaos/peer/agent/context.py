@@ -15,6 +15,7 @@ from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.common.counters.interface import Meter
 from raftchaos.common.identity.callers import CALLER
 from raftchaos.experiments.state.nodes import Node
+from raftchaos.peer.agent.activity import Activity
 from raftchaos.peer.agent.message_bus import MessageBus
 from raftchaos.peer.api.interface import raise_for_result
 
@@ -46,6 +47,7 @@ class PeerContext:
         self.clock = clock
         self.meter = meter or Meter()
         self.bus = MessageBus(log)
+        self.activity = Activity(log, machine, lambda: self.node)
         self.request_ids = RequestIdGenerator(directory, incarnation)
 
     @property

@@ -136,7 +136,8 @@ class Leader:
         verdict = leadership.leases.on_ping(now, ping, node)
         if self._is_idle and node is not None and (ping.health_problems or node.status is NodeStatus.FAILED):
             self._wake.set()
-        if verdict is PingVerdict.WAITING:
+        # The ping of a resting node waits for the round of another node. The leader itself never rests.
+        if verdict is PingVerdict.WAITING and not ping.is_resting:
             self._round_wanted.set()
 
     def _on_samples(self, sender: str, message: SampleBatch) -> None:
@@ -217,6 +218,8 @@ class Leader:
             return
         now = self._peer.clock.boot()
         leadership.leases.observe(now, self._peer.state)
+        may_rest = set(status.observers) - self._peer.activity.participants()
+        leadership.leases.update_resting(now, may_rest.__contains__, self._peer.log.is_connected)
         if not leadership.is_announced:
             announcement = encode(LeaderStarted(leadership.term, status.name))
             leadership.is_announced = status.leader_ready and self._propose(announcement, leadership.term)

@@ -19,6 +19,8 @@ from raftchaos.peer.agent.context import PeerContext
 from raftchaos.peer.agent.wakeups import wait_for_event
 
 _MAX_REVERTING_RUNS_PER_PING: Final = 200
+_TIMER_SLACK_SECONDS: Final = 0.002
+"""uvloop rounds timers to milliseconds. Without this slack, it wakes the loop repeatedly just before a ping is due."""
 
 
 class LeaseListener(Protocol):
@@ -39,7 +41,7 @@ class LeaseRenewer:
 
     Pinging begins as soon as this node's copy of the replicated state shows that the node is registered. A ping is sent
     every `limits.PING_INTERVAL` seconds, and immediately when the leader changes. If this node is the leader, it pings
-    itself.
+    itself. A resting node lets its lease expire and pings rarely, but pings immediately when its rest ends.
     """
 
     def __init__(
@@ -65,10 +67,12 @@ class LeaseRenewer:
         self._pinged_leader: str | None = None
         self._pinged_at = float("-inf")
         self._last_ping_failed = False
+        self._has_pinged_at_rest = False
         self._cluster_changed = False  # Whether a connection or the leader has changed since the last ping.
         peer.bus.register(Pong, self._on_pong)
         peer.log.on_applied(self._on_applied)
         peer.log.on_change(self._on_change)
+        peer.activity.on_change(self._wake.set)
 
     def add_listener(self, listener: LeaseListener) -> None:
         """Add a listener. Listeners are called in the order in which they were added."""
@@ -88,14 +92,24 @@ class LeaseRenewer:
 
     # ---- Sending pings
 
+    @property
+    def _due_at(self) -> float:
+        """The time of the next regular ping."""
+        if self._peer.activity.is_resting:
+            return self._pinged_at + limits.RESTING_PING_INTERVAL
+        return float("-inf") if self._has_pinged_at_rest else self._pinged_at + limits.PING_INTERVAL
+
     def _ping_if_due(self) -> None:
         leader = self._peer.log.status().leader
         if leader is None or self._peer.node is None:
             return
         now = self._peer.clock.boot()
-        is_urgent = leader != self._pinged_leader or (self._last_ping_failed and self._cluster_changed)
-        if not is_urgent and now - self._pinged_at < limits.PING_INTERVAL:
+        is_resting = self._peer.activity.is_resting
+        # A change may be a new connection. The previous one may have lost a ping, whose successor is far off at rest.
+        may_have_lost_ping = self._cluster_changed and (self._last_ping_failed or is_resting)
+        if leader == self._pinged_leader and not may_have_lost_ping and now < self._due_at:
             return
+        self._has_pinged_at_rest = is_resting
         self._pinged_leader = leader
         self._pinged_at = now
         self._cluster_changed = False
@@ -104,18 +118,19 @@ class LeaseRenewer:
             self._peer.incarnation,
             # The ID of the peer's data directory.
             self._peer.directory,
-            seq=self.lease.ping(now),
+            seq=self.lease.ping(now, is_resting=is_resting),
             applied_index=self._peer.log.status().applied_index,
             newest_pong=self.lease.newest_pong,
             health_problems=fit_degraded_reasons(list(self._health())),
             reverting_runs=tuple(self._reverting())[:_MAX_REVERTING_RUNS_PER_PING],
+            is_resting=is_resting,
         )
         self._last_ping_failed = not self._peer.bus.send(leader, ping)
 
     def _seconds_until_due(self) -> float:
         """Return the seconds until the next ping or the lease's expiry, whichever comes first."""
         now = self._peer.clock.boot()
-        delay = self._pinged_at + limits.PING_INTERVAL - now
+        delay = self._due_at + _TIMER_SLACK_SECONDS - now
         if delay <= 0:  # A ping is due but cannot be sent yet. A callback wakes the loop once it can.
             delay = limits.PING_INTERVAL
         if self.lease.is_valid(now):

@@ -173,9 +173,8 @@ class PeerBackend:
     def last_confirmed_at(self) -> float:
         """The Unix time at which this peer sent the latest ping that a leader answered, or 0 if there is none."""
         clock = self.peer.clock
-        # The lease ends `LEASE_SECONDS` after that ping was sent. `lease.end` is in seconds since boot.
-        ping_sent_at = self.lease.end - limits.LEASE_SECONDS
-        return clock.wall() - clock.boot() + ping_sent_at if self.lease.end else 0.0
+        ping_sent_at = self.lease.confirmed_at
+        return clock.wall() - clock.boot() + ping_sent_at if ping_sent_at else 0.0
 
     @property
     def state(self) -> ClusterState:

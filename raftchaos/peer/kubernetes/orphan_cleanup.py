@@ -7,21 +7,22 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Final
 
-from raftchaos.common.errors import RaftchaosError
+from raftchaos.common.errors import NoQuorum, RaftchaosError
 from raftchaos.common.network.kubernetes import NODE_LABEL, Kubernetes, in_cluster_url
 from raftchaos.experiments.state.nodes import Node, NodeStatus
 from raftchaos.faults.kubernetes import remote_journal
 
 _POLL_INTERVAL_SECONDS: Final = 10.0
+_READ_TIMEOUT_SECONDS: Final = 3.0
 
 log = logging.getLogger(__name__)
 
 
 async def revert_for_lost_nodes(
-    name: str, nodes: Callable[[], Mapping[str, Node]], has_lease: Callable[[], bool]
+    name: str, nodes: Callable[[], Mapping[str, Node]], read_barrier: Callable[..., Awaitable[object]]
 ) -> None:
     """Revert the faults of lost nodes until cancelled.
 
@@ -32,18 +33,19 @@ async def revert_for_lost_nodes(
         name: The name of this node.
         nodes: Returns the cluster's nodes by name. The cluster marks a node as failed only after the deadline by which
             that node should have reverted its own faults.
-        has_lease: Returns whether this node holds a lease, which proves recent contact with the leader. Without a
-            lease, `nodes` may be outdated, and a node that seems lost may have rejoined and injected new faults.
+        read_barrier: See `ReplicatedLog.read_barrier`. Without it, `nodes` may be outdated, and a node that seems lost
+            may have rejoined and injected new faults.
     """
     while True:
         await asyncio.sleep(_POLL_INTERVAL_SECONDS)
-        if not has_lease():
+        if name != _responsible_node(nodes()):
+            continue
+        try:
+            await read_barrier(timeout=_READ_TIMEOUT_SECONDS)
+        except NoQuorum:
             continue
         registry = nodes()
-        active_kubernetes_members = (
-            node for node in registry.values() if node.status is NodeStatus.ACTIVE and NODE_LABEL in node.labels
-        )
-        if name != min((node.name for node in active_kubernetes_members), default=""):
+        if name != _responsible_node(registry):
             continue
         live_nodes = {node_name for node_name, node in registry.items() if node.status is not NodeStatus.FAILED}
         try:
@@ -54,6 +56,13 @@ async def revert_for_lost_nodes(
                     log.info("reverted a lost node's change (undo record %s)", undo_record)
         except (RaftchaosError, OSError) as error:  # The next iteration retries.
             log.warning("cannot list the changes that lost nodes have left in Kubernetes: %s", error)
+
+
+def _responsible_node(registry: Mapping[str, Node]) -> str | None:
+    active_kubernetes_members = (
+        node for node in registry.values() if node.status is NodeStatus.ACTIVE and NODE_LABEL in node.labels
+    )
+    return min((node.name for node in active_kubernetes_members), default=None)
 
 
 def _revert(live_nodes: set[str]) -> dict[str, str | None]:

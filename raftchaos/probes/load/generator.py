@@ -16,6 +16,7 @@ from typing import Final, NamedTuple, Protocol
 
 from aiohappyeyeballs import AddrInfoType
 
+from raftchaos.common import limits
 from raftchaos.common.network.address import parse_address
 from raftchaos.common.system.threads import shielded
 from raftchaos.probes.http.response_checks import ResponseChecker, check_latency
@@ -42,6 +43,8 @@ from raftchaos.probes.spec.load_schedule import request_due_seconds
 
 MAX_OPEN_LOAD_REQUESTS: Final = 2_000
 """The maximum number of unanswered requests of one load. Further requests are not sent and count as failed."""
+_FIRST_LEASE_TIMEOUT_SECONDS: Final = 2 * limits.PING_INTERVAL
+_FIRST_LEASE_POLL_SECONDS: Final = 0.01
 _MAX_SEND_DELAY_SECONDS: Final = 0.1
 """The longest delay with which a request is still sent.
 
@@ -159,6 +162,10 @@ class LoadGenerator:
     async def _schedule_requests(self, group: asyncio.TaskGroup) -> None:
         loop = asyncio.get_running_loop()
         rate = self._load.requests_per_second
+        # A node that was resting asks for its lease only when the load is assigned to it.
+        give_up_at = loop.time() + _FIRST_LEASE_TIMEOUT_SECONDS
+        while not self._has_lease() and loop.time() < give_up_at:  # noqa: ASYNC110 - the wait is short and bounded
+            await asyncio.sleep(_FIRST_LEASE_POLL_SECONDS)
         started_at = loop.time()
         request_number = 0
         while True:

@@ -54,6 +54,7 @@ class FakeLease:
     def __init__(self, clock: ShiftedClock) -> None:
         self._clock = clock
         self.end = 0.0
+        self.confirmed_at = 0.0
         self.epoch = 0
 
     def is_valid(self, now: float) -> bool:

@@ -258,6 +258,13 @@ class InMemoryReplica:
         asyncio.get_running_loop().call_soon(self._network.replicas[peer]._deliver, self.name, message)
         return True
 
+    def is_connected(self, peer: str) -> bool:
+        """See ReplicatedLog."""
+        return not self.stopped and self._network.connected(self.name, peer)
+
+    def set_resting(self, is_resting: bool) -> None:
+        """Do nothing, because in-memory replicas have no connections to check."""
+
     def _deliver(self, sender: str, message: dict[str, Any]) -> None:
         if not self.stopped:
             for handler in self._message_handlers:

@@ -6,31 +6,33 @@ import asyncio
 
 import pytest
 
+from raftchaos.common.errors import NoQuorum
 from raftchaos.common.network.kubernetes import NODE_LABEL
 from raftchaos.experiments.state.nodes import Node, NodeStatus
 from raftchaos.peer.kubernetes import orphan_cleanup
 from tests.support.waiting import until
 
 
-async def test_a_peer_without_a_lease_reverts_nothing_for_other_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_peer_without_a_quorum_reverts_nothing_for_other_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
     own_node = Node("here", 1, "", "", "", labels={NODE_LABEL: "worker-1"})
     lost_node = Node("gone", 1, "", "", "", labels={NODE_LABEL: "worker-2"}, status=NodeStatus.FAILED)
-    lease_checks = []
+    reads = []
     reverted = []
-    leased = False
+    has_quorum = False
 
-    def lease() -> bool:
-        lease_checks.append(leased)
-        return leased
+    async def read_barrier(*, timeout: float) -> None:
+        reads.append(timeout)
+        if not has_quorum:
+            raise NoQuorum("no majority answers")
 
     monkeypatch.setattr(orphan_cleanup, "_POLL_INTERVAL_SECONDS", 0.01)
     monkeypatch.setattr(orphan_cleanup, "_revert", lambda live_nodes: reverted.append(live_nodes) or {})
     cleanup = asyncio.create_task(
-        orphan_cleanup.revert_for_lost_nodes("here", lambda: {"here": own_node, "gone": lost_node}, lease)
+        orphan_cleanup.revert_for_lost_nodes("here", lambda: {"here": own_node, "gone": lost_node}, read_barrier)
     )
-    await until(lambda: len(lease_checks) > 2)
+    await until(lambda: len(reads) > 2)
     assert not reverted
-    leased = True
+    has_quorum = True
     await until(lambda: reverted)
     cleanup.cancel()
     assert reverted[0] == {"here"}

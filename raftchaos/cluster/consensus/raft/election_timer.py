@@ -12,6 +12,7 @@ from __future__ import annotations
 from typing import Final
 
 from raftchaos.cluster.consensus.pysyncobj_adapter import Message, now
+from raftchaos.cluster.consensus.raft.flow_control import MAX_OBSERVER_HEARTBEAT_INTERVAL
 from raftchaos.cluster.consensus.raft.state import LONG_AGO, RaftState
 from raftchaos.common.system.clock import Backoff
 
@@ -20,6 +21,8 @@ _FIRST_RETRY_AFTER_LEADER_LOSS: Final = 0.02
 
 The first pre-vote fails if the other voters have not yet noticed the loss.
 """
+_OBSERVER_SILENCE_SECONDS: Final = 3 * MAX_OBSERVER_HEARTBEAT_INTERVAL
+"""An observer forgets a leader that is connected, but has sent no heartbeat for this long."""
 
 
 class ElectionTimer:
@@ -50,6 +53,13 @@ class ElectionTimer:
         timeouts = self._state.timeouts
         self.deadline = now() + self._state.rng.uniform(timeouts.election_min, timeouts.election_max)
         self.abandon_pre_vote()
+
+    def next_check_at(self) -> float:
+        """Return when `election_is_due` must next be called. An observer with a leader needs no election timeout."""
+        state = self._state
+        if state.is_observer and state.leader is not None and not state.journal.recovering:
+            return max(self.deadline, self._leader_heard_at + _OBSERVER_SILENCE_SECONDS)
+        return self.deadline
 
     def abandon_pre_vote(self) -> None:
         """End the current pre-vote round, and discard the grants received in it."""
@@ -102,9 +112,10 @@ class ElectionTimer:
             state.send_to_voters(
                 {"type": "pre_vote", "round": self._round, "last_log_term": last_term, "last_log_index": last_index}
             )
-        # A leader that steps down stays connected and does not announce it. So assume that a leader has stepped down if
-        # it has been silent for a long time.
-        if now() - self._leader_heard_at > state.timeouts.idle_connection:
+        # A leader that steps down stays connected, and announces it only to the observers. So assume that a leader has
+        # stepped down if it has been silent for a long time.
+        max_silence = _OBSERVER_SILENCE_SECONDS if state.is_observer else state.timeouts.idle_connection
+        if now() - self._leader_heard_at > max_silence:
             state.set_leader(None)
 
     def _may_campaign(self) -> bool:

@@ -6,7 +6,8 @@ still in flight. This module limits the unacknowledged bytes for each follower (
 
 *Prompt* followers, such as voters, get each entry at once. *Paced* followers are the observers (non-voting members).
 Commits do not depend on observers, so all observers share a fixed budget of messages per second. When there are many
-writes, each message to an observer carries more entries. A *tick* is one pass in which this peer does its pending work.
+writes, each message to an observer carries more entries. While there are none, an observer that has the whole log gets
+heartbeats ever more rarely. A *tick* is one pass in which this peer does its pending work.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from raftchaos.cluster.consensus.pysyncobj_adapter import Message, now
 from raftchaos.cluster.consensus.raft import corrections
 from raftchaos.cluster.consensus.raft.peer_tracker import PeerTracker
 from raftchaos.cluster.consensus.raft.state import LONG_AGO, RaftState
+from raftchaos.common.system.clock import Backoff
 
 MAX_OBSERVER_MESSAGE_RATE: Final = 2_000
 """The maximum number of messages per second from the leader to all observers. Each takes about 50 µs to send."""
@@ -31,7 +33,9 @@ CONCURRENT_SNAPSHOTS: Final = 4
 The library emits a whole snapshot at once, so this limit bounds the leader's memory when many observers lag.
 """
 OBSERVER_HEARTBEAT_FACTOR: Final = 5
-"""The heartbeat interval for observers, as a multiple of the normal one. It can be long because they never campaign."""
+"""The shortest heartbeat interval for observers, as a multiple of the normal one. Observers never campaign."""
+MAX_OBSERVER_HEARTBEAT_INTERVAL: Final = 30.0
+"""The seconds between heartbeats to an observer once the log has not changed for a while."""
 _TICK_INTERVAL_WITHOUT_FOLLOWERS: Final = 1.0
 """The seconds by which the heartbeat tick is postponed when there are no prompt followers."""
 _ENTRY_OVERHEAD: Final = 16
@@ -87,7 +91,14 @@ class FlowControl:
         self._heartbeat_at = LONG_AGO
         self._deferred_commit_index = 0
         """The commit index that the previous tick saw, which may now be announced to the prompt followers."""
+        self._prompt_followers: tuple[str, ...] = ()
         self._observer_heartbeat_at = LONG_AGO
+        """The time of the next heartbeat to the observers that lack entries."""
+        self._idle_heartbeat_at = LONG_AGO
+        """The time of the next heartbeat to all observers."""
+        self._idle_heartbeats = Backoff(
+            OBSERVER_HEARTBEAT_FACTOR * state.timeouts.heartbeat, MAX_OBSERVER_HEARTBEAT_INTERVAL
+        )
         self._observer_budget_at = LONG_AGO
         """The earliest time at which the message budget allows another round of messages to the observers."""
         self._observer_commit_index = 0
@@ -118,6 +129,11 @@ class FlowControl:
             library.remove_follower(name)
         for name in sorted(followers - self.progress.keys()):
             self._restart(name, next_index, match_index=0)
+        # An observer that is to be promoted must answer anew, because it may have died long after its last reply.
+        for name in self._peer_tracker.prompt_followers:
+            if name not in self._prompt_followers and self.progress[name].match_index:
+                self._restart(name, self.progress[name].match_index + 1, match_index=0)
+        self._prompt_followers = self._peer_tracker.prompt_followers
 
     def restore_library_progress(self) -> None:
         """Restore the next index of each follower that became or ceased to be a voter. The library has reset it."""
@@ -263,10 +279,19 @@ class FlowControl:
         return self._observer_heartbeat_at
 
     def _start_observer_round(self, current_time: float) -> tuple[str, ...]:
+        state = self._state
         observers = self._peer_tracker.paced_followers
+        has_new_commit = state.library.commit_index > self._observer_commit_index
+        if has_new_commit:
+            self._idle_heartbeats.reset()
+        if has_new_commit or current_time >= self._idle_heartbeat_at:
+            self._idle_heartbeat_at = current_time + self._idle_heartbeats.next()
+        else:
+            last_index = state.journal.last_index
+            observers = tuple(name for name in observers if self.progress[name].match_index < last_index)
         self._observer_budget_at = current_time + len(observers) / MAX_OBSERVER_MESSAGE_RATE
-        self._observer_heartbeat_at = current_time + OBSERVER_HEARTBEAT_FACTOR * self._state.timeouts.heartbeat
-        self._observer_commit_index = self._state.library.commit_index
+        self._observer_heartbeat_at = current_time + OBSERVER_HEARTBEAT_FACTOR * state.timeouts.heartbeat
+        self._observer_commit_index = state.library.commit_index
         return observers
 
     def _needs_snapshot(self, progress: Progress) -> bool:

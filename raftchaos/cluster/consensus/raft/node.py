@@ -100,6 +100,7 @@ class RaftNode:
             "request_vote": self._on_request_vote,
             "response_vote": self._on_response_vote,
             "timeout_now": self.election_timer.on_timeout_now,
+            "stepped_down": self._on_stepped_down,
             "pre_vote": self.election_timer.on_pre_vote,
             "pre_vote_granted": self.election_timer.on_pre_vote_granted,
             "ping": self.read_index.on_ping,
@@ -143,7 +144,9 @@ class RaftNode:
         """Return when the next tick is due if nothing happens before."""
         if self.state.is_leader:
             return self.flow_control.next_send_at()
-        return self.election_timer.deadline
+        if self.election_backoff.factor > 1:  # Only a tick shortens the timeouts again.
+            return self.election_timer.deadline
+        return self.election_timer.next_check_at()
 
     def _tick_as_leader(self) -> None:
         self.flow_control.count_acknowledgments()
@@ -220,6 +223,9 @@ class RaftNode:
         self._handled_term = state.term
         self.follower.reset()
         if was_leader:
+            # Observers get heartbeats so rarely that they would not miss them for a long time.
+            for observer in self.peer_tracker.paced_followers:
+                state.send(observer, {"type": "stepped_down"})
             self.flow_control.end_term()
             self.peer_tracker.end_term()
             self.leader.end_transfer()
@@ -409,7 +415,12 @@ class RaftNode:
     def _on_next_node_idx(self, follower: str, message: Message) -> None:
         self.recovery.on_status(follower, message)
         self.flow_control.on_reply(follower, message)
-        self.election_backoff.on_contact()
+        if follower in self.peer_tracker.prompt_followers:
+            self.election_backoff.on_contact()
+
+    def _on_stepped_down(self, sender: str, message: Message) -> None:
+        if sender == self.state.leader:
+            self.state.set_leader(None)
 
     def _on_request_vote(self, candidate: str, message: Message) -> None:
         # Even an observer (a non-voting member) votes when asked. It may have been promoted to a voter by a log entry

@@ -120,6 +120,11 @@ class RaftState:
         return self.name in self.configuration.voters
 
     @property
+    def is_observer(self) -> bool:
+        """Whether this peer is a member without a vote, according to its own log."""
+        return self.name in self.configuration.observers
+
+    @property
     def is_only_voter(self) -> bool:
         """Whether this peer is the only voter, according to its own log."""
         return self.is_voter and len(self.configuration.voters) == 1

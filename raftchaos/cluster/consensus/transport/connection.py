@@ -1,6 +1,7 @@
 """A connection between two Raft peers, which turns bytes into frames of bounded size.
 
-The first frame is the *handshake*, in which the other side identifies itself. An empty frame is a keepalive.
+The first frame is the *handshake*, in which the other side identifies itself. An empty frame is a keepalive. A
+*keepalive request* asks the other side to send one at once, so each side can choose its own timeout.
 """
 
 from __future__ import annotations
@@ -16,6 +17,8 @@ from raftchaos.common.system.portability import open_socket_of
 
 MAX_RAFT_FRAME_BYTES: Final = 4 * 1024 * 1024
 KEEPALIVE: Final = wire.frame(b"")
+_KEEPALIVE_REQUEST_BODY: Final = b"?"
+KEEPALIVE_REQUEST: Final = wire.frame(_KEEPALIVE_REQUEST_BODY)
 MAX_UNSENT_BYTES: Final = 4 * MAX_RAFT_FRAME_BYTES
 """A connection is closed if more bytes than this are waiting to be sent.
 
@@ -63,6 +66,8 @@ class Connection(asyncio.Protocol):
         self.opened_at = self._loop.time()
         self.received_at = self.opened_at
         self.written_at = self.opened_at
+        self.watched_since: float | None = self.opened_at
+        """The time from which the short timeout for silence applies, or None while the long one does."""
         self._owner = owner
         self._transport: asyncio.Transport | None = None
         self._frames = wire.FrameDecoder(MAX_HELLO_BYTES)
@@ -95,6 +100,10 @@ class Connection(asyncio.Protocol):
             self.abort()
 
     def _handle_frame(self, body: bytes) -> bool:
+        if self.is_identified and body == _KEEPALIVE_REQUEST_BODY:
+            if not self.unsent_bytes:  # Otherwise an answer is on its way, or the other side does not read.
+                self.write(KEEPALIVE)
+            return True
         if self.is_identified:
             return self._owner.on_frame(self, body)
         self.is_identified = self._owner.on_first_frame(self, body)

@@ -32,6 +32,7 @@ _OWN_MESSAGES: Final[dict[str, _Fields]] = {
     "pre_vote": {"term": int, "round": int, "last_log_term": int, "last_log_index": int},
     "pre_vote_granted": {"term": int, "round": int},
     "later_term": {"term": int},
+    "stepped_down": {"term": int},
     "ping": {"term": int, "round": int},
     "pong": {"term": int, "round": int},
     "command_refused": {"request_id": str, "attempt": int},

@@ -6,6 +6,10 @@ small frame, the *hello*. Nothing that is received before the hello has any effe
 Two connections to the same peer can briefly overlap, but at most one is the *current* connection. Frames are delivered
 only from the current connection, and lost frames are not resent after a reconnect.
 
+Each side closes a connection that stays silent although it has asked for a keepalive. That takes about a second between
+voters, and on the side of an observer that has a task. Voters wait much longer for an observer, and so does an observer
+that *rests*.
+
 A *configuration* is the list of members as of some log entry. A peer's *incarnation* is a counter that increases every
 time the peer starts.
 """
@@ -13,6 +17,7 @@ time the peer starts.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import random
 from collections.abc import Callable
@@ -24,7 +29,7 @@ from msgspec.structs import replace
 from raftchaos.cluster.consensus import codec
 from raftchaos.cluster.consensus.config import ReplicaConfig
 from raftchaos.cluster.consensus.transport import handshake
-from raftchaos.cluster.consensus.transport.connection import KEEPALIVE, Connection
+from raftchaos.cluster.consensus.transport.connection import KEEPALIVE_REQUEST, Connection
 from raftchaos.cluster.consensus.transport.handshake import HandshakeRefused, Hello, PeerIdentity, Refusal, RejectionLog
 from raftchaos.cluster.consensus.transport.messages import validate
 from raftchaos.cluster.consensus.transport.other_cluster import OtherClusterDetector, tls_server_name
@@ -49,13 +54,25 @@ After connecting, with or without TLS, a peer waits this long for the other side
 their own timeout, `limits.HANDSHAKE_TIMEOUT`.
 """
 INITIAL_RETRY_DELAY: Final = 0.05
-MAX_RETRY_DELAY: Final = 0.4
-LOWER_NAME_DELAY: Final = 1.0
-"""The number of seconds that a peer waits before it connects to a peer whose name sorts after its own.
+SHORT_OUTAGE_RETRY_DELAY: Final = 0.4
+"""The delay between two attempts to connect doubles up to this many seconds, and then grows with the outage."""
+_RETRY_DELAY_SHARE_OF_OUTAGE: Final = 0.05
+"""The share by which waiting for the next attempt lengthens an outage, on average and at most."""
+MAX_VOTER_RETRY_DELAY: Final = 5.0
+"""The longest delay between two attempts to reach a voter, which bounds the recovery from a long partition."""
+MAX_OBSERVER_RETRY_DELAY: Final = 300.0
+"""The longest delay between two attempts to reach an observer. An observer that returns connects by itself."""
+SECOND_DIALER_DELAY: Final = 1.0
+"""The number of seconds that a peer waits for the other side to open their connection.
 
-Of two peers, the one whose name sorts last normally opens the connection. That fails if the other peer has moved to a
-new address, so the other peer also tries to connect after this delay.
+An observer opens its connections to the voters. Of two voters, the one whose name sorts last does. That fails if the
+other peer has moved to a new address, so the other peer also tries to connect after this delay.
 """
+RESTING_KEEPALIVE_SECONDS: Final = 10.0
+"""The silence after which a voter asks an observer for a keepalive, or a resting observer asks a voter."""
+RESTING_IDLE_TIMEOUT: Final = limits.RESTING_FAILURE_TIMEOUT
+"""The silence after which they close the connection."""
+_RESTING_CHECK_INTERVAL: Final = 2.5
 _ACCEPT_LOOP_TURNS: Final = 4
 """The maximum number of event loop iterations between accepting a socket and creating its protocol object."""
 
@@ -81,6 +98,9 @@ class NetworkListener(Protocol):
     @property
     def timeout_factor(self) -> int:
         """How many times longer than usual a connection may be silent. This follows the election timeout."""
+
+    def is_observer(self, name: str) -> bool:
+        """Return whether the named peer, which may be this one, is a member without a vote."""
 
     def on_hello(self, peer: str, committed_configuration_index: int) -> None:
         """Handle the hello of an authenticated peer of this cluster, before the peer is admitted or refused."""
@@ -127,6 +147,9 @@ class TcpNetwork:
         self._open_connections: dict[Connection, None] = {}
         self._connect_tasks: dict[str, asyncio.Task[None]] = {}
         self._cancelled_tasks: set[asyncio.Task[None]] = set()
+        self._retry_now: dict[str, asyncio.Event] = {}
+        self._is_resting = False
+        self._check_now = asyncio.Event()
         self._keepalive_task: asyncio.Task[None] | None = None
         self._plain_server: asyncio.Server | None = None
         self._tls_server: TlsListener | None = None
@@ -204,6 +227,8 @@ class TcpNetwork:
 
     def add_peer(self, name: str, address: str) -> None:
         """Stay connected to the named peer from now on. If the peer is already known, update its address."""
+        if self.addresses.get(name) != address:
+            self._retry_soon(name)
         self.addresses[name] = address
         if self._keepalive_task is not None:
             self._start_connecting(name)
@@ -213,6 +238,7 @@ class TcpNetwork:
         self.addresses.pop(name, None)
         self._directory_ids.pop(name, None)
         self.refused_by.pop(name, None)
+        self._retry_now.pop(name, None)
         task = self._connect_tasks.pop(name, None)
         if task is not None:
             task.cancel()
@@ -226,6 +252,11 @@ class TcpNetwork:
         connection = self.connections.get(name)
         return connection is not None and connection.send([codec.dumps(message) for message in messages])
 
+    def set_resting(self, is_resting: bool) -> None:
+        """Check all connections rarely, or as usual again."""
+        self._is_resting = is_resting
+        self._check_now.set()
+
     def unsent_bytes(self, name: str) -> int:
         """Return the number of bytes that are waiting to be sent to a peer."""
         connection = self.connections.get(name)
@@ -238,17 +269,42 @@ class TcpNetwork:
             self._connect_tasks[name] = asyncio.get_running_loop().create_task(self._stay_connected(name))
 
     async def _stay_connected(self, name: str) -> None:
-        backoff = Backoff(INITIAL_RETRY_DELAY, MAX_RETRY_DELAY)
-        delay = LOWER_NAME_DELAY if self.identity.name < name else 0.0
-        await asyncio.sleep(delay)
+        retry_now = self._retry_now[name] = asyncio.Event()
         while True:
-            if name in self.connections:
-                await self.connections[name].closed.wait()
-                backoff.reset()
-                await asyncio.sleep(delay)
-            else:
-                await self._connect(name)
-                await asyncio.sleep(backoff.next() * (0.5 + self._rng.random()))
+            await asyncio.sleep(0.0 if self._dials_first(name) else SECOND_DIALER_DELAY)
+            await self._dial_until_connected(name, retry_now)
+            await self.connections[name].closed.wait()
+
+    def _dials_first(self, name: str) -> bool:
+        is_observer = self._listener.is_observer(self.identity.name)
+        if is_observer != self._listener.is_observer(name):
+            return is_observer
+        return self.identity.name > name
+
+    async def _dial_until_connected(self, name: str, retry_now: asyncio.Event) -> None:
+        loop = asyncio.get_running_loop()
+        outage_began_at = loop.time()
+        backoff = Backoff(INITIAL_RETRY_DELAY, SHORT_OUTAGE_RETRY_DELAY)
+        while name not in self.connections:
+            retry_now.clear()
+            await self._connect(name)
+            # This pause also follows a success, so a peer that closes each connection is not dialed without end.
+            short_delay = backoff.next() * (0.5 + self._rng.random())
+            await asyncio.sleep(short_delay)
+            long_delay = self._long_retry_delay(name, loop.time() - outage_began_at)
+            if name not in self.connections and long_delay > SHORT_OUTAGE_RETRY_DELAY:
+                await _wait(retry_now, long_delay * (0.5 + self._rng.random()) - short_delay)
+
+    def _long_retry_delay(self, name: str, outage_seconds: float) -> float:
+        if self._listener.is_observer(name):
+            return min(outage_seconds, MAX_OBSERVER_RETRY_DELAY)
+        return min(_RETRY_DELAY_SHARE_OF_OUTAGE * outage_seconds, MAX_VOTER_RETRY_DELAY)
+
+    def _retry_soon(self, *names: str) -> None:
+        """End the long delay before the next attempt to connect to these peers."""
+        for name in names:
+            if name in self._retry_now:
+                self._retry_now[name].set()
 
     async def _connect(self, name: str) -> None:
         context = None if self._tls is None else self._tls.client
@@ -312,6 +368,8 @@ class TcpNetwork:
                 reason = "too many connections that have not identified themselves"
                 self.rejections.record(oldest.socket_address, reason)
                 oldest.abort()
+            if not self._unidentified:
+                self._check_now.set()
             self._unidentified[connection] = None
 
     def on_first_frame(self, connection: Connection, body: bytes) -> bool:
@@ -403,13 +461,15 @@ class TcpNetwork:
         old_connection = self.connections.get(name)
         if old_connection is not None:
             # If two peers connect to each other at the same time, both keep the connection that was opened by the peer
-            # whose name sorts last.
+            # whose name sorts last. If the old one has been silent instead, the other side has given up on it.
+            is_old_alive = asyncio.get_running_loop().time() - old_connection.received_at <= self._idle_limit
             prefers_outgoing = self.identity.name > name
             old_is_preferred = (
                 old_connection.is_outgoing == prefers_outgoing and connection.is_outgoing != prefers_outgoing
             )
             if (
                 old_is_preferred
+                and is_old_alive
                 and old_connection.peer_incarnation == connection.peer_incarnation
                 and not old_connection.is_closing
             ):
@@ -418,6 +478,9 @@ class TcpNetwork:
             old_connection.abort()
         self.connections[name] = connection
         self.refused_by.pop(name, None)
+        self._retry_soon(name)
+        if not self._listener.is_observer(name):
+            self._retry_soon(*self._retry_now)  # A partition may have ended.
         return self._notify(self._listener.on_connected, name)
 
     # Established connections
@@ -460,24 +523,56 @@ class TcpNetwork:
             return False
         return True
 
+    @property
+    def _idle_limit(self) -> float:
+        return self.idle_timeout * self._listener.timeout_factor
+
     async def _check_connections(self) -> None:
-        """Periodically send keepalives, and close connections that are silent, unidentified, or from non-members."""
+        """Periodically ask for keepalives, and close connections that are silent, unidentified, or from non-members."""
         interval = self.idle_timeout / 4
         while True:
-            await asyncio.sleep(interval)
+            if self._is_resting and not self._unidentified:
+                self._check_now.clear()
+                await _wait(self._check_now, _RESTING_CHECK_INTERVAL)
+            else:
+                await asyncio.sleep(interval)
             current_time = asyncio.get_running_loop().time()
             for name, connection in list(self.connections.items()):
-                if current_time - connection.received_at > self.idle_timeout * self._listener.timeout_factor:
-                    connection.abort()
-                elif name not in self.addresses and self._listener.leader not in (None, name):
+                if name not in self.addresses and self._listener.leader not in (None, name):
                     connection.close()  # When the peer reconnects, a refusal tells it that it is not a member.
-                elif current_time - connection.written_at > interval:
-                    connection.write(KEEPALIVE)
+                if self._is_resting or self._listener.is_observer(name):
+                    _check_rarely_used(connection, current_time)
+                else:
+                    self._check_closely(connection, current_time, interval)
             for connection in list(self._unidentified):
                 # Adding `interval` closes the connection now if its timeout would expire before the next check.
                 if current_time + interval - connection.opened_at > limits.HANDSHAKE_TIMEOUT:
                     self.rejections.record(connection.socket_address, "it did not identify itself in time")
                     connection.abort()
+
+    def _check_closely(self, connection: Connection, current_time: float, interval: float) -> None:
+        if connection.watched_since is None:
+            connection.watched_since = current_time  # The silence until now was allowed.
+        if current_time - max(connection.received_at, connection.watched_since) > self._idle_limit:
+            connection.abort()
+        elif current_time - min(connection.received_at, connection.written_at) > interval:
+            connection.write(KEEPALIVE_REQUEST)
+
+
+def _check_rarely_used(connection: Connection, current_time: float) -> None:
+    connection.watched_since = None
+    silence = current_time - connection.received_at
+    if silence > RESTING_IDLE_TIMEOUT:
+        connection.abort()
+    elif silence > RESTING_KEEPALIVE_SECONDS and current_time - connection.written_at > _RESTING_CHECK_INTERVAL:
+        connection.write(KEEPALIVE_REQUEST)
+
+
+async def _wait(event: asyncio.Event, seconds: float) -> None:
+    """Wait until the event is set, for at most `seconds`."""
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(seconds):
+            await event.wait()
 
 
 async def _finish_accepting() -> None:

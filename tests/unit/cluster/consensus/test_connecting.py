@@ -34,6 +34,9 @@ class LeaderlessReplica:
     committed_configuration_index = 0
     timeout_factor = 1
 
+    def is_observer(self, name: str) -> bool:
+        return False
+
     def on_hello(self, peer: str, committed_configuration_index: int) -> None: ...
     def on_connected(self, peer: str) -> None: ...
     def on_disconnected(self, peer: str) -> None: ...
