@@ -73,7 +73,12 @@ def ask_about_other_nodes(data_dirs: Iterable[Path]) -> OtherNodes:
         if status is None:
             unknown_members |= book.members.keys() - own_nodes
         else:
-            faults_by_run |= {fault.run: fault for fault in status.unconfirmed_faults if fault.node not in own_nodes}
+            # A removed node of the same name may have been another machine.
+            faults_by_run |= {
+                fault.run: fault
+                for fault in status.unconfirmed_faults
+                if fault.node not in own_nodes or fault.is_node_removed
+            }
     return OtherNodes(list(faults_by_run.values()), sorted(unknown_members))
 
 

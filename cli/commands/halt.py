@@ -32,6 +32,7 @@ def command(reason: str, peers: str, output: str) -> int:
     """Revert every fault at once and start nothing more, until `raftchaos resume`.
 
     Waits up to five seconds for each node to confirm its reverts. If one does not, it is named, and the exit code is 6.
+    Once the halt is in the log, that code is not caused by a silent node on which no experiment has a fault.
 
     Unless you name a peer, your pytest runs on this machine are halted too.
     A scan needs no peer, so end it with Ctrl-C.
@@ -133,16 +134,19 @@ def _with_undo_journal(response: HaltResponse, peer: AbsentPeer) -> HaltResponse
 
     from raftchaos.cluster.reverts.confirmation import with_undo_journal
     from raftchaos.faults.journal.offline_revert import open_runs
+    from raftchaos.peer.agent.data_directory import read_identity
 
     if response.reverts is None:
         return response
     try:
         runs = open_runs(peer.data_dir)
+        identity = read_identity(peer.data_dir)
     except RaftchaosError as error:
         print_note(f"warning: the faults of {peer.book.node} are unknown: {error.message}")
         return response
     print_note(f"note: for {peer.book.node}, the undo journal in {peer.data_dir} was checked instead")
-    return replace(response, reverts=with_undo_journal(response.reverts, peer.book.node, runs))
+    directory_id = None if identity is None else identity.directory_id
+    return replace(response, reverts=with_undo_journal(response.reverts, peer.book.node, runs, directory_id))
 
 
 def _report_temporary_peer(address: str, halt: Future[HaltResponse]) -> int:

@@ -70,7 +70,8 @@ def command(peers: str, output: str) -> int:
 
 
 def _own_faults_left_behind(status: ClusterStatus) -> list[UnconfirmedFault]:
-    return [fault for fault in left_behind(status.unconfirmed_faults) if fault.node == status.name]
+    faults = left_behind(status.unconfirmed_faults)
+    return [fault for fault in faults if fault.node == status.name and not fault.is_node_removed]
 
 
 def _wait_for_return(address: str, reload: ReloadResponse) -> ClusterStatus:

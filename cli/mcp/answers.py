@@ -273,7 +273,9 @@ class Reverts:
     """Whether the nodes have confirmed that the faults are reverted."""
 
     reverted: bool
-    """If false, faults may still be active: tell a person, unless `problems` lists only dismissed ones."""
+    """If false, faults may still be active: tell a person, unless `problems` lists only dismissed faults, and
+    nodes on which no experiment has a fault.
+    """
     unconfirmed_nodes: list[str]
     problems: list[str]
     """The nodes and faults that are not confirmed, and why."""

@@ -27,8 +27,10 @@ def revert_parts(situation: str, confirmation: RevertConfirmation | None, succes
     if confirmation is not None and confirmation.reverted:
         return [f"{escape(situation)}: {success}"]
     if confirmation is not None and confirmation.settled:
-        dismissed = [f"  {escape(line)}" for line in describe_faults(confirmation.unchecked_faults)]
-        return [f"{escape(situation)}: no fault remains, except possibly those that were dismissed:", *dismissed]
+        subject = "no fault of an experiment" if confirmation.exempt_nodes else "no fault"
+        exception = ", except possibly those that were dismissed" if confirmation.unchecked_faults else ""
+        unchecked = [f"  {escape(line)}" for line in describe_unconfirmed(confirmation)]
+        return [f"{escape(situation)}: {subject} remains{exception}:", *unchecked]
     headline = f"{escape(situation)}, but [bold red]not every revert is confirmed[/]:"
     if confirmation is None:
         return [headline, "  the peer stopped responding before the nodes had confirmed", "Repeat the command."]
@@ -37,7 +39,7 @@ def revert_parts(situation: str, confirmation: RevertConfirmation | None, succes
 
 
 def revert_exit_code(confirmation: RevertConfirmation | None) -> int:
-    """Return 0 if every fault is confirmed as reverted or is dismissed, and 6 otherwise."""
+    """Return 0 if no node has to confirm anything and no fault needs attention, and 6 otherwise."""
     return 0 if confirmation is not None and confirmation.settled else RevertFailed.spec.exit_code
 
 

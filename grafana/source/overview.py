@@ -46,12 +46,13 @@ def _never(condition: str) -> str:
     return f"(0 * group by (job) ({condition}) or group by (job) ({selector('raftchaos_is_leader')}))"
 
 
+_MISSING_VOTERS: Final = f"{selector('raftchaos_raft_voters')} - {selector('raftchaos_raft_voters_reachable')}"
 _SAFE: Final = " * ".join(
     (
         f"(sum by (job) ({selector('raftchaos_is_leader')}) == bool 1)",
         f"(min by (job) ({selector('raftchaos_raft_quorum')}) == bool 1)",
         f"(max by (job) ({selector('raftchaos_halted')}) == bool 0)",
-        f"(sum by (job) ({cluster('raftchaos_node_status', status='failed')}) == bool 0)",
+        _never(f"min by (job) ({_MISSING_VOTERS}) > 0"),
         f"(sum by (job) ({selector('raftchaos_orphaned_faults')}) == bool 0)",
         f"(sum by (job) ({selector('raftchaos_active_faults')}) == bool 0)",
         f"(sum by (job) ({selector('raftchaos_unconfirmed_reverts', status='~revertFailed|nodeLost')}) == bool 0)",
@@ -69,9 +70,9 @@ ROWS: Final = (
         (
             number(
                 "Safe to start",
-                "Is there one leader, a quorum, no halt, failed node, active fault, unconfirmed revert, stuck analyst, "
-                "differing state, unknown objective or warning about the next hour, and no node with traffic and a "
-                f"health below {MIN_HEALTHY_SCORE}?",
+                "Is there one leader, a quorum, no halt, missing voter, active fault, unconfirmed revert, stuck "
+                "analyst, differing state, unknown objective or warning about the next hour, and no node with traffic "
+                f"and a health below {MIN_HEALTHY_SCORE}?",
                 Query(f"min({_SAFE})"),
                 thresholds=GOOD_IF_ONE,
                 texts=YES_IS_GOOD,

@@ -196,7 +196,7 @@ class Peer:
             revert_checker=RevertChecker(
                 peer_context,
                 unreverted_faults=self.agent.unreverted_faults,
-                is_halted=lambda: self.halts.halted,
+                halts=self.halts,
             ),
             proxy_manager=self.proxies,
             membership=self.membership,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import Annotated
 
-from msgspec import Meta
+from msgspec import Meta, field
 
 from raftchaos.common import limits
 from raftchaos.common.schema.api_body import ApiObject, ApiRequestBody, ApiResponse, Reason
@@ -55,13 +55,19 @@ class RevertConfirmation(ApiResponse, frozen=True):
     reverted: bool
     """Whether the revert of every fault is confirmed. Nothing else justifies the word "reverted"."""
     settled: bool
-    """Whether every fault is either reverted or dismissed, so that nothing is left to do."""
+    """Whether nothing is left to do: no fault is known to remain unless it is dismissed, and no node must confirm."""
     confirmed_nodes: tuple[str, ...]
     unconfirmed_nodes: tuple[UnconfirmedNode, ...]
     knows_all_nodes: bool
     """False if the responding peer's state may be out of date, so that nodes may be missing from both lists."""
     unchecked_faults: tuple[UnconfirmedFault, ...] = ()
     """The faults about which no node was asked, because they are dismissed or their node was removed."""
+    exempt_nodes: tuple[str, ...] = ()
+    """The nodes that have not confirmed a halt and need not, because the halt is in the log and they have no run with
+    an unconfirmed revert. The log does not list the toxics of the toxiproxy API, so theirs are unknown.
+    """
+    directory_ids: dict[str, str] = field(default_factory=dict)
+    """The ID of each named node's data directory, if it is known. It tells a node from an earlier one of its name."""
 
 
 class DismissalBody(ApiRequestBody, frozen=True):

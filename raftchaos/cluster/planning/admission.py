@@ -46,6 +46,7 @@ _RUN_BYTES: Final = 440
 """The size of a run, without its effects and without the names of the proxies or other resources that it affects."""
 _OVERHEAD_BYTES = 512
 """The size of the keys, numbers and statuses in the record of a task or schedule."""
+_TARGET_BYTES: Final = 40  # The name of a target is stored again, with its absence, if the node is removed.
 _REVISION_BYTES = limits.MAX_TASK_ID_LENGTH + 11
 _HOOK_RESULT_BYTES = MAX_FAILURE_BYTES + 16
 _PROBE_RESULT_BYTES = 96
@@ -189,7 +190,7 @@ def max_task_bytes(task: Task, nodes: dict[str, Node]) -> int:
         + _SERVICE_NAMES_BYTES
         + evaluation_bytes
         + len(orchestration.packed)
-        + sum(len(name) + 3 for name in task.targets)
+        + sum(2 * len(name) + _TARGET_BYTES for name in task.targets)
         + iteration_bytes * task.iterations
         + proxy_bytes
         + _max_redirects_bytes(task)

@@ -90,13 +90,13 @@ def _rollout_may_advance(round_: PlanningRound, progress: Progress) -> bool:
     )
 
 
-def skip_reason(nodes: Mapping[str, Node], name: str) -> str | None:
-    """Return the reason to skip a run on this node, or None if the run can still take place.
+def skip_reason(nodes: Mapping[str, Node], task: Task, name: str) -> str | None:
+    """Return the reason to skip a task's run on this node, or None if the run can still take place.
 
     A run on a degraded node is not skipped, because the node may soon recover.
     """
     node = nodes.get(name)
-    if node is None:
+    if node is None or name in task.removed_targets:
         return run_reasons.NODE_REMOVED
     # Check this first: nodes are drained before being stopped, and may then appear as failed.
     if node.drained:
@@ -165,7 +165,7 @@ def _plan_steps(
         ]
         if due_slots:
             has_started = any(state is not SlotState.EMPTY for state in states.values())
-            will_be_skipped = only_node and skip_reason(round_.state.nodes, only_node)
+            will_be_skipped = only_node and skip_reason(round_.state.nodes, progress.task, only_node)
             origin_ms = (
                 _delay_origin_ms(progress, index, only_node)
                 if is_concurrent and not has_started
@@ -352,7 +352,7 @@ def _plan_attempts(
         planned_runs.append((str(run_id), seconds))
         if node != ANY_NODE:
             round_.runs_per_node[node] = round_.runs_per_node.get(node, 0) + 1
-        reason = None if is_leader_assigned or node == ANY_NODE else skip_reason(round_.state.nodes, node)
+        reason = None if is_leader_assigned or node == ANY_NODE else skip_reason(round_.state.nodes, task, node)
         if reason:
             skip_commands.append(SkipRun(term, str(run_id), reason))
     if not should_run:
@@ -432,7 +432,9 @@ def _least_loaded_node(round_: PlanningRound, progress: Progress, step: int, slo
     nodes = round_.state.nodes
     steps = [task.orchestration.steps[step]]
     capable_nodes = [
-        name for name in task.targets if name in nodes and not capability.unsupported_reasons(nodes[name], steps)
+        name
+        for name in task.targets
+        if name in nodes and name not in task.removed_targets and not capability.unsupported_reasons(nodes[name], steps)
     ]
     candidates = [name for name in capable_nodes if nodes[name].schedulable] or capable_nodes or list(task.targets)
     attempts = progress.attempts(step, slot)

@@ -240,7 +240,7 @@ def _plan_skips(round_: PlanningRound, task: Task, runs: list[Run]) -> list[Comm
     for run in runs:
         if run.status is not RunStatus.PLANNED:
             continue
-        reason = None if is_leader_assigned or run.node == ANY_NODE else skip_reason(round_.state.nodes, run.node)
+        reason = None if is_leader_assigned or run.node == ANY_NODE else skip_reason(round_.state.nodes, task, run.node)
         if reason is None and modes.is_offer_expired(round_.state, round_.now_ms, run):
             may_retarget = task.orchestration.step_of(run.id).may_move_to_new_pods(run.id.attempt)
             reason = early_end_reasons.TARGET_REPLACED if may_retarget else run_reasons.NOT_REQUESTED

@@ -9,6 +9,7 @@ import msgspec
 
 from raftchaos.cluster.messages.reverts import RevertConfirmation, RevertObstacle, UnconfirmedNode, UnrevertedFault
 from raftchaos.common.errors import RevertFailed
+from raftchaos.common.text import format_names
 from raftchaos.experiments.results.unconfirmed_text import advise_on_faults, describe_faults
 
 _MAX_FAULTS_PER_LINE: Final = 3
@@ -34,7 +35,7 @@ _ADVICE: Final = {
 
 
 def describe_unconfirmed(confirmation: RevertConfirmation) -> list[str]:
-    """Return lines that name every unconfirmed node with its first faults, and the dismissed faults."""
+    """Return lines that name each unconfirmed node with its first faults, the dismissed faults and exempt nodes."""
     lines = []
     for obstacle, obstacle_text in _OBSTACLE_TEXTS.items():
         nodes = [node for node in confirmation.unconfirmed_nodes if node.obstacle is obstacle]
@@ -43,6 +44,11 @@ def describe_unconfirmed(confirmation: RevertConfirmation) -> list[str]:
             f"{', '.join(node.name for node in group)}: {obstacle_text}{_faults_suffix(group)}" for group in groups
         ]
     lines += describe_faults(confirmation.unchecked_faults)
+    if confirmation.exempt_nodes:
+        lines.append(
+            f"{format_names(confirmation.exempt_nodes)}: no confirmation, but no experiment has a fault there; "
+            "toxics of the toxiproxy API, if you use it there, were not checked"
+        )
     if not confirmation.knows_all_nodes:
         lines.append("The contacted peer is not in touch with a majority, so it may not know all nodes and faults.")
     return lines

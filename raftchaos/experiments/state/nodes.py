@@ -94,6 +94,12 @@ class Node(Record, frozen=True):
         """Whether new runs may be assigned to the node."""
         return self.status is NodeStatus.ACTIVE and not self.drained
 
+    def was_absent_since(self, wall_ms: int) -> bool:
+        """Return whether the node has been failed without a break since that time, or has never started."""
+        if self.status is not NodeStatus.FAILED:
+            return False
+        return not self.incidents or self.incidents[-1].since_ms <= wall_ms
+
     def serves(self, environment: str) -> bool:
         """Return whether the node takes part in the tasks of an environment. "" stands for tasks that name none."""
         return self.environment in ("", environment)

@@ -68,7 +68,7 @@ def assigned_nodes(
     )
     if isinstance(placement, SourcePolicy):
         if placement is SourcePolicy.TARGETS:
-            return [name for name in eligible_nodes if name in task.targets]
+            return [name for name in eligible_nodes if task.may_affect(name)]
         choices = [name for name in eligible_nodes if name in preferred_nodes] or eligible_nodes
         return sorted(choices, key=lambda name: (name in task.targets, name == task.leader_at_submission))[:1]
     return [name for name in eligible_nodes if matches(nodes[name], placement)]

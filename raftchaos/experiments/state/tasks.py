@@ -6,11 +6,13 @@ last one. A *rollout* repeats the steps in *stages*, each on more nodes than the
 
 from __future__ import annotations
 
+from msgspec import field
 from msgspec.structs import replace
 
 from raftchaos.common.records.record import Count, Record
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.state.evaluation import Evaluation
+from raftchaos.experiments.state.nodes import NodeIncident
 from raftchaos.experiments.state.redirects import RedirectState
 from raftchaos.experiments.state.resolved import HookAt, ResolvedOrchestration
 from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES, TaskStatus
@@ -91,6 +93,11 @@ class Task(Record, frozen=True):
     """The shapes of the good HTTP responses before the first fault, or None if none have been recorded."""
     redirect: RedirectState | None = None
     """The progress of the task's redirects, or None if none has been planned."""
+    removed_targets: dict[str, NodeIncident] = field(default_factory=dict)
+    """The targets that have been removed from the cluster, each with its absence, sorted by name.
+
+    A new node with such a name takes no part: the task has not selected it, and has no baseline of it.
+    """
 
     @property
     def iterations(self) -> int:
@@ -104,6 +111,10 @@ class Task(Record, frozen=True):
         return tuple(
             name for name, first_stage in zip(self.targets, self.first_stages, strict=True) if first_stage <= iteration
         )
+
+    def may_affect(self, node: str) -> bool:
+        """Return whether the node that now has this name is one that the task has selected."""
+        return node in self.targets and node not in self.removed_targets
 
     def nodes_of(self, step: ResolvedStep) -> tuple[str, ...]:
         """Return the nodes on which a step or a redirect may run."""

@@ -406,7 +406,7 @@ def _may_request(view: View, run: Run, offered_at: Mapping[RunId, float]) -> boo
     ):
         return False
     task = view.state.tasks.get(run.id.task)
-    if task is None or task.status is not TaskStatus.RUNNING or view.node not in task.targets:
+    if task is None or task.status is not TaskStatus.RUNNING or not task.may_affect(view.node):
         return False
     if run.node == view.node:
         return True

@@ -19,6 +19,7 @@ from raftchaos.cluster.reverts.confirmation import (
     MAX_LISTED_FAULTS,
     NodeReport,
     decide,
+    exempt_nodes,
     nodes_to_confirm,
     unchecked_faults,
 )
@@ -30,6 +31,7 @@ from raftchaos.experiments.results.unconfirmed import UnconfirmedFault, Unconfir
 from raftchaos.experiments.state.nodes import NodeStatus
 from raftchaos.experiments.state.statuses import TaskStatus
 from raftchaos.peer.agent.context import PeerContext
+from raftchaos.peer.agent.halts import LocalHalts
 from raftchaos.peer.agent.wakeups import wait_for_event
 
 _FIRST_POLL_SECONDS: Final = 0.02
@@ -59,6 +61,8 @@ class RevertResponse(PeerMessage, frozen=True):
     """The nodes that must confirm, if the request asks for them and the state of `node` is up to date."""
     unchecked_faults: tuple[UnconfirmedFault, ...] = ()
     """The first faults about which no node is asked, if `nodes` is set. They lack their targets, to save space."""
+    exempt_nodes: tuple[str, ...] = ()
+    """Those of `nodes` from which a committed halt needs no confirmation."""
 
 
 @dataclass(slots=True)
@@ -73,6 +77,8 @@ class _Check:
     """The nodes that must confirm according to other peers, or None if none with an up-to-date state has named them."""
     reported_faults: tuple[UnconfirmedFault, ...] = ()
     """The faults about which no node is asked, according to the latest peer that has named the nodes."""
+    reported_exempt_nodes: tuple[str, ...] = ()
+    """The nodes that need not confirm, according to the same peer."""
     complete: asyncio.Event = field(default_factory=asyncio.Event)
 
 
@@ -84,12 +90,11 @@ class RevertChecker:
         peer: PeerContext,
         *,
         unreverted_faults: Callable[[], Iterable[UnrevertedFault]],
-        is_halted: Callable[[], bool],
+        halts: LocalHalts,
     ) -> None:
-        """Create the checker. `is_halted` says whether this peer obeys a halt, which may not be in the log yet."""
         self._peer = peer
         self._unreverted_faults = unreverted_faults
-        self._is_halted = is_halted
+        self._halts = halts
         self._checks: dict[str, _Check] = {}
         peer.bus.register(RevertRequest, self._on_request)
         peer.bus.register(RevertResponse, self._on_response)
@@ -117,10 +122,16 @@ class RevertChecker:
                 )
                 check.reports[peer.name] = self._report(task)
                 knows_all_nodes = _knows_all_nodes(status) or check.reported_nodes is not None
-                result = decide(known_faults, check.reports, unchecked, knows_all_nodes=knows_all_nodes)
-                check.awaited = {
-                    node.name for node in result.unconfirmed_nodes if self._request_report(check_id, node.name, task)
-                }
+                result = decide(
+                    known_faults,
+                    check.reports,
+                    unchecked,
+                    knows_all_nodes=knows_all_nodes,
+                    exempt={*self._exempt_nodes(task), *check.reported_exempt_nodes},
+                    directory_ids=self._directory_ids(known_faults),
+                )
+                open_nodes = [*(node.name for node in result.unconfirmed_nodes), *result.exempt_nodes]
+                check.awaited = {name for name in open_nodes if self._request_report(check_id, name, task)}
                 expects_leader = status.quorum.has_quorum and not knows_all_nodes
                 if expects_leader and status.disk_full:
                     # This peer will not learn of a leader, so it asks the voters again, even those that have confirmed.
@@ -132,6 +143,20 @@ class RevertChecker:
                 await wait_for_event(check.complete, min(backoff.next(), deadline - loop.time()))
         finally:
             del self._checks[check_id]
+
+    def _exempt_nodes(self, task: str | None) -> list[str]:
+        """Return the nodes that need not confirm a halt, according to this peer's state.
+
+        While a halt is not committed, the state may lack runs: even its earlier halts may have been lifted since.
+        """
+        if task is not None or self._halts.uncommitted or not _knows_all_nodes(self._peer.log.status()):
+            return []
+        return exempt_nodes(self._peer.state)
+
+    def _directory_ids(self, names: Iterable[str]) -> dict[str, str]:
+        nodes = self._peer.state.nodes
+        directory_ids = {name: nodes[name].data_directory_id for name in names if name in nodes}
+        return directory_ids | {self._peer.name: self._peer.directory}
 
     def _request_report(self, check_id: str, name: str, task: str | None) -> bool:
         """Request a node's report, and return whether one can be expected."""
@@ -153,7 +178,7 @@ class RevertChecker:
             for fault in self._unreverted_faults()
             if fault.run not in dismissed_runs and (task is None or fault.run.startswith(f"{task}/"))
         ]
-        is_halted = self._is_halted() or state.halted
+        is_halted = self._halts.halted or state.halted
         return NodeReport.of(faults, is_stopped=is_halted or (task is not None and _is_stopped(state, task)))
 
     def _on_request(self, sender: str, request: RevertRequest) -> None:
@@ -167,6 +192,7 @@ class RevertChecker:
                 response,
                 nodes=tuple(nodes_to_confirm(self._peer.state, request.task)),
                 unchecked_faults=tuple(replace(fault, targets=()) for fault in faults),
+                exempt_nodes=tuple(self._exempt_nodes(request.task)),
             )
         self._peer.bus.send(sender, response)  # It returns the way the request came.
 
@@ -178,6 +204,7 @@ class RevertChecker:
             if response.nodes is not None:
                 check.reported_nodes = {*(check.reported_nodes or ()), *response.nodes}
                 check.reported_faults = response.unchecked_faults
+                check.reported_exempt_nodes = response.exempt_nodes
             if response.report.obstacle is None and response.node in check.awaited:
                 check.awaited.remove(response.node)
                 if not check.awaited:

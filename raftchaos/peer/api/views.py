@@ -133,7 +133,7 @@ def _unsafe_reasons(
     # Without a quorum, nodes revert their faults but cannot record this in the replicated state. The state would then
     # list disruptions that have already ended.
     if has_quorum:
-        yield from _ongoing_disruptions(state, faults)
+        yield from _ongoing_disruptions(state, replica.quorum.voters, faults)
     if nodes := node_names(left_behind(faults)):
         yield f"a revert is not confirmed at {format_names(nodes)}"
     yield from _service_problems(survey)
@@ -172,11 +172,16 @@ def _unknown_conditions(survey: Survey) -> Iterator[str]:
         yield f"unknown objectives: {format_names(names)}"
 
 
-def _ongoing_disruptions(state: ClusterState, faults: Sequence[UnconfirmedFault]) -> Iterator[str]:
-    """Yield descriptions of the failed nodes, unfinished experiments and active faults in the cluster."""
-    failed_nodes = sorted(name for name, node in state.nodes.items() if node.status is NodeStatus.FAILED)
-    if failed_nodes:
-        yield f"failed: {format_names(failed_nodes)}"
+def _ongoing_disruptions(
+    state: ClusterState, voters: Sequence[str], faults: Sequence[UnconfirmedFault]
+) -> Iterator[str]:
+    """Yield descriptions of the failed voters, unfinished experiments and active faults in the cluster.
+
+    A failed observer is no disruption: the quorum does not need it, and an experiment that names it is refused.
+    """
+    failed_nodes = {name for name, node in state.nodes.items() if node.status is NodeStatus.FAILED}
+    if failed_voters := sorted(failed_nodes.intersection(voters)):
+        yield f"failed: {format_names(failed_voters)}"
     if state.tasks:
         subject = "1 experiment is" if len(state.tasks) == 1 else f"{len(state.tasks)} experiments are"
         yield f"{subject} under way"

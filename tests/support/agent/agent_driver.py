@@ -150,9 +150,7 @@ class NodeDriver:
             host, node=name, clock=self.clock, reaper=FakeReaper(self.lease), proxies=lambda: ["web"], faults=faults
         )
         self.agent = Agent(peer, lease=self.lease, executor=self.executor, halts=self.halts)
-        self.revert_checker = RevertChecker(
-            peer, unreverted_faults=self.agent.unreverted_faults, is_halted=lambda: self.halts.halted
-        )
+        self.revert_checker = RevertChecker(peer, unreverted_faults=self.agent.unreverted_faults, halts=self.halts)
         self.tasks: list[asyncio.Task[None]] = []
 
     @property

@@ -54,9 +54,26 @@ def test_a_halt_is_confirmed_by_all_nodes_but_a_frozen_one(cluster: Cluster, sho
     result = cluster["node-1"].cli("halt")
     assert result.returncode == 0, result.stdout
     assert not any(peer.injected_faults() for peer in cluster.running())
+    cluster["node-1"].post("/api/v1/resume")
+    cluster.submit(orchestration("parallel", [outage("long", 300)]))
+    wait_until(lambda: all(peer.injected_faults() for peer in cluster.running()), 60, "the faults are on again")
     cluster["node-3"].signal(signal.SIGSTOP)
     result = cluster["node-1"].cli("halt", "-o", "json")
     assert (result.returncode, obstacles(json.loads(result.stdout))) == (6, {"node-3": "unreachable"})
+
+
+def test_a_vanished_observer_without_a_fault_blocks_neither_a_start_nor_a_halt(cluster: Cluster) -> None:
+    (voter,) = cluster.start(1).running()
+    cluster.extra = ("--observer",)
+    observer = cluster.add("observer", voter)
+    cluster.wait_ready()
+    observer.kill()
+    wait_until(lambda: voter.get("/api/v1/nodes/observer")["status"] == "failed", 60, "the observer has failed")
+    assert not [reason for reason in voter.status()["unsafeReasons"] if "observer" in reason]
+    result = voter.cli("halt")
+    assert result.returncode == 0, result.stdout
+    assert "no fault of an experiment remains" in result.stdout
+    assert "observer: no confirmation" in result.stdout
 
 
 def test_an_observer_confirms_through_the_leader(cluster: Cluster) -> None:
@@ -123,13 +140,14 @@ def test_halt_and_status_reach_the_other_members_if_the_peer_is_frozen_or_stoppe
     assert json.loads(status.stdout)["name"] in ("node-2", "node-3")
     assert "the peer node-1 of this machine does not respond" in status.stderr
     halt = machine.cli("halt", "-o", "json")
-    assert (halt.returncode, obstacles(json.loads(halt.stdout))) == (6, {"node-1": "unreachable"})
+    assert (halt.returncode, json.loads(halt.stdout)["reverts"]["exemptNodes"]) == (0, ["node-1"])
     assert cluster["node-2"].status()["halted"]
 
     machine.peer.signal(signal.SIGCONT)
     machine.peer.stop()
     halt = machine.cli("halt")
     assert halt.returncode == 0, halt.stdout + halt.stderr
+    assert "every fault is reverted" in halt.stdout
     assert "the peer node-1 of this machine is not running" in halt.stderr
     assert machine.cli("status", "--peer", f"127.0.0.1:{machine.peer.api}").returncode == 3
 
@@ -160,7 +178,7 @@ def test_a_halt_that_names_the_absent_peer_reaches_the_other_members(cluster: Cl
     assert machine.cli("halt", "--peer", "127.0.0.1:1").returncode == 3
     assert not cluster["node-2"].status()["halted"]
     halt = machine.cli("halt", "--peer", address)
-    assert halt.returncode == 6, halt.stdout + halt.stderr
+    assert "node-1: no confirmation" in halt.stdout, halt.stdout + halt.stderr
     wait_until(lambda: cluster["node-2"].status()["halted"], 60, "node-2 is halted")
     machine.peer.kill()
     halt = machine.cli("halt", "--peer", address)

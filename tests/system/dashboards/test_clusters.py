@@ -128,6 +128,15 @@ def test_it_is_not_safe_to_start_while_a_revert_is_unconfirmed(check_panels: Cal
     check_panels(peer_series("j", 3, lost_runs=1, **HEALTHY), {("overview", "Safe to start"): {"{}": 0}})
 
 
+@pytest.mark.parametrize(("reachable_voters", "is_safe"), [(3, 1), (2, 0)])
+def test_a_failed_node_makes_starting_unsafe_only_while_it_votes(
+    check_panels: Callable[..., None], reachable_voters: int, is_safe: int
+) -> None:
+    peers = peer_series("j", 3, raft_voters=3, raft_voters_reachable=reachable_voters, **HEALTHY)
+    peers['raftchaos_node_status{job="j", instance="j-0", node="gone", status="failed"}'] = "1x60"
+    check_panels(peers, {("overview", "Safe to start"): {"{}": is_safe}})
+
+
 def test_it_is_not_safe_to_start_while_there_is_a_warning(check_panels: Callable[..., None]) -> None:
     peers = peer_series("j", 3, **{**HEALTHY, "limit_warning": 2})
     check_panels(peers, {("overview", "Safe to start"): {"{}": 0}})

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from raftchaos.cluster.messages.reverts import RevertConfirmation, RevertObstacle, UnrevertedFault
 from raftchaos.cluster.reverts.confirmation import (
@@ -10,13 +11,14 @@ from raftchaos.cluster.reverts.confirmation import (
     NodeReport,
     combine_tasks,
     decide,
+    exempt_nodes,
     merge,
     nodes_to_confirm,
     unchecked_faults,
     with_undo_journal,
 )
 from raftchaos.cluster.reverts.wording import advise, describe_unconfirmed
-from raftchaos.cluster.state_machine.state import ClusterState
+from raftchaos.cluster.state_machine.state import ClusterState, HaltRecord
 from raftchaos.common.runs import RunId, RunStatus
 from raftchaos.experiments.state.nodes import Node
 from raftchaos.experiments.state.runs import Run, UnrevertedRun
@@ -114,3 +116,48 @@ def test_a_new_node_does_not_confirm_for_a_removed_one(dismissed_by: str | None,
     for result in decision, merge([decision]), combine_tasks([decision]), with_undo_journal(decision, "b", []):
         assert (result.reverted, result.settled, bool(advise(result))) == (False, is_settled, not is_settled)
         assert ACTIVE.run in describe_unconfirmed(result)[0]
+
+
+def halted(**reports: NodeReport) -> RevertConfirmation:
+    """Decide for the nodes a and b after a committed halt, when neither has a run."""
+    return decide({"a": [], "b": []}, reports, (), knows_all_nodes=True, exempt=("a", "b"))
+
+
+def test_only_a_halt_in_the_log_exempts_nodes_and_only_those_without_an_unconfirmed_run() -> None:
+    runs = [Run(RunId.parse(f"t/1/0/{name}/1"), RunStatus.INTERRUPTED, name) for name in "bc"]
+    state = ClusterState(
+        nodes={name: Node(name, 1, name, "", "") for name in "abc"},
+        unreverted_runs={runs[0].id: UnrevertedRun(runs[0]), runs[1].id: UnrevertedRun(runs[1], dismissed_by="alice")},
+    )
+    assert exempt_nodes(state) == []
+    assert exempt_nodes(replace(state, halts={"h": HaltRecord("h", "", "a", 1)})) == ["a", "c"]
+
+
+@pytest.mark.parametrize("reports", [{}, {"b": NodeReport(is_stopped=False)}])
+def test_an_exempt_node_is_no_obstacle_but_is_not_called_reverted(reports: dict[str, NodeReport]) -> None:
+    result = halted(a=CLEAN, **reports)
+    assert (result.settled, result.reverted, result.exempt_nodes, advise(result)) == (True, False, ("b",), [])
+    (line,) = describe_unconfirmed(result)
+    assert line.startswith("b: ")
+    assert "toxiproxy" in line
+
+
+def test_an_exempt_node_that_has_a_fault_by_its_own_account_is_an_obstacle() -> None:
+    toxic = NodeReport.of([UnrevertedFault("toxiproxy/web/1/1")], is_stopped=True)
+    assert obstacles(halted(a=CLEAN, b=toxic)) == {"b": "reverting"}
+    other_side = confirmation(b=toxic, knows_all_nodes=False)
+    assert obstacles(merge([halted(a=CLEAN), other_side])) == {"b": "reverting"}
+    assert obstacles(with_undo_journal(halted(a=CLEAN), "b", ["toxiproxy/web/1/1"])) == {"b": "peerDown"}
+
+
+def test_the_side_without_a_quorum_adds_only_what_it_has_heard_to_an_exemption() -> None:
+    assert merge([halted(a=CLEAN), confirmation(knows_all_nodes=False)]).settled
+    assert merge([halted(a=CLEAN), confirmation(b=CLEAN, knows_all_nodes=False)]).reverted
+
+
+def test_a_replaced_node_and_its_journal_do_not_confirm_for_the_new_one() -> None:
+    majority = decide({"b": [ACTIVE]}, {}, (), knows_all_nodes=True, directory_ids={"b": "new"})
+    old_side = decide({"b": []}, {"b": CLEAN}, (), knows_all_nodes=False, directory_ids={"b": "old"})
+    for result in merge([majority, old_side]), with_undo_journal(merge([majority]), "b", [], "old"):
+        assert (result.confirmed_nodes, obstacles(result)) == ((), {"b": "unreachable"})
+    assert with_undo_journal(merge([majority]), "b", [], "new").reverted

@@ -237,6 +237,7 @@ def remove_node(transaction: Transaction, command: commands.RemoveNode) -> Comma
     transaction.nodes.drop(node.name)
     revoke_node(transaction, node.name, node.data_directory_id)
     reverts.mark_node_removed(transaction, node.name)
+    _remove_from_tasks(transaction, node)
     for run_id in sorted(transaction.runs):
         run = transaction.runs[run_id]
         if run.node == node.name and run.status is RunStatus.PLANNED:
@@ -244,6 +245,18 @@ def remove_node(transaction: Transaction, command: commands.RemoveNode) -> Comma
     transaction.emit(EventType.NODE_REMOVED, {"incarnation": node.incarnation}, node=node.name)
     outbox.drop_unknown_receivers(transaction)
     return results.ok(removed=node.name)
+
+
+def _remove_from_tasks(transaction: Transaction, node: Node) -> None:
+    """Record in each unfinished task that it has lost this target, so that no new node with its name stands in."""
+    absence = NodeIncident(run_reasons.NODE_REMOVED, transaction.context.wall_ms)
+    if node.status is NodeStatus.FAILED and node.incidents:
+        absence = node.incidents[-1]
+    for task_id in sorted(transaction.tasks):
+        task = transaction.tasks[task_id]
+        if task.may_affect(node.name):
+            removed_targets = dict(sorted({**task.removed_targets, node.name: absence}.items()))
+            transaction.tasks.put(task_id, replace(task, removed_targets=removed_targets))
 
 
 def _build_node(command: commands.RegisterNode, existing: Node | None) -> Node:

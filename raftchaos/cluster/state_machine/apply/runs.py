@@ -284,7 +284,7 @@ def _check_start_request(
         return results.refuse(results.REFUSED, f"the task {task.id} is {task.status}")
     if run.status is not RunStatus.PLANNED:
         return results.refuse(results.REFUSED, f"the run is {run.status}")
-    if run.node not in (node.name, ANY_NODE) or node.name not in task.targets:
+    if run.node not in (node.name, ANY_NODE) or not task.may_affect(node.name):
         return results.refuse(results.REFUSED, f"the run is not offered to {node.name}")
     return _check_node_capability(node, task, run)
 

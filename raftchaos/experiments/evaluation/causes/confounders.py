@@ -153,8 +153,11 @@ def _node_problems(
     the node's proxies.
     """
     faults_began_ms = min((run.active_ms for run in runs if run.active_ms), default=0)
-    for name, node in sorted(state.nodes.items()):
-        for incident in node.incidents:
+    incidents_by_node = {name: node.incidents for name, node in state.nodes.items()}
+    for name, absence in task.removed_targets.items():
+        incidents_by_node[name] = (absence, *incidents_by_node.get(name, ()))
+    for name, incidents in sorted(incidents_by_node.items()):
+        for incident in incidents:
             began_afterward = incident.since_ms > until_ms + _DETECTION_DELAY_MS.get(incident.reason, 0)
             ended_before = 0 < incident.until_ms < since_ms
             # An incident that began before the faults cannot explain the breach, because the service was healthy

@@ -23,6 +23,7 @@ from msgspec.structs import replace
 from raftchaos.analytics.results.anomaly_merge import merge_anomalies
 from raftchaos.analytics.results.moved import MovedMetrics, MovedMetricsResponse
 from raftchaos.analytics.results.views import Anomalies, Anomaly
+from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.cluster.state_machine.task_summary import FinishedTask, decode_summary
 from raftchaos.cluster.task_records.client_traffic import merge_clients, timeline_subject
 from raftchaos.cluster.task_records.task_history import (
@@ -123,7 +124,7 @@ async def _build_report(context: Context, request: web.Request) -> TaskReport:
         raise _not_ended_error(view)
     local_record = await services.records.read(task_id)
     query = {"atLeast": str(services.applied_index), "includeTask": str(local_record is None).lower()}
-    peer_responses = await services.peers.query_all(f"report/{task_id}", query, {*read.state.nodes, *view.targets})
+    peer_responses = await services.peers.query_all(f"report/{task_id}", query, _nodes_with_records(read.state, view))
     summary = decode_summary(read.state.finished_tasks[task_id])
     merged_report = await WORKER_THREAD_BUDGET.run_in_thread(
         caller_queue_class(), merge_report, services.name, local_record, peer_responses, summary, context.now_ms()
@@ -132,6 +133,12 @@ async def _build_report(context: Context, request: web.Request) -> TaskReport:
     moved = None if request.query.get("movedMetrics") == "false" else await _moved_during(context, view)
     task = replace(merged_report.task, unconfirmed_faults=view.unconfirmed_faults)
     return replace(merged_report, task=task, anomalies=anomalies, moved_metrics=moved, **read.envelope)
+
+
+def _nodes_with_records(state: ClusterState, view: TaskView) -> set[str]:
+    """Return the nodes that may have recorded a task. Waiting for one that was absent throughout is no use."""
+    present_nodes = {name for name, node in state.nodes.items() if not node.was_absent_since(view.submitted_ms)}
+    return present_nodes.union(view.targets)
 
 
 async def _build_interim_report(context: Context, view: TaskView) -> TaskReport:
@@ -143,7 +150,7 @@ async def _build_interim_report(context: Context, view: TaskView) -> TaskReport:
     until_ms = context.now_ms() - int(SAMPLE_DELIVERY_SECONDS * 1000)
     local_record = await services.records.read_unfinished(view.id, until_ms)
     peer_responses = await services.peers.query_all(
-        f"report/{view.id}", {"until": str(until_ms)}, {*services.state.nodes}
+        f"report/{view.id}", {"until": str(until_ms)}, _nodes_with_records(services.state, view)
     )
     return await WORKER_THREAD_BUDGET.run_in_thread(
         caller_queue_class(), merge_interim_report, services.name, local_record, peer_responses, view, until_ms

@@ -12,7 +12,7 @@ import { Nodes } from "./nodes.jsx";
 import { Overview } from "./overview.jsx";
 import { ActionButton, ApiMessage, ProblemAlert, RelativeTime } from "./components.jsx";
 import { Proxies } from "./proxies.jsx";
-import { LeftBehindBanner, UnconfirmedReverts, useReverts } from "./reverts.jsx";
+import { describeSettled, LeftBehindBanner, UnconfirmedReverts, useReverts } from "./reverts.jsx";
 import { Schedules } from "./schedules.jsx";
 import { Services } from "./services.jsx";
 import { Session, clearCredential, requestCredentialFromTabs, saveCredential, useHasRole } from "./session.js";
@@ -277,8 +277,7 @@ function HaltBanner({ status: { name, quorum, halts } }) {
         <p role="alert">
           {reverts?.settled ? (
             <>
-              <strong>Everything is halted.</strong> No experiment can start, and{" "}
-              {reverts.reverted ? "all faults are reverted." : "no fault remains, except possibly dismissed ones."}
+              <strong>Everything is halted.</strong> No experiment can start, and {describeSettled(reverts)}.
             </>
           ) : quorum.hasQuorum ? (
             <>

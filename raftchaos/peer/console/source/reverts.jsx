@@ -1,10 +1,12 @@
 // The faults that may still be active, and the nodes' confirmations that their faults are reverted after a halt.
 
 import { ApiMessage } from "./components.jsx";
+import { formatNames } from "./format.js";
 import { useQuery } from "./live.js";
 
 const POLL_SECONDS = 3;
 const MAX_FAULTS_PER_LINE = 3;
+const MAX_NAMED_NODES = 6;
 
 const LIST_ADVICE = "`raftchaos fault list` shows whether the faults have ended since.";
 // What each obstacle means, and what to do about it.
@@ -32,6 +34,15 @@ function describeFaults(nodes) {
   });
   const more = nodes.reduce((sum, node) => sum + node.faultsOmitted, faults.length - texts.length);
   return [...texts, ...(more ? [`and ${more} more`] : [])].join("; ");
+}
+
+/** Return the clause that says what is known about the faults once nothing is left to do. */
+export function describeSettled({ reverted, exemptNodes = [], uncheckedFaults = [] }) {
+  if (reverted) return "all faults are reverted";
+  const exception = uncheckedFaults.length ? ", except possibly dismissed ones" : "";
+  if (!exemptNodes.length) return `no fault remains${exception}`;
+  const unchecked = `Toxics of the toxiproxy API were not checked at ${formatNames(exemptNodes, MAX_NAMED_NODES)}`;
+  return `no fault of an experiment remains${exception}. ${unchecked}`;
 }
 
 /** A line for each obstacle, with the nodes and faults that it concerns, and what to do. */

@@ -203,3 +203,15 @@ def test_faults_that_hit_kubelet_probes_over_tls_are_a_confounder() -> None:
         assert find_kubelet_probes_hit(changed, [replace(run, effects=({"affected": 4},))]) is None
         restarted = find_kubelet_probes_hit(changed, [replace(run, effects=({"affected": 4, "restarts": 1},))])
         assert restarted == (KubeletProbesHit(0, restarts=1) if expected else None)
+
+
+def test_the_failure_of_a_target_remains_a_confounder_after_its_name_is_taken() -> None:
+    driver = StateMachineDriver(2)
+    driver.accept("t", orchestration("sequential", step("one", 100)))
+    driver.pass_time(12)
+    driver.fail("n2")
+    confounder = confounder_between(driver)
+    assert isinstance(confounder, NodeAbsent)
+    driver.must(c.RemoveNode("n2"))
+    driver.add_node("n2")
+    assert confounder_between(driver) == confounder

@@ -8,8 +8,9 @@ from pathlib import Path
 import pytest
 
 from raftchaos.cluster.messages.reverts import RevertConfirmation, RevertObstacle
-from raftchaos.cluster.state_machine.commands import CancelTask, DismissFault, NodeFailed, RunFinished
+from raftchaos.cluster.state_machine.commands import CancelTask, DismissFault, Halt, NodeFailed, RunFinished
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
+from raftchaos.common import limits
 from raftchaos.common.runs import RunId, RunStatus
 from raftchaos.peer.api.task_views import find_task
 from tests.support.agent.agent_driver import TIMEOUT_SECONDS, AgentCluster, status_is
@@ -140,3 +141,37 @@ async def test_a_task_does_not_wait_for_a_node_that_has_reported_its_revert(clus
     await until(status_is(first, run, RunStatus.INTERRUPTED))
     cluster.network.partition("ac", "b")
     assert (await first.revert_checker.confirm(run.task, TIMEOUT_SECONDS)).reverted
+
+
+async def test_a_committed_halt_needs_no_confirmation_from_a_node_without_a_run(cluster: AgentCluster) -> None:
+    first = cluster.nodes["a"]
+    cluster.network.partition("ac", "b")
+    await cluster.say(NodeFailed(1, "b", 1))
+    await first.halts.halt("enough")
+    result = await first.revert_checker.confirm(None, TIMEOUT_SECONDS)
+    assert (result.settled, result.reverted) == (True, False)
+    assert (result.confirmed_nodes, result.exempt_nodes) == (("a", "c"), ("b",))
+
+
+@pytest.mark.usefixtures("run")
+async def test_a_committed_halt_needs_the_confirmation_of_a_lost_node_that_had_a_run(cluster: AgentCluster) -> None:
+    cluster.network.partition("ac", "b")
+    await cluster.say(NodeFailed(1, "b", 1))
+    assert (await cluster.nodes["a"].halts.halt("enough")).committed
+    assert not (await confirm_until(cluster, None, {"b": RevertObstacle.UNREACHABLE})).settled
+
+
+async def test_an_earlier_halt_exempts_nobody_while_a_new_one_is_not_committed(cluster: AgentCluster) -> None:
+    """The peer may not have heard that the earlier halt was lifted, and that runs were granted since."""
+    first = cluster.nodes["a"]
+    cluster.network.partition("ac", "b")
+    for number in range(limits.MAX_ACTIVE_HALTS):  # The log refuses any further halt.
+        await cluster.say(Halt(f"earlier-{number}", "", "c"))
+    assert not (await first.halts.halt("again")).committed
+    await confirm_until(cluster, None, {"b": RevertObstacle.UNREACHABLE})
+
+
+async def test_a_halt_exempts_nobody_at_a_peer_without_a_quorum(cluster: AgentCluster) -> None:
+    assert (await cluster.nodes["a"].halts.halt("enough")).committed
+    cluster.network.partition("a", "bc")
+    await confirm_until(cluster, None, dict.fromkeys("bc", RevertObstacle.UNREACHABLE))

@@ -7,12 +7,13 @@ from typing import Any
 import aiohttp
 import pytest
 
+from raftchaos.cluster.state_machine.commands import NodeFailed
 from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.cluster.task_records.task_history import TaskRecord, TaskWithRuns, build_record
 from raftchaos.common.errors import NotFound, Refused
 from raftchaos.common.records.record import unpack
 from tests.support.api.plain_http import insecure_client
-from tests.support.fakes.fake_peer import ServedPeers, TaskDriver
+from tests.support.fakes.fake_peer import TERM, ServedPeers, TaskDriver
 
 
 async def _run_to_end(served: ServedPeers, document: dict[str, object]) -> TaskRecord:
@@ -108,3 +109,12 @@ async def test_there_is_no_report_before_the_end(served: ServedPeers, document: 
         await served.client.report("t")
     with pytest.raises(NotFound):
         await served.client.report("other")
+
+
+async def test_a_report_misses_no_node_that_had_failed_before_the_task(
+    served: ServedPeers, document: dict[str, object]
+) -> None:
+    served.log.append(NodeFailed(TERM, "node-3", 1))
+    await _run_to_end(served, document)
+    served.log.append(NodeFailed(TERM, "node-2", 1))
+    assert [node.name for node in (await served.client.report("t")).missing_nodes] == ["node-2"]

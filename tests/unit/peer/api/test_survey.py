@@ -11,10 +11,11 @@ from msgspec.structs import replace
 
 from raftchaos.analytics.results.views import InsightStatus, UncheckedCause
 from raftchaos.cli.mcp.server import Tools
+from raftchaos.cluster.state_machine.commands import NodeFailed
 from raftchaos.peer.api.interface import FanoutResult
 from raftchaos.peer.api.survey import own_warnings
 from tests.support.analytics.insights import WARNING
-from tests.support.fakes.fake_peer import ReportingAnalyst, ServedPeers
+from tests.support.fakes.fake_peer import TERM, ReportingAnalyst, ServedPeers
 
 
 async def test_a_warning_of_another_node_is_shown_and_makes_starting_unsafe(served: ServedPeers) -> None:
@@ -77,3 +78,15 @@ async def test_insights_have_the_warnings_of_all_nodes_unless_one_is_named(serve
         ReportingAnalyst(served, peer, WARNING)
     assert [warning.node for warning in (await served.client.insights()).warnings] == ["node-1", "node-2"]
     assert [warning.node for warning in (await served.client.insights(node="node-1")).warnings] == ["node-1"]
+
+
+async def test_a_failed_node_makes_starting_unsafe_only_while_it_votes(
+    served: ServedPeers, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    served.log.append(NodeFailed(TERM, "node-3", 1))
+    assert (await served.client.status()).unsafe_reasons == ("failed: node-3",)
+    status = served.peers[0].status()
+    voters = ("node-1", "node-2")
+    demoted = replace(status, quorum=replace(status.quorum, voters=voters, reachable=voters), observers=("node-3",))
+    monkeypatch.setattr(served.peers[0], "status", lambda: demoted)
+    assert (await served.client.status()).unsafe_reasons == ()
