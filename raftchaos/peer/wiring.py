@@ -303,7 +303,7 @@ class Peer:
     # ---- Life cycle
 
     async def start(self, handover: Handover) -> None:
-        """Bind the ports and start the proxy process. Raises `HostEnvironmentError` or `DataCorrupt`.
+        """Bind the ports and start the proxies. Raises `HostEnvironmentError` or `DataCorrupt`.
 
         Args:
             handover: The ports that a reload has reserved. Each is released just before it is bound.
@@ -311,7 +311,7 @@ class Peer:
         host, port = parse_address(self._settings.listen, what="--listen")
         handover.release(self._settings.raft_listen)
         await self.replica.start()
-        await self.data_plane.proxy.start()
+        await self.data_plane.proxy.start(on_first_use=self._settings.toxiproxy_listen is None)
         handover.release_all(except_for=self._settings.toxiproxy_listen)
         await self.proxies.open(self._settings.proxies)
         advertise = self._settings.advertise
@@ -353,7 +353,7 @@ class Peer:
                 self.membership.run(),
                 self.state_comparison.run(),
                 self.readiness.run(),
-                self.drift_checker.run(),
+                self.drift_checker.run(self._context.activity),
                 self.reporting.run(),
                 keep_address_book(self._settings, self._context),
                 cancel_abandoned_tasks(self._context, TaskOwners(self._settings.data_dir)),

@@ -117,6 +117,9 @@ class ProxyLink:
         """Whether the data plane that received the desired faults still exists."""
         return self._connected is not None and self._connected is self._machine.proxy
 
+    async def ensure_started(self) -> None:
+        """Do nothing, because a simulated machine always has proxies."""
+
     @property
     def socket_path(self) -> str:
         """The path by which the reaper finds the data plane."""

@@ -45,6 +45,7 @@ class Peer:
         self.clock = SimpleNamespace(wall=lambda: self._now / 1000, boot=lambda: self._now / 1000)
         self.log = SimpleNamespace(on_applied=self._on_applied, on_change=lambda _: None, status=self._status)
         self.bus = SimpleNamespace(register=self._register, send=self._send)
+        self.activity = SimpleNamespace(is_resting=False)
         self.proxy_usage = ProxyUsageTracker(self._report_used_proxies)
         self.on_command_applied: Callable[[], None]
         """The callback to invoke after each applied command."""

@@ -19,6 +19,11 @@ class Lease(Protocol):
         ...
 
     @property
+    def is_wanted(self) -> bool:
+        """Whether the latest ping asked for a lease, which that of a resting peer does not."""
+        ...
+
+    @property
     def epoch(self) -> int:
         """The lease's sequence number, or 0 before the first lease.
 

@@ -84,6 +84,11 @@ class NodeLease:
         return self._confirmed_at
 
     @property
+    def is_wanted(self) -> bool:
+        """Whether the latest ping asked for a lease. It is true before the first ping."""
+        return not (self._seq and self._sent_pings[self._seq].is_resting)
+
+    @property
     def epoch(self) -> int:
         """The epoch of the latest lease."""
         return self._epoch

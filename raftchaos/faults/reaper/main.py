@@ -49,6 +49,8 @@ _REAPER_LOCK_TIMEOUT_SECONDS: Final = 1.0
 """How long a new reaper waits for its lock, which other processes hold briefly to test whether a reaper runs."""
 _TICK_SECONDS: Final = 0.2
 """How often the lease is checked. The timeout of `select` stops during a system suspend, but the lease does not."""
+_RESTING_TICK_SECONDS: Final = 10.0
+"""The tick once the lease has been expired for this long. Only a renewal, which wakes the reaper, permits a fault."""
 RETRY_BACKOFF_SECONDS: Final = (0.1, 1.0)
 """The first and the longest delay before a failed revert is retried."""
 _MARK_RETRY_SECONDS: Final = 30.0
@@ -248,6 +250,9 @@ class Reaper:
         now = boot_clock()
         if self._overdue:
             return max(0.0, min(self._retry_at - now, _TICK_SECONDS))
+        is_woken_by_events = self._main_fd >= 0 and self._control is not None
+        if is_woken_by_events and self._expiry_handled and now > self._lease_end + _RESTING_TICK_SECONDS:
+            return _RESTING_TICK_SECONDS
         if self._expiry_handled or self._lease_end <= now:
             return _TICK_SECONDS
         return min(self._lease_end - now + 0.001, _TICK_SECONDS)

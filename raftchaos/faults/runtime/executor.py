@@ -44,6 +44,7 @@ from raftchaos.faults.journal.async_store import AsyncUndoJournal
 from raftchaos.faults.journal.records import Effects
 from raftchaos.faults.kubernetes.authorization import build_authorizer
 from raftchaos.faults.kubernetes.pod_watcher import PodWatcher
+from raftchaos.faults.proxy_adapter.managed import ProxyFault
 from raftchaos.faults.results import early_end_reasons
 from raftchaos.faults.results.observed_faults import ObservedFault
 from raftchaos.faults.results.target_loss import TargetLoss
@@ -171,8 +172,11 @@ class FaultExecutor:
         return self.has_reverted_leftovers and self._reaper.lease_end > self._clock.boot() and self._proxy.ready
 
     async def resolve(self, step: ResolvedStep) -> tuple[str, ...]:
-        """Return the sorted targets of a step on this node."""
-        targets_by_fault = await self._resolver.resolve(step, self._decode(step), report_targets)
+        """Return the sorted targets of a step on this node, once the processes that its faults need are running."""
+        faults = self._decode(step)
+        targets_by_fault = await self._resolver.resolve(step, faults, report_targets)
+        if any(isinstance(self._faults[fault.type], ProxyFault) for fault in step.faults):
+            await self._proxy.ensure_started()  # The start may take longer than an injection is allowed to.
         return tuple(sorted({target for targets in targets_by_fault for target in targets}))
 
     async def dry_run(self, step: ResolvedStep) -> tuple[str, ...]:

@@ -52,7 +52,7 @@ def coordination_families(source: MetricsSource, counts: PeerCounters, now: floa
     yield unlabeled("raftchaos_halted", state.halted or bool(source.local_halts()))
     yield unlabeled("raftchaos_insecure", source.insecure)
     yield unlabeled("raftchaos_certificate_expiration_timestamp_seconds", source.certificate_expiry)
-    lease_end = source.lease.end
+    lease_end = source.lease.end if source.lease.is_wanted else 0.0
     lease_renewed_at = lease_end - limits.LEASE_SECONDS
     yield unlabeled("raftchaos_lease_age_seconds", now - lease_renewed_at if lease_end else math.nan)
 

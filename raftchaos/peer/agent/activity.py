@@ -7,6 +7,7 @@ is alive. A voter never rests, because the cluster must notice its failure promp
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Callable
 
 from raftchaos.cluster.leases.participants import ParticipantCache
@@ -27,6 +28,7 @@ class Activity:
         self._own_node = own_node
         self._participants = ParticipantCache()
         self._is_observer = False
+        self._is_healthy = True
         self._awake = asyncio.Event()
         self._awake.set()
         self._callbacks: list[Callable[[], None]] = []
@@ -46,20 +48,17 @@ class Activity:
         """Return the names of all nodes that take part in a task."""
         return self._participants.of(self._machine.state)
 
-    async def wait_until_awake(self) -> None:
-        """Return once this peer does not rest."""
-        await self._awake.wait()
+    def report_health(self, *, is_healthy: bool) -> None:
+        """Keep this peer awake while it is unhealthy, so that its pings tell the leader at once."""
+        self._is_healthy = is_healthy
+        self._update()
 
-    async def sleep(self, seconds: float, *, resting_seconds: float) -> None:
-        """Sleep for `seconds`. While this peer rests, sleep for `resting_seconds` instead, or until the rest ends."""
-        if not self.is_resting:
-            await asyncio.sleep(seconds)
-            return
-        try:
-            async with asyncio.timeout(resting_seconds):
+    async def wait_until_awake(self, timeout: float) -> bool:
+        """Wait until this peer does not rest, and return False if it still does after `timeout` seconds."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(timeout):
                 await self._awake.wait()
-        except TimeoutError:
-            return
+        return not self.is_resting
 
     def _on_status_change(self) -> None:
         self._is_observer = self._log.status().role == "observer"
@@ -78,7 +77,7 @@ class Activity:
             callback()
 
     def _should_rest(self) -> bool:
-        if not (self.may_rest and self._is_observer):
+        if not (self.may_rest and self._is_observer and self._is_healthy):
             return False
         node = self._own_node()
         return node is not None and node.status is NodeStatus.ACTIVE and node.name not in self.participants()

@@ -67,7 +67,6 @@ class LeaseRenewer:
         self._pinged_leader: str | None = None
         self._pinged_at = float("-inf")
         self._last_ping_failed = False
-        self._has_pinged_at_rest = False
         self._cluster_changed = False  # Whether a connection or the leader has changed since the last ping.
         peer.bus.register(Pong, self._on_pong)
         peer.log.on_applied(self._on_applied)
@@ -97,7 +96,7 @@ class LeaseRenewer:
         """The time of the next regular ping."""
         if self._peer.activity.is_resting:
             return self._pinged_at + limits.RESTING_PING_INTERVAL
-        return float("-inf") if self._has_pinged_at_rest else self._pinged_at + limits.PING_INTERVAL
+        return self._pinged_at + limits.PING_INTERVAL if self.lease.is_wanted else float("-inf")
 
     def _ping_if_due(self) -> None:
         leader = self._peer.log.status().leader
@@ -109,7 +108,6 @@ class LeaseRenewer:
         may_have_lost_ping = self._cluster_changed and (self._last_ping_failed or is_resting)
         if leader == self._pinged_leader and not may_have_lost_ping and now < self._due_at:
             return
-        self._has_pinged_at_rest = is_resting
         self._pinged_leader = leader
         self._pinged_at = now
         self._cluster_changed = False

@@ -223,7 +223,8 @@ class SampleReporter:
         client_sample = sample_from_bucket(now_ms, bucket, _ALL_TRAFFIC_PROBE)
         open_connections = BucketArrivals.decode(bucket).open_connections
         # The task ID is empty because proxy traffic belongs to no particular task.
-        self._add("", ClientTrafficSource(), replace(client_sample, open_connections=open_connections))
+        if not self._is_bystander:
+            self._add("", ClientTrafficSource(), replace(client_sample, open_connections=open_connections))
         for (task_id, index), probe in self._traffic_probes.items():
             if probe.parameters.load is None:
                 self._add(task_id, ProbeSource(index), sample_from_bucket(now_ms, bucket, probe))
@@ -233,6 +234,14 @@ class SampleReporter:
             self._last_health_reading_number = health_reading.number
             for (task_id, index), threshold in self._health_thresholds.items():
                 self._add(task_id, ProbeSource(index), _health_sample(now_ms, health_reading, threshold))
+
+    @property
+    def _is_bystander(self) -> bool:
+        """Whether this node takes part in no task, and has no proxy that could have clients."""
+        if not self._peer.activity.is_resting:
+            return False
+        node = self._peer.node
+        return node is not None and not node.proxies
 
     def on_load_bucket(
         self,
@@ -322,9 +331,9 @@ class SampleReporter:
             self._extend(self._call_timing_sampler.on_probe_request(task_id, source.index, period))
 
     def on_host_load(self, load: HostLoad) -> None:
-        """Record the load of this machine. The latest readings from before a task are sent when the task begins."""
+        """Record the load of this machine. The latest readings from before a task are sent when it takes part."""
         self._unsent_host_loads.append(ProbeSample(self._now_ms(), ((0, 0),), host_load=load))
-        while self._tasks and self._unsent_host_loads:
+        while self._tasks and self._unsent_host_loads and not self._peer.activity.is_resting:
             self._add("", HostLoadSource(), self._unsent_host_loads.popleft())
 
     def samples(self) -> tuple[TaskSample, ...]:

@@ -65,6 +65,7 @@ class TemporaryProxyManager:
         self._on_change = on_change
         self._leases: dict[str, _Lease] = {}
         """The leases by proxy name. A proxy has none until it has started, and once its removal has begun."""
+        self._has_proxies = asyncio.Event()
 
     def names(self) -> Collection[str]:
         """Return the names of the proxies."""
@@ -78,6 +79,7 @@ class TemporaryProxyManager:
         """Return the owner's proxy for an upstream, which is created or adopted if necessary."""
         prepared = await self._pool.prepare(body.request)
         async with self._lock:
+            self._has_proxies.set()
             proxy = self._find_reusable(body.owner, prepared.request)
             if proxy is None:
                 proxy = await self._pool.start(prepared)
@@ -109,9 +111,11 @@ class TemporaryProxyManager:
 
     async def run(self) -> None:
         """Remove orphans until cancelled."""
-        while True:
+        while await self._has_proxies.wait():
             await asyncio.sleep(_EXPIRY_CHECK_SECONDS)
             await self.remove_orphans()
+            if not self._pool.proxies and not self._lock.locked():
+                self._has_proxies.clear()
 
     async def remove_orphans(self) -> None:
         """Remove the proxies whose lease has ended, unless an experiment uses them."""

@@ -33,6 +33,13 @@ def watch_state(peer: PeerContext, select: Callable[[ClusterState], object]) -> 
     return wake
 
 
+async def wait_for_state(changed: asyncio.Event, condition: Callable[[], object]) -> None:
+    """Wait until `condition` returns a true value. `changed` is an event from `watch_state` that only this uses."""
+    while not condition():
+        changed.clear()
+        await changed.wait()
+
+
 async def wait_for_event(event: asyncio.Event, seconds: float | None) -> None:
     """Wait until the event is set. If `seconds` pass first, set the event.
 

@@ -18,8 +18,11 @@ from raftchaos.common import limits
 from raftchaos.faults.results.observed_faults import ObservedFault
 from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.monitoring.peer_health import DriftReport
+from raftchaos.peer.agent.activity import Activity
 
 _FULL_SCAN_INTERVAL_SECONDS: Final = 60.0
+_RESTING_SCAN_INTERVAL_SECONDS: Final = 900.0
+"""A resting peer injects nothing, so only a fault that another program or a user has set can appear."""
 
 _FaultKey = tuple[str, str, str]
 _KeysByFaultType = dict[str, set[_FaultKey]]
@@ -43,7 +46,7 @@ class DriftChecker:
         self.latest = DriftReport()
         """The result of the latest scan."""
 
-    async def run(self) -> None:
+    async def run(self, activity: Activity) -> None:
         """Scan periodically until cancelled."""
         seconds_since_full_scan = _FULL_SCAN_INTERVAL_SECONDS
         while True:
@@ -55,8 +58,13 @@ class DriftChecker:
             elif types | self._faults_by_type.keys():
                 types |= self._faults_by_type.keys()
                 self.record_scan(await self._executor.inventory(include_effects=False, types=types), types)
-            await asyncio.sleep(limits.DRIFT_CHECK_INTERVAL)
-            seconds_since_full_scan += limits.DRIFT_CHECK_INTERVAL
+            if activity.is_resting and types is not None and not self._faults_by_type:
+                has_woken = await activity.wait_until_awake(_RESTING_SCAN_INTERVAL_SECONDS)
+                if not has_woken:
+                    seconds_since_full_scan = _FULL_SCAN_INTERVAL_SECONDS
+            else:
+                await asyncio.sleep(limits.DRIFT_CHECK_INTERVAL)
+                seconds_since_full_scan += limits.DRIFT_CHECK_INTERVAL
 
     def _types_in_use(self) -> frozenset[str] | None:
         """Return the fault types in use, or None if they are unknown.

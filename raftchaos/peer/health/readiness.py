@@ -44,8 +44,11 @@ MAX_DISK_SYNC_SECONDS: Final = 0.5
 A Raft vote needs two synced writes, and would risk missing the 1.2 s for which peers wait for each other.
 """
 _LAG_PROBE_INTERVAL_SECONDS: Final = 0.25
+_RESTING_LAG_PROBE_INTERVAL_SECONDS: Final = 5.0
 _LAG_SMOOTHING: Final = 0.4  # The weight of the newest measurement in the moving average.
 _DISK_CHECK_INTERVAL_SECONDS: Final = 2.0
+_RESTING_TEST_WRITE_INTERVAL_SECONDS: Final = 60.0
+"""A resting peer makes a test write this often. In between, it only checks the free space."""
 _PROXY_LOSS_REPORT_SECONDS: Final = 3.0
 """A lost proxy process is reported for this long, so that the leader records even a quick restart for the verdicts."""
 _DISK_TIMEOUT_SECONDS: Final = 5.0  # If a disk check takes longer than this, the peer is degraded.
@@ -259,14 +262,21 @@ class ReadinessMonitor:
             self._disk.close()
 
     async def _watch_disk(self) -> None:
+        written_at = float("-inf")
         while True:
-            self._disk_check_started_at = self._peer.clock.boot()
+            now = self._peer.clock.boot()
+            self._disk_check_started_at = now
             try:
-                self._disk_problems = await asyncio.to_thread(self._check_disk)
+                if self._peer.activity.is_resting and now - written_at < _RESTING_TEST_WRITE_INTERVAL_SECONDS:
+                    self._disk_problems = await asyncio.to_thread(disk_space_problems, self._directory.path)
+                else:
+                    written_at = now
+                    self._disk_problems = await asyncio.to_thread(self._check_disk)
                 await self._suspend_or_resume()
             except OSError as error:
                 self._disk_problems = [f"the data directory's disk is failing: {error.strerror}"]
             self._disk_check_started_at = float("inf")
+            self._peer.activity.report_health(is_healthy=not self.degraded_reasons())
             await asyncio.sleep(_DISK_CHECK_INTERVAL_SECONDS)
 
     async def _suspend_or_resume(self) -> None:
@@ -288,11 +298,11 @@ class ReadinessMonitor:
         return self._disk.problems()
 
     async def _watch_loop(self) -> None:
-        expected_at = self._peer.clock.boot() + _LAG_PROBE_INTERVAL_SECONDS
         while True:
+            await self._peer.activity.wait_until_awake(_RESTING_LAG_PROBE_INTERVAL_SECONDS)
+            expected_at = self._peer.clock.boot() + _LAG_PROBE_INTERVAL_SECONDS
             await asyncio.sleep(_LAG_PROBE_INTERVAL_SECONDS)
             now = self._peer.clock.boot()
             lag = max(0.0, now - expected_at)
             self._peer.meter.loop_late(lag)
             self._loop_lag.add(lag)
-            expected_at = self._peer.clock.boot() + _LAG_PROBE_INTERVAL_SECONDS

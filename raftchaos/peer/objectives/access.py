@@ -20,6 +20,7 @@ from raftchaos.cluster.state_machine.objectives import ObjectiveAccess, StoredOb
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.records.record import pack
 from raftchaos.peer.agent.context import PeerContext
+from raftchaos.peer.agent.wakeups import wait_for_state, watch_state
 from raftchaos.peer.objectives.query_check import ACCESS_QUERY, find_access_failure, query_parameters
 from raftchaos.probes.runtime.query_process import QueryProcess
 
@@ -113,8 +114,10 @@ class AccessReporter:
 
     async def run(self) -> None:
         """Test and report until cancelled."""
+        changed = watch_state(self._peer, lambda state: state.objectives)
         async with asyncio.TaskGroup() as tests:
             while True:
+                await wait_for_state(changed, lambda: self._peer.state.objectives or self._servers)
                 await asyncio.sleep(_TICK_SECONDS)
                 objectives_by_server = self._objectives_by_server()
                 self._servers = {key: self._servers.get(key, ServerAccess()) for key in objectives_by_server}

@@ -13,6 +13,7 @@ from raftchaos.analytics.spec.objective import Objective
 from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.peer.agent.context import PeerContext
+from raftchaos.peer.agent.wakeups import wait_for_state, watch_state
 from raftchaos.peer.objectives.cluster_faults import ClusterFaultHistory
 
 log = logging.getLogger(__name__)
@@ -45,7 +46,9 @@ class AnalystInput:
 
     async def run(self) -> None:
         """Send changes even while there are no readings, until cancelled."""
+        changed = watch_state(self._peer, lambda state: state.objectives)
         while True:
+            await wait_for_state(changed, lambda: self._peer.state.objectives or self._sent_objectives != ())
             await asyncio.sleep(_UPDATE_INTERVAL_SECONDS)
             try:
                 async with self._lock:

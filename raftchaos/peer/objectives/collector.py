@@ -18,6 +18,7 @@ from raftchaos.common import limits
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.system.clock import Backoff
 from raftchaos.peer.agent.context import PeerContext
+from raftchaos.peer.agent.wakeups import wait_for_state, watch_state
 from raftchaos.peer.objectives.access import AccessReporter, active_objectives
 from raftchaos.peer.objectives.analyst_input import AnalystInput
 from raftchaos.peer.objectives.cluster_check import ClusterQueryChecker
@@ -86,11 +87,13 @@ class Collector:
 
     async def run(self) -> None:
         """Follow the assignment until cancelled."""
+        changed = watch_state(self._peer, lambda state: state.objectives)
         async with asyncio.TaskGroup() as group:
             for component in (self._analyst_input, self._checker, self._access_reporter):
                 group.create_task(component.run())
             while True:
                 self._reconcile(group)
+                await wait_for_state(changed, lambda: self._peer.state.objectives)
                 await asyncio.sleep(_TICK_SECONDS)
 
     def _reconcile(self, group: asyncio.TaskGroup) -> None:

@@ -32,6 +32,7 @@ from raftchaos.peer.security.identity import PeerIdentity
 
 LOGGER = logging.getLogger(__name__)
 POLL_INTERVAL_SECONDS: Final = 1.0
+_RESTING_POLL_INTERVAL_SECONDS: Final = 10.0
 _MIN_CHECK_INTERVAL_SECONDS: Final = POLL_INTERVAL_SECONDS / 10  # Lets one check cover a burst of applied commands.
 
 
@@ -86,7 +87,7 @@ class CertificateManager:
         peer.log.on_applied(self._wake.set)
 
     async def run(self) -> None:
-        """Check the certificates whenever Raft commands are applied, and at least once per second, until cancelled."""
+        """Check the certificates whenever Raft commands are applied, and also at intervals, until cancelled."""
         while True:
             self._wake.clear()
             try:
@@ -96,7 +97,8 @@ class CertificateManager:
             else:
                 self._log_problem(None)
             next_check_at = self._peer.clock.boot() + _MIN_CHECK_INTERVAL_SECONDS
-            await wait_for_event(self._wake, POLL_INTERVAL_SECONDS)
+            is_resting = self._peer.activity.is_resting and self._last_problem is None
+            await wait_for_event(self._wake, _RESTING_POLL_INTERVAL_SECONDS if is_resting else POLL_INTERVAL_SECONDS)
             await asyncio.sleep(max(0.0, next_check_at - self._peer.clock.boot()))
 
     def _log_problem(self, problem: str | None, unexpected_error: BaseException | None = None) -> None:

@@ -34,7 +34,14 @@ class ProxyControl(Protocol):
 
     @property
     def ready(self) -> bool:
-        """Whether the data plane is running, responds, and has the whole desired state."""
+        """Whether the data plane is running, responds, and has the whole desired state, or is not needed yet."""
+        ...
+
+    async def ensure_started(self) -> None:
+        """Start the data plane if it was not needed until now, and wait for it.
+
+        Adding a proxy or a redirect does this too. Call it earlier if that call must be quick.
+        """
         ...
 
     @property

@@ -2,7 +2,8 @@
 
 The supervisor starts the proxy process, or *adopts* one that has outlived the previous main process. The supervisor
 keeps the *desired state*: the listening sockets, the leases and the faults. If the proxy process exits or hangs, the
-supervisor starts another and restores that state.
+supervisor starts another and restores that state. The supervisor can be *dormant*: it then starts the first process
+only when one is needed.
 
 If the process that it finds runs other code than is installed now, the supervisor starts a new one and passes the
 listening sockets to it. The old process then *drains*: it keeps its connections until their clients close them.
@@ -35,6 +36,7 @@ from raftchaos.common.errors import (
 from raftchaos.common.system.clock import Backoff, Clock
 from raftchaos.common.system.threads import shielded
 from raftchaos.probes.traffic.merging import BucketMerger
+from raftchaos.probes.traffic.traffic_bucket import TrafficBucket
 from raftchaos.probes.traffic.traffic_totals import TrafficTotals
 from raftchaos.proxy.control.client import ProxyClient
 from raftchaos.proxy.control.draining import DrainingProcess, DrainingProcesses
@@ -96,6 +98,9 @@ class ProxySupervisor:
         self._draining_lease_changed = asyncio.Event()
         self._injections_in_flight = 0
         self._start_lock = asyncio.Lock()
+        self._is_dormant = False
+        self._has_started = asyncio.Event()  # Set once there has been a process to supervise.
+        self._next_empty_second = int(clock.wall())
         self._task: asyncio.Task[None] | None = None
         self._calls_in_flight: dict[str, asyncio.Future[Any]] = {}
         # An ordered set of the fault keys waiting to be reverted.
@@ -113,10 +118,13 @@ class ProxySupervisor:
 
     # ---- Lifecycle
 
-    async def start(self) -> None:
+    async def start(self, *, on_first_use: bool = False) -> None:
         """Adopt the process that answers on the control socket, or start one, and then supervise it.
 
         The faults of the previous main process are reverted. No connection is lost, even if this method fails.
+
+        Args:
+            on_first_use: Whether to stay dormant if the previous main process has left no process behind.
 
         Raises:
             HostEnvironmentError: The process cannot be started.
@@ -124,14 +132,32 @@ class ProxySupervisor:
         """
         is_adopted = await self._adopt()
         await self._find_replaced_processes()
-        if not is_adopted:
-            await self._start_process()
+        if is_adopted:
+            self._has_started.set()
+        elif on_first_use and not self.has_inherited_process:
+            self._is_dormant = True
+        else:
+            await self._start_first_process()
         for process in self._draining.processes:
             await self._take_over_listeners(process)
         self._task = asyncio.get_running_loop().create_task(self._run())
 
+    async def ensure_started(self) -> None:
+        """Start the first process if the supervisor is dormant, and wait for it. Raises like `start`."""
+        if self._is_dormant:
+            await self._coalesce("start", self._start_first_process)
+
+    async def _start_first_process(self) -> None:
+        await self._start_process()
+        self._is_dormant = False
+        self._has_started.set()
+
     async def stop(self, *, shutdown: bool = True) -> None:
         """Stop supervising. If `shutdown` is true, end all processes; otherwise, leave them running for adoption."""
+        self._is_dormant = False
+        if (first_start := self._calls_in_flight.get("start")) is not None:
+            first_start.cancel()
+            await asyncio.gather(first_start, return_exceptions=True)
         if self._task is not None:
             self._task.cancel()
             await asyncio.gather(self._task, return_exceptions=True)
@@ -153,8 +179,8 @@ class ProxySupervisor:
 
     @property
     def ready(self) -> bool:
-        """Whether the process is running, responds, and has received the desired state."""
-        return self._client is not None
+        """Whether the process is running, responds, and has received the desired state, or is not needed yet."""
+        return self._client is not None or self._is_dormant
 
     @property
     def socket_path(self) -> str:
@@ -191,6 +217,7 @@ class ProxySupervisor:
         await asyncio.shield(self._task)
 
     async def _run(self) -> None:
+        await self._has_started.wait()
         async with asyncio.TaskGroup() as group:
             group.create_task(self._supervise())
             group.create_task(self._redirect_watchdog.run())
@@ -415,6 +442,7 @@ class ProxySupervisor:
             FaultRefused: The proxy process rejects the fault.
             ProxyUnavailable: The proxy process does not respond.
         """
+        await self.ensure_started()
         existing_fault = self._desired_faults.get(fault.key)
         first_injected_at = (existing_fault or fault).first_injected_at or self._clock.boot()
         spec = structs.replace(fault, first_injected_at=first_injected_at)
@@ -504,6 +532,8 @@ class ProxySupervisor:
 
     async def types_and_proxies(self) -> dict[str, tuple[str, str]]:
         """Return the type and proxy of each active fault, as the process reports them. Raises ProxyUnavailable."""
+        if self._is_dormant:
+            return {}
         return await self._coalesce("active", self._require_client().active)
 
     async def _coalesce(self, name: str, call: Callable[[], Coroutine[Any, Any, T]]) -> T:
@@ -529,6 +559,7 @@ class ProxySupervisor:
 
     async def add_proxy(self, proxy: ProxySpec, *sockets: HasFileno) -> None:
         """Start a proxy on listening sockets, which the caller continues to own. Idempotent. Raises Refused."""
+        await self.ensure_started()
         if self._client is not None:
             try:
                 await self._client.add_proxy(proxy, *sockets)
@@ -539,6 +570,7 @@ class ProxySupervisor:
 
     async def add_redirect(self, spec: RedirectSpec, *sockets: HasFileno) -> None:
         """Start the proxy of a redirect on copies of the sockets. It ends with its last fault or with its process."""
+        await self.ensure_started()
         await self._require_client().add_redirect(spec, *sockets)
         self._redirect_watchdog.wake()
 
@@ -560,10 +592,12 @@ class ProxySupervisor:
 
     async def take_sockets(self) -> dict[str, HasFileno]:
         """Return copies of the process's listening sockets by proxy name. The caller must close them."""
-        return dict(await self._require_client().take_sockets())
+        return {} if self._is_dormant else dict(await self._require_client().take_sockets())
 
     async def proxies(self) -> dict[str, ProxySpec]:
         """Return the proxies that the process is running, including any that the previous main process created."""
+        if self._is_dormant:
+            return {}
         return {spec.name: spec for spec in (await self._require_client().hello()).proxies}
 
     async def stats(self) -> dict[str, ProxyStatistics]:
@@ -572,9 +606,18 @@ class ProxySupervisor:
 
     def take_buckets(self) -> list[bytes]:
         """Remove and return the encoded traffic buckets, one for each second, oldest first."""
+        if self._is_dormant:
+            return self._take_empty_buckets()
         buckets = list(self._buckets)
         self._buckets.clear()
         return buckets
+
+    def _take_empty_buckets(self) -> list[bytes]:
+        """Return the buckets of a process without proxies. Their readers also learn from them that time has passed."""
+        current_second = int(self._clock.wall())
+        first_second = max(self._next_empty_second, current_second - limits.MAX_QUEUED_BUCKETS)
+        self._next_empty_second = current_second
+        return [TrafficBucket(at, endpoints_by_proxy={}).encode() for at in range(first_second, current_second)]
 
     def _store_telemetry(self, own: Telemetry, draining: Sequence[Telemetry]) -> None:
         """Keep the traffic statistics of the current and the draining processes, and log their log lines."""

@@ -55,6 +55,7 @@ class FakeLease:
         self._clock = clock
         self.end = 0.0
         self.confirmed_at = 0.0
+        self.is_wanted = True
         self.epoch = 0
 
     def is_valid(self, now: float) -> bool:

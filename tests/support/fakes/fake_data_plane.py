@@ -29,6 +29,9 @@ class FakeDataPlane:
         """True, because the fake is always ready."""
         return True
 
+    async def ensure_started(self) -> None:
+        """Do nothing, because the fake needs no process."""
+
     @property
     def socket_path(self) -> str:
         """A path at which nothing listens, so that a reaper considers the process dead."""

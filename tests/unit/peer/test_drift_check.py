@@ -9,6 +9,7 @@ import pytest
 from raftchaos.common import limits
 from raftchaos.faults.results.observed_faults import ObservedFault
 from raftchaos.peer.health.drift_check import DriftChecker
+from tests.support.agent.lease_cluster import LeaseCluster, peer_context
 
 
 class FakeExecutor:
@@ -73,7 +74,8 @@ def test_a_scan_of_other_fault_types_does_not_clear_a_mismatch() -> None:
 async def test_active_fault_types_are_scanned_often_and_all_types_rarely(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "DRIFT_CHECK_INTERVAL", 0.01)
     executor = FakeExecutor()
-    checking = asyncio.get_running_loop().create_task(DriftChecker(executor, lambda: True).run())  # type: ignore[arg-type]
+    activity = peer_context(LeaseCluster("a").logs["a"]).activity
+    checking = asyncio.get_running_loop().create_task(DriftChecker(executor, lambda: True).run(activity))  # type: ignore[arg-type]
     try:
         async with asyncio.timeout(10):
             assert await executor.scans.get() is None
