@@ -1,0 +1,88 @@
+"""Run many observers in one process, to measure what they cost the leader.
+
+    python stand_ins.py COUNT ADDRESS TOKEN_FILE FOLDER
+
+Each has the real replica, registration, pings and state comparison, but no API, executor or child process. The program
+prints a line once all have registered. It is run by the Python of the measured installation, which may be 0.3.0.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import importlib
+import importlib.util
+import resource
+import sys
+from pathlib import Path
+from typing import Any
+
+import uvloop
+
+from raftchaos._version import VERSION
+from raftchaos.cluster.log_clock import LogClock
+from raftchaos.cluster.state_machine.commands import RegisterNode
+from raftchaos.cluster.state_machine.machine import ReplicatedState
+from raftchaos.common.system.clock import SystemClock
+from raftchaos.peer.agent.context import PeerContext
+from raftchaos.peer.agent.data_directory import DataDirectory
+from raftchaos.peer.agent.lease_renewer import LeaseRenewer
+from raftchaos.peer.agent.registration import Registration
+from raftchaos.peer.agent.state_comparison import StateComparison
+from raftchaos.peer.config import PeerSettings
+from raftchaos.peer.security.identity import PeerIdentity
+
+IS_0_3_0 = importlib.util.find_spec("raftchaos.peer.lifecycle.join") is None
+joining = importlib.import_module(f"raftchaos.peer.lifecycle.{'membership' if IS_0_3_0 else 'join'}")
+
+
+async def add_observer(
+    group: asyncio.TaskGroup, name: str, host: str, *, seed: str, token_file: Path, folder: Path
+) -> None:
+    """Start an observer at a loopback address of its own, and return once it has registered."""
+    port = int(seed.rpartition(":")[2])
+    join: Any = seed if IS_0_3_0 else (seed,)
+    settings = PeerSettings(
+        name=name,
+        data_dir=folder / name,
+        listen=f"{host}:{port}",
+        raft_listen=f"{host}:{port + 1}",
+        join=join,
+        observer=True,
+        token_file=token_file,
+    )
+    clock = SystemClock()
+    directory = DataDirectory(settings.data_dir)
+    identity = directory.begin_incarnation(name, clock)
+    tls_identity = PeerIdentity(settings, directory.path, identity.directory_id, clock, "")
+    machine = ReplicatedState()
+    log_clock = LogClock(clock, machine)
+    replica = await joining.open_replica(settings, directory, machine, tls_identity, log_clock)
+    peer = PeerContext(name, identity.incarnation, identity.directory_id, log=replica, machine=machine, clock=log_clock)
+    command = RegisterNode(
+        name, peer.incarnation, peer.directory, settings.raft_listen, settings.listen, version=VERSION
+    )
+    registration = Registration(peer, describe=lambda: command, clean=lambda: True)
+    group.create_task(LeaseRenewer(peer, health=tuple).run())
+    group.create_task(StateComparison(peer).run())
+    await replica.start()
+    await joining.wait_for_membership(settings, directory, replica, tls_identity)
+    group.create_task(registration.run())
+    await registration.wait()
+
+
+async def main() -> None:
+    """Add the observers one by one, and run them until the process is ended."""
+    count, seed, token_file, folder = sys.argv[1:]
+    _, max_files = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (max_files, max_files))
+    async with asyncio.TaskGroup() as group:
+        for number in range(1, int(count) + 1):
+            host = f"127.0.{1 + number // 200}.{1 + number % 200}"
+            await add_observer(
+                group, f"stand-in-{number}", host, seed=seed, token_file=Path(token_file), folder=Path(folder)
+            )
+        print("registered", flush=True)
+
+
+if __name__ == "__main__":
+    uvloop.run(main())
