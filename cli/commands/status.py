@@ -20,7 +20,7 @@ from raftchaos.cli.views.nodes import nodes_summary
 from raftchaos.cli.views.objective_insights import objectives_text, unknown_lines
 from raftchaos.cli.views.output import escape, show, table, to_builtins
 from raftchaos.cli.views.reverts import unconfirmed_parts
-from raftchaos.cli.views.warnings import group_warnings, next_limit_text, unchecked_lines
+from raftchaos.cli.views.warnings import group_warnings, next_limit_text, report_ages_text, unchecked_lines
 from raftchaos.common.errors import Unreachable
 from raftchaos.common.text import format_names
 
@@ -84,6 +84,7 @@ def _with_warnings_of(node: str, status: ClusterStatus) -> ClusterStatus:
         status,
         warnings=tuple(warning for warning in status.warnings if warning.node == node),
         unchecked_nodes=tuple(unchecked for unchecked in status.unchecked_nodes if unchecked.node == node),
+        report_ages={name: age for name, age in status.report_ages.items() if name == node},
         objectives=tuple(summary for summary in status.objectives if summary.node == node),
         next_crossings=tuple(crossing for crossing in status.next_crossings if crossing.node == node),
         nodes_without_traffic=tuple(name for name in status.nodes_without_traffic if name == node),
@@ -126,6 +127,8 @@ def status_parts(status: ClusterStatus) -> list[Any]:
     start_blockers = "; ".join(status.unsafe_reasons)
     rows.add_row("safe to start", f"[red]no[/]: {escape(start_blockers)}" if status.unsafe_reasons else "[green]yes[/]")
     rows.add_row("next limit", next_limit_text(status))
+    if status.report_ages:
+        rows.add_row("reports", report_ages_text(status.report_ages))
     if status.objectives:
         rows.add_row("objectives", objectives_text(status.objectives))
     rows.add_row("halted", "[red]yes[/]" if status.halted else "no")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from raftchaos.analytics.results.recorded_metrics import base_name
@@ -72,6 +72,14 @@ def next_limit_text(status: ClusterStatus) -> str:
     if unknown := [summary.name for summary in status.objectives if summary.is_unknown]:
         parts.append(f"unknown for {format_names(unknown)}")
     return escape("; ".join(parts)) or "no new crossing is forecast"
+
+
+def report_ages_text(ages: Mapping[str, float]) -> str:
+    """Return the markup that says how old the other nodes' reports are. `ages` has at least one, in seconds."""
+    oldest = format_duration(max(ages.values()))
+    if len(ages) == 1:
+        return f"from {escape(next(iter(ages)))}, {oldest} old"
+    return f"from {len(ages)} other nodes, at most {oldest} old"
 
 
 def unchecked_lines(unchecked_nodes: Sequence[UncheckedNode]) -> Iterator[str]:

@@ -424,8 +424,8 @@ MOVED_METRICS_TIMEOUT: Final = 15.0
 """A report searches Prometheus for at most this long, and then lists what it has found."""
 MAX_MOVED_METRICS_SEARCHES: Final = 2
 """The number of such searches that a peer runs at a time."""
-POLL_TIMEOUT: Final = 1.5
-"""The status of the cluster waits this long for the warnings of another node."""
+HEALTH_REPORTS_TIMEOUT: Final = 1.5
+"""The status of the cluster waits this long for the nodes' reports from the leader, or from its successor."""
 
 # ---- scans, which inject one fault at each call that a service makes
 

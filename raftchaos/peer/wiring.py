@@ -15,6 +15,7 @@ from dataclasses import replace
 from typing import Final
 
 from raftchaos._version import VERSION
+from raftchaos.analytics.results.views import NodeWarnings
 from raftchaos.cluster.log_clock import LogClock
 from raftchaos.cluster.no_quorum import full_disk_remedy
 from raftchaos.cluster.state_machine.commands import RegisterNode
@@ -52,6 +53,7 @@ from raftchaos.peer.discovery import Discovery
 from raftchaos.peer.health.drift_check import DriftChecker
 from raftchaos.peer.health.processes import PeerProcesses
 from raftchaos.peer.health.readiness import ReadinessMonitor
+from raftchaos.peer.health.reports import HealthReports
 from raftchaos.peer.kubernetes.orphan_cleanup import revert_for_lost_nodes
 from raftchaos.peer.lifecycle.address_book import keep_address_book
 from raftchaos.peer.lifecycle.handover import Handover
@@ -188,6 +190,7 @@ class Peer:
         )
         self.drift_checker = DriftChecker(self.executor, self.lease_renewer.has_lease)
         self.feed = EventFeed(machine.events)
+        self.health_reports = HealthReports(peer_context, self._own_warnings)
         self._api_backend = PeerBackend(
             peer=peer_context,
             replica=replica,
@@ -203,6 +206,7 @@ class Peer:
             state_comparison=self.state_comparison,
             capability_checker=self.capability_checker,
             service_lookup=self.service_lookup,
+            report_exchange=self.health_reports,
             discovery=Discovery(containers),
             executor=self.executor,
             feed=self.feed,
@@ -228,9 +232,7 @@ class Peer:
             peer_context,
             acting=lambda: self.leader.acting,
             resolve_pods=self._api_backend.resolve_pods,
-            ask_for_warnings=lambda: survey_nodes(
-                self._api_backend, own_warnings(self._api_backend, int(1000 * clock.wall()))
-            ),
+            ask_for_warnings=lambda: survey_nodes(self._api_backend, self._own_warnings()),
         )
         self.pod_replacements = PodReplacementFinder(
             peer_context, acting=lambda: self.leader.acting, resolve_pods=self._api_backend.resolve_pods
@@ -273,6 +275,9 @@ class Peer:
             notifiers=[notifier.name for notifier in settings.notifiers],
             environment=settings.environment,
         )
+
+    def _own_warnings(self) -> NodeWarnings:
+        return own_warnings(self._api_backend, int(1000 * self._clock.wall()))
 
     def _cluster_addresses(self) -> tuple[str, ...]:
         nodes = self.machine.state.nodes.values()
@@ -353,6 +358,7 @@ class Peer:
                 self.membership.run(),
                 self.state_comparison.run(),
                 self.readiness.run(),
+                self.health_reports.run(),
                 self.drift_checker.run(self._context.activity),
                 self.reporting.run(),
                 keep_address_book(self._settings, self._context),

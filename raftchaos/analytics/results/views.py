@@ -9,6 +9,7 @@ from enum import StrEnum
 from typing import Final, Literal
 
 from msgspec import field
+from msgspec.structs import replace
 
 from raftchaos.analytics.results.collection import CollectionState
 from raftchaos.analytics.results.metric_descriptor import Resource
@@ -493,6 +494,11 @@ class InsightWarning(ApiObject, frozen=True):
             is_imminent=insight.is_imminent,
         )
 
+    def after(self, seconds: float) -> InsightWarning:
+        """Return the warning as it stands this many seconds later."""
+        seconds_to_limit = None if self.seconds_to_limit is None else max(0.0, self.seconds_to_limit - seconds)
+        return replace(self, age_seconds=round(self.age_seconds + seconds), seconds_to_limit=seconds_to_limit)
+
 
 class ObjectiveSummary(ApiObject, frozen=True, kw_only=True):
     """The state of an objective, in a size that does not depend on the number of its series."""
@@ -530,9 +536,9 @@ class UncheckedCause(StrEnum):
     FAILED = "failed"
     """The leader has declared the node failed."""
     UNREACHABLE = "unreachable"
-    """The node has not been declared failed, but the responding peer gets no valid answer from it."""
+    """The node has not been declared failed, but the responding peer has no current report or answer from it."""
     ANALYST_DOWN = "analystDown"
-    """The node answers, but the process that computes its analytics is stuck, or is being restarted."""
+    """The node reports, but the process that computes its analytics is stuck, or is being restarted."""
 
 
 class UncheckedNode(ApiObject, frozen=True):

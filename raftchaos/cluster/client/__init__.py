@@ -133,12 +133,12 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls, ObjectiveCal
         Args:
             peer: The peer to query. The default is the first that responds.
             strong: Whether to read linearizably, which raises NoQuorum if there is no leader.
-            other_nodes: Whether to include the warnings and the health of the other nodes. The peer has to ask them,
-                which takes up to `limits.POLL_TIMEOUT` seconds.
+            other_nodes: Whether to include the warnings and the health of the other nodes. The peer gets their reports
+                from the leader, which takes up to `limits.HEALTH_REPORTS_TIMEOUT` seconds.
         """
         if not other_nodes:
             return await self._get("/status", ClusterStatus, OWN_STATUS_QUERY, peer=peer, strong=strong)
-        timeout = READ_TIMEOUT_SECONDS + limits.POLL_TIMEOUT
+        timeout = READ_TIMEOUT_SECONDS + limits.HEALTH_REPORTS_TIMEOUT
         return await self._get("/status", ClusterStatus, peer=peer, strong=strong, attempt_timeout=timeout)
 
     async def nodes(self) -> tuple[NodeView, ...]:

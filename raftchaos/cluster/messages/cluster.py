@@ -124,6 +124,8 @@ class ClusterStatus(ApiResponse, frozen=True):
     """The warnings of all nodes, most urgent first. The field is omitted if there are none."""
     unchecked_nodes: tuple[UncheckedNode, ...] = ()
     """The nodes whose warnings are unknown. The field is omitted if there are none."""
+    report_ages: dict[str, float] = field(default_factory=dict)
+    """For each other node, the age in seconds of the report from which its warnings and its health are taken."""
     objectives: tuple[ObjectiveSummary, ...] = ()
     """The state of each objective, most urgent first. The field is omitted if there are none."""
     health_scores: dict[str, float] = field(default_factory=dict)
@@ -142,7 +144,7 @@ class ClusterStatus(ApiResponse, frozen=True):
     """The result of the leader's latest comparison of the peers' states. The field is omitted if none differs."""
 
     def with_reachability(self, nodes: Iterable[NodeView]) -> tuple[NodeView, ...]:
-        """Return the nodes, with those that did not answer for this status marked as not reachable.
+        """Return the nodes, with those that have no current report in this status marked as not reachable.
 
         The registry takes some seconds to notice that a node is frozen, or that an observer is gone.
         """

@@ -1,7 +1,7 @@
 """Decides whether the warnings of its target nodes keep a due schedule from starting a task.
 
 Nobody watches a scheduled experiment start, so it must not add a fault to a service that is already in trouble.
-Warnings are not replicated. The leader asks the nodes, and only the outcome enters the log.
+Warnings are not replicated. The nodes report them to the leader, and only the outcome enters the log.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ from raftchaos.experiments.state.schedules import Schedule
 
 _MAX_WAIT_SECONDS: Final = 90.0
 """An obstacle that may be temporary is waited for this long. A warning ends within a minute of its cause."""
-_MAX_WARNING_AGE_SECONDS: Final = 60.0  # A working analyst renews a breach every ten seconds.
+_MAX_WARNING_AGE_SECONDS: Final = 60.0  # An analyst renews a breach every ten seconds, and it is reported every 30.
 
 Obstacle = InsightWarning | UncheckedNode | ObjectiveSummary
 
 
 class ClusterWarnings(Protocol):
-    """The nodes' responses to a request for their warnings."""
+    """The warnings that the nodes have reported."""
 
     @property
     def warnings(self) -> Sequence[InsightWarning]:
@@ -58,7 +58,7 @@ def find_obstacle(answers: ClusterWarnings, targets: Collection[str]) -> Obstacl
 
 
 def should_wait(obstacle: Obstacle, schedule: Schedule, state: ExecutionState, now_ms: int) -> bool:
-    """Return whether to ask the nodes again before the firing is skipped.
+    """Return whether to wait for further reports before the firing is skipped.
 
     That is worthwhile if a state is unknown, if a warning is out of date, or if the schedule's previous task has
     only just ended. A node leaves out its own faults, but not those at other nodes, whose effects it may warn about.

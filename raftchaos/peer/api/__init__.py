@@ -18,7 +18,7 @@ the types of views are defined in `raftchaos.cluster.messages`, `raftchaos.exper
 - `moved_metrics` decides which Prometheus a report searches, and for whom.
 - `events` streams the cluster's events as server-sent events.
 - `forward` passes a request to another peer.
-- `fanout` queries the other peers, and `survey` collects their warnings and health scores.
+- `fanout` queries the other peers, and `survey` combines the warnings and health scores that they have reported.
 - `objective_anomalies` collects the anomalies of their objectives.
 - `interface` declares what the API needs from its peer, and `backend` provides it.
 """

@@ -52,6 +52,7 @@ from raftchaos.peer.discovery import Discovery
 from raftchaos.peer.health.drift_check import DriftChecker
 from raftchaos.peer.health.processes import PeerProcesses
 from raftchaos.peer.health.readiness import ReadinessMonitor
+from raftchaos.peer.health.reports import HealthReports
 from raftchaos.peer.health.score import NodeHealth
 from raftchaos.peer.kubernetes.pod_lookup import resolve_pods
 from raftchaos.peer.lifecycle.reload import Reloader
@@ -85,6 +86,7 @@ class PeerBackend:
     state_comparison: StateComparison
     capability_checker: CapabilityChecker
     service_lookup: ServiceLookup
+    report_exchange: HealthReports
     executor: FaultExecutor
     feed: EventFeed
     readiness: ReadinessMonitor
@@ -125,6 +127,7 @@ class PeerBackend:
         self.restarts = self.children.restarts
         self.health = self.readiness.health
         self.health_score = self.node_health.score
+        self.health_reports = self.report_exchange.current
         self.active_faults = self.agent.active_faults
         self.observed_faults = SingleFlight(self.executor.inventory)
         self.read_audit_trail = self.audit_file.read

@@ -43,7 +43,6 @@ class PeerFanout:
         self._peer = peer
         self._identity = identity
         self._query_slots = SlotPool()
-        self._polls: dict[tuple[str, frozenset[str]], asyncio.Task[FanoutResult]] = {}
 
     async def query_all(
         self, path: str, query: Mapping[str, str], nodes: Collection[str] | None = None
@@ -53,16 +52,7 @@ class PeerFanout:
         Returns:
             The body of each response and, for each node without a response, the reason.
         """
-        query_nodes = self._query(path, query, nodes, limits.FANOUT_TIMEOUT)
-        return await self._query_slots.run(MAX_FANOUT_QUERIES, caller_queue_class(), query_nodes)
-
-    async def poll(self, path: str, nodes: Collection[str]) -> FanoutResult:
-        """Send a cheap analytics query to the named nodes, with a short timeout. Concurrent callers share one round."""
-        key = (path, frozenset(nodes))
-        if key not in self._polls:
-            self._polls[key] = asyncio.create_task(self._query(path, {}, nodes, limits.POLL_TIMEOUT))
-            self._polls[key].add_done_callback(lambda _: self._polls.pop(key))
-        return await asyncio.shield(self._polls[key])
+        return await self._query_slots.run(MAX_FANOUT_QUERIES, caller_queue_class(), self._query(path, query, nodes))
 
     async def inventories(self, seconds: int) -> FanoutResult:
         """Let all other nodes watch their connections during the same seconds, and return their inventories."""
@@ -100,9 +90,9 @@ class PeerFanout:
         )
         return {node.name: node.api_address for node in nodes_with_failed_last if node.name != self._peer.name}
 
-    async def _query(
-        self, path: str, query: Mapping[str, str], nodes: Collection[str] | None, timeout: float
-    ) -> FanoutResult:
+    async def _query(self, path: str, query: Mapping[str, str], nodes: Collection[str] | None) -> FanoutResult:
+        timeout = limits.FANOUT_TIMEOUT
+
         async def fetch(client: Client, address: str) -> bytes:
             return await client.raw_analytics(
                 path, query, peer=address, max_bytes=MAX_PEER_RESPONSE_BYTES, timeout=timeout

@@ -16,12 +16,12 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from raftchaos.analytics.results.analyst_report import AnalystReport
 from raftchaos.analytics.results.collection import CollectionState, QueryCheck
 from raftchaos.analytics.results.objectives import ObjectiveAnalysis
-from raftchaos.analytics.results.views import HealthScore
+from raftchaos.analytics.results.views import HealthScore, NodeWarnings
 from raftchaos.analytics.spec.objective import PrometheusSource
 from raftchaos.cluster.messages.access import AuditLine, IssuedToken
 from raftchaos.cluster.messages.cluster import HaltResponse, JoinBody, JoinResponse, StateDifference
@@ -142,6 +142,14 @@ class FanoutResult:
     """The response of each peer that answered, by name."""
     unanswered: Mapping[str, str]
     """The reason why each remaining peer did not answer, by name."""
+
+
+class ReportedWarnings(NamedTuple):
+    """The latest report of another node."""
+
+    warnings: NodeWarnings
+    age_seconds: float
+    """The time since it arrived at the peer that collects the reports."""
 
 
 class AccessServices(Protocol):
@@ -326,13 +334,6 @@ class OtherPeers(Protocol):
         """
         ...
 
-    async def poll(self, path: str, nodes: Collection[str]) -> FanoutResult:
-        """Request `path` under /analytics from `nodes`, like `query_all`, but within `limits.POLL_TIMEOUT` seconds.
-
-        This is for requests that are cheap to answer. It never raises `Busy`, because concurrent callers share a round.
-        """
-        ...
-
     async def inventories(self, seconds: int) -> FanoutResult:
         """Let all other peers watch their connections for some seconds, and return their inventories."""
         ...
@@ -470,6 +471,10 @@ class PeerServices(Protocol):
     @property
     def last_confirmed_at(self) -> float:
         """The last Unix time, in seconds, at which a majority confirmed that this peer was up to date, or 0."""
+        ...
+
+    async def health_reports(self) -> Mapping[str, ReportedWarnings]:
+        """Return the current report of each node that has one, within `limits.HEALTH_REPORTS_TIMEOUT` seconds."""
         ...
 
     def replication_lag(self) -> Mapping[str, int]:

@@ -57,8 +57,8 @@ _CONSISTENCY_QUERY: Final = {
     "atLeast": "a Raft index that the caller has seen; the peer waits up to a second to reach it",
 }
 _STATUS_QUERY: Final = {
-    "otherNodes": "false: do not ask the other nodes for their warnings and health, which can take "
-    f"{limits.POLL_TIMEOUT:g} s; `unsafeReasons` then leaves those out",
+    "otherNodes": "false: do not get the other nodes' warnings and health from the leader, which can take "
+    f"{limits.HEALTH_REPORTS_TIMEOUT:g} s; `unsafeReasons` then leaves those out",
     **_CONSISTENCY_QUERY,
 }
 _LIMIT_QUERY: Final = {"limit": f"the maximum number of results, 1 to {limits.MAX_PAGE_SIZE}"}

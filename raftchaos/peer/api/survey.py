@@ -1,7 +1,6 @@
 """Collects the warnings and health scores of all nodes, each of which computes its own analytics.
 
-The nodes are asked when somebody wants to know, so nothing is replicated, and the answers also show which nodes
-respond right now.
+The other nodes are not asked: the survey consists of what they have reported (`raftchaos.peer.health.reports`).
 """
 
 from __future__ import annotations
@@ -11,7 +10,6 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Final
 
-import msgspec
 from msgspec.structs import replace
 
 from raftchaos.analytics.results.collection import CollectionState, CollectionStatus
@@ -26,18 +24,20 @@ from raftchaos.analytics.results.views import (
 )
 from raftchaos.cluster.state_machine.objectives import StoredObjective
 from raftchaos.experiments.state.nodes import NodeStatus
-from raftchaos.peer.api.interface import FanoutResult, PeerServices
+from raftchaos.peer.api.interface import PeerServices, ReportedWarnings
 
 _MAX_WARNINGS_PER_NODE: Final = 40
-"""A node's worst warnings come first. The limit bounds what a broken peer adds to a response."""
+"""A node's worst warnings come first. The limit bounds its report, and what a broken peer adds to a response."""
 
 
 @dataclass
 class Survey:
-    """The answers of the nodes, and the nodes whose warnings are unknown."""
+    """The reports of the nodes, and the nodes whose warnings are unknown."""
 
     answers: list[NodeWarnings] = field(default_factory=list)
     unanswered: list[UncheckedNode] = field(default_factory=list)
+    report_ages: dict[str, float] = field(default_factory=dict)
+    """The age of each other node's report, in seconds."""
     unchecked_objectives: list[ObjectiveSummary] = field(default_factory=list)
     """The objectives that have a limit, and could be beyond it without a warning."""
 
@@ -73,7 +73,7 @@ class Survey:
         for answer in self.answers:
             if answer.node == stored.node:
                 return answer.collection.get(stored.name, CollectionState(CollectionStatus.LOADING))
-        return CollectionState(CollectionStatus.UNASSIGNED, f"its node {stored.node} did not answer")
+        return CollectionState(CollectionStatus.UNASSIGNED, f"its node {stored.node} has not reported")
 
     def objectives(self, objectives: Iterable[StoredObjective]) -> tuple[ObjectiveSummary, ...]:
         """Return the state of each objective: first those with a warning, and then those that are partly unknown."""
@@ -120,11 +120,12 @@ def own_warnings(services: PeerServices, now_ms: int, insights: Iterable[Insight
         for insight in (*current, *representatives)
         if insight.is_alerting or insight.seconds_to_limit(now) is not None
     ]
+    warnings = sorted((warning for warning in notable if warning.status.is_warning), key=_urgency)
     crossings = [crossing for crossing in notable if not crossing.status.is_warning]
     return NodeWarnings(
         node=services.name,
         now_ms=now_ms,
-        warnings=tuple(sorted((warning for warning in notable if warning.status.is_warning), key=_urgency)),
+        warnings=tuple(warnings[:_MAX_WARNINGS_PER_NODE]),
         next_crossing=min(crossings, key=_urgency, default=None),
         objectives=tuple(analysis.summary(services.name) for analysis in analyses),
         collection=services.collector.states(),
@@ -137,55 +138,43 @@ def own_warnings(services: PeerServices, now_ms: int, insights: Iterable[Insight
     )
 
 
-async def survey_nodes(services: PeerServices, own: NodeWarnings, *, ask_others: bool = True) -> Survey:
-    """Return the warnings and health of the nodes, within `limits.POLL_TIMEOUT` seconds.
-
-    Nodes that are known to be down are not asked, so that only a node that has just frozen causes a delay.
+async def survey_nodes(services: PeerServices, own: NodeWarnings, *, with_others: bool = True) -> Survey:
+    """Return the warnings and health of the nodes, within `limits.HEALTH_REPORTS_TIMEOUT` seconds.
 
     Args:
-        own: The answer of this node.
-        ask_others: Whether to ask other nodes. Otherwise, those that are not known to be down are left out.
+        own: The present state of this node.
+        with_others: Whether to include the other nodes. Otherwise, those that are not known to be down are left out.
     """
+    reports = await services.health_reports() if with_others else {}
     survey = Survey([own])
     quorum = services.status().quorum
-    names_to_ask = []
+    left_out = set()
     for name, node in services.state.nodes.items():
         if name == services.name:
             continue
         if node.status is NodeStatus.FAILED:
             survey.unanswered.append(UncheckedNode(name, UncheckedCause.FAILED))
-        elif name in quorum.voters and name not in quorum.reachable:
+        elif name in reports:
+            survey.answers.append(_as_of_now(reports[name]))
+            survey.report_ages[name] = round(reports[name].age_seconds, 1)
+        elif with_others or (name in quorum.voters and name not in quorum.reachable):
             survey.unanswered.append(UncheckedNode(name, UncheckedCause.UNREACHABLE))
         else:
-            names_to_ask.append(name)
-    if ask_others and names_to_ask:
-        _add_responses(survey, names_to_ask, await services.peers.poll("warnings", names_to_ask))
+            left_out.add(name)
     summaries = survey.objectives(
         stored
         for stored in services.state.objectives.values()
-        if stored.objective.has_limit and (ask_others or stored.node not in names_to_ask)
+        if stored.objective.has_limit and stored.node not in left_out
     )
     survey.unchecked_objectives = [summary for summary in summaries if summary.is_unchecked]
     return survey
 
 
-def _add_responses(survey: Survey, names: Iterable[str], responses: FanoutResult) -> None:
-    for name in names:
-        if name in responses.answers:
-            answer = _decode(name, responses.answers[name])
-        else:
-            answer = UncheckedNode(name, UncheckedCause.UNREACHABLE, responses.unanswered.get(name))
-        if isinstance(answer, NodeWarnings):
-            survey.answers.append(answer)
-        else:
-            survey.unanswered.append(answer)
-
-
-def _decode(name: str, body: bytes) -> NodeWarnings | UncheckedNode:
-    try:
-        answer = msgspec.json.decode(body, type=NodeWarnings)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-        return UncheckedNode(name, UncheckedCause.UNREACHABLE, "its response is invalid")
-    if answer.node != name:
-        return UncheckedNode(name, UncheckedCause.UNREACHABLE, "its address leads to another peer")
-    return answer
+def _as_of_now(report: ReportedWarnings) -> NodeWarnings:
+    """Return the warnings of a report with their present ages and times to the limit."""
+    reported, age_seconds = report
+    return replace(
+        reported,
+        warnings=tuple(warning.after(age_seconds) for warning in reported.warnings),
+        next_crossing=reported.next_crossing and reported.next_crossing.after(age_seconds),
+    )

@@ -99,6 +99,7 @@ def status_view(services: PeerServices, survey: Survey, envelope_fields: Envelop
         warnings=survey.warnings,
         objectives=survey.objectives(state.objectives.values()),
         unchecked_nodes=survey.unchecked_nodes,
+        report_ages=survey.report_ages,
         next_crossings=survey.next_crossings,
         nodes_without_traffic=tuple(sorted(answer.node for answer in survey.answers if not answer.has_traffic)),
         nodes_without_forecasts=tuple(

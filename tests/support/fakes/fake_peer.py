@@ -43,7 +43,15 @@ from raftchaos.faults.results.observed_faults import ObservedFault
 from raftchaos.faults.runtime.interface import DryRunDetails
 from raftchaos.monitoring.peer_health import PeerHealth
 from raftchaos.peer.api.events import EventFeed
-from raftchaos.peer.api.interface import AnalystServices, EventGap, EventId, FanoutResult, ProxyRecord, raise_for_result
+from raftchaos.peer.api.interface import (
+    AnalystServices,
+    EventGap,
+    EventId,
+    FanoutResult,
+    ProxyRecord,
+    ReportedWarnings,
+    raise_for_result,
+)
 from raftchaos.peer.api.server import ApiServer
 from raftchaos.peer.api.survey import own_warnings
 from raftchaos.peer.discovery import Discovery
@@ -150,6 +158,7 @@ class FakePeer:
         self.lagging = False
         self.live = True
         self.frozen = False
+        self.report_age_seconds = 0.0
         self.lacking = ""
         self.seen: list[ObservedFault] = []
         self.unreverted: list[UnrevertedFault] = []
@@ -318,14 +327,13 @@ class FakePeer:
         self.asked.append((path, dict(query)))
         return FanoutResult({}, dict.fromkeys(sorted({*(nodes or ())} - {self._name}), "it is a fake"))
 
-    async def poll(self, path: str, nodes: Collection[str]) -> FanoutResult:
-        self.asked.append((path, {}))
-        answers = {
-            peer.name: msgspec.json.encode(own_warnings(peer, self._log.now_ms))
+    async def health_reports(self) -> Mapping[str, ReportedWarnings]:
+        self.asked.append(("reports", {}))
+        return {
+            peer.name: ReportedWarnings(own_warnings(peer, self._log.now_ms), peer.report_age_seconds)
             for peer in self._log.peers
-            if peer.name in nodes and not peer.frozen
+            if self.quorum and not peer.frozen
         }
-        return FanoutResult(answers, dict.fromkeys({*nodes} - {*answers}, "it is frozen"))
 
     async def forward(self, node: str, method: str, target: str, body: bytes) -> bytes:
         self.asked.append((f"{node}: {method} {target}", json.loads(body or b"{}")))

@@ -94,6 +94,12 @@ async def test_the_next_limit_is_shown_but_only_a_warning_about_the_next_hour_ma
     assert re.search("next limit +node-2: /var fills; no forecast yet at node-1", text)
 
 
+async def test_the_status_says_how_old_the_reports_are(served: ServedPeers, ask: AsyncCliRunner) -> None:
+    served.peers[1].report_age_seconds = 21.3
+    assert re.search("reports +from 2 other nodes, at most 21 s old", (await ask("status")).out)
+    assert re.search("reports +from node-3, 0 s old", (await ask("status", "--node", "node-3")).out)
+
+
 async def test_a_silent_node_is_not_shown_as_active(served: ServedPeers, ask: AsyncCliRunner) -> None:
     served.peers[1].frozen = True
     text = (await ask("status")).out

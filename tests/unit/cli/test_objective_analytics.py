@@ -88,7 +88,7 @@ async def test_the_objective_of_a_silent_node_is_unknown(
     assert math.isnan(objective_measurements(peer.analyst.objectives.values())["objective_saturation"])
     peer.frozen = True
     assert (await Tools(served.client).status()).unknown_objectives == ["disks"]
-    assert "The state of disks is unknown: its node node-2 did not answer." in (await ask("status")).out
+    assert "The state of disks is unknown: its node node-2 has not reported." in (await ask("status")).out
     assert "objectives at node-2 are unknown" in (await ask("analytics", "anomalies")).out
 
 

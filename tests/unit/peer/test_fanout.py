@@ -142,17 +142,3 @@ async def test_viewers_cannot_crowd_out_the_queries_of_operators(monkeypatch: py
         late = query_as(peers, "viewer-9", Role.VIEWER)
         outcomes = await asyncio.gather(*viewers, *operators, late, return_exceptions=True)
     assert [type(outcome) for outcome in outcomes] == [Busy, Busy, FanoutResult, FanoutResult, FanoutResult, Busy]
-
-
-async def test_any_number_of_polls_share_one_round_that_ends_despite_a_silent_peer(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(limits, "POLL_TIMEOUT", 0.1)
-    async with serving({"silent": None}) as peers:
-        first, *others = await asyncio.gather(
-            *(peers.poll("warnings", ["silent"]) for _ in range(MAX_FANOUT_QUERIES + 2))
-        )
-        later = await peers.poll("warnings", ["silent"])
-    assert set(first.unanswered) == {"silent"}
-    assert all(result is first for result in others)
-    assert later is not first

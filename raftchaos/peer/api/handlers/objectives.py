@@ -31,7 +31,7 @@ async def objectives(context: Context, request: web.Request) -> web.StreamRespon
     """List the objectives, each with its node and its state."""
     read = await read_state(context, request)
     own = own_warnings(context.services, context.now_ms())
-    survey = await survey_nodes(context.services, own, ask_others=bool(read.state.objectives))
+    survey = await survey_nodes(context.services, own, with_others=bool(read.state.objectives))
     views = tuple(
         ObjectiveView(
             objective=stored.objective,

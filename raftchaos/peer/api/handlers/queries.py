@@ -47,10 +47,10 @@ async def status(context: Context, request: web.Request) -> web.StreamResponse:
     """Return the status of the cluster and this peer: leader, quorum, nodes, halts, active faults, and the warnings of
     all nodes. `unsafeReasons` lists the reasons not to start an experiment now.
     """
-    ask_others = request.query.get("otherNodes") != "false"
+    with_others = request.query.get("otherNodes") != "false"
     # The survey comes first, because the state and its index must be read without a wait in between.
     own = own_warnings(context.services, context.now_ms())
-    survey = await survey_nodes(context.services, own, ask_others=ask_others)
+    survey = await survey_nodes(context.services, own, with_others=with_others)
     read = await read_state(context, request)
     return json_response(status_view(context.services, survey, read.envelope))
 

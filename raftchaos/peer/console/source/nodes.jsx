@@ -11,6 +11,8 @@ export function Nodes({ status }) {
   const { data, problem } = useQuery("/nodes", { seconds: 5 });
   const { data: clusterStatus } = useClusterStatus(status);
   const scores = new Map(Object.entries(clusterStatus?.healthScores ?? {}));
+  const reportAges = Object.values(clusterStatus?.reportAges ?? {});
+  const ageNote = reportAges.length ? `, whose reports are at most ${Math.round(Math.max(...reportAges))} s old` : "";
   // Stale data does not show runs, because they may have ended by now.
   const { staleSinceMs } = useContext(Connectivity);
   const isOperator = useHasRole("operator");
@@ -54,7 +56,7 @@ export function Nodes({ status }) {
   );
   return (
     <>
-      <PageTitle subtitle={data && formatCount(data.nodes.length, "node")}>Nodes</PageTitle>
+      <PageTitle subtitle={data && formatCount(data.nodes.length, "node") + ageNote}>Nodes</PageTitle>
       <Card>
         {data ? (
           <Table

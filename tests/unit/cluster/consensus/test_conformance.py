@@ -166,6 +166,8 @@ async def test_messages_reach_a_peer_by_its_name(either: Cluster) -> None:
     assert follower.send(names[0], {"ping": 1})
     assert leader.send(names[0], {"self": 2})
     assert not leader.send("nobody", {"lost": 3})
+    assert leader.is_connected(names[1])
+    assert not leader.is_connected("nobody")
     assert received == []
     await until(lambda: len(received) == 2)
     assert sorted(received, key=lambda delivery: delivery[1] == names[0]) == [

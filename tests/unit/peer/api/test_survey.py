@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
 from typing import Any
 
-import msgspec
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.analytics.results.views import InsightStatus, UncheckedCause
+from raftchaos.analytics.results.views import Crossing, InsightStatus, UncheckedCause
 from raftchaos.cli.mcp.server import Tools
 from raftchaos.cluster.state_machine.commands import NodeFailed
-from raftchaos.peer.api.interface import FanoutResult
-from raftchaos.peer.api.survey import own_warnings
 from tests.support.analytics.insights import WARNING
 from tests.support.fakes.fake_peer import TERM, ReportingAnalyst, ServedPeers
 
@@ -51,26 +47,19 @@ async def test_a_node_whose_warnings_are_unknown_does_not_count_as_fine(served: 
     assert [node.status for node in await Tools(served.client).list_nodes()] == ["active", "unreachable", "active"]
 
 
-async def test_nodes_that_are_known_to_be_cut_off_are_not_waited_for(served: ServedPeers) -> None:
-    served.peers[0].quorum = False
+async def test_a_warning_ages_with_its_report(served: ServedPeers) -> None:
+    made_at = served.log.now_ms / 1000 - 120
+    crossing = Crossing(earliest=made_at, expected=made_at + 600, latest=None)
+    ReportingAnalyst(served, served.peers[1], replace(WARNING, status=InsightStatus.APPROACHING, crossing=crossing))
+    served.peers[1].report_age_seconds = 20
     status = await served.client.status()
-    assert [unchecked.node for unchecked in status.unchecked_nodes] == ["node-2", "node-3"]
-    assert served.peers[0].asked == []
+    assert status.report_ages == {"node-2": 20, "node-3": 0}
+    assert [(warning.age_seconds, warning.seconds_to_limit) for warning in status.warnings] == [(140, 460)]
 
 
 async def test_the_status_of_one_peer_asks_no_other(served: ServedPeers) -> None:
     await served.client.status(other_nodes=False)
     assert served.peers[0].asked == []
-
-
-async def test_an_answer_that_is_invalid_or_from_another_peer_is_not_believed(
-    served: ServedPeers, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    async def poll(path: str, nodes: Collection[str]) -> FanoutResult:
-        return FanoutResult({"node-2": b"{", "node-3": msgspec.json.encode(own_warnings(served.peers[1], 0))}, {})
-
-    monkeypatch.setattr(served.peers[0], "poll", poll)
-    assert (await served.client.status()).unsafe_reasons == ("unreachable: node-2, node-3",)
 
 
 async def test_insights_have_the_warnings_of_all_nodes_unless_one_is_named(served: ServedPeers) -> None:
