@@ -21,6 +21,7 @@ import msgpack
 import msgspec
 from msgspec import inspect
 
+from raftchaos.analytics.analyst.protocol import Observation
 from raftchaos.analytics.recording.gauges import RecordedFileSystem
 from raftchaos.analytics.recording.store import ChaosAnalytics, KnownFault
 from raftchaos.cluster.consensus.entries import Call, MemberChange
@@ -246,6 +247,7 @@ def current_schemas() -> dict[str, Schema]:
         formats.CLUSTER_SERVERS: describe("servers", AnnouncedServers),
         formats.TASK_REPORT: describe("report", TaskRecord) | contains_snapshot,  # for the names of faults
         formats.RECORDING: _recording(),
+        formats.READINGS: describe("readings", list[Observation]),
         formats.WARNINGS: describe("warnings", bytes),
         formats.UNDO_JOURNAL: _undo_journal(),
         formats.BACKUP: describe("backup", Backup) | contains_snapshot,

@@ -5,7 +5,7 @@ implements, and these child processes:
 
 - The proxy process, which runs the proxies.
 - The *reaper*, a watchdog that reverts faults.
-- The *analyst*, which records metrics and detects anomalies.
+- The *analyst*, which records metrics and detects anomalies. It runs only while it has work.
 - Processes that run *probes* (repeated checks of a service), generate *loads* (requests at a constant rate), and
   validate documents.
 

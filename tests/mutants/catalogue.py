@@ -1202,6 +1202,13 @@ MUTANTS = (
         "pass",
     ),
     Mutant(
+        "a paused analyst runs again for a disk that fills",
+        "analytics.analyst.supervisor:AnalystProcess._check_reading",
+        "needs_assessment",
+        "unit/analytics/test_pauses.py",
+        "is_over",
+    ),
+    Mutant(
         "a gap in the audit trail is reported",
         "monitoring.audit_file:AuditFile._append",
         "previous_index",

@@ -1,4 +1,9 @@
-"""Updates the analyst's insights in the background, so that fitting models delays neither recording nor queries."""
+"""Updates the analyst's insights in the background, so that fitting models delays neither recording nor queries.
+
+A host is *calm* if it has had no traffic for an hour and no recent fault, every metric with enough readings has a
+model, and its disks and its memory follow their forecasts. Its models are then fitted hourly, and the analyst can pause
+in between.
+"""
 
 from __future__ import annotations
 
@@ -8,28 +13,44 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Final
 
+from raftchaos.analytics.analyses import MIN_FORECAST_READINGS
+from raftchaos.analytics.analyst.protocol import HOST_READING_INTERVAL_SECONDS
 from raftchaos.analytics.analyst.statistics_process import FitRequest
 from raftchaos.analytics.history import History
-from raftchaos.analytics.insights.metric_model import MetricModel, Subject
+from raftchaos.analytics.insights.expectation import (
+    LATEST_SECONDS,
+    Expectation,
+    has_left_forecast,
+    is_filling,
+    needs_assessment,
+    seconds_valid,
+)
+from raftchaos.analytics.insights.metric_model import LIFETIME_PER_HISTORY, MAX_LIFETIME_SECONDS, MetricModel, Subject
+from raftchaos.analytics.insights.model_expectation import expectation_of, expected_values, recent_readings
 from raftchaos.analytics.insights.tracker import InsightTracker
 from raftchaos.analytics.recording.recovery import AffectedPeriods
 from raftchaos.analytics.results.analyst_report import LatestComponents
+from raftchaos.analytics.results.views import NoInsightReason
 from raftchaos.common.errors import AnalystUnavailable, RaftchaosError, UsageError
 
 log = logging.getLogger("raftchaos.analytics")
 
 UPDATE_INTERVAL_SECONDS: Final = 300.0
-"""Fitting the models takes a few seconds of CPU time, so this interval costs about one percent of a core."""
+"""The models are fitted this often unless the host is calm. That costs up to one percent of a core."""
 MIN_UPDATE_INTERVAL_SECONDS: Final = 120.0
 """The models are fitted after this time already if readings have left a forecast."""
 REFRESH_INTERVAL_SECONDS: Final = 30.0
 """The insights are renewed with the latest readings this often, also while models are being fitted."""
 PROMPT_REFRESH_INTERVAL_SECONDS: Final = 10.0
-"""They are renewed this often while a breach may be about to begin or end."""
+"""They are renewed this often while a breach may be about to begin or end, or a resource is filling."""
+_CPU_REFIT_SECONDS: Final = 1800.0
+"""CPU usage leaves its forecast with every job, and a warning about it needs no new model, so it waits this long."""
+_TRAFFIC_PAUSE_SECONDS: Final = 3600
+_RETRY_SECONDS: Final = 300.0  # A file system that does not answer is looked at again after this time.
 
 
 def is_fit_due(seconds_since_fit: float, *, is_outdated: bool) -> bool:
-    """Return whether to fit the models again. `is_outdated` says whether `InsightTracker` has outdated metrics."""
+    """Return whether to refit on a host that is not calm. `is_outdated` says whether a metric is outdated."""
     return seconds_since_fit >= (MIN_UPDATE_INTERVAL_SECONDS if is_outdated else UPDATE_INTERVAL_SECONDS)
 
 
@@ -45,6 +66,12 @@ class InsightUpdater:
         self._started_at = -math.inf
         self._checked_at = -math.inf
         self._refreshed_at = -math.inf
+        self._calm_fit_interval: float | None = None  # None unless the host is calm.
+        self._idle_until = -math.inf
+        self._has_new_models = False
+        self._is_filling = False
+        self.expectations: tuple[Expectation, ...] = ()
+        """What each current insight expects of the next readings. This is known only while the host is calm."""
         self.is_restoring = True
         """Whether the models of the recording from before this process are still missing."""
         self.is_stuck = False
@@ -61,19 +88,88 @@ class InsightUpdater:
         if now - self._checked_at >= PROMPT_REFRESH_INTERVAL_SECONDS:
             self._checked_at = now
             history = History.without_faults(self._affected_periods)
-            if now - self._refreshed_at < REFRESH_INTERVAL_SECONDS and not self._tracker.may_change_suddenly(history):
+            is_due = self._is_filling or now - self._refreshed_at >= REFRESH_INTERVAL_SECONDS
+            if not (is_due or self._tracker.may_change_suddenly(history)):
                 return
             self._refreshed_at = now
             self._tracker.check_due(history)
             self._tracker.refresh(history)
-            is_outdated = self.is_stuck or bool(self._tracker.outdated_metrics)
-            if not self._unfitted and is_fit_due(now - self._started_at, is_outdated=is_outdated):
+            self.plan(now)
+            if not self._unfitted and self._is_fit_due(now):
                 self._start(history, now)
+                self.plan(now)
             self.components = self._tracker.latest_components(history.recording)
+
+    def idle_seconds(self, now: float) -> float:
+        """Return how long nothing needs to be fitted or assessed if the readings agree with `expectations`."""
+        if self._has_new_models:
+            self.plan(now)
+        return 0.0 if self._unfitted else max(0.0, self._idle_until - now)
+
+    def plan(self, now: float) -> None:
+        """Decide from the newest readings whether the host is calm, and when the insights need work again."""
+        self._has_new_models = False
+        self._calm_fit_interval = None
+        self._idle_until = now
+        self._is_filling = False
+        self.expectations = ()
+        history = History.without_faults(self._affected_periods)
+        if not self._may_be_calm(history):
+            return
+        present = history.recording.present
+        models = self._tracker.models
+        expectations = [expectation_of(insight, models[insight.metric], history) for insight in self._tracker.current]
+        self._is_filling = any(is_filling(expectation, present) for expectation in expectations)
+        lifetimes = [LIFETIME_PER_HISTORY * model.history_seconds for model in models.values()]
+        interval = min([MAX_LIFETIME_SECONDS, *lifetimes])
+        for expectation in expectations:
+            has_left = has_left_forecast(expectation, expected_values(models[expectation.insight.metric]), present)
+            if has_left and expectation.insight.resource == "cpu":
+                interval = min(interval, _CPU_REFIT_SECONDS)
+            elif has_left or self._is_filling:
+                return
+        self._calm_fit_interval = interval
+        self.expectations = tuple(expectations)
+        if any(needs_assessment(expectation, present) for expectation in expectations):
+            return
+        waits = [
+            self._started_at + interval - now if models else interval,
+            *(seconds_valid(insight, present) for insight in self._tracker.current),
+            *(self._seconds_until_modeled(metric, history) for metric in history.recording.resources()),
+        ]
+        self._idle_until = now + min(seconds for seconds in waits if seconds is not None)
 
     def next_request(self) -> FitRequest | None:
         """Return the next fit of the running update, if any."""
         return FitRequest(self._unfitted[0], self._finish_fit) if self._unfitted else None
+
+    def _may_be_calm(self, history: History) -> bool:
+        """Return whether there is no traffic and no recent fault, and no model is awaited."""
+        present = history.recording.present
+        tracker = self._tracker
+        lacks_model = {NoInsightReason.MODEL_PENDING, NoInsightReason.MODEL_FAILED} & set(tracker.missing.values())
+        if self.is_stuck or self.is_restoring or lacks_model:
+            return False
+        if any(insight.metric not in tracker.models for insight in tracker.current):
+            return False  # This is a warning from before a restart.
+        if any(end > present - LATEST_SECONDS for _, end in history.excluded):
+            return False
+        requests = history.recording.series("requests", max(0.0, present - _TRAFFIC_PAUSE_SECONDS), present)
+        return not requests.readings.any()
+
+    def _is_fit_due(self, now: float) -> bool:
+        if self._calm_fit_interval is not None:
+            return now - self._started_at >= self._calm_fit_interval
+        is_outdated = self.is_stuck or bool(self._tracker.outdated_metrics)
+        return is_fit_due(now - self._started_at, is_outdated=is_outdated)
+
+    def _seconds_until_modeled(self, metric: str, history: History) -> float | None:
+        """Return when a resource without an insight may have the readings for one, or None if it does not wait."""
+        reason = self._tracker.missing.get(metric)
+        if reason is NoInsightReason.TOO_FEW_READINGS:
+            count = len(recent_readings(history, metric))
+            return min(_RETRY_SECONDS, (MIN_FORECAST_READINGS - count) * HOST_READING_INTERVAL_SECONDS)
+        return None if reason is None else _RETRY_SECONDS
 
     def _start(self, history: History, now: float) -> None:
         subjects = self._tracker.subjects(history)
@@ -98,6 +194,7 @@ class InsightUpdater:
             if isinstance(result, RaftchaosError):
                 log.warning("could not forecast %s: %s", metric, result)
         self.is_restoring = False
+        self._has_new_models = True
         has_process_failed = any(isinstance(result, AnalystUnavailable) for result in results.values())
         has_fit_ended = any(isinstance(result, MetricModel | UsageError) for result in results.values())
         self.is_stuck = has_process_failed or not has_fit_ended

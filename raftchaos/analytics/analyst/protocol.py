@@ -2,19 +2,25 @@
 
 The main process sends the analyst updates and queries. The analyst replies to queries and deliveries. It also sends a
 periodic `AnalystReport`, and an `ObjectiveReport` when the results of an objective have changed.
+
+The first message to each analyst process is `Start`. The last one before a pause is `PauseRequest`.
 """
 
 from __future__ import annotations
 
 from typing import Any, Final
 
+from raftchaos.analytics.insights.expectation import Expectation
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.results.analyst_report import AnalystReport
 from raftchaos.analytics.results.objectives import ObjectiveAnalysis
+from raftchaos.analytics.results.recorded_metrics import with_mountpoint
 from raftchaos.analytics.spec.objective import Objective
 from raftchaos.common.records.record import Record
 from raftchaos.probes.metrics.queries import PackedSeries
 
+HOST_READING_INTERVAL_SECONDS: Final = 10.0
+"""The main process reads the host's resource usage this often."""
 HISTORY_STEP: Final = 300
 """The seconds between two readings in the history of an objective."""
 HISTORY_SECONDS: Final = 15 * 86_400
@@ -40,6 +46,64 @@ class ClusterEvent(Record, frozen=True, tag=True):
     node: str
     error: bool = False
     """Whether the event counts as an error."""
+
+
+class HostReading(Record, frozen=True, tag=True):
+    """The host's resource usage at the time `at`, in seconds since the epoch."""
+
+    at: float
+    gauges: dict[str, float]
+    """The result of `HostSampler.read`."""
+    file_systems: dict[str, float | None]
+    """The usage in percent by mount point, with None for a file system that does not answer."""
+
+    def by_metric(self) -> dict[str, float | None]:
+        """Return all values by the names of their metrics."""
+        return {**self.gauges, **{with_mountpoint(path): percent for path, percent in self.file_systems.items()}}
+
+
+Observation = HostReading | ClusterEvent
+
+
+class Observations(Record, frozen=True, tag=True):
+    """Consecutive readings and events. The analyst ignores those whose numbers it has seen before."""
+
+    first_number: int
+    items: tuple[Observation, ...]
+
+
+class Start(Record, frozen=True, tag=True):
+    """What a new analyst process needs besides the saved recording."""
+
+    backlog: Observations
+    state: bytes | None = None
+    """The state of the predecessor, if that has paused."""
+
+
+class PauseRequest(Record, frozen=True, tag=True):
+    """Asks the analyst to save its recording and hand over its state, so that it can be stopped."""
+
+    query_id: int
+
+
+class Pause(Record, frozen=True, kw_only=True):
+    """What the main process needs to do without the analyst for a while."""
+
+    seconds: float
+    """The time after which the analyst has work to do, even if all readings are as expected."""
+    expectations: tuple[Expectation, ...] = ()
+    """One for each current insight, in the order of the insights."""
+    state: bytes | None = None
+    saved_observations: int = 0
+    """The readings and events whose numbers are below this are in the saved recording."""
+
+
+class PauseReply(Record, frozen=True, tag=True):
+    """The reply to a `PauseRequest`. The analyst goes on working until its connection is closed."""
+
+    query_id: int
+    pause: Pause | None
+    """None if the analyst has work to do, or could not save its recording."""
 
 
 class FaultUpdate(Record, frozen=True, tag=True):
@@ -129,8 +193,8 @@ class QueryFailure(Record, frozen=True, tag=True):
     hint: str | None = None
 
 
-FromMain = TrafficUpdate | ClusterEvent | FaultUpdate | Delivery | Query
-ToMain = QueryResult | QueryFailure | AnalystReport | ObjectiveReport
+FromMain = Start | TrafficUpdate | Observations | FaultUpdate | Delivery | Query | PauseRequest
+ToMain = QueryResult | QueryFailure | AnalystReport | ObjectiveReport | PauseReply
 # The same unions, typed as `Any` so that they can be passed as values to a decoder.
 FROM_MAIN: Final[Any] = FromMain
 TO_MAIN: Final[Any] = ToMain

@@ -14,7 +14,7 @@ from typing import Final
 
 import msgspec
 
-from raftchaos.analytics.results.views import IMMINENT_SECONDS, Insight
+from raftchaos.analytics.results.views import Insight
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.records import formats
 from raftchaos.common.records.files import read_record, write_record
@@ -22,6 +22,7 @@ from raftchaos.common.records.files import read_record, write_record
 log = logging.getLogger("raftchaos.analytics")
 
 WARNINGS_FILE_NAME: Final = "warnings"
+_EXPIRY_SECONDS: Final = 7200.0
 
 
 def save_warnings(folder: Path, warnings: Sequence[Insight]) -> None:
@@ -34,7 +35,8 @@ def save_warnings(folder: Path, warnings: Sequence[Insight]) -> None:
 def load_warnings(folder: Path, now: float) -> tuple[Insight, ...]:
     """Return the saved warnings that may still hold at `now`, in seconds since the epoch.
 
-    A warning expires an hour after the time that it is about. A file that cannot be used is logged and ignored, since
+    A warning expires two hours after the time that it is about, since it may have been saved before a pause.
+    A file that cannot be used is logged and ignored, since
     the next fit renews the warnings.
     """
     try:
@@ -47,4 +49,4 @@ def load_warnings(folder: Path, now: float) -> tuple[Insight, ...]:
 
 
 def _expiry(warning: Insight) -> float:
-    return warning.made_at + (warning.seconds_to_limit(warning.made_at) or 0.0) + IMMINENT_SECONDS
+    return warning.made_at + (warning.seconds_to_limit(warning.made_at) or 0.0) + _EXPIRY_SECONDS

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import logging
 import math
-from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from statistics import median
@@ -21,6 +20,7 @@ import msgspec
 
 from raftchaos.analytics.analyst.insight_updater import InsightUpdater
 from raftchaos.analytics.analyst.objective_updater import ObjectiveUpdater
+from raftchaos.analytics.analyst.paused_state import AnalystState, decode_state, encode_state
 from raftchaos.analytics.analyst.protocol import (
     ClusterEvent,
     ClusterFaults,
@@ -30,9 +30,15 @@ from raftchaos.analytics.analyst.protocol import (
     ObjectiveReadings,
     ObjectiveReport,
     ObjectivesUpdate,
+    Observation,
+    Observations,
+    Pause,
+    PauseReply,
+    PauseRequest,
     Query,
     QueryFailure,
     QueryResult,
+    Start,
     TrafficUpdate,
 )
 from raftchaos.analytics.analyst.saved_warnings import load_warnings, save_warnings
@@ -41,8 +47,6 @@ from raftchaos.analytics.engine import AdvancedAnalyticsEngine
 from raftchaos.analytics.objectives.queries import ObjectiveQueries
 from raftchaos.analytics.objectives.tracker import ObjectiveTracker
 from raftchaos.analytics.recording import storage
-from raftchaos.analytics.recording.file_systems import FileSystemSampler
-from raftchaos.analytics.recording.host_metrics import HostSampler
 from raftchaos.analytics.results.analyst_report import AnalystReport, ProxyLatency
 from raftchaos.analytics.results.objectives import ObjectiveAnalysisResponse, select_series
 from raftchaos.analytics.results.recorded_metrics import base_name, metric_label
@@ -60,7 +64,6 @@ from raftchaos.analytics.results.views import (
     TrendResponse,
 )
 from raftchaos.common import limits
-from raftchaos.common.counters.histogram import LogHistogram
 from raftchaos.common.errors import NotFound, RaftchaosError
 from raftchaos.common.system.clock import Clock
 from raftchaos.probes.traffic.traffic_bucket import TrafficBucket
@@ -74,6 +77,8 @@ CLOCK_JUMP_SECONDS: Final = 60.0
 The clock is normally read at least once per second.
 """
 _MAX_FAILING_SECONDS: Final = 120.0  # An analyst whose analyses fail for longer than this reports that it is stuck.
+_MIN_PAUSE_SECONDS: Final = 60.0  # A new process costs about as much CPU time as a minute of waiting.
+_MAX_PAUSE_DURING_INCIDENT_SECONDS: Final = 600.0  # Only the analyst can close an incident.
 _MAX_REPORTED_ANOMALIES: Final = 20
 _MAX_OBJECTIVE_ANOMALIES: Final = 1000  # This many fit into the response to another peer.
 _FORECAST_ERROR_WINDOW: Final = 20
@@ -94,32 +99,47 @@ class _SlowOperation(NamedTuple):
 class AnalystService:
     """The state and message handlers of one peer's analyst. All methods must be called from the same thread."""
 
-    def __init__(self, folder: Path, node: str, clock: Clock, objectives: Mapping[str, float] | None = None) -> None:
-        """Load the previous recording from `folder`, if any. Raises HostEnvironmentError if it cannot be read."""
+    def __init__(
+        self,
+        folder: Path,
+        node: str,
+        clock: Clock,
+        objectives: Mapping[str, float] | None = None,
+        start: Start | None = None,
+    ) -> None:
+        """Load the previous recording from `folder`, if any, and continue it with the content of `start`.
+
+        Raises:
+            HostEnvironmentError: The recording cannot be read.
+        """
         self._folder = folder
         self._clock = clock
+        self._node = node
         self._recording = storage.load(folder, clock)
+        self._saved_warnings = load_warnings(folder, clock.wall())
+        paused_state = decode_state(start.state, self._recording) if start and start.state else None
+        self._state = paused_state or self._initial_state(objectives)
+        self._engine = self._state.engine
+        self._insight_updater = self._state.insight_updater
         self._statistics: StatisticsPool[Query] = StatisticsPool(clock)
-        self._engine = AdvancedAnalyticsEngine(self._recording, node, objectives=objectives)
-        self._insight_updater = InsightUpdater(self._engine.insight_tracker, self._engine.affected_periods)
         self._objectives = ObjectiveTracker(node)
         self._objective_updater = ObjectiveUpdater(self._objectives, clock)
         self._fitter = ModelFitter([self._insight_updater.next_request, self._objective_updater.next_request])
-        self._node = node
-        self._host_sampler = HostSampler(folder)
-        self._file_system_sampler = FileSystemSampler(folder)
-        self._disk_percents: dict[str, float] = {}
-        self._started_at = self._last_wall_time = clock.wall()
-        self._saved_at = clock.boot()
-        self._counted_ids: set[str] = set()  # The IDs of the engine's incidents that have been counted.
-        # The number of incidents for each (type, severity label, whether the anomaly is expected).
-        self._anomaly_counts: Counter[tuple[str, str, bool]] = Counter()
-        self._saved_warnings = load_warnings(folder, clock.wall())
-        self._engine.insight_tracker.restore(self._saved_warnings, clock.wall())
-        self._report = AnalystReport(insights=self._saved_warnings, is_restoring=True)
-        self._analyzed_at = clock.boot()
-        # A histogram of the delays, in milliseconds, from the start of a fault to the detection of its anomaly.
-        self._detection_delays = LogHistogram()
+        self._last_wall_time = clock.wall()
+        self._saved_at = self._analyzed_at = clock.boot()
+        self._is_save_failing = False
+        self._observation_count = 0
+        self._saved_observation_count = 0
+        self._report = AnalystReport(
+            insights=tuple(self._engine.insight_tracker.current), is_restoring=self._insight_updater.is_restoring
+        )
+        if paused_state is not None:
+            self._recording.resume(paused_state.proxy_directory)
+        if start is not None:
+            # A predecessor that did not pause may have saved a part of the backlog without saying so.
+            recorded_until = self._recording.end_time
+            has_overlap = paused_state is None and recorded_until <= clock.wall()
+            self._record_observations(start.backlog, after=recorded_until if has_overlap else -math.inf)
         engine = self._engine
         recording = self._recording
         tracker = engine.insight_tracker
@@ -154,7 +174,7 @@ class AnalystService:
             ),
         }
 
-    def handle_message(self, message: FromMain) -> QueryResult | QueryFailure | None:
+    def handle_message(self, message: FromMain) -> QueryResult | QueryFailure | PauseReply | None:
         """Handle a message from the main process, and return the reply if it is a query that is answered at once.
 
         The replies to queries that need a model come from `advance_queries`. Invalid data is logged and ignored.
@@ -170,8 +190,10 @@ class AnalystService:
                             bucket.at, oldest_request_seconds=bucket.waiting.oldest_age_seconds
                         )
                         self._engine.control_groups.add(bucket)
-                case ClusterEvent():
-                    self._recording.record_event(message.kind, at=message.at, node=message.node, error=message.error)
+                case Observations():
+                    self._record_observations(message)
+                case PauseRequest():
+                    return PauseReply(message.query_id, self._pause())
                 case FaultUpdate(complete=True):
                     self._recording.faults.set_active(message.faults, self._recording.present)
                 case FaultUpdate():
@@ -214,14 +236,6 @@ class AnalystService:
         """Return a report for each objective that has changed since the last call."""
         return self._objective_updater.take_reports()
 
-    def sample_host(self) -> None:
-        """Record the host's current resource usage."""
-        now = self._clock.wall()
-        self._recording.record_reading(now, **self._host_sampler.read())
-        usage = self._file_system_sampler.read()
-        self._recording.record_file_systems(now, usage)
-        self._disk_percents = {mountpoint: percent for mountpoint, percent in usage.items() if percent is not None}
-
     def tick(self) -> AnalystReport:
         """Analyze completed minutes and return the current report. Also save the recording and forecast when due."""
         self._detect_clock_jump()
@@ -249,6 +263,10 @@ class AnalystService:
             storage.save(self._recording, self._folder)
         except RaftchaosError as error:
             log.error("could not save the recording: %s", error)
+            self._is_save_failing = True
+        else:
+            self._is_save_failing = False
+            self._saved_observation_count = self._observation_count
 
     def close(self) -> None:
         """End the child processes."""
@@ -256,6 +274,63 @@ class AnalystService:
         self._fitter.close()
 
     # ---- Internals
+
+    def _initial_state(self, objectives: Mapping[str, float] | None) -> AnalystState:
+        engine = AdvancedAnalyticsEngine(self._recording, self._node, objectives=objectives)
+        engine.insight_tracker.restore(self._saved_warnings, self._clock.wall())
+        return AnalystState(
+            engine=engine,
+            insight_updater=InsightUpdater(engine.insight_tracker, engine.affected_periods),
+            proxy_directory=self._recording.proxy_directory,
+            started_at=self._clock.wall(),
+        )
+
+    def _record_observations(self, observations: Observations, after: float = -math.inf) -> None:
+        """Record the observations that are new, and whose time is later than `after`."""
+        for number, observation in enumerate(observations.items, observations.first_number):
+            if number < self._observation_count:
+                continue
+            self._observation_count = number + 1
+            try:
+                if observation.at > after:
+                    self._record(observation)
+            except RaftchaosError as error:
+                log.warning("the analyst got an invalid reading or event: %s", error)
+
+    def _record(self, observation: Observation) -> None:
+        at = observation.at
+        if isinstance(observation, ClusterEvent):
+            self._recording.record_event(observation.kind, at=at, node=observation.node, error=observation.error)
+            return
+        previous_at = self._state.last_reading_at
+        if previous_at is not None and abs(at - previous_at) > CLOCK_JUMP_SECONDS:
+            self._recording.mark_gap()
+        self._state.last_reading_at = at
+        self._recording.record_reading(at, **observation.gauges)
+        self._recording.record_file_systems(at, observation.file_systems)
+
+    def _idle_seconds(self) -> float:
+        """Return for how long the analyst is not needed if no query, traffic or unexpected reading arrives."""
+        if self._objectives.objectives or self.busy_processes or self._is_save_failing:
+            return 0.0
+        seconds = self._insight_updater.idle_seconds(self._clock.boot())
+        has_open_incident = self._report.max_severity > 0
+        return min(seconds, _MAX_PAUSE_DURING_INCIDENT_SECONDS) if has_open_incident else seconds
+
+    def _pause(self) -> Pause | None:
+        """Save the recording and return what the main process needs to stop the analyst, or None if it must not."""
+        self._insight_updater.plan(self._clock.boot())
+        if self._idle_seconds() < _MIN_PAUSE_SECONDS:
+            return None
+        self.save()
+        if self._is_save_failing:
+            return None
+        return Pause(
+            seconds=self._idle_seconds(),
+            expectations=self._insight_updater.expectations,
+            state=encode_state(self._state),
+            saved_observations=self._saved_observation_count,
+        )
 
     def _common_fields(self) -> dict[str, Any]:
         """Return the fields that every answer shares; see `AnalyticsResponse`."""
@@ -329,7 +404,7 @@ class AnalystService:
             return QueryFailure(query_id, "internal", f"{operation} failed: {error!r}")
 
     def _analyze(self, now: float) -> AnalystReport:
-        anomalies = self._engine.get_anomalies(self._started_at - limits.MAX_EVENT_CLOCK_SKEW)
+        anomalies = self._engine.get_anomalies(self._state.started_at - limits.MAX_EVENT_CLOCK_SKEW)
         self._count_new_anomalies(anomalies)
         self._insight_updater.tick(now)
         self._objective_updater.tick(is_fitter_running=self._fitter.process is not None)
@@ -339,7 +414,7 @@ class AnalystService:
         # An error ratio of at most 1 means that the actual value was inside the forecast's 95% interval.
         error_ratios = [insight.error_ratio for insight in tracker.past if insight.error_ratio is not None]
         return AnalystReport(
-            anomalies=tuple((*key, count) for key, count in sorted(self._anomaly_counts.items())),
+            anomalies=tuple((*key, count) for key, count in sorted(self._state.anomaly_counts.items())),
             max_severity=self._engine.max_severity(),
             max_unexpected_severity=self._engine.max_severity(expected=False),
             analyzed_until=self._engine.analyzed_until,
@@ -351,7 +426,6 @@ class AnalystService:
                 proxy: ProxyLatency(usual_ms=self._engine.usual_latency(proxy), slowdown=self._engine.slowdown(proxy))
                 for proxy in self._recording.proxies()
             },
-            disk_percents=self._disk_percents,
             predictions=self._insight_updater.insight_count,
             forecast_error=median(error_ratios[:_FORECAST_ERROR_WINDOW] or [math.nan]),
             forecast_coverage=sum(error_ratio <= 1 for error_ratio in error_ratios) / len(error_ratios)
@@ -364,7 +438,9 @@ class AnalystService:
             components=self._insight_updater.components,
             forecast_failures=dict(self._insight_updater.failure_counts),
             dropped_events=self._recording.dropped,
-            detection_delays=self._detection_delays.pack(),
+            detection_delays=self._state.detection_delays.pack(),
+            saved_observations=self._saved_observation_count,
+            can_pause=self._idle_seconds() >= _MIN_PAUSE_SECONDS,
         )
 
     def _detect_clock_jump(self) -> None:
@@ -380,19 +456,19 @@ class AnalystService:
     def _count_new_anomalies(self, anomalies: list[Anomaly]) -> None:
         """Count each incident once, with the severity that it had when it first appeared.
 
-        Incidents that opened before this process started are skipped, because the previous analyst process counted
-        them.
+        Incidents that opened before the last restart are skipped, because the previous analyst counted them.
         """
-        already_counted = self._counted_ids
-        self._counted_ids = {anomaly.id for anomaly in anomalies}
+        already_counted = self._state.counted_ids
+        self._state.counted_ids = {anomaly.id for anomaly in anomalies}
+        counted_since = self._state.started_at - limits.MAX_EVENT_CLOCK_SKEW
         for anomaly in anomalies:
-            if anomaly.id in already_counted or anomaly.opened_at < self._started_at - limits.MAX_EVENT_CLOCK_SKEW:
+            if anomaly.id in already_counted or anomaly.opened_at < counted_since:
                 continue
             severity_label = next(label for threshold, label in SEVERITY_LABELS if anomaly.severity >= threshold)
-            self._anomaly_counts[(str(anomaly.type), severity_label, anomaly.expected)] += 1
+            self._state.anomaly_counts[(str(anomaly.type), severity_label, anomaly.expected)] += 1
             fault_start_times = [fault.start for fault in self._recording.faults if fault.id in anomaly.explained_by]
             if fault_start_times:
-                self._detection_delays.add(1000 * max(0.0, self._clock.wall() - max(fault_start_times)))
+                self._state.detection_delays.add(1000 * max(0.0, self._clock.wall() - max(fault_start_times)))
 
 
 def _warning_states(insights: Iterable[Insight]) -> set[tuple[str, str, bool]]:

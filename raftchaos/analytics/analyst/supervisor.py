@@ -1,9 +1,16 @@
-"""Supervises the analyst from the main process: starts it, and replaces it if it exits or is stuck."""
+"""Supervises the analyst from the main process: runs it while it is needed, and replaces it if it exits or is stuck.
+
+The main process takes the host's readings. While the analyst is *paused*, no analyst process exists: the readings wait
+in the backlog, and are checked against the expectations that the last process has left.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import logging
+import math
 import os
+import socket
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, Final
@@ -11,19 +18,30 @@ from weakref import WeakValueDictionary
 
 from msgspec.structs import replace
 
+from raftchaos.analytics.analyst.backlog import MAX_BACKLOG, Backlog, load_backlog, save_backlog
 from raftchaos.analytics.analyst.niceness import set_priority
 from raftchaos.analytics.analyst.progress import CpuProgress
 from raftchaos.analytics.analyst.protocol import (
+    HOST_READING_INTERVAL_SECONDS,
     TO_MAIN,
     Delivery,
     FromMain,
+    HostReading,
     ObjectiveInput,
     ObjectiveReport,
+    Observation,
+    Pause,
+    PauseReply,
+    PauseRequest,
     Query,
     QueryResult,
+    Start,
     ToMain,
 )
 from raftchaos.analytics.analyst.saved_warnings import load_warnings
+from raftchaos.analytics.insights.expectation import Reading, carried_forward, latest_components, needs_assessment
+from raftchaos.analytics.recording.file_systems import FileSystemSampler
+from raftchaos.analytics.recording.host_metrics import HostSampler
 from raftchaos.analytics.results.analyst_report import AnalystReport
 from raftchaos.analytics.results.objectives import ObjectiveAnalysis
 from raftchaos.analytics.results.recorded_metrics import RECORDING_FILE_NAME
@@ -35,6 +53,8 @@ from raftchaos.common.records.frames import encode_frame, frame_receiver
 from raftchaos.common.subprocesses import spawn
 from raftchaos.common.subprocesses.child import ChildProcess
 from raftchaos.common.system.clock import Clock
+
+log = logging.getLogger("raftchaos.analytics")
 
 MAX_ANALYST_QUEUE: Final = 256
 """The maximum number of messages that wait for the analyst.
@@ -52,6 +72,10 @@ The analyst normally reports every second, but a busy host or a backlog delays i
 """
 MAX_SILENT_CPU_SECONDS: Final = 300.0
 """Using more CPU time than this between two reports is no progress, but an endless loop."""
+LINGER_SECONDS: Final = 60.0
+"""The analyst is not paused for this long after a query or traffic, since more are likely to follow."""
+_FIRST_FIT_SECONDS: Final = 320.0  # A new peer has the thirty complete readings for a forecast after this time.
+_BACKLOG_SAVE_INTERVAL_SECONDS: Final = 60.0
 _MAX_REPORT_AGE_SECONDS: Final = 120.0  # An older report does not describe the present.
 _DELIVERY_TIMEOUT: Final = 120.0  # Unlike a query, a delivery does not raise the priority of the analyst.
 _THREAD_LIMIT_VARIABLES: Final = ("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS")
@@ -61,8 +85,8 @@ _THREAD_LIMIT_VARIABLES: Final = ("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MK
 class AnalystProcess(ChildProcess):
     """Sends data and queries to the analyst process.
 
-    Sending data never blocks; only queries wait for a reply. After a restart, the analyst continues from the metrics
-    that it last saved.
+    Sending data never blocks; only queries wait for a reply. Both end a pause. After a restart, the analyst continues
+    from the metrics that it last saved, and from the backlog.
     """
 
     def __init__(self, data_dir: Path, node: str, clock: Clock, objectives: Mapping[str, float] | None = None) -> None:
@@ -88,15 +112,31 @@ class AnalystProcess(ChildProcess):
         self._progress: CpuProgress | None = None  # This is measured only while a report is late.
         # A recording from before this peer's start may hold warnings. Without one, there can be none yet.
         self._is_restoring = os.path.exists(data_dir / RECORDING_FILE_NAME)
+        self._started = asyncio.Event()
+        self._backlog = Backlog()
+        for observation in load_backlog(data_dir):
+            self._backlog.add(observation)
+        self._file_systems: dict[str, float | None] | None = None  # These are from the latest reading.
+        self._is_connected = False
+        self._needed_until = -math.inf
+        self._pause_request_id: int | None = None
+        self._pause: Pause | None = None  # It is kept until the next process takes over its state.
+        self._paused_at = clock.boot()
 
     # ---- Interface for other components
 
     def start(self) -> None:
-        """Start the analyst if it is not running, and report its saved warnings in the meantime."""
-        if not self.is_started:
-            self._report = AnalystReport(insights=load_warnings(self._data_dir, self._clock.wall()))
-            self._reported_at = self._clock.boot()
+        """Begin to take readings. If there are earlier ones, run the analyst, and report its saved warnings."""
+        if self.is_started:
+            return
+        self._started.set()
+        self._report = AnalystReport(insights=load_warnings(self._data_dir, self._clock.wall()))
+        self._reported_at = self._paused_at = self._clock.boot()
+        if self._is_restoring or self._report.insights or self._backlog.observations:
             self._should_run.set()
+        else:
+            self._report = AnalystReport(max_severity=0.0, max_unexpected_severity=0.0)
+            self._pause = Pause(seconds=_FIRST_FIT_SECONDS)
 
     @property
     def report(self) -> AnalystReport:
@@ -112,23 +152,49 @@ class AnalystProcess(ChildProcess):
 
     @property
     def is_started(self) -> bool:
-        """Whether the analyst is running or about to start."""
+        """Whether readings are being taken. The analyst is then either running or paused."""
+        return self._started.is_set()
+
+    @property
+    def is_running(self) -> bool:
+        """Whether the analyst's process is running or about to start."""
         return self._should_run.is_set()
+
+    @property
+    def disk_percents(self) -> dict[str, float]:
+        """The usage of each file system that could be read, by its mount point."""
+        return {path: percent for path, percent in (self._file_systems or {}).items() if percent is not None}
 
     def request_report(self) -> AnalystReport:
         """Return the latest report without waiting for a new one, and start the analyst if it is not running."""
-        self.start()
+        self._keep_running()
         return self.report
+
+    def observe(self, observation: Observation) -> None:
+        """Pass a reading or an event to the analyst. A pause ends only if the analyst is needed for it."""
+        if self._backlog.add(observation):
+            self.dropped += 1
+        self._send_observations()
+        if isinstance(observation, HostReading):
+            has_same_mounts = self._file_systems is None or self._file_systems.keys() == observation.file_systems.keys()
+            self._file_systems = observation.file_systems
+            if has_same_mounts:
+                self._check_reading(observation)
+            else:
+                self._keep_running()
+        if self.is_started and len(self._backlog.observations) > MAX_BACKLOG // 2:
+            self._should_run.set()
 
     def send(self, message: FromMain, *, start: bool = True) -> None:
         """Queue a message without waiting.
 
-        With `start=False`, a stopped analyst is not started. The message then stays queued until the analyst starts for
-        another reason.
+        With `start=False`, the message neither starts the analyst nor keeps it running, and is lost if it pauses.
         """
+        if len(self._queue) >= MAX_ANALYST_QUEUE:
+            self._withdraw_pause_request()  # It may be the message that is dropped.
         self._enqueue(encode_frame(message))
         if start:
-            self.start()
+            self._keep_running()
 
     async def deliver(self, content: ObjectiveInput) -> None:
         """Send input for the objectives, and wait until the analyst has stored it, so that the sender cannot outrun it.
@@ -178,7 +244,7 @@ class AnalystProcess(ChildProcess):
             async with asyncio.timeout(timeout), caller_lock:
                 self._pending_queries[query_id] = future
                 self._enqueue(frame)
-                self.start()
+                self._keep_running()
                 self._update_priority()
                 return await future
         except TimeoutError:
@@ -194,7 +260,116 @@ class AnalystProcess(ChildProcess):
         if self.pid is not None:
             set_priority(self.pid, low=not self._pending_queries)
 
+    # ---- Readings and pauses
+
+    async def _take_readings(self) -> None:
+        """Read the host's usage and save the backlog, both in threads, since a file system may not answer."""
+        await self._started.wait()
+        host_sampler = HostSampler(self._data_dir)
+        file_system_sampler = await asyncio.to_thread(FileSystemSampler, self._data_dir)
+
+        def read() -> HostReading:
+            return HostReading(self._clock.wall(), host_sampler.read(), file_system_sampler.read())
+
+        saved_at = self._clock.boot()
+        while True:
+            await asyncio.sleep(HOST_READING_INTERVAL_SECONDS)
+            try:
+                self.observe(await asyncio.to_thread(read))
+            except OSError as error:
+                log.warning("cannot read the host's resource usage: %s", error)
+            if self._clock.boot() - saved_at >= _BACKLOG_SAVE_INTERVAL_SECONDS:
+                saved_at = self._clock.boot()
+                await asyncio.to_thread(save_backlog, self._data_dir, tuple(self._backlog.observations))
+
+    def _send_observations(self) -> None:
+        # After its reply to a request to pause, the analyst must get nothing that the backlog would repeat.
+        if self._is_connected and self._pause_request_id is None:
+            observations = self._backlog.take_unsent()
+            if observations.items:
+                self._enqueue(encode_frame(observations))
+
+    def _keep_running(self) -> None:
+        """Run the analyst for at least `LINGER_SECONDS`."""
+        self.start()
+        self._needed_until = self._clock.boot() + LINGER_SECONDS
+        self._should_run.set()
+        self._withdraw_pause_request()
+
+    def _withdraw_pause_request(self) -> None:
+        if self._pause_request_id is not None:
+            self._pause_request_id = None
+            self._send_observations()
+
+    def _check_reading(self, reading: HostReading) -> None:
+        """During a pause, either bring the report up to date with a reading, or run the analyst."""
+        if self._pause is None or self.is_running:
+            return
+        values = reading.by_metric()
+        expectations = []
+        for expectation in self._pause.expectations:
+            value = values.get(expectation.insight.metric)
+            expectations.append(expectation if value is None else expectation.with_reading(Reading(reading.at, value)))
+        self._pause = replace(self._pause, expectations=tuple(expectations))
+        self._reported_at = self._clock.boot()
+        is_over = self._clock.boot() - self._paused_at >= self._pause.seconds
+        if is_over or any(needs_assessment(expectation, reading.at) for expectation in expectations):
+            self._should_run.set()
+            return
+        self._report = replace(
+            self._report,
+            insights=tuple(carried_forward(expectation, reading.at) for expectation in expectations),
+            components={
+                expectation.insight.metric: latest_components(expectation, reading.at) for expectation in expectations
+            },
+        )
+
+    def _request_pause_if_unused(self) -> None:
+        is_in_use = self._pending_queries or self._pending_deliveries or self._clock.boot() < self._needed_until
+        if not is_in_use and self._pause_request_id is None:
+            self._last_query_number += 1
+            self._pause_request_id = self._last_query_number
+            self._enqueue(encode_frame(PauseRequest(self._pause_request_id)))
+
+    def _on_pause_reply(self, reply: PauseReply) -> None:
+        if reply.query_id != self._pause_request_id:
+            return  # The analyst has been needed since the request.
+        self._pause_request_id = None
+        if reply.pause is None:
+            self._send_observations()
+            return
+        self._stop_process()
+        self._is_connected = False
+        self._queue.clear()
+        self._pause = reply.pause
+        self._paused_at = self._clock.boot()
+        self._backlog.discard_saved(reply.pause.saved_observations)
+        for observation in self._backlog.observations:
+            if isinstance(observation, HostReading):
+                self._check_reading(observation)
+
     # ---- Lifecycle
+
+    async def run(self) -> None:
+        """Take readings once started, and run the analyst whenever it is needed, until cancelled."""
+        try:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(super().run())
+                group.create_task(self._take_readings())
+        finally:
+            if self.is_started:
+                await asyncio.to_thread(save_backlog, self._data_dir, tuple(self._backlog.observations))
+
+    async def _write_loop(self, sock: socket.socket) -> None:
+        await asyncio.get_running_loop().sock_sendall(sock, encode_frame(self._connect()))
+        await super()._write_loop(sock)
+
+    def _connect(self) -> Start:
+        """Return the first message for a new process. A state is used only once, since it may cause a crash."""
+        state = self._pause.state if self._pause else None
+        self._pause = None
+        self._is_connected = True
+        return Start(self._backlog.take_all(), state)
 
     def _timeouts(self) -> tuple[int, float]:
         """Return how many seconds the analyst may stay silent, and how many it may take to exit."""
@@ -219,6 +394,12 @@ class AnalystProcess(ChildProcess):
             self._reported_at = self._clock.boot()
             self._progress = None
             self._is_restoring = message.is_restoring
+            self._backlog.discard_saved(message.saved_observations)
+            if message.can_pause and self._is_connected:
+                self._request_pause_if_unused()
+            return
+        if isinstance(message, PauseReply):
+            self._on_pause_reply(message)
             return
         if isinstance(message, ObjectiveReport):
             if message.analysis is None:
@@ -240,6 +421,8 @@ class AnalystProcess(ChildProcess):
         self._report = AnalystReport(insights=warnings, is_stuck=self._report.is_stuck)
         self._progress = None
         self._is_restoring = True
+        self._is_connected = False
+        self._pause_request_id = None
         self.objectives = {}
         for future in [*self._pending_queries.values(), *self._pending_deliveries.values()]:
             if not future.done():

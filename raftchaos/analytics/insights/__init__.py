@@ -7,5 +7,7 @@
 - `assessment` decides from all three whether a metric is or will be beyond a limit.
 - `time_to_limit` adds the time to a limit that is hours or days away.
 - `wording` turns that decision into a summary and a recommendation.
+- `expectation` checks new readings against an insight without numpy, and keeps it current while they agree.
+- `model_expectation` derives the input of that check from a model.
 - `tracker` chooses the proxies and endpoints to assess, keeps the current insights, and checks the past ones.
 """

@@ -14,15 +14,17 @@ from raftchaos.analytics.forecasts.results import predict_metric
 from raftchaos.analytics.insights.thresholds import Baseline
 from raftchaos.analytics.results.analyst_report import LatestComponents
 from raftchaos.analytics.results.metric_descriptor import MetricDescriptor
-from raftchaos.analytics.results.views import Forecast
+from raftchaos.analytics.results.views import HORIZON_SECONDS, Forecast
 from raftchaos.analytics.series import Series
 from raftchaos.common.errors import RaftchaosError, UsageError
 
-HORIZON_SECONDS: Final = 1800
-"""The short forecast of an insight looks this far ahead, but no further than its history reaches back."""
 _LATEST_STEPS: Final = 288  # A day of five-minute steps. The model itself follows a rise that has lasted longer.
 _RANGE_QUANTILES: Final = (0.005, 0.995)
 _DEFAULT_LIFETIME_SECONDS: Final = 600.0
+MAX_LIFETIME_SECONDS: Final = 3600.0
+"""A model of the host is replaced after this time, even if all readings have agreed with it."""
+LIFETIME_PER_HISTORY: Final = 2.0
+"""A model is used for at most this many times as long as its history."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -87,7 +89,7 @@ def fit_all(subjects: Sequence[Subject]) -> dict[str, MetricModel | RaftchaosErr
 def _fit(subject: Subject) -> MetricModel:
     series = subject.series
     horizon_seconds = min(HORIZON_SECONDS, len(series) * series.step)
-    forecast_seconds = horizon_seconds + min(subject.lifetime_seconds, len(series) * series.step)
+    forecast_seconds = horizon_seconds + min(subject.lifetime_seconds, LIFETIME_PER_HISTORY * len(series) * series.step)
     fit = fit_long_range(series)
     earlier = series.between(0, series.end - min(DAY, len(series) * series.step / 2))
     lowest, highest = np.quantile(earlier.readings, _RANGE_QUANTILES).tolist()

@@ -9,6 +9,7 @@ each metric again with its latest readings.
 
 from __future__ import annotations
 
+import dataclasses
 import functools
 import math
 from collections import deque
@@ -22,7 +23,7 @@ from raftchaos.analytics.analyses import MIN_FORECAST_READINGS, MIN_FORECAST_STE
 from raftchaos.analytics.forecasts.preparation import MIN_READINGS
 from raftchaos.analytics.history import History
 from raftchaos.analytics.insights.assessment import assess, has_left_interval, worst_first
-from raftchaos.analytics.insights.metric_model import MetricModel, Subject
+from raftchaos.analytics.insights.metric_model import MAX_LIFETIME_SECONDS, MetricModel, Subject
 from raftchaos.analytics.insights.thresholds import CURRENT_READINGS, current_value, find_baseline
 from raftchaos.analytics.insights.transitions import SHORT_STEP, ShortWindow
 from raftchaos.analytics.recording.buckets import GAUGE_ARCHIVE
@@ -205,6 +206,11 @@ class InsightTracker:
                 components[metric] = model.components_at(time, float(latest.readings[-1]))
         return components
 
+    @property
+    def models(self) -> Mapping[str, MetricModel]:
+        """The latest model of each metric."""
+        return self._models
+
     def trends_per_hour(self) -> dict[str, float]:
         """Return the drift of each metric's forecast."""
         return {metric: 3600 * model.long_range.drift_per_second for metric, model in self._models.items()}
@@ -257,7 +263,7 @@ class InsightTracker:
             baseline = find_baseline(describe(metric), whole, None).tolerating(objective_of_proxy)
         else:
             baseline = find_baseline(describe(metric), whole, self._objectives.get(metric, objective_of_proxy))
-        return Subject(
+        subject = Subject(
             descriptor=describe(metric),
             series=series,
             baseline=baseline,
@@ -265,6 +271,7 @@ class InsightTracker:
             endpoints=tuple(endpoints),
             now=history.recording.complete_until(MIN_FORECAST_STEP),
         )
+        return dataclasses.replace(subject, lifetime_seconds=MAX_LIFETIME_SECONDS) if _is_resource(metric) else subject
 
     def _suspect_endpoints(self, history: History, metric: str) -> list[str]:
         """Return the endpoints that have moved furthest toward a limit of theirs, worst first.

@@ -9,9 +9,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftchaos.analytics.insights.metric_model import HORIZON_SECONDS
 from raftchaos.analytics.results.recorded_metrics import endpoint_of, format_quantity, mountpoint_of
-from raftchaos.analytics.results.views import Crossing, Insight, InsightStatus, Limit
+from raftchaos.analytics.results.views import HORIZON_SECONDS, Crossing, Insight, InsightStatus, Limit
 from raftchaos.analytics.spec.objective import ObjectiveKind
 
 _HEADLINES: Final = {

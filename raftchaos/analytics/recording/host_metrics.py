@@ -3,11 +3,24 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import psutil
 
 _FILE_NR_PATH: Final = Path("/proc/sys/fs/file-nr")
+
+
+class _CpuSeconds(NamedTuple):
+    busy: float
+    idle: float
+
+
+def _cpu_seconds() -> _CpuSeconds:
+    """Return the time that all processors have spent since the host booted; see proc_stat(5)."""
+    seconds = psutil.cpu_times()._asdict()
+    idle = seconds["idle"] + seconds.get("iowait", 0.0)
+    counted_twice = seconds.get("guest", 0.0) + seconds.get("guest_nice", 0.0)
+    return _CpuSeconds(busy=sum(seconds.values()) - counted_twice - idle, idle=idle)
 
 
 class HostSampler:
@@ -20,8 +33,8 @@ class HostSampler:
     def __init__(self, folder: Path) -> None:
         self._folder = folder
         self._process = psutil.Process()
-        # psutil measures CPU usage between two calls. This first call only starts the measurement.
-        psutil.cpu_percent(interval=None)
+        # `psutil.cpu_percent` would share its previous measurement with the other samplers of a thread.
+        self._cpu_seconds = _cpu_seconds()
 
     def read(self) -> dict[str, float]:
         """Return the current measurements by name, as `ChaosAnalytics.record_reading` expects them.
@@ -29,11 +42,19 @@ class HostSampler:
         CPU usage is averaged over the time since the previous call.
         """
         return {
-            "cpu_percent": psutil.cpu_percent(interval=None),
+            "cpu_percent": self._cpu_percent(),
             "memory_percent": psutil.virtual_memory().percent,
             "disk_percent": psutil.disk_usage(str(self._folder)).percent,
             "open_files": float(self._open_files()),
         }
+
+    def _cpu_percent(self) -> float:
+        previous = self._cpu_seconds
+        self._cpu_seconds = _cpu_seconds()
+        # The kernel's counters can go backward.
+        busy = max(0.0, self._cpu_seconds.busy - previous.busy)
+        idle = max(0.0, self._cpu_seconds.idle - previous.idle)
+        return round(100 * busy / (busy + idle), 1) if busy else 0.0
 
     def _open_files(self) -> int:
         try:

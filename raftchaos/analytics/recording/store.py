@@ -79,7 +79,7 @@ class ChaosAnalytics:
         self._columns = Columns(self._move_column)
         self._endpoints = self._columns.dimensions["endpoint"].names
         self._proxies = self._columns.dimensions["proxy"].names
-        self._directory = ProxyDirectory()
+        self.proxy_directory = ProxyDirectory()
         self._busiest = BusiestEndpoints(limits.MAX_EVENT_ENDPOINTS + 1, self._update_histogram_owners, self._present)
         self._rings = [Ring(resolution, self._columns.count) for resolution in RESOLUTIONS]
         self._gauges = GaugeRows()
@@ -166,7 +166,7 @@ class ChaosAnalytics:
         if traffic.step > 1:
             self.seconds_known_since = max(self.seconds_known_since, traffic.at + traffic.step)
         if traffic.endpoints_by_proxy is not None:
-            self._directory.update(traffic.at, traffic.endpoints_by_proxy)
+            self.proxy_directory.update(traffic.at, traffic.endpoints_by_proxy)
             if not self._is_in_future(traffic.at):
                 self._uptime.advance_watermark(traffic.at, traffic.at + traffic.step)
         self.dropped["unsampled"] += traffic.unsampled
@@ -300,6 +300,11 @@ class ChaosAnalytics:
         self._count_pending()
         self._uptime.end(self._present())
 
+    def resume(self, proxy_directory: ProxyDirectory) -> None:
+        """Continue a recording that was just restored without a gap, since all data of the meantime will follow."""
+        self.proxy_directory = proxy_directory
+        self._uptime.reopen()
+
     # ---- Snapshots and state
 
     def snapshot(self) -> dict[str, Any]:
@@ -366,6 +371,12 @@ class ChaosAnalytics:
         self._count_pending()
         return self._uptime.oldest if self._uptime.newest else self._present()
 
+    @property
+    def end_time(self) -> float:
+        """The latest recorded timestamp in seconds since the epoch, or 0 if the recording is empty."""
+        self._count_pending()
+        return self._uptime.newest
+
     def finest_step(self, start: float) -> int:
         """Return the step of the finest resolution that stores the time `start`, or did so a minute ago."""
         age = self.present - start - _RETENTION_TOLERANCE_SECONDS
@@ -384,7 +395,7 @@ class ChaosAnalytics:
         Those beyond `limits.MAX_EVENT_PROXIES` are recorded together, and are listed as `other`.
         """
         self._count_pending()
-        names = [name for name in self._proxies.names[1:] if not self._directory.is_removed(name)]
+        names = [name for name in self._proxies.names[1:] if not self.proxy_directory.is_removed(name)]
         other_seen_at = self._proxies.last_event_times[0]
         if other_seen_at and self._present() - other_seen_at < limits.EVENT_NAME_IDLE_TIMEOUT:
             names.append(OTHER)
@@ -401,7 +412,7 @@ class ChaosAnalytics:
     def proxy_of(self, endpoint: str) -> str | None:
         """Return the proxy under which an endpoint's traffic was last recorded, or None if that is unknown."""
         self._count_pending()
-        proxy = self._directory.proxy_of(endpoint)
+        proxy = self.proxy_directory.proxy_of(endpoint)
         return OTHER if proxy is not None and not self._proxies.find(proxy) else proxy
 
     # ---- Internals
@@ -456,7 +467,7 @@ class ChaosAnalytics:
             self._count_batch(Batch.from_events(pending))
 
     def _count_batch(self, batch: Batch) -> None:
-        self._directory.assign(batch.distinct_pairs("endpoint", "proxy"))
+        self.proxy_directory.assign(batch.distinct_pairs("endpoint", "proxy"))
         for increment in batch_increments(batch, self._columns, self._busiest):
             self._apply_increment(increment, increment.at)
         self._columns.replace_idle_names(self._uptime.newest)

@@ -90,6 +90,10 @@ class Uptime:
         self._is_open = False
         self._watermark = None
 
+    def reopen(self) -> None:
+        """Let the latest span grow again, because nothing has been missed since it was closed."""
+        self._is_open = bool(self._spans)
+
     def covers(self, starts: Ints, step: int, present: float) -> npt.NDArray[np.bool_]:
         """Return a mask of the intervals that were recorded at least in part.
 

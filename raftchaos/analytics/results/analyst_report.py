@@ -52,8 +52,6 @@ class AnalystReport(Record, frozen=True, tag=True):
     """The most severe incidents that no fault explains, each as (start time, description)."""
     latencies: dict[str, ProxyLatency] = field(default_factory=dict)
     """The usual latency and the slowdown of each proxy."""
-    disk_percents: dict[str, float] = field(default_factory=dict)
-    """The usage of each file system that could be read, by its mount point."""
     predictions: int = 0
     """The number of insights generated since the analyst started."""
     forecast_error: float = math.nan
@@ -79,3 +77,7 @@ class AnalystReport(Record, frozen=True, tag=True):
     """The number of traffic events that were dropped instead of recorded, by reason."""
     detection_delays: list[int] = field(default_factory=list)
     """A packed `LogHistogram` of the delays, in milliseconds, from the start of a fault to the resulting incident."""
+    saved_observations: int = 0
+    """The readings and events whose numbers are below this are in the saved recording."""
+    can_pause: bool = False
+    """Whether the analyst has nothing to do for at least a minute, unless it gets a query or unexpected readings."""

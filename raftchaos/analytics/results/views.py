@@ -18,6 +18,8 @@ from raftchaos.common.schema.api_body import ApiObject, ApiResponse
 
 MONTH_SECONDS: Final = 2_629_746
 """The average length of a month, which is the step of monthly readings."""
+HORIZON_SECONDS: Final = 1800
+"""The short forecast of an insight looks this far ahead, but no further than its history reaches back."""
 IMMINENT_SECONDS: Final = 3600
 """Only a warning about this much of the future is a reason not to start an experiment."""
 

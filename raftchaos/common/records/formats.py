@@ -136,6 +136,8 @@ TASK_REPORT: Final = Format(
 )
 RECORDING: Final = Format("recording", 3, "start a new recording", header_checksum_since=2)
 """The metrics that this peer has recorded."""
+READINGS: Final = Format("readings", 1, "delete the file, which loses up to an hour of this host's readings")
+"""The host's readings and the cluster's events that are not in the recording yet."""
 WARNINGS: Final = Format("warnings", 1, "delete the file; the peer computes its warnings again")
 """The current warnings of this peer's analyst, as insights in the JSON of the API."""
 UNDO_JOURNAL: Final = Format("undo", 1, "revert its faults with that build and then move the file away")

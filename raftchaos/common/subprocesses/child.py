@@ -54,6 +54,8 @@ class ChildProcess(ABC):
         self._should_run = asyncio.Event()
         self._has_responded = False
         self._silent_seconds = 0
+        self._writer: asyncio.Task[None] | None = None
+        self._was_stopped = False
         self.pid: int | None = None
         """The id of the current process, or None if none is running."""
         self.dropped = 0
@@ -67,11 +69,12 @@ class ChildProcess(ABC):
             await self._should_run.wait()
             try:
                 self._has_responded = False
+                self._was_stopped = False
                 reason = await self._run_process()
             except OSError as error:
                 reason = str(error)
             self.pid = None
-            if not self._should_run.is_set():
+            if self._was_stopped or not self._should_run.is_set():
                 continue
             log.warning("the %s process is gone, starting another: %s", self._name, reason)
             self.restarts += 1
@@ -115,6 +118,13 @@ class ChildProcess(ABC):
         self._queue.append(data)
         self._has_messages.set()
 
+    def _stop_process(self) -> None:
+        """Stop the running process at once. Later messages wait for the next one, which is not counted as a restart."""
+        self._should_run.clear()
+        self._was_stopped = True
+        if self._writer is not None:
+            self._writer.cancel()
+
     async def _run_process(self) -> str:
         """Run one process until it ends, and return the reason why it ended. Cancellation stops the process."""
         parent_end, child_end = socket.socketpair()
@@ -143,10 +153,8 @@ class ChildProcess(ABC):
     async def _communicate(self, sock: socket.socket) -> str:
         """Run the reader, the writer and the silence check until one of them ends, and return why it ended."""
         loop = asyncio.get_running_loop()
-        tasks = [
-            loop.create_task(coroutine)
-            for coroutine in (self._read_loop(sock), self._write_loop(sock), self._watch_silence())
-        ]
+        self._writer = loop.create_task(self._write_loop(sock))
+        tasks = [loop.create_task(self._read_loop(sock)), self._writer, loop.create_task(self._watch_silence())]
         try:
             await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         finally:

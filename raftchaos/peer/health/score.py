@@ -147,7 +147,7 @@ class NodeHealth:
         means = {}
         if samples := [sample for sample in self._recent_utilizations if sample]:
             means = {metric: sum(sample[metric] for sample in samples) / len(samples) for metric in _RESOURCES}
-        disk_percents = self._analyst.report.disk_percents
+        disk_percents = self._analyst.disk_percents
         return means | {with_mountpoint(path): percent / FULL_PERCENT for path, percent in disk_percents.items()}
 
     def _read_utilization(self) -> dict[str, float]:

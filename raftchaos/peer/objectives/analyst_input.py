@@ -68,6 +68,7 @@ class AnalystInput:
             await self._analyst.deliver(ObjectivesUpdate(objectives))
             self._sent_objectives = objectives
         if not objectives:
+            self._sent_faults = None  # An analyst without objectives may pause, and then forgets the faults.
             return
         state = self._peer.state
         if state is not self._state_of_faults:

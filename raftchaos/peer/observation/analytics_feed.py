@@ -32,8 +32,8 @@ _ENDED_STATUSES = frozenset(map(str, ENDED_RUN_STATUSES))
 class AnalyticsFeed:
     """Forwards this node's data to the analyst, without ever waiting for the analyst.
 
-    A test run's peer starts its analyst only on demand, as for the first traffic. Messages sent with `start=False` do
-    not start it, and stay queued until it runs.
+    A test run's peer starts its analyst only on demand, as for the first traffic. Until then, its faults and events
+    stay queued. Any other peer runs a paused analyst for traffic and for faults.
     """
 
     def __init__(self, analyst: AnalystProcess, health: NodeHealth, proxy: ProxyControl, node: str) -> None:
@@ -63,11 +63,13 @@ class AnalyticsFeed:
             await asyncio.sleep(BUCKET_INTERVAL)
             if (self._analyst.pid, self._analyst.dropped) != last_pid_and_drop_count:
                 last_pid_and_drop_count = self._analyst.pid, self._analyst.dropped
-                self._analyst.send(FaultUpdate(tuple(self._active_faults.values()), complete=True), start=False)
+                if self._analyst.pid is not None:
+                    self._analyst.send(FaultUpdate(tuple(self._active_faults.values()), complete=True), start=False)
             for bucket in self._proxy.take_buckets():
                 try:
-                    if self._analyst.is_started or _has_traffic(bucket):
-                        self._analyst.send(TrafficUpdate(bucket))
+                    has_traffic = _has_traffic(bucket)
+                    if has_traffic or self._analyst.is_running:
+                        self._analyst.send(TrafficUpdate(bucket), start=has_traffic)
                     self._health.on_bucket(bucket)
                     self.on_bucket(bucket)
                 except UsageError as error:
@@ -96,13 +98,14 @@ class AnalyticsFeed:
         if status == RunStatus.ACTIVE:
             fault = KnownFault(event.run, event.wall_ms / 1000, nodes=frozenset({self._node}))
             self._active_faults[event.run] = fault
-            self._analyst.send(FaultUpdate((fault,)), start=False)
+            self._analyst.send(FaultUpdate((fault,)), start=self._analyst.is_started)
         elif status in _ENDED_STATUSES and event.run in self._active_faults:
             self._end_fault(event.run, event.wall_ms / 1000)
         self._send_event(event, f"run_{status}")
 
     def _end_fault(self, run: str, ended_at: float) -> None:
-        self._analyst.send(FaultUpdate((replace(self._active_faults.pop(run), end=ended_at),)), start=False)
+        fault = replace(self._active_faults.pop(run), end=ended_at)
+        self._analyst.send(FaultUpdate((fault,)), start=self._analyst.is_started)
 
     def _end_missed_faults(self) -> None:
         """End the faults of runs that ended without this node seeing the event.
@@ -117,8 +120,7 @@ class AnalyticsFeed:
 
     def _send_event(self, event: Event, kind: str) -> None:
         is_failure = kind in ("run_failed", "run_revertFailed")
-        message = ClusterEvent(kind, event.wall_ms / 1000, event.node or self._node, is_failure)
-        self._analyst.send(message, start=False)
+        self._analyst.observe(ClusterEvent(kind, event.wall_ms / 1000, event.node or self._node, is_failure))
 
 
 def _has_traffic(bucket: bytes) -> bool:

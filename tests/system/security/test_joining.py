@@ -94,9 +94,10 @@ def test_the_founder_prints_at_its_terminal_only_how_others_join(cluster: Cluste
             environments = [child.environ() for child in second.children()]
         except psutil.NoSuchProcess:  # The peer inspects its machine with short-lived tools.
             return False
-        return len(environments) == 3 and all(JOIN_TOKEN_VARIABLE not in environment for environment in environments)
+        return len(environments) == 2 and all(JOIN_TOKEN_VARIABLE not in environment for environment in environments)
 
-    wait_until(children_lack_token, 10, "proxy, reaper and analyst run without the token")
+    assert second.cli("analytics", "insights").returncode == 0  # A query starts the analyst.
+    wait_until(children_lack_token, 10, "the reaper and the analyst run without the token")
     os.close(terminal)
 
 

@@ -130,7 +130,7 @@ async def test_a_silent_analyst_that_computes_is_kept_until_it_has_used_up_its_c
     """)
     monkeypatch.setattr(analyst, "_command", [sys.executable, "-c", slow_computation])
     started_at = asyncio.get_running_loop().time()
-    analyst.start()
+    analyst.request_report()
     await until(lambda: analyst.restarts, 60)
     assert asyncio.get_running_loop().time() - started_at > 5
 

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from raftchaos.analytics.analyst.protocol import HostReading
 from raftchaos.analytics.analyst.supervisor import AnalystProcess
 from raftchaos.analytics.health import MIN_HEALTHY_SCORE
 from raftchaos.analytics.results.analyst_report import AnalystReport, ProxyLatency
@@ -83,7 +84,8 @@ async def test_the_score_of_the_host_covers_all_file_systems_but_never_reaches_a
     clock = FakeClock()
     analyst = AnalystProcess(tmp_path, "n", clock)
     health = NodeHealth("n", tmp_path, clock=clock, analyst=analyst, reverting=list)
-    analyst._on_message(AnalystReport(disk_percents={"/var": 100.0}, max_unexpected_severity=0.0))
+    analyst._on_message(AnalystReport(max_unexpected_severity=0.0))
+    analyst.observe(HostReading(clock.wall(), {}, {"/var": 100.0}))
     clock.now += limits.HEALTH_SAMPLE_SECONDS
     health.tick()
     shown = health.score()
@@ -104,7 +106,7 @@ async def test_the_score_names_the_most_used_resource(
     health = NodeHealth("n", tmp_path, clock=clock, analyst=analyst, reverting=list)
     readings = {"cpu_percent": 90.0, "memory_percent": 40.0, "disk_percent": 10.0}
     monkeypatch.setattr(health._host_sampler, "read", lambda: readings)
-    analyst._on_message(AnalystReport(disk_percents={"/": 10.0, "/var": var_percent}))
+    analyst.observe(HostReading(clock.wall(), {}, {"/": 10.0, "/var": var_percent}))
     clock.now += limits.HEALTH_SAMPLE_SECONDS
     health.tick()
     shown = health.score()

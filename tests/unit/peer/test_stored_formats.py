@@ -91,6 +91,7 @@ def test_every_format_has_a_pinned_schema_and_is_checked_at_the_start() -> None:
         formats.BACKUP,
         formats.TASK_REPORT,
         formats.RECORDING,
+        formats.READINGS,
         formats.WARNINGS,
         formats.ADDRESS_BOOK,
     } == set(formats.DATA_DIRECTORY_FILES.values())

@@ -1,12 +1,13 @@
 """Make a peer's analyst run `SPEED` times as fast, so that an hour passes in a minute.
 
-With this folder first on the path, Python imports the module at the start of each process. It changes only the analyst:
-its clocks run faster, and the timestamps in messages from the main process are translated, so that one real second
-becomes one minute of the recording.
+With this folder first on the path, Python imports the module at the start of each process. In the analyst,
+the clocks run faster, and the timestamps in messages from the main process are translated, so that one real second
+becomes one minute of the recording. The main process takes readings more often, and runs the analyst from the start.
 """
 
 from __future__ import annotations
 
+import math
 import sys
 
 SPEED = 60.0
@@ -52,8 +53,8 @@ def accelerate() -> None:
                 return replace(message, bucket=stretched.encode())
             case protocol.FaultUpdate():
                 return replace(message, faults=tuple(map(translated_fault, message.faults)))
-            case protocol.ClusterEvent():
-                return replace(message, at=accelerated(message.at))
+            case protocol.Observations():
+                return replace(message, items=tuple(replace(item, at=accelerated(item.at)) for item in message.items))
             case protocol.Query():
                 return replace(message, deadline=boot + SPEED * (message.deadline - boot))
             case _:
@@ -85,8 +86,8 @@ def accelerate() -> None:
     # A bucket's real delay is unchanged, which amounts to minutes here.
     uptime.MAX_DELAY_SECONDS *= SPEED  # type: ignore[misc]
     loop.TICK_INTERVAL_SECONDS *= SPEED  # type: ignore[misc]
-    # Take a reading in each accelerated minute.
-    loop.HOST_SAMPLE_INTERVAL_SECONDS = SPEED / 3  # type: ignore[misc]
+    # The clock of a later process would start again from the real time.
+    service._MIN_PAUSE_SECONDS = math.inf  # type: ignore[misc]
     # Fitting the models takes as long as ever, and would otherwise keep a core busy for each peer.
     statistics_process.STALL_SECONDS *= SPEED  # type: ignore[misc]
     insight_updater.UPDATE_INTERVAL_SECONDS = 30 * SPEED  # type: ignore[misc]
@@ -96,5 +97,15 @@ def accelerate() -> None:
     service.SAVE_INTERVAL_SECONDS *= SPEED  # type: ignore[misc]
 
 
+def feed_faster() -> None:
+    """Take a reading in each accelerated minute, and start the analyst with the first."""
+    from raftchaos.analytics.analyst import supervisor
+
+    supervisor.HOST_READING_INTERVAL_SECONDS = 50 / SPEED  # type: ignore[attr-defined, misc]
+    supervisor._FIRST_FIT_SECONDS = 0.0  # type: ignore[misc]
+
+
 if "raftchaos.analytics.analyst" in sys.orig_argv:
     accelerate()
+elif "peer" in sys.orig_argv:
+    feed_faster()

@@ -1,0 +1,189 @@
+"""Checks the readings of a host against its forecasts while no analyst runs. This module does not import numpy.
+
+An *expectation* is an insight together with its forecast and its latest readings. While new readings agree with it,
+`carried_forward` keeps the insight current. Once `needs_assessment` is true, only the analyst can say what they mean.
+That check never raises or ends a warning itself, and is meant to be true before an assessment could do either.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+from statistics import fmean, median
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from raftchaos.analytics.insights.wording import with_wording
+from raftchaos.analytics.results.analyst_report import LatestComponents
+from raftchaos.analytics.results.recorded_metrics import FULL_PERCENT, value_bounds
+from raftchaos.analytics.results.views import IMMINENT_SECONDS, Insight, InsightStatus
+from raftchaos.common.records.record import Record
+
+MEMORY_SECONDS: Final = 5400
+"""An expectation keeps its readings for this long, which is how far back an assessment looks for a rise."""
+LATEST_SECONDS: Final = 600
+"""A rise is still going on if it shows within this time."""
+_MINUTE: Final = 60
+_LEVEL_MINUTES: Final = 5  # As in an assessment, the level is the median of this many minutes.
+_TOLERATED_HEADROOM: Final = 0.1
+"""A level may leave its interval by this share of its distance to the limit. A calm disk's interval has no width."""
+_MIN_TOLERANCE_PERCENT: Final = 0.5
+_FILLED_HEADROOM: Final = 0.2
+"""A rise by this share of the headroom needs watching. It is continued three times as far, so 0.25 can be a warning."""
+_STILL_FILLING_HEADROOM: Final = 0.01  # A rise that can cause a warning is at least twice as fast.
+_CPU_BREACH_SECONDS: Final = 100  # An assessment announces a breach of the CPU's limit after two minutes.
+_RECOVERY_SECONDS: Final = 30
+
+
+class Reading(NamedTuple):
+    """A value of a metric at a time in seconds since the epoch."""
+
+    at: float
+    value: float
+
+
+class ExpectedValue(NamedTuple):
+    """The forecast from the time `at` on, with its 95 % prediction interval and the part that is due to seasons."""
+
+    at: float
+    value: float
+    low: float
+    high: float
+    seasonal: float
+
+
+class Expectation(Record, frozen=True, kw_only=True):
+    """What the last assessment of a metric expects of its next readings."""
+
+    insight: Insight
+    forecast: tuple[ExpectedValue, ...]
+    """At least one step, from the time of the assessment on."""
+    readings: tuple[Reading, ...]
+    """The readings of the last `MEMORY_SECONDS`, oldest first. A metric of traffic has none, since there is none."""
+    trend: float
+    """The trend component of the model."""
+
+    def with_reading(self, reading: Reading) -> Expectation:
+        """Return the expectation with a new reading, and without those that have become too old."""
+        kept = [earlier for earlier in self.readings if 0 < reading.at - earlier.at <= MEMORY_SECONDS]
+        return replace(self, readings=(*kept, reading))
+
+
+def needs_assessment(expectation: Expectation, now: float) -> bool:
+    """Return whether the readings up to `now`, in seconds since the epoch, may change an insight's status."""
+    insight = expectation.insight
+    if insight.resource is None or insight.limit is None:
+        return False
+    if not _values_since(expectation.readings, now - _MINUTE) or now < insight.made_at:
+        return True  # The resource does not answer, or the clock has been set.
+    return (
+        _has_crossed_limit(expectation, now)
+        or is_filling(expectation, now)
+        or has_left_forecast(expectation, expectation.forecast, now)
+    )
+
+
+def has_left_forecast(expectation: Expectation, forecast: Sequence[ExpectedValue], now: float) -> bool:
+    """Return whether all of the last five minutes were above, or all below, a forecast by an amount that matters."""
+    means = _minute_means(expectation.readings, now)
+    limit = expectation.insight.limit
+    if not means or limit is None:
+        return False
+    expected = _expected_at(forecast, now)
+    tolerance = max(_MIN_TOLERANCE_PERCENT, _TOLERATED_HEADROOM * abs(limit.excess(expected.value)))
+    return min(means) > expected.high + tolerance or max(means) < expected.low - tolerance
+
+
+def is_filling(expectation: Expectation, now: float) -> bool:
+    """Return whether a disk or the memory has used up much of its headroom lately, and has not stopped."""
+    insight = expectation.insight
+    latest_values = _values_since(expectation.readings, now - LATEST_SECONDS)
+    if insight.resource not in ("disk", "memory") or insight.limit is None or not latest_values:
+        return False
+    newest = latest_values[-1]
+    lowest = min(reading.value for reading in expectation.readings)
+    ceiling = insight.limit.value if lowest < insight.limit.value else FULL_PERCENT
+    headroom = ceiling - lowest
+    has_come_far = newest - lowest > _FILLED_HEADROOM * headroom
+    return has_come_far and newest - min(latest_values) > _STILL_FILLING_HEADROOM * headroom
+
+
+def seconds_valid(insight: Insight, now: float) -> float | None:
+    """Return for how long an insight holds if its forecast comes true, or None if time alone does not change it."""
+    if insight.is_sudden or (insight.status is InsightStatus.APPROACHING and insight.is_imminent):
+        return 0.0
+    if insight.crossing is None or insight.crossing.expected is None:
+        return None
+    notice = IMMINENT_SECONDS if insight.status is InsightStatus.APPROACHING else 0.0
+    return max(0.0, insight.crossing.expected - notice - now)
+
+
+def carried_forward(expectation: Expectation, now: float) -> Insight:
+    """Return the insight as of `now`, with the present level and the forecast for as far ahead as before."""
+    insight = expectation.insight
+    elapsed = now - insight.made_at
+    means = _minute_means(expectation.readings, now)
+    current = median(means) if means else insight.current
+    expected = _expected_at(expectation.forecast, now)
+    offset = 0.0 if expected.low <= current <= expected.high else current - expected.value
+    due = _expected_at(expectation.forecast, insight.due_at + elapsed)
+    lowest, highest = value_bounds(insight.metric)
+    predicted, low, high = (min(highest, max(lowest, value + offset)) for value in (due.value, due.low, due.high))
+    lookahead_seconds = insight.lookahead_seconds
+    if lookahead_seconds > insight.horizon_seconds:  # The end of a long-range forecast does not move.
+        lookahead_seconds = max(insight.horizon_seconds, lookahead_seconds - elapsed)
+    long_range = insight.long_range
+    if long_range is not None and long_range.at <= insight.due_at + elapsed:
+        long_range = None
+    return with_wording(
+        replace(
+            insight,
+            made_at=now,
+            due_at=insight.due_at + elapsed,
+            current=current,
+            predicted=predicted,
+            low=low,
+            high=high,
+            lookahead_seconds=lookahead_seconds,
+            long_range=long_range,
+        )
+    )
+
+
+def latest_components(expectation: Expectation, now: float) -> LatestComponents:
+    """Split the newest reading into trend, seasons and remainder."""
+    observed = expectation.readings[-1].value if expectation.readings else expectation.insight.current
+    seasonal = _expected_at(expectation.forecast, now).seasonal
+    return LatestComponents(observed, expectation.trend, seasonal, observed - expectation.trend - seasonal)
+
+
+def _has_crossed_limit(expectation: Expectation, now: float) -> bool:
+    """Return whether the newest readings, or their level, are on the other side of the limit than the insight says."""
+    insight = expectation.insight
+    readings = expectation.readings
+    if insight.is_beyond_limit(median(_minute_means(readings, now))) != insight.is_beyond_limit(insight.current):
+        return True
+    if insight.status is InsightStatus.BREACHED:
+        return not any(map(insight.is_beyond_limit, _values_since(readings, readings[-1].at - _RECOVERY_SECONDS)))
+    if insight.resource == "cpu":
+        return all(map(insight.is_beyond_limit, _values_since(readings, now - _CPU_BREACH_SECONDS)))
+    return insight.is_beyond_limit(readings[-1].value)
+
+
+def _values_since(readings: Sequence[Reading], start: float) -> list[float]:
+    return [reading.value for reading in readings if reading.at > start]
+
+
+def _minute_means(readings: Sequence[Reading], now: float) -> list[float]:
+    """Return the mean of each of the last five minutes that has a reading."""
+    values_by_age: defaultdict[float, list[float]] = defaultdict(list)
+    for reading in readings:
+        if reading.at > now - _LEVEL_MINUTES * _MINUTE:
+            values_by_age[max(0.0, now - reading.at) // _MINUTE].append(reading.value)
+    return [fmean(values) for values in values_by_age.values()]
+
+
+def _expected_at(forecast: Sequence[ExpectedValue], time: float) -> ExpectedValue:
+    """Return the step that contains a time, or else the nearest one."""
+    return next((expected for expected in reversed(forecast) if expected.at <= time), forecast[0])

@@ -1,0 +1,60 @@
+"""Derives an `Expectation`, which needs no numpy, from a model and the recording."""
+
+from __future__ import annotations
+
+import math
+from typing import Final
+
+import numpy as np
+
+from raftchaos.analytics.history import History
+from raftchaos.analytics.insights.expectation import LATEST_SECONDS, MEMORY_SECONDS, Expectation, ExpectedValue, Reading
+from raftchaos.analytics.insights.metric_model import MetricModel
+from raftchaos.analytics.insights.transitions import SHORT_STEP
+from raftchaos.analytics.results.views import Insight
+
+_MINUTE: Final = 60
+
+
+def expectation_of(insight: Insight, model: MetricModel, history: History) -> Expectation:
+    """Return what an insight that was made with `model` expects of the next readings."""
+    forecast = expected_values(model)
+    due = next((expected for expected in forecast if expected.at == insight.due_at), None)
+    if due is None or due.value != insight.predicted:
+        # The assessment has preferred the current regime to the model, of which only the seasons then apply.
+        seasonal_when_due = float(model.long_range.seasonal_at(np.array([insight.due_at]))[0])
+        forecast = [_with_season(insight, expected, seasonal_when_due) for expected in forecast]
+    return Expectation(
+        insight=insight,
+        forecast=tuple(forecast),
+        readings=tuple(recent_readings(history, insight.metric)) if insight.resource else (),
+        trend=model.trend,
+    )
+
+
+def expected_values(model: MetricModel) -> list[ExpectedValue]:
+    """Return the short forecast of a model."""
+    points = model.forecast.points
+    seasonal_parts = model.long_range.seasonal_at(np.array([point.at for point in points])).tolist()
+    return [
+        ExpectedValue(point.at, point.value, point.low95, point.high95, seasonal)
+        for point, seasonal in zip(points, seasonal_parts, strict=True)
+    ]
+
+
+def recent_readings(history: History, metric: str) -> list[Reading]:
+    """Return the readings of a gauge up to the newest: those of `LATEST_SECONDS` singly, and earlier ones by minute."""
+    present = history.recording.present
+    boundary = max(0.0, present - LATEST_SECONDS) // _MINUTE * _MINUTE
+    readings = []
+    for start, end, step in ((max(0.0, present - MEMORY_SECONDS), boundary, _MINUTE), (boundary, present, SHORT_STEP)):
+        series = history.recording.series(metric, start, end, step, excluded=history.excluded)
+        pairs = zip(series.times.tolist(), series.values.tolist(), strict=True)
+        readings += [Reading(at, value) for at, value in pairs if math.isfinite(value)]
+    return readings
+
+
+def _with_season(insight: Insight, expected: ExpectedValue, seasonal_when_due: float) -> ExpectedValue:
+    """Return the prediction of an insight, moved to the time and the season of `expected`."""
+    change = expected.seasonal - seasonal_when_due
+    return expected._replace(value=insight.predicted + change, low=insight.low + change, high=insight.high + change)
