@@ -60,7 +60,7 @@ class RestingCluster:
 
     def leader(self) -> psutil.Process:
         """Return the leader's main process."""
-        status = json.loads(self._ask(VOTERS[0], "status", "--json"))
+        status = json.loads(self._ask(VOTERS[0], "status", "--output", "json"))
         assert len(status["quorum"]["voters"]) == len(VOTERS), status["quorum"]
         return self._peers[status["leader"]]
 

@@ -222,6 +222,33 @@ MUTANTS = (
         "NODE_FAILURE_TIMEOUT: Final = LEASE_SECONDS * CLOCK_DRIFT_FACTOR",
     ),
     Mutant(
+        "the short failure timeout counts from the end of a rest",
+        "cluster.leases.leader_leases:LeaderLeases.update_resting",
+        "awake_since now",
+        LEASES,
+        "monitor.awake_since = 0.0",
+    ),
+    Mutant(
+        "a node that takes part in a task does not get the failure timeout of a resting one",
+        "cluster.leases.leader_leases:LeaderLeases._failure_deadline",
+        "awake_since",
+        LEASES,
+        "True",
+    ),
+    Mutant(
+        "a target of a task does not rest",
+        "cluster.leases.participants:participants",
+        "update targets",
+        f"{TRANSCRIPT}[a_resting_observer_wakes_for_a_task]",
+        "pass",
+    ),
+    Mutant(
+        "an observer answers again before it is promoted",
+        "cluster.consensus.raft.flow_control:FlowControl.update_followers",
+        "_prompt_followers match_index",
+        FLOW_CONTROL,
+    ),
+    Mutant(
         "lease rule 6: leader commands from earlier terms are rejected",
         "cluster.state_machine.apply.dispatch:apply",
         "LeaderCommand",

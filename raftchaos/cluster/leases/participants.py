@@ -11,9 +11,10 @@ from raftchaos.experiments.state.statuses import TaskStatus
 
 
 def participants(state: ClusterState) -> frozenset[str]:
-    """Return the names of the nodes that a task depends on, or whose faults may be active."""
+    """Return the names of the nodes that a task or an objective depends on, or whose faults may be active."""
     names = {run.node for run in state.runs.values() if run.live}
     names.update(record.run.node for record in state.unreverted_runs.values() if not record.is_node_removed)
+    names.update(objective.node for objective in state.objectives.values() if objective.node is not None)
     tasks = [task for task in state.tasks.values() if task.status is not TaskStatus.AWAITING_APPROVAL]
     for task in tasks:
         names.update(task.targets)
@@ -31,12 +32,12 @@ class ParticipantCache:
     """Computes `participants` again only if a part of the state that it depends on has changed."""
 
     def __init__(self) -> None:
-        self._inputs: tuple[object, ...] = (None, None, None, None)
+        self._inputs: tuple[object, ...] = (None,) * 5
         self._names = frozenset[str]()
 
     def of(self, state: ClusterState) -> frozenset[str]:
         """Return `participants(state)`."""
-        inputs = state.tasks, state.nodes, state.runs, state.unreverted_runs
+        inputs = state.tasks, state.nodes, state.runs, state.unreverted_runs, state.objectives
         if any(new is not old for new, old in zip(inputs, self._inputs, strict=True)):
             self._inputs = inputs
             self._names = participants(state)

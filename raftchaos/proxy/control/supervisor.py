@@ -156,8 +156,7 @@ class ProxySupervisor:
         """Stop supervising. If `shutdown` is true, end all processes; otherwise, leave them running for adoption."""
         self._is_dormant = False
         if (first_start := self._calls_in_flight.get("start")) is not None:
-            first_start.cancel()
-            await asyncio.gather(first_start, return_exceptions=True)
+            await asyncio.gather(first_start, return_exceptions=True)  # Its caller reports a failure.
         if self._task is not None:
             self._task.cancel()
             await asyncio.gather(self._task, return_exceptions=True)

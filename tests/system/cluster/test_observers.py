@@ -133,3 +133,29 @@ def test_an_observer_founds_no_cluster(cluster: Cluster) -> None:
     assert "Traceback" not in peer.output()
     peer.start(free_port(), OBSERVER)  # No peer listens there.
     assert peer.wait_exit() == 3, peer.output()
+
+
+def test_a_resting_observer_starts_its_proxy_process_on_first_use_and_wakes_for_a_task(
+    cluster: Cluster, shop: Shop
+) -> None:
+    shop.start(1)
+    observer = start_observer(cluster, "node-2")
+    cluster.wait_ready()
+
+    def has_proxy_process() -> bool:
+        return any("raftchaos.proxy" in child.cmdline() for child in observer.children())
+
+    def is_resting() -> bool:
+        return "raftchaos_lease_age_seconds NaN" in observer.get("/metrics")
+
+    wait_until(is_resting, 15, "it rests")
+    assert not has_proxy_process()
+    (proxy,) = shop.proxies("node-2")
+    observer.post("/api/v1/proxies", proxy, 30)
+    assert has_proxy_process()
+    wait_until(lambda: "web" in cluster["node-1"].get("/api/v1/nodes")["nodes"][1]["proxies"], 10, "it is registered")
+    task = cluster.submit(orchestration("parallel", [outage("one", 2)], {"names": ["node-2"]}))
+    shop.samplers["node-2"] = Sampler(shop.ports["node-2"], "/node-2")
+    assert cluster.wait_task(task, 30)["verdict"] == "observed"
+    assert "did not inject" not in observer.output()
+    wait_until(is_resting, 15, "it rests again")

@@ -211,6 +211,15 @@ async def test_unsent_requests_are_not_counted_against_the_service(service: Serv
     assert not service.requests
 
 
+async def test_a_load_waits_for_the_first_lease_of_a_node_that_was_resting(service: Service) -> None:
+    loop = asyncio.get_running_loop()
+    lease_arrives_at = loop.time() + 0.1
+    load = Load(url=f"http://{service.address}/", has_lease=lambda: loop.time() >= lease_arrives_at)
+    await until(lambda: load.results, 60.0)
+    await load.end()
+    assert SenderWithoutLease() not in load.generator.unsent_counts
+
+
 async def test_a_forbidden_address_does_not_hide_the_failure_of_another(monkeypatch: pytest.MonkeyPatch) -> None:
     hosts = ("169.254.169.254", "127.0.0.1")
     addresses = [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (host, 1)) for host in hosts]

@@ -10,6 +10,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+import psutil
 import pytest
 
 from raftchaos.common import limits
@@ -161,3 +162,39 @@ async def test_log_records_of_the_proxy_are_forwarded_to_the_main_process(
         record for record in caplog.records if "closing a control connection after an error" in record.message
     )
     assert (warning.levelname, getattr(warning, "component", "")) == ("WARNING", "proxy")
+
+
+async def test_the_first_proxies_start_one_process_and_lose_no_early_client(socket_path: Path) -> None:
+    process = ProxySupervisor(socket_path, SystemClock())
+    upstream = await asyncio.start_server(lambda reader, writer: (writer.write(b"hi"), writer.close())[1], "127.0.0.1")
+    upstream_address = f"127.0.0.1:{upstream.sockets[0].getsockname()[1]}"
+    with socket.create_server(("127.0.0.1", 0)) as first, socket.create_server(("127.0.0.1", 0)) as second:
+        await process.start(on_first_use=True)
+        try:
+            assert (await process.proxies(), await process.types_and_proxies(), await process.stats()) == ({}, {}, {})
+            await until(process.take_buckets)  # Health probes and assertions take their samples with each bucket.
+            assert (process.ready, process.pid) == (True, None)
+            reader, writer = await asyncio.open_connection(*first.getsockname())
+            await asyncio.gather(
+                *(
+                    process.add_proxy(ProxySpec(name, f"127.0.0.1:{sock.getsockname()[1]}", upstream_address), sock)
+                    for name, sock in (("first", first), ("second", second))
+                )
+            )
+            assert await reader.read() == b"hi"
+            writer.close()
+            assert (set(await process.proxies()), process.restarts) == ({"first", "second"}, 0)
+        finally:
+            await process.stop()
+            upstream.close()
+
+
+async def test_a_stop_ends_a_first_process_that_is_still_starting(socket_path: Path) -> None:
+    process = ProxySupervisor(socket_path, SystemClock())
+    await process.start(on_first_use=True)
+    starting = asyncio.create_task(process.ensure_started())
+    await until(lambda: process.pid)
+    child = psutil.Process(process.pid)
+    await process.stop()
+    await starting
+    assert not child.is_running()

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import random
 import socket
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -23,6 +25,7 @@ from raftchaos.common.records import wire
 from raftchaos.common.subprocesses.ports import free_port
 from tests.support.idle_time import new_idle_time_loop
 from tests.support.tls.cluster_certificates import CLUSTER, peer_files
+from tests.support.virtual_time import run_virtually
 from tests.support.waiting import until
 
 
@@ -139,3 +142,45 @@ def test_a_peer_connects_while_unknown_clients_flood_the_port(loop: object, secu
     }
     with asyncio.Runner(loop_factory=loop) as runner:  # type: ignore[arg-type]
         runner.run(_connect_among_intruders(contexts if secure else None))
+
+
+def dial_a_dead_host(*, is_observer: bool, seconds: float, then: Callable[[TcpNetwork], None]) -> list[float]:
+    """Return the times of the attempts to connect, during `seconds` and for one second after a call of `then`."""
+    times: list[float] = []
+
+    async def main() -> None:
+        loop = asyncio.get_running_loop()
+        started_at = loop.time()
+        network = network_of("b")
+
+        async def fail(name: str) -> None:
+            times.append(loop.time() - started_at)
+
+        network._connect = fail  # type: ignore[method-assign]
+        network._listener.is_observer = lambda name: is_observer and name == "a"  # type: ignore[method-assign]
+        network.add_peer("a", "127.0.0.1:9")
+        dialing = asyncio.create_task(network._stay_connected("a"))
+        await asyncio.sleep(seconds)
+        then(network)
+        await asyncio.sleep(1.0)
+        dialing.cancel()
+
+    run_virtually(main)
+    return times
+
+
+@pytest.mark.parametrize(("is_observer", "max_attempts"), [(True, 40), (False, 850)])
+def test_a_dead_host_is_dialed_ever_more_rarely(is_observer: bool, max_attempts: int) -> None:
+    times = dial_a_dead_host(is_observer=is_observer, seconds=3600, then=lambda network: None)
+    assert len(times) <= max_attempts
+    assert times[-1] > 3000
+
+
+def test_a_voter_is_dialed_often_during_a_short_outage() -> None:
+    times = dial_a_dead_host(is_observer=False, seconds=7, then=lambda network: None)
+    assert max(later - earlier for earlier, later in itertools.pairwise(times)) <= 0.61
+
+
+def test_a_new_address_is_dialed_at_once() -> None:
+    times = dial_a_dead_host(is_observer=True, seconds=3600, then=lambda network: network.add_peer("a", "127.0.0.2:9"))
+    assert times[-1] >= 3600

@@ -170,3 +170,38 @@ def test_a_follower_has_to_acknowledge_again_on_a_new_connection(make_cluster: M
     leader.node.on_connected("b")
     leader.receive("c", acknowledgment(1, 7))
     assert not leader.state.leader_ready
+
+
+def test_an_observer_with_the_whole_log_gets_few_heartbeats_and_keeps_its_leader(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster("ab", "x")
+    cluster.start("abx")
+    cluster.elect("a")
+    cluster.run(60)
+    cluster.traffic = []
+    assert not cluster.run(120, until=lambda: cluster["x"].state.leader is None)
+    assert 3 <= sum(recipient == "x" for _, recipient, _ in cluster.traffic) <= 5
+    cluster.write("w")
+    cluster.run_until(lambda: cluster["x"].applied, timeout=0.05)
+
+
+def test_an_observer_learns_at_once_that_its_leader_has_stepped_down(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster("ab", "x")
+    cluster.start("abx")
+    leader = cluster.elect("a")
+    cluster.run(60)
+    cluster.crash("b")
+    cluster.run_until(lambda: not leader.state.is_leader)
+    cluster.run_until(lambda: cluster["x"].state.leader is None, timeout=0.05)
+
+
+@pytest.mark.parametrize("is_alive", [True, False])
+def test_an_observer_has_to_answer_again_before_it_is_promoted(make_cluster: MakeCluster, is_alive: bool) -> None:
+    cluster = make_cluster("ab", "x")
+    cluster.start("abx")
+    leader = cluster.elect("a")
+    cluster.run(5)
+    if not is_alive:
+        cluster["x"].paused_until = cluster.time + 60
+    leader.node.peer_tracker.add_learner("x", leader.state.configuration.observers["x"])
+    cluster.run(0.05)
+    assert (leader.node.flow_control.match_index("x") == leader.commit_index) is is_alive

@@ -314,3 +314,50 @@ def test_a_removed_node_is_forgotten() -> None:
     leader.state = cluster()
     assert leader.due(200.0) == []
     assert leader.leases.silence_seconds(200.0) == {}
+
+
+# ---- Resting nodes
+
+
+def let_rest(leader: Leader, now: float, *, may_rest: bool = True, is_connected: bool = True) -> None:
+    leader.leases.update_resting(now, lambda name: may_rest, lambda name: is_connected)
+
+
+def test_a_resting_node_fails_after_the_longer_timeout() -> None:
+    leader = Leader()
+    let_rest(leader, 100.0)
+    leader.ping(103.0, is_resting=True)
+    assert leader.due(102.9 + limits.RESTING_FAILURE_TIMEOUT) == []
+    assert leader.due(103.1 + limits.RESTING_FAILURE_TIMEOUT) == [NodeFailed(TERM, "n1", 3)]
+
+
+@pytest.mark.parametrize("change", [{"may_rest": False}, {"is_connected": False}])
+def test_the_shorter_timeout_counts_from_the_end_of_a_rest(change: dict[str, bool]) -> None:
+    leader = Leader()
+    let_rest(leader, 100.0)
+    leader.ping(100.0, is_resting=True)
+    for now in (107.0, 109.0):
+        let_rest(leader, now, **change)
+    assert leader.due(106.9 + limits.NODE_FAILURE_TIMEOUT) == []
+    assert leader.due(107.1 + limits.NODE_FAILURE_TIMEOUT) == [NodeFailed(TERM, "n1", 3)]
+
+
+def test_a_task_does_not_postpone_the_failure_of_a_node_that_has_long_been_silent() -> None:
+    leader = Leader()
+    let_rest(leader, 100.0)
+    let_rest(leader, 119.0, may_rest=False)
+    assert leader.due(100.1 + limits.RESTING_FAILURE_TIMEOUT) == [NodeFailed(TERM, "n1", 3)]
+
+
+def test_a_new_leader_gives_a_resting_node_time_to_connect() -> None:
+    leader = Leader()
+    let_rest(leader, 100.0, is_connected=False)
+    assert leader.due(115.0) == []
+
+
+def test_pongs_that_were_lost_during_a_rest_do_not_cost_the_next_lease() -> None:
+    leader = Leader()
+    let_rest(leader, 100.0)
+    for now in (100.0, 105.0, 110.0):
+        leader.ping(now, is_resting=True, newest_pong=0)
+    assert leader.ping(114.0, newest_pong=0) is PingVerdict.WAITING

@@ -137,3 +137,11 @@ def test_applying_an_entry_late_reports_the_expiry() -> None:
     lease = NodeLease()
     renewed_at(lease, 100.0, 100.1)
     assert lease.on_applied(5, 110.0) == LeaseChange(expired_epoch=1)
+
+
+def test_the_pong_for_a_resting_node_gives_no_lease() -> None:
+    lease = NodeLease()
+    assert not lease.on_pong(lease.ping(10.0, is_resting=True), 0, 10.1).renewed
+    assert (lease.is_valid(10.1), lease.is_wanted, lease.confirmed_at) == (False, False, 10.0)
+    assert lease.on_pong(lease.ping(11.0), 0, 11.1).renewed
+    assert (lease.end, lease.is_wanted) == (11.0 + limits.LEASE_SECONDS, True)

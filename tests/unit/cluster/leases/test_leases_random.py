@@ -40,8 +40,8 @@ class LeaseFromPongArrival(NodeLease):
     """A faulty lease that starts when the pong arrives instead of when the ping was sent."""
 
     def on_pong(self, seq, commit_index, now):  # type: ignore[no-untyped-def]
-        if seq in self._ping_sent_at:
-            self._ping_sent_at[seq] = now
+        if seq in self._sent_pings:
+            self._sent_pings[seq] = self._sent_pings[seq]._replace(sent_at=now)
         return super().on_pong(seq, commit_index, now)
 
 
