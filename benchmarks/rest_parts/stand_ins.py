@@ -2,8 +2,8 @@
 
     python stand_ins.py COUNT ADDRESS TOKEN_FILE FOLDER
 
-Each has the real replica, registration, pings and state comparison, but no API, executor or child process. The program
-prints a line once all have registered. It is run by the Python of the measured installation, which may be 0.3.0.
+Each has the real replica and sends all messages of a resting peer, but has no API, executor or child process. The
+program prints a line once all have registered. The measured installation runs it, and may be 0.3.0.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from typing import Any
 import uvloop
 
 from raftchaos._version import VERSION
+from raftchaos.analytics.results.views import NodeWarnings
 from raftchaos.cluster.log_clock import LogClock
 from raftchaos.cluster.state_machine.commands import RegisterNode
 from raftchaos.cluster.state_machine.machine import ReplicatedState
@@ -27,7 +28,6 @@ from raftchaos.peer.agent.context import PeerContext
 from raftchaos.peer.agent.data_directory import DataDirectory
 from raftchaos.peer.agent.lease_renewer import LeaseRenewer
 from raftchaos.peer.agent.registration import Registration
-from raftchaos.peer.agent.state_comparison import StateComparison
 from raftchaos.peer.config import PeerSettings
 from raftchaos.peer.security.identity import PeerIdentity
 
@@ -57,13 +57,22 @@ async def add_observer(
     machine = ReplicatedState()
     log_clock = LogClock(clock, machine)
     replica = await joining.open_replica(settings, directory, machine, tls_identity, log_clock)
+    replica.nodes = lambda: machine.state.nodes
     peer = PeerContext(name, identity.incarnation, identity.directory_id, log=replica, machine=machine, clock=log_clock)
     command = RegisterNode(
         name, peer.incarnation, peer.directory, settings.raft_listen, settings.listen, version=VERSION
     )
     registration = Registration(peer, describe=lambda: command, clean=lambda: True)
     group.create_task(LeaseRenewer(peer, health=tuple).run())
-    group.create_task(StateComparison(peer).run())
+    if not IS_0_3_0:
+        from raftchaos.peer.agent.state_comparison import StateComparison
+        from raftchaos.peer.health.reports import HealthReports
+
+        report = NodeWarnings(
+            node=name, now_ms=0, warnings=(), is_analyst_down=False, health_score=100.0, fault_free_health_score=100.0
+        )
+        group.create_task(StateComparison(peer).run())
+        group.create_task(HealthReports(peer, lambda: report).run())
     await replica.start()
     await joining.wait_for_membership(settings, directory, replica, tls_identity)
     group.create_task(registration.run())

@@ -13,7 +13,14 @@ import psutil
 
 from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.faults.spec.safeguards import SELF_HARM
-from tests.support.processes.cluster_driver import Cluster, PeerProcess, command_line_of, orchestration, wait_until
+from tests.support.processes.cluster_driver import (
+    Cluster,
+    PeerProcess,
+    command_line_of,
+    free_port,
+    orchestration,
+    wait_until,
+)
 
 
 def kill_main(peer: PeerProcess) -> None:
@@ -45,6 +52,11 @@ PEER_FAILURES = [kill_main, stop_main, kill_all]
 
 HELPER_MODULES = ["raftchaos.proxy", "raftchaos.faults.reaper.main"]
 """The modules that the peer's helper processes run."""
+
+
+def idle_proxy(node: str) -> list[dict[str, str]]:
+    """Return the configuration of an unused proxy, without which a peer would have no proxy process."""
+    return [{"name": "idle", "listen": f"127.0.0.1:{free_port()}", "upstream": "127.0.0.1:9"}]
 
 
 def kill_helper(peer: PeerProcess, module: str) -> None:

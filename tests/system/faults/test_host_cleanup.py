@@ -22,6 +22,7 @@ from tests.support.processes.cluster_driver import Cluster, PeerProcess, command
 from tests.support.processes.peer_failures import (
     HELPER_MODULES,
     PEER_FAILURES,
+    idle_proxy,
     kill_helper,
     start_fault_task,
     unreverted_runs,
@@ -179,7 +180,7 @@ def test_whatever_is_killed_the_host_is_as_before(
 
 
 def test_faults_outlive_the_proxy_and_the_reaper_and_end_with_their_steps(cluster: Cluster, victims: Victims) -> None:
-    cluster.start(1)
+    cluster.start(1, idle_proxy)
     peer = cluster["node-1"]
     tasks = start_faults(cluster, victims, 45)
     for helper in HELPER_MODULES:

@@ -15,7 +15,7 @@ from raftchaos.common import limits
 from tests.support.host.disk_writer import DiskWriter
 from tests.support.host.network_namespaces import PORT, TwoHosts, missing_namespace_requirement
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, command_line_of, orchestration, wait_until
-from tests.support.processes.peer_failures import HELPER_MODULES, PEER_FAILURES, unreverted_runs
+from tests.support.processes.peer_failures import HELPER_MODULES, PEER_FAILURES, idle_proxy, unreverted_runs
 from tests.support.requirements import require
 
 pytestmark = pytest.mark.root
@@ -104,7 +104,7 @@ def test_whatever_is_killed_the_host_is_as_before(
 def test_faults_outlive_the_proxy_and_the_reaper_and_end_with_their_steps(
     cluster: Cluster, stage: KernelTargets
 ) -> None:
-    cluster.start(1)
+    cluster.start(1, idle_proxy)
     tasks = stage.start_faults(cluster, 25)
     victims = [child for child in cluster["node-1"].children() if {*HELPER_MODULES} & {*command_line_of(child)}]
     assert len(victims) == 2

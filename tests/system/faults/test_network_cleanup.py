@@ -14,6 +14,7 @@ from tests.support.processes.peer_failures import (
     HELPER_MODULES,
     PEER_FAILURES,
     end_all,
+    idle_proxy,
     kill_helper,
     start_fault_task,
     unreverted_runs,
@@ -105,7 +106,7 @@ def test_whatever_is_killed_the_host_is_as_before(
 
 
 def test_faults_outlive_the_proxy_and_the_reaper_and_end_with_their_steps(cluster: Cluster, wire: Wire) -> None:
-    cluster.start(1)
+    cluster.start(1, idle_proxy)
     tasks = start_faults(cluster, wire, 35)
     for helper in HELPER_MODULES:
         kill_helper(cluster["node-1"], helper)
