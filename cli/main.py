@@ -60,6 +60,7 @@ OTHER_COMMANDS: dict[str, str] = {
     "merge": "Combine the reports of the shards of a scan.",
     "exec": "Run a program whose connections go through the proxies of the peer.",
     "node": "List, show, drain, uncordon, promote and remove nodes; create a cluster from a survivor.",
+    "autopilot": "Show and configure how the leader replaces voters and removes failed nodes.",
     "reload": "Restart or upgrade a peer while its proxies keep relaying.",
     "objective": "Add, list, remove and apply the queries in PromQL that the peers forecast.",
     "schedule": "List, show, suspend, resume, trigger and remove scheduled experiments.",

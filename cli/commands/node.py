@@ -8,6 +8,7 @@ If a majority of the voters is lost, `force-new-cluster` creates a new cluster f
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -19,7 +20,7 @@ from raftchaos.cli.options import CommandGroup, client_options, output_option
 from raftchaos.cli.views.nodes import nodes_table
 from raftchaos.cli.views.output import escape, format_value, show, split_camel_case, table, to_builtins
 from raftchaos.cli.views.reverts import unconfirmed_exit_code, unconfirmed_parts
-from raftchaos.common.errors import Refused, UsageError
+from raftchaos.common.errors import NotFound, Refused, UsageError
 from raftchaos.common.system.files import absolute_path
 from raftchaos.experiments.results.unconfirmed import of_ended_runs
 from raftchaos.experiments.state.nodes import NodeStatus
@@ -224,7 +225,9 @@ def uncordon(name: str, peers: str, output: str) -> int:
 @NODE_ARGUMENT
 @client_options
 def promote(name: str, peers: str, output: str) -> None:
-    """Make the observer NAME a voter. Refused if there are already seven voters.
+    """Make the observer NAME a voter, even if it was started with --observer.
+
+    While the autopilot is on, this is refused if the cluster has all the voters that it wants.
 
     \b
     Example:
@@ -240,6 +243,7 @@ def remove(name: str, peers: str, output: str) -> int:
     """Remove the node NAME from the cluster. Refused while it is alive and has runs; drain it first.
 
     Its peer exits, which closes its proxies. Disable the peer's service afterward, or it is restarted in vain.
+    A node that the autopilot has already removed can no longer rejoin after this command.
 
     If the node has not confirmed the revert of a fault, it is removed, but the exit code is 6. The fault stays listed
     until `raftchaos fault dismiss`.
@@ -249,14 +253,17 @@ def remove(name: str, peers: str, output: str) -> int:
       raftchaos node remove node-2
     """
 
-    async def remove_node(client: Client) -> tuple[NodeView, NodeRemovalResponse]:
-        return await client.node(name), await client.remove_node(name)
+    async def remove_node(client: Client) -> tuple[NodeView | None, NodeRemovalResponse]:
+        node = None
+        with contextlib.suppress(NotFound):  # The autopilot may have removed it. Otherwise the next call says so.
+            node = await client.node(name)
+        return node, await client.remove_node(name)
 
     node, response = call_peer(peers, remove_node)
-    had_failed = node.status is NodeStatus.FAILED
+    had_failed = node is None or node.status is NodeStatus.FAILED
     exit_code = unconfirmed_exit_code(response.unconfirmed_faults)
     lines = [f"{escape(name)} is no longer a member of the cluster", *unconfirmed_parts(response.unconfirmed_faults)]
-    if node.recently_used_proxies and not had_failed:
+    if node is not None and node.recently_used_proxies and not had_failed:
         lines.append(
             f"its peer exits, and closes these proxies in use: {escape(', '.join(node.recently_used_proxies))}"
         )

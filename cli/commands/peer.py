@@ -81,8 +81,9 @@ from raftchaos.peer.config import DEFAULT_RAFT_LISTEN, LOG_FORMATS, LOG_LEVELS, 
     "--observer",
     is_flag=True,
     default=None,
-    help="Join as an observer, without a vote; the default when there are seven voters.",
+    help="Never become a voter automatically, and so never get the key of the cluster's CA.",
 )
+@click.option("--voters", metavar="3|5|7", type=int, help="The number of voters of a new cluster; default 3.")
 @click.option(
     "--token-file", metavar="FILE", type=click.Path(), help="File with the join token; default: RAFTCHAOS_JOIN_TOKEN."
 )
@@ -133,8 +134,8 @@ def command(
     SIGHUP reloads a peer that was started without a terminal, and stops one that was started in a terminal.
 
     The first peer creates a cluster; others join it. A peer that was a member before finds its cluster from its data
-    directory, and ignores --join and --observer. An observer runs steps and serves the API like any other peer;
-    `raftchaos node promote` makes it a voter.
+    directory. The leader chooses the voters (see `raftchaos autopilot`). The other peers are observers, which run steps
+    and serve the API all the same.
 
     Connections are encrypted, and each peer has a certificate. A joining peer presents a token to obtain its
     certificate. The OS user who runs a peer needs no token to call that peer from the same machine.

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from raftchaos.cli.completion import complete_node
 from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import client_options
+from raftchaos.cli.views.autopilot import autopilot_text, recent_change_lines
 from raftchaos.cli.views.nodes import nodes_summary
 from raftchaos.cli.views.objective_insights import objectives_text, unknown_lines
 from raftchaos.cli.views.output import escape, show, table, to_builtins
@@ -69,6 +70,7 @@ def command(strong: bool, wait: bool, node: str | None, peers: str, output: str)
     node_parts = nodes_summary(nodes, {warning.node for warning in status.warnings}, status.health_scores)
     if idle_nodes := [name for name in status.nodes_without_traffic if name in status.health_scores]:
         node_parts.append(f"The health of {escape(format_names(idle_nodes))} covers no requests through proxies.")
+    node_parts += recent_change_lines(status.autopilot, time.time() * 1000)
     show(output, {**to_builtins(status), "nodeList": nodes}, *status_parts(status), *node_parts)
     if wait and not status.ready:
         reasons = "; ".join(status.reasons)
@@ -116,6 +118,8 @@ def status_parts(status: ClusterStatus) -> list[Any]:
         rows.add_row("disk full", f"[red]{escape(full_peers)}[/]: {escape(full_disk_remedy(full_peers))}")
     if status.observers:
         rows.add_row("observers", str(len(status.observers)))
+    if (text := autopilot_text(status)) is not None:
+        rows.add_row("autopilot", text)
     rows.add_row("tasks", f"{status.tasks_unfinished} unfinished, {status.tasks_finished} finished")
     notification_counts = status.notifications
     if notification_counts.pending or notification_counts.dropped:

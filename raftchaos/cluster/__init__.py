@@ -7,6 +7,7 @@ reads that state and proposes the next commands.
 - `state_machine` defines the commands, their handlers, and the state.
 - `planning` turns a submitted experiment into a task, and decides what each task does next.
 - `leases` ensures that a peer's faults are reverted before the cluster declares that peer failed.
+- `autopilot` decides which members vote, and which failed nodes are removed.
 - `reverts` decides whether faults may be called reverted.
 - `restore` turns a backup into the initial state of a new cluster.
 - `task_records` defines what each node has observed during a task.
@@ -15,6 +16,6 @@ reads that state and proposes the next commands.
 - `no_quorum` words the error for a request that found no quorum, `state_difference` that for unequal states, and
   `event_text` the reasons in events.
 
-`state_machine`, `planning` and `leases` are deterministic and do no I/O, so the copies stay identical and a new leader
-continues where the old one stopped. DESIGN.md gives the reasons for the design.
+`state_machine`, `planning`, `leases` and `autopilot` are deterministic and do no I/O, so the copies stay identical and
+a new leader continues where the old one stopped. DESIGN.md gives the reasons for the design.
 """

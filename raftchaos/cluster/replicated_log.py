@@ -6,7 +6,7 @@ Other components depend on these rather than on PySyncObj. `tests/support/fakes`
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import Any, NamedTuple, Protocol
 
 from msgspec import Struct
@@ -86,6 +86,8 @@ class ReplicaStatus(Struct, frozen=True):
     """The term of the last entry in the log."""
     stopped: bool = False
     """Whether the replica was closed or has failed. `quorum` then lists nobody as reachable."""
+    recovering: bool = False
+    """Whether this peer has lost data, and may not vote until it has caught up."""
 
     @property
     def disk_full(self) -> bool:
@@ -115,8 +117,14 @@ class ReplicaMetrics(NamedTuple):
 class MembershipChanger(Protocol):
     """Changes the members and the leader of a replicated log. `consensus.conf_change` implements it."""
 
-    async def add_voter(self, name: str, raft_address: str, *, timeout: float) -> None:
+    async def add_voter(
+        self, name: str, raft_address: str, *, timeout: float, on_queued: Callable[[], object] = ...
+    ) -> None:
         """Add a voter, or promote an observer. Only the leader may call this, for one change at a time.
+
+        Args:
+            on_queued: Called when the change gets its place in the log. A command that it proposes as the leader is
+                the next entry, and is replicated together with the change.
 
         Raises:
             Refused: If there would be more than `limits.MAX_VOTERS` voters.
@@ -127,6 +135,14 @@ class MembershipChanger(Protocol):
         """Add a member that does not vote. Only the leader may call this, for one change at a time."""
         ...
 
+    async def demote_voter(self, name: str, *, timeout: float, on_queued: Callable[[], object] = ...) -> None:
+        """Make another voter an observer. Only the leader may call this. See `add_voter` for `on_queued`.
+
+        Raises:
+            Refused: If the remaining voters would have no quorum.
+        """
+        ...
+
     async def remove_member(self, name: str, *, timeout: float) -> None:
         """Remove a voter or observer. Only the leader may call this.
 
@@ -134,8 +150,11 @@ class MembershipChanger(Protocol):
         """
         ...
 
-    async def transfer_leadership(self, *, timeout: float) -> bool:
-        """Transfer leadership to the most up-to-date reachable voter, and return whether it happened in time."""
+    async def transfer_leadership(self, *, timeout: float, avoid: Collection[str] = ()) -> bool:
+        """Transfer leadership to the most up-to-date reachable voter, and return whether it happened in time.
+
+        A voter in `avoid` is chosen only if there is no other.
+        """
         ...
 
 
@@ -223,6 +242,10 @@ class ReplicatedLog(Protocol):
 
     def replication_lag(self) -> dict[str, int]:
         """Return how many committed entries each other member may lack, or {} if this peer does not lead."""
+        ...
+
+    def reconnect(self, name: str, raft_address: str) -> None:
+        """Dial a member at this `HOST:PORT` now, however long it has been unreachable, unless it is connected."""
         ...
 
     def set_address(self, name: str, raft_address: str) -> None:

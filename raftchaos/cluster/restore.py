@@ -14,6 +14,7 @@ from raftchaos.cluster.state_machine.access import Access
 from raftchaos.cluster.state_machine.apply import objectives, outbox, reverts
 from raftchaos.cluster.state_machine.apply.tasks import finish, stop_redirects, wind_down
 from raftchaos.cluster.state_machine.apply.transaction import EntryContext, Transaction
+from raftchaos.cluster.state_machine.autopilot import AutopilotState
 from raftchaos.cluster.state_machine.dedup import ResultCache
 from raftchaos.cluster.state_machine.task_summary import decode_summary
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
@@ -82,6 +83,7 @@ def prepare_restored_state(data: bytes, wall_ms: int) -> RestoredState:
     # The new cluster has no term and no leader yet.
     transaction.leadership = (0, "", 0)
     transaction.access = Access()
+    transaction.autopilot = AutopilotState(settings=backup.state.autopilot.settings)
     objectives.reassign(transaction)
     state = transaction.commit()
     encoded_state = snapshot.pack(snapshot.Snapshot(index, state, ResultCache(), backup.last_audited_index))

@@ -214,6 +214,11 @@ WRITE_TIMEOUT: Final = 1.8
 
 It is short enough that the caller learns of a failed write within two seconds.
 """
+VOTER_COUNTS: Final = (3, 5, 7)
+"""The numbers of voters that a cluster can want. The first is the default."""
+MIN_REMOVE_AFTER: Final = 1.0
+MAX_REMOVE_AFTER: Final = 10 * 366 * 24 * 3600.0
+"""The range of the time after which the autopilot removes a failed observer."""
 MAX_VOTERS: Final = 7
 """The maximum number of peers that vote in Raft elections.
 

@@ -89,7 +89,9 @@ class PeerSettings:
     """
     log_level: str = "info"
     observer: bool = False
-    """Whether a new peer joins as an observer, which receives the log but does not vote."""
+    """Whether the peer is never promoted to a voter automatically."""
+    voters: int | None = None
+    """The number of voters that the cluster wants, if this peer founds it. None stands for the default."""
     token_file: Path | None = None
     """The file that holds the token for joining a cluster. It is not needed if `RAFTCHAOS_JOIN_TOKEN` is set."""
     tls_cert: Path | None = None
@@ -196,6 +198,10 @@ def _check_settings(settings: PeerSettings) -> None:
         check_name(settings.environment, "--environment")
     for address in settings.join:
         parse_address(address, what="--join")
+    if settings.voters is not None and not (
+        isinstance(settings.voters, int) and settings.voters in limits.VOTER_COUNTS
+    ):
+        raise UsageError(f"found {settings.voters!r} as the number of voters, expected 3, 5 or 7")
     if settings.log_level not in LOG_LEVELS:
         raise UsageError(f"found the log level {settings.log_level!r}, expected one of {', '.join(LOG_LEVELS)}")
     if settings.log_format not in LOG_FORMATS:

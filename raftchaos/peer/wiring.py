@@ -16,6 +16,7 @@ from typing import Final
 
 from raftchaos._version import VERSION
 from raftchaos.analytics.results.views import NodeWarnings
+from raftchaos.cluster.autopilot.members import Departure
 from raftchaos.cluster.log_clock import LogClock
 from raftchaos.cluster.no_quorum import full_disk_remedy
 from raftchaos.cluster.state_machine.commands import RegisterNode
@@ -30,12 +31,14 @@ from raftchaos.faults.discovery.containers import ContainerReader
 from raftchaos.faults.discovery.inventory import read_inventory
 from raftchaos.monitoring.metrics.counts import PeerCounters
 from raftchaos.peer.agent.agent import Agent
+from raftchaos.peer.agent.autopilot import Autopilot
 from raftchaos.peer.agent.capability_check import CapabilityChecker
 from raftchaos.peer.agent.context import PeerContext
 from raftchaos.peer.agent.data_directory import DataDirectory
 from raftchaos.peer.agent.halts import LocalHalts
 from raftchaos.peer.agent.leader import Leader
 from raftchaos.peer.agent.lease_renewer import LeaseRenewer
+from raftchaos.peer.agent.member_polls import MemberPolls
 from raftchaos.peer.agent.membership import MembershipManager
 from raftchaos.peer.agent.pod_replacements import PodReplacementFinder
 from raftchaos.peer.agent.registration import Registration
@@ -61,6 +64,7 @@ from raftchaos.peer.lifecycle.join import advertised_address, wait_for_membershi
 from raftchaos.peer.lifecycle.join_hint import startup_message
 from raftchaos.peer.lifecycle.owned_tasks import cancel_abandoned_tasks
 from raftchaos.peer.lifecycle.peer_replica import PeerReplica
+from raftchaos.peer.lifecycle.rejoin import Rejoiner, request_rejoin
 from raftchaos.peer.lifecycle.reload import Reloader
 from raftchaos.peer.lifecycle.shutdown import ShutdownMonitor
 from raftchaos.peer.observation.probe_manager import Monitoring
@@ -69,8 +73,6 @@ from raftchaos.peer.security.cert_rotation import CertificateManager
 from raftchaos.peer.security.identity import PeerIdentity
 from raftchaos.peer.service_lookup import ServiceLookup
 
-HANDOVER_TIMEOUT: Final = 1.0
-"""A stopping leader gives its successor this long to take over."""
 _CLOSE_TIMEOUT_SECONDS: Final = 5.0  # Per component.
 
 LOGGER = logging.getLogger(__name__)
@@ -166,7 +168,15 @@ class Peer:
         self.halts = LocalHalts(data_dir, peer_context)
         self.agent = Agent(peer_context, lease=self.lease_renewer.lease, executor=self.executor, halts=self.halts)
         self.leader = Leader(peer_context)
-        self.membership = MembershipManager(peer_context)
+        self._certificate_manager = None if tls_identity is None else CertificateManager(tls_identity, peer_context)
+        self.member_polls = MemberPolls(peer_context, self._has_ca_key)
+        self.membership = MembershipManager(peer_context, self.member_polls)
+        self.autopilot = Autopilot(peer_context, self.membership, self.member_polls, acting=lambda: self.leader.acting)
+        self.rejoiner = Rejoiner(
+            replica,
+            ask=lambda: request_rejoin(settings, self._identity.directory_id, machine.state.nodes, tls_identity),
+            on_removed=self.shutdown_monitor.confirm_removal,
+        )
         self.state_comparison = StateComparison(peer_context)
         self.capability_checker = CapabilityChecker(peer_context, self.executor)
         self.readiness = ReadinessMonitor(
@@ -175,6 +185,7 @@ class Peer:
             replica=replica,
             agent=self.agent,
             registration=self.registration,
+            rejoiner=self.rejoiner,
             reaper=data_plane.reaper,
             proxy=data_plane.proxy,
             proxies=data_plane.proxies,
@@ -227,7 +238,6 @@ class Peer:
             queries=monitoring.queries,
             reloader=reloader,
         )
-        self._certificate_manager = None if tls_identity is None else CertificateManager(tls_identity, peer_context)
         self.scheduler = Scheduler(
             peer_context,
             acting=lambda: self.leader.acting,
@@ -256,6 +266,7 @@ class Peer:
         self.replica.meter = self.counts
         self.executor.on_run_state_changed = self.agent.wake
         self.replica.nodes = lambda: self.machine.state.nodes
+        self.replica.revoked_directories = lambda: self.machine.state.access.revoked_directories
         self.replica.on_applied(self._on_applied)
         self.halts.on_change(data_plane.toxics.wake)
 
@@ -274,10 +285,15 @@ class Peer:
             version=VERSION,
             notifiers=[notifier.name for notifier in settings.notifiers],
             environment=settings.environment,
+            observer_only=settings.observer,
+            initial_voters=settings.voters,
         )
 
     def _own_warnings(self) -> NodeWarnings:
         return own_warnings(self._api_backend, int(1000 * self._clock.wall()))
+
+    def _has_ca_key(self) -> bool:
+        return self._certificate_manager is None or self._certificate_manager.has_ca_key()
 
     def _cluster_addresses(self) -> tuple[str, ...]:
         nodes = self.machine.state.nodes.values()
@@ -356,6 +372,7 @@ class Peer:
                 self.scheduler.run(),
                 self.pod_replacements.run(),
                 self.membership.run(),
+                self.autopilot.run(),
                 self.state_comparison.run(),
                 self.readiness.run(),
                 self.health_reports.run(),
@@ -377,7 +394,9 @@ class Peer:
 
     async def _join_and_register(self) -> None:
         await wait_for_membership(self._settings, self._directory, self.replica, self._tls_identity)
-        await self.registration.run()
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self.registration.run())
+            group.create_task(self.rejoiner.run())
 
     async def _show_join_hint(self) -> None:
         """Show how other peers can join, if this peer is the only voter.
@@ -394,14 +413,24 @@ class Peer:
         sys.stdout.write(text)
         sys.stdout.flush()
 
-    async def stop(self) -> None:
-        """Revert all faults, hand over the leadership, and stop the reaper. `run` must still be running."""
+    async def stop(self, departure: Departure | None) -> None:
+        """Revert all faults, hand over the vote and the leadership, and stop the reaper. `run` must still be running.
+
+        Args:
+            departure: Whether the peer was told to stop or to reload, or None if it ends because of an error. It gives
+                up its vote only if it was told to stop.
+        """
+        if departure is not None:
+            self.member_polls.announce(departure)
         await self.data_plane.toxics.stop()
         if not await self.agent.stop():
             runs = ", ".join(sorted({fault.run for fault in self.agent.unreverted_faults()}))
             LOGGER.warning("not reverted yet: %s; to try again, run `raftchaos fault revert --all`", runs)
-        if self.replica.status().leader_ready:
-            await self.replica.membership_changes.transfer_leadership(timeout=HANDOVER_TIMEOUT)
+        if departure is Departure.STOP:
+            await self.autopilot.hand_over_vote()
+        await self.autopilot.hand_over_leadership()
+        if self._certificate_manager is not None:
+            self._certificate_manager.delete_keys_if_demoted()
         # If a fault could not be reverted, the reaper outlives this process and keeps trying.
         await self.data_plane.reaper.stop()
 

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Any, NamedTuple
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
-from raftchaos.cluster.messages.cluster import JoinBody, JoinResponse
+from raftchaos.cluster.messages.autopilot import RejoinBody, RejoinOutcome
+from raftchaos.cluster.messages.cluster import JoinBody
 from raftchaos.common import limits
 from raftchaos.common.errors import RaftchaosError, Unreachable
 from raftchaos.peer.agent.data_directory import StoredIdentity
@@ -16,6 +18,8 @@ if TYPE_CHECKING:
 
 POLL_INTERVAL_SECONDS = 0.05
 
+T = TypeVar("T")
+
 
 class Settings(NamedTuple):
     """The subset of a peer's settings that `raftchaos.peer.lifecycle.join` reads."""
@@ -25,22 +29,28 @@ class Settings(NamedTuple):
     join: tuple[str, ...]
 
 
-def _send_join_request(machine: Machine, identity: StoredIdentity, peer: PeerProcess) -> list[Any]:
-    """Send a join request to a peer, and return a list that will receive the response or the error."""
-    answers: list[Any] = []
-    address = f"{machine.name}:7481"
-    request = JoinBody(
-        machine.name, identity.directory_id, address, f"{machine.name}:7480", machine.version, machine.observer
-    )
+async def _ask_random_peer(machine: Machine, handle: Callable[[PeerProcess], Awaitable[T]]) -> T:
+    """Run the handler of a request on a random other peer, and return its result or raise its error."""
+    peers = [peer for peer in machine.cluster.peers() if peer.machine is not machine]
+    if not peers:
+        raise Unreachable("no peer runs")
+    peer = machine.rng.choice(peers)
+    answers: list[T | RaftchaosError] = []
 
     async def call() -> None:
         try:
-            answers.append(await peer.services.admission.admit(request))
+            answers.append(await handle(peer))
         except RaftchaosError as error:
             answers.append(error)
 
     peer.run(call())
-    return answers
+    deadline = machine.boot() + limits.MEMBERSHIP_TIMEOUT
+    while not answers and not peer.dead and machine.boot() < deadline:  # noqa: ASYNC110 - another loop
+        await asyncio.sleep(POLL_INTERVAL_SECONDS)
+    answer = answers[0] if answers else Unreachable(f"{peer.name} does not answer")
+    if isinstance(answer, RaftchaosError):
+        raise answer
+    return answer
 
 
 async def request_join_once(settings: Settings, identity: StoredIdentity, keys: None = None) -> dict[str, Any]:
@@ -49,18 +59,19 @@ async def request_join_once(settings: Settings, identity: StoredIdentity, keys: 
     This replaces `join._request_join`. Simulated peers have no keys.
     """
     machine = settings.machine
-    peers = [peer for peer in machine.cluster.peers() if peer.machine is not machine]
-    if not peers:
-        raise Unreachable("no peer runs")
-    peer = machine.rng.choice(peers)
-    answers = _send_join_request(machine, identity, peer)
-    deadline = machine.boot() + limits.MEMBERSHIP_TIMEOUT
-    while not answers and not peer.dead and machine.boot() < deadline:  # noqa: ASYNC110 - another loop
-        await asyncio.sleep(POLL_INTERVAL_SECONDS)
-    answer = answers[0] if answers else Unreachable(f"{peer.name} does not answer")
-    if isinstance(answer, JoinResponse):
-        return {"cluster": answer.cluster, "members": answer.members}
-    raise answer
+    name = machine.name
+    request = JoinBody(name, identity.directory_id, f"{name}:7481", f"{name}:7480", machine.version, machine.observer)
+    answer = await _ask_random_peer(machine, lambda peer: peer.services.admission.admit(request))
+    return {"cluster": answer.cluster, "members": answer.members}
+
+
+async def ask_to_rejoin(machine: Machine, identity: StoredIdentity) -> RejoinOutcome:
+    """Ask a random peer to connect to this machine again. This replaces `rejoin.request_rejoin`."""
+    name = machine.name
+    request = RejoinBody(name, identity.directory_id, f"{name}:7481", f"{name}:7480")
+    return await _ask_random_peer(
+        machine, lambda peer: peer.services.admission.readmit(request, is_certificate_expired=False)
+    )
 
 
 async def ask_to_join(settings: Settings, identity: StoredIdentity) -> dict[str, Any]:

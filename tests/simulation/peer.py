@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 from raftchaos.analytics.health import HealthReading
 from raftchaos.analytics.results.analyst_report import AnalystReport
+from raftchaos.cluster.autopilot.members import Departure
 from raftchaos.cluster.consensus.replica import ReplicaConfig
 from raftchaos.cluster.log_clock import LogClock
 from raftchaos.cluster.planning.capability import PROXY_FAULT_TYPES
@@ -28,11 +29,13 @@ from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host
 from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.peer.agent.agent import Agent
+from raftchaos.peer.agent.autopilot import Autopilot
 from raftchaos.peer.agent.context import PeerContext
 from raftchaos.peer.agent.data_directory import DataDirectory, StoredIdentity
 from raftchaos.peer.agent.halts import LocalHalts
 from raftchaos.peer.agent.leader import Leader
 from raftchaos.peer.agent.lease_renewer import LeaseRenewer
+from raftchaos.peer.agent.member_polls import MemberPolls
 from raftchaos.peer.agent.membership import MembershipManager
 from raftchaos.peer.agent.registration import Registration
 from raftchaos.peer.agent.sample_reporter import SampleReporter
@@ -41,10 +44,10 @@ from raftchaos.peer.api.backend import PeerBackend
 from raftchaos.peer.api.survey import Survey
 from raftchaos.peer.lifecycle.join import wait_for_membership
 from raftchaos.peer.lifecycle.peer_replica import PeerReplica
+from raftchaos.peer.lifecycle.rejoin import Rejoiner
 from raftchaos.peer.lifecycle.shutdown import ShutdownMonitor
-from raftchaos.peer.wiring import HANDOVER_TIMEOUT
 from tests.simulation.effects import BURN, STRIKE, BurnFault, RedirectFault, StrikeFault
-from tests.simulation.joining import Settings, ask_to_join
+from tests.simulation.joining import Settings, ask_to_join, ask_to_rejoin
 from tests.simulation.process_loop import ProcessLoop
 from tests.simulation.proxy_process import PROXIES, ProxyLink
 from tests.simulation.reaper_process import ReaperLink
@@ -184,6 +187,7 @@ class PeerProcess:
         else:
             self.replica = PeerReplica.join(config, self.state, members=members, **seams)
         self.replica.nodes = lambda: self.state.state.nodes
+        self.replica.revoked_directories = lambda: self.state.state.access.revoked_directories
         self.directory.mark_raft_files_created()
         peer = PeerContext(
             name, incarnation, self.identity.directory_id, log=self.replica, machine=self.state, clock=clock
@@ -215,7 +219,15 @@ class PeerProcess:
         self.halts = LocalHalts(machine.folder, peer)
         self.agent = Agent(peer, lease=self.lease_renewer.lease, executor=self.executor, halts=self.halts)
         self.leader = Leader(peer)
-        self.membership = MembershipManager(peer)
+        self.member_polls = MemberPolls(peer)
+        self.membership = MembershipManager(peer, self.member_polls)
+        self.autopilot = Autopilot(peer, self.membership, self.member_polls, acting=lambda: self.leader.acting)
+        self.shutdown_monitor = ShutdownMonitor(self.directory, self.replica, self.state)
+        self.rejoiner = Rejoiner(
+            self.replica,
+            ask=lambda: ask_to_rejoin(machine, self.identity),
+            on_removed=self.shutdown_monitor.confirm_removal,
+        )
         self.scheduler = Scheduler(
             peer, acting=lambda: self.leader.acting, resolve_pods=_without_pods, ask_for_warnings=_no_warnings
         )
@@ -252,6 +264,7 @@ class PeerProcess:
             capabilities=list(self.executor.types),
             proxies=list(PROXIES),
             version=self.machine.version,
+            observer_only=self.machine.observer,
         )
 
     async def _main(self) -> None:
@@ -277,6 +290,7 @@ class PeerProcess:
                 self.lease_renewer.run(),
                 self.leader.run(),
                 self.membership.run(),
+                self.autopilot.run(),
                 self.scheduler.run(),
                 self.sample_reporter.run(),
                 self._join_and_register(),
@@ -296,10 +310,12 @@ class PeerProcess:
                 raise
             self.exit_reason = f"it was not let in: {error}"
             raise PeerExitError(self.exit_reason) from error
-        await self.registration.run()
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self.registration.run())
+            group.create_task(self.rejoiner.run())
 
     async def _until_end(self) -> None:
-        monitor = ShutdownMonitor(self.directory, self.replica, self.state)
+        monitor = self.shutdown_monitor
         try:
             await monitor.wait(self._main_task, asyncio.Event())
         except RaftchaosError as error:
@@ -312,12 +328,13 @@ class PeerProcess:
         self.machine.cluster.checks.after_turn(self)
 
     def stop(self) -> asyncio.Task[None]:
-        """Simulate SIGTERM: revert all faults, transfer leadership and exit."""
+        """Simulate SIGTERM: revert all faults, hand over the vote and the leadership, and exit."""
 
         async def leave() -> None:
+            self.member_polls.announce(Departure.STOP)
             await self.agent.stop()
-            if self.replica.status().leader_ready:
-                await self.replica.membership_changes.transfer_leadership(timeout=HANDOVER_TIMEOUT)
+            await self.autopilot.hand_over_vote()
+            await self.autopilot.hand_over_leadership()
             self.exit_reason = STOPPED
             self._main_task.cancel()
             await asyncio.wait([self._main_task])

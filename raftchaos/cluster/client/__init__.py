@@ -41,6 +41,7 @@ from raftchaos.cluster.client.schedules import ScheduleCalls
 from raftchaos.cluster.client.tasks import TaskCalls, new_task_id
 from raftchaos.cluster.client.temporary_proxies import TemporaryProxies
 from raftchaos.cluster.client.transport import ATTEMPT_TIMEOUT_SECONDS, PREFIX, ApiRequest, RelayedResponse, Transport
+from raftchaos.cluster.messages.autopilot import AutopilotBody, AutopilotView
 from raftchaos.cluster.messages.cluster import (
     ClusterStatus,
     HaltBody,
@@ -165,6 +166,14 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls, ObjectiveCal
         return await self._post(
             f"/nodes/{path_segment(name)}/promote", NodeView, attempt_timeout=MEMBERSHIP_TIMEOUT_SECONDS
         )
+
+    async def autopilot(self) -> AutopilotView:
+        """Return the autopilot's settings, and the latest changes of the members."""
+        return await self._get("/autopilot", AutopilotView)
+
+    async def configure_autopilot(self, body: AutopilotBody) -> AutopilotView:
+        """Change the settings that `body` gives, and return all of them."""
+        return await self._post("/autopilot", AutopilotView, body)
 
     async def remove_node(self, name: str) -> NodeRemovalResponse:
         """Remove a node, and return the faults that it may have left. Raise Refused if it is alive and has runs."""

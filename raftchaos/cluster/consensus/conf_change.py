@@ -1,4 +1,4 @@
-"""Coroutines that add or remove Raft members or transfer the leadership, and wait for the outcome.
+"""Coroutines that add, demote or remove Raft members, or transfer the leadership, and wait for the outcome.
 
 A member is either a *voter*, or an *observer* that receives the log but does not vote. A *learner* is a peer that
 receives the log in order to catch up before it becomes a member. Timeouts are in seconds.
@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Final
 
 from raftchaos.cluster.consensus.entries import OBSERVER_CHANGE, VOTER_CHANGE, MemberChange
@@ -21,6 +21,10 @@ from raftchaos.common.network.address import parse_address
 
 _REMOVAL_REQUEST_INTERVAL: Final = 0.1
 """The seconds between a peer's requests to leave the cluster. It repeats the request because no reply is sent."""
+
+
+def _do_nothing() -> None:
+    pass
 
 
 class MembershipChanges:
@@ -80,7 +84,9 @@ class MembershipChanges:
 
     # Adding
 
-    async def add_voter(self, name: str, raft_address: str, *, timeout: float) -> None:
+    async def add_voter(
+        self, name: str, raft_address: str, *, timeout: float, on_queued: Callable[[], object] = _do_nothing
+    ) -> None:
         """Add a voter, or promote an observer."""
         self._check_running()
         voters = self._state.configuration.voters
@@ -89,15 +95,19 @@ class MembershipChanges:
                 f"{name} cannot vote: there are {len(voters)} voters, and at most {limits.MAX_VOTERS} are allowed",
                 hint=RunCommand("keep it as an observer, or remove a voter first", "raftchaos node remove NAME"),
             )
-        await self._add(MemberChange(VOTER_CHANGE, "add", name, raft_address), voters.get(name), timeout)
+        await self._add(MemberChange(VOTER_CHANGE, "add", name, raft_address), voters.get(name), timeout, on_queued)
 
     async def add_observer(self, name: str, raft_address: str, *, timeout: float) -> None:
         """Add an observer, unless the peer is a member already."""
         self._check_running()
         existing_address = self._state.configuration.members.get(name)
-        await self._add(MemberChange(OBSERVER_CHANGE, "add", name, raft_address), existing_address, timeout)
+        await self._add(
+            MemberChange(OBSERVER_CHANGE, "add", name, raft_address), existing_address, timeout, _do_nothing
+        )
 
-    async def _add(self, change: MemberChange, existing_address: str | None, timeout: float) -> None:
+    async def _add(
+        self, change: MemberChange, existing_address: str | None, timeout: float, on_queued: Callable[[], object]
+    ) -> None:
         """Let a new member catch up as a learner, then append the change and wait until it is applied."""
         name = change.name
         self._check_can_begin()
@@ -117,6 +127,7 @@ class MembershipChanges:
                 await self._wait_as_leader(term, lambda: self._has_caught_up(name))
                 await self._wait_as_leader(term, lambda: node.leader.can_change_members)
                 entry_index = node.leader.change_members(change)
+                on_queued()
                 await self._wait_until_applied(term, entry_index)
         except TimeoutError:
             if entry_index is not None:
@@ -147,14 +158,30 @@ class MembershipChanges:
         self._check_can_begin()
         if name not in state.configuration:
             raise NotFound(f"{name} is not a member; the members are {', '.join(sorted(state.configuration.members))}")
-        term = state.term
+        await self._remove(state.configuration.removal_of(name), timeout, _do_nothing)
+
+    async def demote_voter(self, name: str, *, timeout: float, on_queued: Callable[[], object] = _do_nothing) -> None:
+        """Make another voter an observer."""
+        self._check_running()
+        self._check_can_begin()
+        state = self._state
+        if name == state.name:
+            raise Refused(f"{name} is the leader, and cannot demote itself", hint="transfer the leadership first")
+        if name in state.configuration.voters:
+            await self._remove(state.configuration.demotion_of(name), timeout, on_queued)
+
+    async def _remove(self, change: MemberChange, timeout: float, on_queued: Callable[[], object]) -> None:
+        """Append a removal or a demotion, and wait until it is applied."""
+        name = change.name
+        term = self._state.term
         entry_index = None
         self._in_progress = True
         try:
             async with asyncio.timeout(timeout):
                 await self._wait_as_leader(term, lambda: self._node.leader.can_change_members)
-                if name in state.configuration:  # The member may have asked to leave in the meantime.
-                    entry_index = self._queue_removal(name)
+                if name in self._state.configuration:  # The member may have asked to leave in the meantime.
+                    entry_index = self._queue_removal(change)
+                    on_queued()
                     await self._wait_until_applied(term, entry_index)
         except TimeoutError:
             if entry_index is not None:
@@ -163,12 +190,13 @@ class MembershipChanges:
         finally:
             self._in_progress = False
 
-    def _queue_removal(self, name: str) -> int:
-        """Queue a removal and return its log index.
+    def _queue_removal(self, change: MemberChange) -> int:
+        """Queue a removal or a demotion, and return its log index.
 
         Raises:
             Refused: Too few of the remaining voters are reachable to commit the removal.
         """
+        name = change.name
         configuration = self._state.configuration
         remaining_voters = len(configuration.voters) - 1
         reachable_voters = len(self._state.available_voters() - {name})
@@ -179,7 +207,7 @@ class MembershipChanges:
                 f"but {majority} are needed",
                 hint="start the other peers first, or add new ones",
             )
-        return self._node.leader.change_members(configuration.removal_of(name))
+        return self._node.leader.change_members(change)
 
     async def _remove_self(self, timeout: float) -> None:
         state = self._state
@@ -205,15 +233,15 @@ class MembershipChanges:
         """Remove a member that asks to leave. If that is not possible now, do nothing: the member will ask again."""
         if self._node.leader.can_change_members and not self._in_progress and peer in self._state.configuration:
             with contextlib.suppress(Refused):
-                self._queue_removal(peer)
+                self._queue_removal(self._state.configuration.removal_of(peer))
 
     # Leadership
 
-    async def transfer_leadership(self, *, timeout: float) -> bool:
+    async def transfer_leadership(self, *, timeout: float, avoid: Collection[str] = ()) -> bool:
         """Hand the leadership to another voter, and return whether this peer has stopped leading."""
         self._check_running()
         state = self._state
-        successor = self._node.leader.best_successor()
+        successor = self._node.leader.best_successor(avoid)
         if not state.is_leader or successor is None:
             return False
         self._node.leader.begin_transfer(successor)

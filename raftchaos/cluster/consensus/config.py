@@ -89,9 +89,6 @@ class PeerTls(Protocol):
         data directory is accepted.
         """
 
-    def is_revoked(self, directory: str) -> bool:
-        """Return whether a peer was removed from the cluster. `directory` is the ID of the peer's data directory."""
-
     def explain(self, error: BaseException) -> str | None:
         """Describe a TLS failure for the user, or return None if TLS did not cause the error."""
 

@@ -74,7 +74,10 @@ class MemberChange(NamedTuple):
     """Whether the member is added or removed. "rem" is PySyncObj's abbreviation of "remove"."""
     name: str
     address: str = ""
-    """The `HOST:PORT` at which an added member accepts Raft connections."""
+    """The `HOST:PORT` at which the peer accepts Raft connections, or empty if it is no member afterward.
+
+    A voter that is removed with an address is *demoted*: PySyncObj no longer counts it, and it remains an observer.
+    """
 
     def encode(self) -> bytes:
         """Return the payload, in the format of PySyncObj's `addNodeToCluster` and `removeNodeFromCluster`."""
@@ -125,11 +128,17 @@ class Configuration(Record, frozen=True):
             members[change.name] = change.address
         else:
             members.pop(change.name, None)
+            if change.address:
+                observers[change.name] = change.address
         return Configuration(voters, observers, index)
 
     def removal_of(self, name: str) -> MemberChange:
         """Return the change that removes the named member."""
         return MemberChange(VOTER_CHANGE if name in self.voters else OBSERVER_CHANGE, "rem", name)
+
+    def demotion_of(self, name: str) -> MemberChange:
+        """Return the change that makes the named voter an observer."""
+        return MemberChange(VOTER_CHANGE, "rem", name, self.voters[name])
 
 
 NO_MEMBERS: Final = Configuration({}, {}, 0)

@@ -360,6 +360,11 @@ class Replica:
         if name in self.network.addresses:
             self.network.add_peer(name, raft_address)
 
+    def reconnect(self, name: str, raft_address: str) -> None:
+        """Dial a member at this address now, however long it has been unreachable, unless it is connected."""
+        self.set_address(name, raft_address)
+        self.network.retry_soon(name)
+
     # Application messages and callbacks
 
     def send(self, peer: str, message: dict[str, Any]) -> bool:
@@ -465,6 +470,10 @@ class Replica:
     def is_observer(self, name: str) -> bool:
         """Return whether the named peer is a member without a vote, and is not being promoted."""
         return name in self.node.state.configuration.observers and name not in self.node.peer_tracker.learners
+
+    def is_revoked(self, directory_id: str) -> bool:
+        """Return False. A subclass that knows the removed members can refuse their data directories here."""
+        return False
 
     def on_hello(self, peer: str, committed_configuration_index: int) -> None:
         """Check whether a connecting peer knows of a committed membership change that this peer lacks."""

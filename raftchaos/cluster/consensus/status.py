@@ -42,6 +42,7 @@ def replica_status(node: RaftNode, *, stopped: bool, removed: bool) -> ReplicaSt
         last_index=state.journal.last_index + node.leader.queued_entries,
         last_term=last_term,
         stopped=stopped,
+        recovering=state.journal.recovering,
         quorum=_quorum(node, stopped=stopped),
         ready=node.caught_up and leader is not None and not removed,
         leader_ready=state.leader_ready and not stopped,

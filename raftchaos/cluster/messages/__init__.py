@@ -4,6 +4,7 @@ The Python client returns these classes, so their fields are public, and their d
 A class whose name ends in `Body` is a request. The bodies for tasks are in `raftchaos.experiments.results`.
 
 - `cluster` covers the status of the cluster, its nodes and its halts, and `quorum` its voters.
+- `autopilot` covers the automatic changes of the members, and rejoining.
 - `faults` covers faults and proxies, and `reverts` the confirmation that faults are reverted.
 - `temporary_proxies` covers the proxies of captured programs.
 - `objectives` covers objectives.

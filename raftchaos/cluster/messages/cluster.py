@@ -12,13 +12,13 @@ import msgspec
 from msgspec import Meta, field
 
 from raftchaos.analytics.results.views import InsightWarning, ObjectiveSummary, UncheckedCause, UncheckedNode
+from raftchaos.cluster.messages.autopilot import AutopilotView, DirectoryId
 from raftchaos.cluster.messages.faults import ActiveFault
 from raftchaos.cluster.messages.quorum import Quorum
 from raftchaos.cluster.messages.reverts import RevertConfirmation
 from raftchaos.common import limits
 from raftchaos.common.network.address import parse_address
 from raftchaos.common.schema.api_body import (
-    END_OF_TEXT,
     Address,
     ApiObject,
     ApiRequestBody,
@@ -89,6 +89,7 @@ class ClusterStatus(ApiResponse, frozen=True):
     term: int
     quorum: Quorum
     observers: tuple[str, ...]
+    autopilot: AutopilotView
     ready: bool
     reasons: tuple[str, ...]
     """The reasons why the peer is not ready or not healthy."""
@@ -190,6 +191,8 @@ class NodeView(ApiResponse, frozen=True):
     """The IDs of the node's runs that have started and not ended."""
     unconfirmed_faults: tuple[UnconfirmedFault, ...] = ()
     """The faults that may be active on the node. The field is omitted if there are none."""
+    observer_only: bool = False
+    """Whether the node is never promoted automatically. The field is omitted if it is false."""
 
     @property
     def status_label(self) -> str:
@@ -243,14 +246,12 @@ class JoinBody(ApiRequestBody, frozen=True):
     """A new peer's request to join the cluster."""
 
     name: Name
-    directory_id: Annotated[
-        str,
-        Meta(pattern=f"^[0-9a-f]{{32}}{END_OF_TEXT}", description="the id of a data directory: 32 hexadecimal digits"),
-    ]
+    directory_id: DirectoryId
     raft_address: Address
     api_address: Address
     version: ShortText = ""
     observer: Flag = False
+    """Whether the peer must never be promoted automatically."""
     csr: CertificateRequestPem = ""
     """A certificate signing request, or empty if the peer needs no certificate."""
     hosts: Annotated[

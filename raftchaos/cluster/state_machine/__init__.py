@@ -9,6 +9,7 @@ The leader proposes both.
 - `commands` defines the commands, and `results` defines their results.
 - `version_gate` holds back a new kind of command until every node runs a release that supports it.
 - `state` defines the state. `access` defines its tokens and CAs, and `notices` its undelivered notifications.
+- `autopilot` defines the autopilot's settings, its latest changes, and the nodes that it has removed.
 - `objectives` defines the stored objectives, and divides them among the nodes.
 - `invariants` lists the conditions that every state must satisfy.
 - `snapshot` and `backup` encode the state.

@@ -26,6 +26,7 @@ from typing import Any, ClassVar, Final
 from msgspec import Raw, Struct, field
 
 from raftchaos.analytics.spec.objective import Objective
+from raftchaos.cluster.state_machine.autopilot import ChangeAction, ChangeReason
 from raftchaos.cluster.state_machine.objectives import ObjectiveAccess
 from raftchaos.cluster.state_machine.task_summary import FinishedTask
 from raftchaos.common.errors import RaftchaosError, UsageError
@@ -87,6 +88,8 @@ class AdmitNode(Command, frozen=True):
     api_address: str
     key: str = ""
     """The SHA-256 hash of the public key in the node's certificate request, or empty if it requested no certificate."""
+    observer_only: bool = False
+    """Whether the node must never be promoted automatically."""
 
 
 class RegisterNode(Command, frozen=True):
@@ -104,6 +107,10 @@ class RegisterNode(Command, frozen=True):
     notifiers: list[str] = field(default_factory=list)
     """The names of the receivers to which the node delivers notifications while it is the leader."""
     environment: str = ""
+    observer_only: bool = False
+    """Whether the node must never be promoted automatically. False does not undo an earlier true."""
+    initial_voters: Count | None = None
+    """The number of voters that a new cluster wants. Only the registration of its first node sets that."""
 
 
 class UpdateProxies(Command, frozen=True):
@@ -153,10 +160,37 @@ class RemoveNode(Command, frozen=True):
 
     If `directory` is set, it must match the node's data directory. A removal may be retried after a leader change, when
     a new node has already taken the same name. The check keeps the retry from removing that new node.
+
+    The command also applies to a node that was removed automatically, which then can no longer rejoin.
     """
 
     name: str
     directory: str = ""
+
+
+class RemoveFailedNode(LeaderCommand, frozen=True):
+    """Remove a node automatically. The command is refused unless the node has the status `FAILED`."""
+
+    name: str
+    directory: str
+    reason: ChangeReason
+    """With `NAME_TAKEN`, the node's certificate is revoked. Otherwise the node may rejoin."""
+
+
+class RecordVoterChange(LeaderCommand, frozen=True):
+    """Record why a node was promoted or demoted. The leader appends this together with Raft's own entry for that."""
+
+    name: str
+    action: ChangeAction
+    reason: ChangeReason
+
+
+class ConfigureAutopilot(Command, frozen=True):
+    """Change the fields of `AutopilotSettings` that are not None."""
+
+    enabled: bool | None = None
+    voters: Count | None = None
+    remove_after_seconds: Finite | None = None
 
 
 class SubmitTask(Command, frozen=True):

@@ -16,6 +16,7 @@ from msgspec import Meta, Struct, field
 
 from raftchaos.cluster.state_machine import task_summary
 from raftchaos.cluster.state_machine.access import Access, ApiToken, JoinToken, NodeIdentity, TrustedAuthority
+from raftchaos.cluster.state_machine.autopilot import AutopilotState
 from raftchaos.cluster.state_machine.dedup import CachedResult, ResultCache
 from raftchaos.cluster.state_machine.invariants import check_integrity
 from raftchaos.cluster.state_machine.notices import Notice
@@ -116,6 +117,7 @@ class _StoredSnapshot(Record, frozen=True, array_like=True):
     freezes: tuple[Freeze, ...] = ()
     objectives: tuple[StoredObjective, ...] = ()
     task_revisions: _Counts = field(default_factory=dict)
+    autopilot: AutopilotState = field(default_factory=AutopilotState)
 
 
 def pack(snapshot: Snapshot) -> bytes:
@@ -158,6 +160,7 @@ def pack(snapshot: Snapshot) -> bytes:
             freezes=_values_sorted_by_key(state.freezes),
             objectives=_values_sorted_by_key(state.objectives),
             task_revisions=state.task_revisions,
+            autopilot=state.autopilot,
         )
     )
 
@@ -244,6 +247,7 @@ def _from_stored(stored: _StoredSnapshot) -> Snapshot:
         freezes=_index_by("id", stored.freezes),
         objectives=_index_by("name", stored.objectives),
         task_revisions=stored.task_revisions,
+        autopilot=stored.autopilot,
     )
     requests = ResultCache(stored.older_results, stored.younger_results)
     return Snapshot(stored.applied_index, state, requests, stored.last_audited_index, stored.wall_ms)

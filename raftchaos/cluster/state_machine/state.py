@@ -11,6 +11,7 @@ from __future__ import annotations
 from msgspec import field
 
 from raftchaos.cluster.state_machine.access import Access
+from raftchaos.cluster.state_machine.autopilot import AutopilotState
 from raftchaos.cluster.state_machine.notices import Notice
 from raftchaos.cluster.state_machine.objectives import StoredObjective
 from raftchaos.common.records.record import Count, Record
@@ -59,6 +60,7 @@ class ClusterState(ExecutionState, frozen=True):
     """The undelivered notices by ID, oldest first. Their number is limited."""
     notices_dropped: int = 0
     """The number of undelivered notices that were dropped because `notices` was full."""
+    autopilot: AutopilotState = field(default_factory=AutopilotState)
 
     @property
     def halted(self) -> bool:

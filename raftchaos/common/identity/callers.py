@@ -19,6 +19,7 @@ SOCKET: Final = "socket"
 CERTIFICATE: Final = "certificate"
 INSECURE: Final = "insecure"
 TOKEN: Final = "token"
+AUTOPILOT: Final = "autopilot"
 
 
 _Text = Annotated[str, Meta(max_length=limits.MAX_CALLER_LENGTH)]
@@ -41,6 +42,7 @@ class Caller(Record, frozen=True):
     - `certificate:ID`: the caller presented a client certificate, which is registered as the API token with this ID.
     - `certificate`: the caller is a peer, and presented its own certificate.
     - `insecure`: the caller was not authenticated.
+    - `autopilot`: the leader acted by itself. The address is then the leader's name.
     """
 
     @property

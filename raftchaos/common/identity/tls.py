@@ -133,11 +133,6 @@ class PeerTlsContexts:
     def __init__(
         self, authorities: bytes, chain: Path, key: Path | None = None, *, wall: Callable[[], float] = time.time
     ) -> None:
-        self.is_revoked: Callable[[str], bool] = lambda directory: False
-        """A predicate that takes the ID of a peer's data directory, and says whether that peer has been removed.
-
-        The owner of this object assigns the real predicate.
-        """
         self.on_raft_server_name: Callable[[str], None] = lambda server_name: None
         """Called with the server name that a connection to the Raft port asks for. It is not authenticated."""
         self._files = (chain, key)

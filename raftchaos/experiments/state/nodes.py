@@ -79,6 +79,10 @@ class Node(Record, frozen=True):
     """The deployment environment, such as "prod". If it is set, the node accepts only experiments for it."""
     incidents: tuple[NodeIncident, ...] = ()
     """The most recent incidents, oldest first."""
+    failed_ms: Count = 0
+    """The time at which the node was declared failed or admitted. It has a meaning only with the status `FAILED`."""
+    observer_only: bool = False
+    """Whether the peer was started with `--observer`. Only a user can then promote it, which also clears this field."""
 
     @property
     def status_reasons(self) -> tuple[str, ...]:

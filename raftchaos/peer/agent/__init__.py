@@ -13,6 +13,7 @@ to this node with the runs that are in progress here, and injects or reverts fau
   proxies, and `temporary_proxies` those of programs whose connections are captured.
 - On the leader only: `leader` grants leases and advances the tasks, for which `term_planner` computes in threads.
   `scheduler` starts scheduled tasks, and `pod_replacements` finds new Kubernetes pods for tasks that are in progress.
+  `autopilot` replaces voters and removes failed nodes, after `member_polls` has asked the members how they are.
 - Between peers: `capability_check` asks nodes whether they can run a task, `revert_check` whether they have reverted
   their faults, and `state_comparison` whether their states are equal. `membership` adds and removes members.
 - Shared: `activity`, `context`, `message_bus`, `wakeups` and `data_directory`.

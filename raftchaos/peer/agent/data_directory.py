@@ -45,10 +45,7 @@ class StoredIdentity(Record, frozen=True):
     has_raft_files: bool
     """Whether the peer's Raft files have been created. If so, missing files mean that data was lost."""
     was_admitted: bool
-    """Whether the peer has ever been a voter or an observer.
-
-    If such a peer is no longer a member, it has been removed and does not rejoin by itself.
-    """
+    """Whether the peer has ever been a voter or an observer. Such a peer needs no join token any more."""
     directory_id: str
     """The random ID of this directory.
 

@@ -5,9 +5,8 @@ is separate from the list of Raft *members*. A member is either a *voter*, which
 *observer*, which only receives the log.
 
 A join is answered as soon as the leader has entered the new peer's name and data directory ID in the registry. The
-leader then sends the log to the peer and makes the peer a voter. The peer becomes an observer instead if it asked to be
-one, or if there are enough voters. A peer that does not become a member in time asks again, so the join still completes
-if the leader fails halfway.
+leader then sends the log to the peer and makes the peer an observer, which `autopilot` may promote. A peer that does
+not become a member in time asks again, so the join still completes if the leader fails halfway.
 
 Removals and promotions are answered once they are complete, and the peer that was asked has applied them. A removal
 interrupts a join in progress, because the join may be waiting for a peer that never connects.
@@ -19,15 +18,23 @@ import asyncio
 import contextlib
 import logging
 from collections import OrderedDict
-from typing import Any, Final, Literal, NamedTuple
+from collections.abc import AsyncIterator
+from typing import Any, Final, Literal
 
+from raftchaos.cluster.autopilot.failed_nodes import NameClaim, claim_name
+from raftchaos.cluster.autopilot.voters import VoterChange
+from raftchaos.cluster.autopilot.wording import describe_change
+from raftchaos.cluster.messages.autopilot import RejoinBody
 from raftchaos.cluster.messages.cluster import JoinBody
 from raftchaos.cluster.messages.quorum import Quorum
 from raftchaos.cluster.no_quorum import no_quorum_hint, no_quorum_message
 from raftchaos.cluster.replicated_log import ReplicaStatus
-from raftchaos.cluster.state_machine.commands import AdmitNode, RemoveNode
+from raftchaos.cluster.state_machine.autopilot import ChangeAction, ChangeReason
+from raftchaos.cluster.state_machine.commands import AdmitNode, RecordVoterChange, RemoveFailedNode, RemoveNode, encode
+from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.common import limits
 from raftchaos.common.errors import (
+    Busy,
     NoQuorum,
     NotFound,
     OutcomeUnknown,
@@ -36,15 +43,19 @@ from raftchaos.common.errors import (
     UsageError,
     error_from_code,
 )
+from raftchaos.common.hints import RunCommand
 from raftchaos.common.identity.callers import CALLER, parse_forwarded_caller
 from raftchaos.common.identity.roles import Role
 from raftchaos.common.records.record import PeerMessage
+from raftchaos.experiments.state.nodes import Node, NodeStatus
 from raftchaos.peer.agent.context import PeerContext
+from raftchaos.peer.agent.member_polls import MemberPolls
+from raftchaos.peer.agent.wakeups import wait_for_event, watch_state
 
-_PROMOTION_TIMEOUT_SECONDS: Final = 5.0
-"""The time limit for promoting an observer to a voter.
+_VOTER_CHANGE_TIMEOUT_SECONDS: Final = 5.0
+"""The time limit for a promotion or a demotion.
 
-It is short because an observer already has most of the log, and because a promotion blocks all other changes.
+It is short because an observer already has most of the log, and because each change blocks all others.
 """
 _MAX_PENDING_REQUESTS: Final = 64
 _MAX_REMEMBERED_RESPONSES: Final = 4 * _MAX_PENDING_REQUESTS
@@ -59,7 +70,7 @@ class MembershipRequest(PeerMessage, frozen=True):
     """A request to the leader to change the membership."""
 
     request_id: str
-    action: Literal["join", "observe", "promote", "remove"]
+    action: Literal["join", "observe", "rejoin", "promote", "remove"]
     name: str
     directory: str = ""
     """The data directory ID of the peer to add or remove. In a removal, an empty ID matches any directory."""
@@ -81,21 +92,15 @@ class MembershipResponse(PeerMessage, frozen=True):
     hint: str = ""
 
 
-class _JoiningPeer(NamedTuple):
-    address: str
-    """The peer's Raft address."""
-    wants_to_observe: bool
-    """Whether the peer asked to be an observer."""
-
-
 class MembershipManager:
     """Requests membership changes from the leader, and applies them when this peer leads."""
 
-    def __init__(self, peer: PeerContext) -> None:
+    def __init__(self, peer: PeerContext, polls: MemberPolls) -> None:
         self._peer = peer
+        self._polls = polls
         self._responses: dict[str, asyncio.Future[MembershipResponse]] = {}
         self._incoming: asyncio.Queue[tuple[str, MembershipRequest]] = asyncio.Queue(_MAX_PENDING_REQUESTS)
-        self._joining_peers: OrderedDict[str, _JoiningPeer] = OrderedDict()  # By name.
+        self._joining_peers: OrderedDict[str, str] = OrderedDict()  # The Raft addresses by name.
         # The responses by request ID. None marks a request that is still pending.
         self._response_cache: OrderedDict[str, MembershipResponse | None] = OrderedDict()
         self._wake = asyncio.Event()
@@ -110,7 +115,8 @@ class MembershipManager:
         """Ask the leader to add a peer. `key` is the hash of that peer's public key.
 
         Raises:
-            Conflict: If the name belongs to another data directory.
+            Conflict: If the name belongs to another data directory, whose peer is alive.
+            Busy: If that peer is silent, but has not been declared failed yet.
             NoQuorum: If the cluster has no quorum.
         """
         action: Literal["observe", "join"] = "observe" if body.observer else "join"
@@ -126,6 +132,22 @@ class MembershipManager:
         )
         await self._send_request(request)
         await self._catch_up()
+
+    async def rejoin(self, body: RejoinBody) -> None:
+        """Ask the leader to connect to a node again, and to readmit it if it was removed automatically.
+
+        The caller must have checked the peer's certificate. Raises `NotFound` or `NoQuorum`.
+        """
+        request = MembershipRequest(
+            request_id=self._peer.request_ids.next(),
+            action="rejoin",
+            name=body.name,
+            directory=body.directory_id,
+            raft_address=body.raft_address,
+            api_address=body.api_address,
+            caller=CALLER.get(),
+        )
+        await self._send_request(request)
 
     async def promote(self, name: str) -> None:
         """Ask the leader to make an observer a voter. Raises `NotFound`, `Refused` or `NoQuorum`."""
@@ -242,32 +264,82 @@ class MembershipManager:
             await self._promote(request.name)
         elif request.action == "remove":
             await self._remove(request.name, request.directory)
+        elif request.action == "rejoin":
+            await self._readmit(request)
         else:
             await self._admit(request)
 
     async def _admit(self, request: MembershipRequest) -> None:
         name = request.name
         address = request.raft_address
-        members = _members(self._peer.log.status())
-        if name in members and name not in self._peer.state.nodes:
+        holder = self._peer.state.nodes.get(name)
+        if holder is not None and holder.data_directory_id != request.directory:
+            await self._free_name_if_failed(holder)
+        if name in _members(self._peer.log.status()) and name not in self._peer.state.nodes:
             # The member that is being removed may have voted. A peer with another data directory has no record of those
             # votes, so it must not take that member's place.
-            raise Refused(
-                f"{name} is being removed, but is still a member",
-                hint=f"run `raftchaos node remove {name}` again, then join",
-            )
-        await self._peer.write(AdmitNode(name, request.directory, address, request.api_address, request.key))
-        if name not in members:
-            self._joining_peers[name] = _JoiningPeer(address, request.action == "observe")
-            self._wake.set()
+            await self._finish_removal(name)
+        observer_only = request.action == "observe"
+        await self._peer.write(
+            AdmitNode(name, request.directory, address, request.api_address, request.key, observer_only)
+        )
+        if name not in _members(self._peer.log.status()):
+            self._queue_joining_peer(name, address)
         elif request.key or _is_admin():
             # A join token alone does not permit changing the address of an existing member.
             self._peer.log.set_address(name, address)
 
-    async def _promote(self, name: str) -> None:
+    async def _free_name_if_failed(self, holder: Node) -> None:
+        """Remove a failed node whose name a new host asks for. Otherwise `AdmitNode` will refuse that host."""
+        if not self._peer.state.autopilot.settings.enabled:
+            return
+        reports = await self._polls.poll([holder.name])
+        claim = claim_name(
+            holder,
+            has_answered=holder.name in reports,
+            departure=self._polls.departures().get(holder.name),
+            now=self._peer.clock.wall(),
+        )
+        if claim is NameClaim.UNDECIDED:
+            raise Busy(
+                f"the name {holder.name} belongs to a peer that is silent, but has not been declared failed yet",
+                hint="try again in half a minute, or choose another name",
+            )
+        if claim is NameClaim.GRANTED:
+            await self.remove_failed(holder, ChangeReason.NAME_TAKEN)
+
+    async def _readmit(self, request: MembershipRequest) -> None:
+        name = request.name
         node = self._peer.state.nodes.get(name)
+        if node is None or node.data_directory_id != request.directory:
+            former_node = self._peer.state.autopilot.former_nodes.get(request.directory)
+            if former_node is None:
+                raise self._unknown_node_error(name)
+            async with self.exclusive_change():  # The removal from Raft may still be in progress.
+                await self._peer.write(
+                    AdmitNode(name, request.directory, request.raft_address, request.api_address, former_node.key_hash)
+                )
+        if name in _members(self._peer.log.status()):
+            self._peer.log.reconnect(name, request.raft_address)
+        else:
+            self._queue_joining_peer(name, request.raft_address)
+
+    def _queue_joining_peer(self, name: str, address: str) -> None:
+        self._joining_peers[name] = address
+        self._wake.set()
+
+    @contextlib.asynccontextmanager
+    async def exclusive_change(self) -> AsyncIterator[None]:
+        """Keep other changes out during the block. A join in progress is interrupted, and continues afterward."""
+        if self._add_member_task is not None:
+            self._add_member_task.cancel()
+        async with self._change_lock:
+            yield
+
+    async def _promote(self, name: str) -> None:
+        state = self._peer.state
         status = self._peer.log.status()
-        if node is None:
+        if name not in state.nodes:
             raise self._unknown_node_error(name)
         if name in status.quorum.voters:
             return
@@ -275,10 +347,50 @@ class MembershipManager:
             raise Refused(
                 f"{name} is not a member yet", hint="wait until `raftchaos node list` shows it as an observer"
             )
-        async with self._change_lock:
-            await self._peer.log.membership_changes.add_voter(
-                name, node.raft_address, timeout=_PROMOTION_TIMEOUT_SECONDS
+        _check_voter_is_wanted(name, state, status.quorum)
+        async with self.exclusive_change():
+            await self.change_voter(VoterChange(name, ChangeAction.PROMOTED, ChangeReason.REQUESTED))
+
+    async def change_voter(self, change: VoterChange) -> None:
+        """Promote or demote a member as the leader, and record why. Call this within `exclusive_change`.
+
+        Raises:
+            RaftchaosError: If the change was not made, or its outcome is unknown.
+        """
+        name = change.name
+        log = self._peer.log
+        term = log.status().term
+        record = encode(RecordVoterChange(term, name, change.action, change.reason), CALLER.get())
+
+        def append_record() -> None:
+            if not log.propose_as_leader(self._peer.request_ids.next(), record, term):
+                LOGGER.warning("the leader is overloaded, so the change of %s is missing from the audit trail", name)
+
+        changes = log.membership_changes
+        if change.action is ChangeAction.DEMOTED:
+            await changes.demote_voter(name, timeout=_VOTER_CHANGE_TIMEOUT_SECONDS, on_queued=append_record)
+        elif (node := self._peer.state.nodes.get(name)) is None:
+            raise self._unknown_node_error(name)
+        else:
+            await changes.add_voter(
+                name, node.raft_address, timeout=_VOTER_CHANGE_TIMEOUT_SECONDS, on_queued=append_record
             )
+        LOGGER.info("%s", describe_change(name, change.action, change.reason))
+
+    async def remove_failed(self, node: Node, reason: ChangeReason) -> None:
+        """Remove a failed node as the leader.
+
+        Raises:
+            Conflict: If the node has returned meanwhile.
+            RaftchaosError: As for a removal that a user has requested.
+        """
+        async with self.exclusive_change():
+            status = self._peer.log.status()
+            if node.name in status.quorum.voters:
+                _check_quorum_without(node.name, status.quorum)
+            await self._peer.write(RemoveFailedNode(status.term, node.name, node.data_directory_id, reason))
+            LOGGER.info("%s", describe_change(node.name, ChangeAction.REMOVED, reason))
+            await self._remove_member(node.name)
 
     def _unknown_node_error(self, name: str) -> NotFound:
         names = ", ".join(sorted(self._peer.state.nodes))
@@ -293,29 +405,40 @@ class MembershipManager:
             OutcomeUnknown: If the peer has left the registry but is still a Raft member. `_finish_removals` will
                 complete the removal, so it must not be reported as refused.
         """
-        node = self._peer.state.nodes.get(name)
-        status = self._peer.log.status()
+        state = self._peer.state
+        node = state.nodes.get(name)
+        is_former_node = any(former.name == name for former in state.autopilot.former_nodes.values())
         is_other_peer = node is not None and directory not in ("", node.data_directory_id)
-        if is_other_peer or (node is None and name not in _members(status)):
+        if is_other_peer or (node is None and not is_former_node and name not in _members(self._peer.log.status())):
             raise self._unknown_node_error(name)
-        if node is not None and name in status.quorum.voters:
-            # Check before the registry changes, so that a removal rarely stops halfway.
-            _check_quorum_without(name, status.quorum)
-        if self._add_member_task is not None:
-            self._add_member_task.cancel()
-        async with self._change_lock:
+        async with self.exclusive_change():
+            quorum = self._peer.log.status().quorum
+            if node is not None and name in quorum.voters:
+                # Check before the registry changes, so that a removal rarely stops halfway.
+                _check_quorum_without(name, quorum)
             if node is not None:
                 await self._peer.write(RemoveNode(name, node.data_directory_id))
-            self._joining_peers.pop(name, None)
-            if name not in _members(self._peer.log.status()):
-                return
-            try:
-                await self._peer.log.membership_changes.remove_member(name, timeout=limits.MEMBERSHIP_TIMEOUT)
-            except (Refused, NoQuorum) as error:
-                raise OutcomeUnknown(
-                    f"{name} has left the node registry, but is still a Raft member: {error.message}",
-                    hint="start the peers that are down; the leader then completes the removal",
-                ) from error
+            elif is_former_node and name not in self._peer.state.nodes:
+                await self._peer.write(RemoveNode(name))
+            await self._remove_member(name)
+
+    async def _remove_member(self, name: str) -> None:
+        """Take a peer that has left the registry out of Raft."""
+        self._joining_peers.pop(name, None)
+        if name not in _members(self._peer.log.status()):
+            return
+        try:
+            await self._peer.log.membership_changes.remove_member(name, timeout=limits.MEMBERSHIP_TIMEOUT)
+        except (Refused, NoQuorum) as error:
+            raise OutcomeUnknown(
+                f"{name} has left the node registry, but is still a Raft member: {error.message}",
+                hint="start the peers that are down; the leader then completes the removal",
+            ) from error
+
+    async def _finish_removal(self, name: str) -> None:
+        async with self.exclusive_change():
+            if name not in self._peer.state.nodes:  # The peer may have rejoined meanwhile.
+                await self._remove_member(name)
 
     async def _finish_removals(self) -> None:
         """Complete removals that were abandoned because both the leader and the requesting peer failed.
@@ -326,8 +449,10 @@ class MembershipManager:
         """
         loop = asyncio.get_running_loop()
         unregistered_since: dict[str, float] = {}
+        changed = watch_state(self._peer, lambda state: state.nodes)
         while True:
-            await asyncio.sleep(_RETRY_INTERVAL_SECONDS)
+            await wait_for_event(changed, _RETRY_INTERVAL_SECONDS if unregistered_since else None)
+            changed.clear()
             status = self._peer.log.status()
             nodes = self._peer.state.nodes
             unregistered = [name for name in _members(status) if name not in nodes] if status.leader_ready else []
@@ -338,28 +463,22 @@ class MembershipManager:
                         "%s has left the node registry, but is still a Raft member; finishing its removal", name
                     )
                     with contextlib.suppress(RaftchaosError):  # The next iteration retries.
-                        await self._remove(name, "")
+                        await self._finish_removal(name)
 
     async def _add_joining_peers(self) -> None:
         while True:
             if not self._joining_peers:
                 self._wake.clear()
                 await self._wake.wait()
-            name, joiner = self._joining_peers.popitem(last=False)
+            name, address = self._joining_peers.popitem(last=False)
             async with self._change_lock:
                 if name in self._peer.state.nodes and self._peer.log.status().leader_ready:
-                    await self._add_member(name, joiner)
+                    await self._add_member(name, address)
 
-    async def _add_member(self, name: str, joiner: _JoiningPeer) -> None:
-        """Send the log to a joining peer, and add the peer as a voter or an observer.
-
-        The peer becomes an observer if it asked to be one, or if there are enough voters. If a removal interrupts this
-        method, the peer is queued again.
-        """
-        as_observer = joiner.wants_to_observe or len(self._peer.log.status().quorum.voters) >= limits.MAX_VOTERS
+    async def _add_member(self, name: str, address: str) -> None:
+        """Send the log to a joining peer, and add it as an observer. If that is interrupted, queue the peer again."""
         changes = self._peer.log.membership_changes
-        add_member = changes.add_observer if as_observer else changes.add_voter
-        task = asyncio.create_task(add_member(name, joiner.address, timeout=limits.MEMBERSHIP_TIMEOUT))
+        task = asyncio.create_task(changes.add_observer(name, address, timeout=limits.MEMBERSHIP_TIMEOUT))
         self._add_member_task = task
         try:
             await asyncio.wait([task])
@@ -367,16 +486,30 @@ class MembershipManager:
             task.cancel()
             self._add_member_task = None
         if task.cancelled():
-            self._joining_peers.setdefault(name, joiner)
+            self._joining_peers.setdefault(name, address)
             return
         try:
             task.result()
         except (RaftchaosError, TimeoutError) as error:
-            LOGGER.warning("%s at %s could not join: %s; it must try again", name, joiner.address, error)
+            LOGGER.warning("%s at %s could not join: %s; it must try again", name, address, error)
 
 
 def _members(status: ReplicaStatus) -> tuple[str, ...]:
     return (*status.quorum.voters, *status.observers)
+
+
+def _check_voter_is_wanted(name: str, state: ClusterState, quorum: Quorum) -> None:
+    """Raise `Refused` if the autopilot would answer a promotion by demoting a voter that has not failed."""
+    settings = state.autopilot.settings
+    failed_nodes = {node.name for node in state.nodes.values() if node.status is NodeStatus.FAILED}
+    working_voters = set(quorum.voters) - failed_nodes
+    if settings.enabled and len(working_voters) >= settings.voters:
+        raise Refused(
+            f"{name} cannot vote: the cluster wants {settings.voters} voters, and has them",
+            hint=RunCommand(
+                "raise that number with --voters, or choose the voters yourself", "raftchaos autopilot set --off"
+            ),
+        )
 
 
 def _check_quorum_without(name: str, quorum: Quorum) -> None:

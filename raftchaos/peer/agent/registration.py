@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from raftchaos.cluster.state_machine import results
 from raftchaos.cluster.state_machine.commands import Command, RegisterNode, UpdateProxies, encode
 from raftchaos.common import limits
 from raftchaos.common.errors import Busy, NoQuorum, OutcomeUnknown
@@ -43,9 +44,10 @@ class Registration:
         self._is_clean = clean
         self._registered = asyncio.Event()
         self._status_changed = asyncio.Event()
-        self._proxies_dirty = asyncio.Event()
-        self.proxy_usage = ProxyUsageTracker(self._proxies_dirty.set)
+        self._changed = asyncio.Event()  # The proxies have changed, or this incarnation is not in the registry.
+        self.proxy_usage = ProxyUsageTracker(self._changed.set)
         peer.log.on_change(self._status_changed.set)
+        peer.log.on_applied(self._on_applied)
 
     @property
     def registered(self) -> bool:
@@ -58,10 +60,12 @@ class Registration:
 
     def proxies_changed(self) -> None:
         """Schedule an update of the registry, in case the node's proxies have changed."""
-        self._proxies_dirty.set()
+        self._changed.set()
 
     async def run(self) -> None:
         """Register the node, then publish every change to its proxies, until cancelled.
+
+        A node that is removed automatically registers again once it has been readmitted.
 
         Raises:
             Conflict: If the node's name belongs to another data directory.
@@ -69,11 +73,30 @@ class Registration:
         """
         while not self._is_clean():  # noqa: ASYNC110 - no event signals the exit of the previous reaper
             await asyncio.sleep(limits.OLD_REAPER_POLL_INTERVAL)
-        register_command = self._describe()
-        raise_for_result(await self._propose(register_command))
-        self._registered.set()
-        last_update = UpdateProxies(register_command.name, register_command.incarnation, register_command.proxies)
         while True:
+            register_command = self._describe()
+            result = await self._propose(register_command)
+            if result.get("code") != results.NOT_FOUND:
+                raise_for_result(result)
+                self._registered.set()
+                await self._publish_proxies(register_command)
+                self._registered.clear()
+            while not self._is_readmitted():
+                self._changed.clear()
+                await self._changed.wait()
+
+    def _on_applied(self) -> None:
+        if self._peer.node is None:
+            self._changed.set()
+
+    def _is_readmitted(self) -> bool:
+        node = self._peer.state.nodes.get(self._peer.name)
+        return node is not None and node.data_directory_id == self._peer.directory and not node.incarnation
+
+    async def _publish_proxies(self, register_command: RegisterNode) -> None:
+        """Publish every change to the node's proxies, until the registry no longer lists this incarnation."""
+        last_update = UpdateProxies(register_command.name, register_command.incarnation, register_command.proxies)
+        while self._peer.node is not None:
             update = replace(
                 last_update, proxies=self._describe().proxies, recently_used_proxies=self.proxy_usage.names
             )
@@ -85,8 +108,8 @@ class Registration:
                     )
                 last_update = update
                 continue
-            await self._proxies_dirty.wait()
-            self._proxies_dirty.clear()
+            await self._changed.wait()
+            self._changed.clear()
 
     async def _propose(self, command: Command) -> Mapping[str, Any]:
         """Propose a command until it is answered, and return the result.

@@ -3,29 +3,30 @@
 from __future__ import annotations
 
 import asyncio
+import operator
 from collections.abc import Callable
 
 from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.peer.agent.context import PeerContext
 
 
-def watch_state(peer: PeerContext, select: Callable[[ClusterState], object]) -> asyncio.Event:
+def watch_state(peer: PeerContext, *selectors: Callable[[ClusterState], object]) -> asyncio.Event:
     """Return an event that is set when the Raft status, the Raft term, or a part of the replicated state changes.
 
-    `select` returns the part to watch, which is compared by identity. The term is also read from the replicated state.
-    It is watched because a new leader may act only once that state shows the leader's own term.
+    Each selector returns a part to watch, which is compared by identity. The term is also read from the replicated
+    state. It is watched because a new leader may act only once that state shows the leader's own term.
     """
     wake = asyncio.Event()
     last_term = 0
-    last_selection: object = None
+    last_parts: list[object] = [None] * len(selectors)
 
     def on_applied() -> None:
-        nonlocal last_term, last_selection
+        nonlocal last_term, last_parts
         term = peer.state.term
-        selection = select(peer.state)
-        if term != last_term or selection is not last_selection:
+        parts = [select(peer.state) for select in selectors]
+        if term != last_term or any(map(operator.is_not, parts, last_parts)):
             last_term = term
-            last_selection = selection
+            last_parts = parts
             wake.set()
 
     peer.log.on_applied(on_applied)

@@ -134,7 +134,7 @@ class Guard:
 
         async def protected_handler(request: web.Request) -> web.StreamResponse:
             check_same_origin(request, self._hosts)
-            caller = self._authenticate(request)
+            caller = self._authenticate(request, role)
             if caller is not None:
                 self._on_authenticated(request, caller.key)
             needs_no_credentials = role is Role.OPEN or (allows_metrics_scrapers and self._may_scrape(request))
@@ -159,7 +159,7 @@ class Guard:
 
     # ---- Authentication
 
-    def _authenticate(self, request: web.Request) -> Caller | None:
+    def _authenticate(self, request: web.Request, role: Role) -> Caller | None:
         """Return the caller, or None if the request has no credentials. Raise Unauthenticated if they are invalid."""
         if self._policy.local:
             return self._caller_from_socket(request)
@@ -171,6 +171,9 @@ class Guard:
             caller = self._caller_from_token(authorization, address)
         elif request.transport is not None and (certificate := request.transport.get_extra_info("peercert")):
             caller = self._caller_from_certificate(certificate, address)
+            subject = subject_of(certificate)
+            if role is Role.OPEN and subject is not None and subject.kind == PEER:
+                return caller  # A removed peer has no rights, but may ask to rejoin.
         else:
             return None
         if caller is None:

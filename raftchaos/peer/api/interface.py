@@ -24,6 +24,7 @@ from raftchaos.analytics.results.objectives import ObjectiveAnalysis
 from raftchaos.analytics.results.views import HealthScore, NodeWarnings
 from raftchaos.analytics.spec.objective import PrometheusSource
 from raftchaos.cluster.messages.access import AuditLine, IssuedToken
+from raftchaos.cluster.messages.autopilot import RejoinBody, RejoinOutcome
 from raftchaos.cluster.messages.cluster import HaltResponse, JoinBody, JoinResponse, StateDifference
 from raftchaos.cluster.messages.faults import ActiveFault
 from raftchaos.cluster.messages.reverts import RevertConfirmation
@@ -223,6 +224,13 @@ class AdmissionServices(Protocol):
 
         Raises:
             Conflict: If a peer with a different data directory already has this name.
+        """
+        ...
+
+    async def readmit(self, body: RejoinBody, *, is_certificate_expired: bool) -> RejoinOutcome:
+        """Decide whether a peer may rejoin. If so, have the leader connect to it, and readmit it if need be.
+
+        The caller must have checked that the peer's certificate has its name and its data directory.
         """
         ...
 
@@ -608,7 +616,7 @@ class PeerServices(Protocol):
 
         Raises:
             NotFound: If there is no such node.
-            Refused: If there would be more than `limits.MAX_VOTERS` voters.
+            Refused: If there would be more voters than the autopilot wants, or than `limits.MAX_VOTERS`.
         """
         ...
 

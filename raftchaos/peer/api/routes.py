@@ -19,6 +19,7 @@ from raftchaos.cluster.messages import cluster, faults
 from raftchaos.cluster.messages import objectives as objective_types
 from raftchaos.cluster.messages import scenarios as scenario_types
 from raftchaos.cluster.messages import schedules as schedule_types
+from raftchaos.cluster.messages.autopilot import AutopilotBody, AutopilotView, RejoinBody, RejoinResponse
 from raftchaos.cluster.messages.reverts import DismissalBody, DismissalResponse, RevertConfirmation
 from raftchaos.cluster.messages.temporary_proxies import OwnedProxies, RedirectBody, TemporaryProxyBody
 from raftchaos.common import limits
@@ -33,6 +34,7 @@ from raftchaos.peer.api.forward import forward_to_analyzing_node, forward_to_nod
 from raftchaos.peer.api.handlers import (
     access,
     analytics,
+    autopilot,
     backups,
     console,
     discovery,
@@ -140,6 +142,8 @@ ROUTES: Final[tuple[Route, ...]] = (
     _api("POST", "/nodes/{name}/uncordon", Role.OPERATOR, mutations.uncordon, cluster.NodeView),
     _api("POST", "/nodes/{name}/promote", Role.ADMIN, mutations.promote, cluster.NodeView),
     _api("DELETE", "/nodes/{name}", Role.ADMIN, mutations.remove_node, cluster.NodeRemovalResponse),
+    _api("GET", "/autopilot", Role.VIEWER, autopilot.show, AutopilotView, query=_CONSISTENCY_QUERY),
+    _api("POST", "/autopilot", Role.ADMIN, autopilot.configure, AutopilotView, body=AutopilotBody),
     _api("GET", "/tasks", Role.VIEWER, queries.tasks, tasks.Tasks, query=_PAGE_QUERY),
     _api("POST", "/tasks", Role.OPERATOR, mutations.submit, tasks.TaskView, body=tasks.TaskBody),
     _api("POST", "/tasks/preview", Role.VIEWER, mutations.preview, tasks.PreviewResponse, body=tasks.PreviewBody),
@@ -359,6 +363,7 @@ ROUTES: Final[tuple[Route, ...]] = (
         "GET", "/analytics/report/{id}", Role.VIEWER, reports.task_record, query=_RECORD_QUERY, media_type=OCTET_STREAM
     ),
     _api("POST", "/join", Role.OPEN, mutations.join, cluster.JoinResponse, body=cluster.JoinBody),
+    _api("POST", "/rejoin", Role.OPEN, autopilot.rejoin, RejoinResponse, body=RejoinBody),
     _api("GET", "/session", Role.OPEN, access.session, access_types.SessionView),
     _api("GET", "/tokens", Role.ADMIN, access.tokens, access_types.Tokens, query=_CONSISTENCY_QUERY),
     _api("POST", "/tokens", Role.ADMIN, access.create_token, access_types.IssuedToken, body=access_types.TokenBody),

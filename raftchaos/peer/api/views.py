@@ -12,6 +12,7 @@ from typing import TypedDict
 from raftchaos._version import VERSION
 from raftchaos.analytics.health import MIN_HEALTHY_SCORE
 from raftchaos.analytics.results.views import UncheckedCause
+from raftchaos.cluster.messages.autopilot import AutopilotView, MemberChangeView
 from raftchaos.cluster.messages.cluster import ClusterStatus, HaltView, NodeCounts, NodeView, NotificationCounts
 from raftchaos.cluster.messages.faults import FaultTypeView, ProxyView
 from raftchaos.cluster.no_quorum import no_quorum_hint, no_quorum_message
@@ -75,6 +76,7 @@ def status_view(services: PeerServices, survey: Survey, envelope_fields: Envelop
         term=replica.term,
         quorum=replica.quorum,
         observers=replica.observers,
+        autopilot=autopilot_view(state, {}),
         ready=health.ready,
         reasons=health.reasons,
         incompatible_voters=health.incompatible_voters,
@@ -190,6 +192,22 @@ def _ongoing_disruptions(
         yield f"faults are active at {format_names(nodes)}"
 
 
+def autopilot_view(state: ClusterState, envelope_fields: EnvelopeFields) -> AutopilotView:
+    """Return the autopilot's settings and its latest changes."""
+    settings = state.autopilot.settings
+    changes = [
+        MemberChangeView(change.node, change.action, change.reason, change.wall_ms)
+        for change in state.autopilot.changes
+    ]
+    return AutopilotView(
+        enabled=settings.enabled,
+        voters=settings.voters,
+        remove_after_seconds=settings.remove_after_seconds,
+        changes=tuple(changes),
+        **envelope_fields,
+    )
+
+
 def node_counts(state: ClusterState) -> NodeCounts:
     """Return the number of nodes with each status."""
     statuses = [node.status for node in state.nodes.values()]
@@ -265,6 +283,7 @@ def _node_view(
         lag_entries=0 if name == replica.leader else replication_lag.get(name),
         live_runs=tuple(fault.run for fault in faults if fault.status is UnconfirmedStatus.LIVE),
         unconfirmed_faults=tuple(faults),
+        observer_only=node.observer_only,
         **envelope_fields,
     )
 

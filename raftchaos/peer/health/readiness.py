@@ -19,6 +19,7 @@ from collections import deque
 from pathlib import Path
 from typing import Final
 
+from raftchaos.cluster.autopilot.wording import describe_rejoin_obstacle
 from raftchaos.cluster.consensus.replica import Replica
 from raftchaos.cluster.no_quorum import full_disk_remedy
 from raftchaos.common import limits
@@ -34,6 +35,7 @@ from raftchaos.peer.agent.data_directory import DataDirectory, disk_space_proble
 from raftchaos.peer.agent.halts import reserve_space_for_halts
 from raftchaos.peer.agent.proxy_manager import ProxyManager
 from raftchaos.peer.agent.registration import Registration
+from raftchaos.peer.lifecycle.rejoin import Rejoiner
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 
 MAX_LOOP_LAG: Final = 1.0
@@ -164,6 +166,7 @@ class ReadinessMonitor:
         replica: Replica,
         agent: Agent,
         registration: Registration,
+        rejoiner: Rejoiner,
         reaper: ReaperSupervisor,
         proxy: ProxySupervisor,
         proxies: ProxyManager,
@@ -180,6 +183,7 @@ class ReadinessMonitor:
         self._replica = replica
         self._agent = agent
         self._registration = registration
+        self._rejoiner = rejoiner
         self._reaper = reaper
         self._proxy = proxy
         self._proxies = proxies
@@ -224,6 +228,8 @@ class ReadinessMonitor:
                 "the disk is full: this peer keeps its proxies relaying, but reverts its faults, accepts no new ones, "
                 f"and does not vote; {full_disk_remedy(status.name)}",
             )
+        elif self._rejoiner.obstacle is not None:
+            reasons.insert(0, describe_rejoin_obstacle(self._rejoiner.obstacle))
         elif status.leader is None:
             reasons.insert(0, "the peer knows no leader")
             refusals = self._replica.network.refused_by

@@ -2,6 +2,7 @@
 
 - `start` locks the data directory and starts the reaper. `event_loop` then runs the peer and handles signals.
 - `join` founds or joins a cluster, or reopens the peer's Raft data. `join_hint` builds the startup message.
+- `rejoin` finds the cluster again after an absence.
 - `peer_replica` adds the checks that need the node registry to the Raft replica.
 - `address_book` keeps the addresses of the other members up to date.
 - `owned_tasks` cancels the tasks whose owner has ended, and `shutdown` detects when the peer must stop.

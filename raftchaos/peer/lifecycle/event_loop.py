@@ -15,6 +15,7 @@ import socket
 from collections.abc import Callable, Collection, Coroutine
 from typing import Any, Final, TypeVar
 
+from raftchaos.cluster.autopilot.members import Departure
 from raftchaos.cluster.log_clock import LogClock
 from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.common import limits
@@ -109,6 +110,13 @@ class _Requests:
         self.reloader = Reloader(settings, invocation, self._begin_shutdown)
         self._signals = signals
         self._reload_signalled = asyncio.Event()
+
+    @property
+    def departure(self) -> Departure | None:
+        """The kind of shutdown that was requested, if any."""
+        if self.reloader.is_requested:
+            return Departure.RELOAD
+        return Departure.STOP if self.stop_requested.is_set() else None
 
     def on_signal(self) -> None:
         """Act on the signals that have arrived."""
@@ -265,7 +273,7 @@ async def _serve(
     finally:
         reload_task.cancel()
         try:
-            await _shut_down(peer, peer_task)
+            await _shut_down(peer, peer_task, requests.departure)
         finally:
             # After an error, the proxies keep relaying as they do after SIGKILL, because the peer is expected back.
             is_stopped = stop_requested.is_set() and not reloader.is_requested
@@ -280,11 +288,11 @@ async def _serve(
         )
 
 
-async def _shut_down(peer: Peer, peer_task: asyncio.Task[None]) -> None:
+async def _shut_down(peer: Peer, peer_task: asyncio.Task[None], departure: Departure | None) -> None:
     set_shutdown_deadline()
     if not peer_task.done():
         with contextlib.suppress(TimeoutError, RaftchaosError):
-            await peer.stop()
+            await peer.stop(departure)
         peer_task.cancel()
         # Ignore errors here, so that the original reason for the shutdown is reported.
         with contextlib.suppress(asyncio.CancelledError, RaftchaosError):

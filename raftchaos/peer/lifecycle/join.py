@@ -91,17 +91,14 @@ async def open_replica(
     if has_raft_files:
         if tls_identity is not None:
             tls_identity.resume(identity.cluster)
-        if settings.observer or settings.join:
-            message = (
-                "--join and --observer are ignored: %s says which cluster this peer belongs to, and whether it votes; "
-                "to join another cluster, use an empty data directory"
-            )
+        if settings.join:
+            message = "%s says which cluster this peer belongs to; to join another one, use an empty data directory"
             LOGGER.info(message, directory.path)
         replica = PeerReplica.open(
             _replica_config(settings, directory, identity.cluster, tls_identity), machine, clock=clock
         )
     elif settings.join:
-        answer = await _request_join(settings, identity, tls_identity)
+        answer = await _request_join_while_busy(settings, identity, tls_identity)
         config = _replica_config(settings, directory, directory.adopt_cluster(answer.cluster).cluster, tls_identity)
         replica = PeerReplica.join(config, machine, members=answer.members, clock=clock)
     elif settings.observer:
@@ -125,26 +122,25 @@ async def open_replica(
 async def wait_for_membership(
     settings: PeerSettings, directory: DataDirectory, replica: PeerReplica, tls_identity: PeerIdentity | None
 ) -> None:
-    """Wait until this peer is a voter or an observer.
+    """Wait until a new peer is a member. For a peer that has been one before, `rejoin` takes care of that.
 
-    While it waits, a new peer repeats its join request, because the leader that received the request may have been
+    While it waits, the peer repeats its join request, because the leader that received the request may have been
     replaced.
 
     Raises:
-        NoQuorum: If a new peer is not admitted within `_JOIN_TIMEOUT_SECONDS`.
-        Refused: If this peer was a member and has been removed.
+        NoQuorum: If the peer is not admitted within `_JOIN_TIMEOUT_SECONDS`.
     """
     identity = directory.identity
     assert identity is not None
+    if identity.was_admitted:
+        return
     try:
-        async with asyncio.timeout(None if identity.was_admitted else _JOIN_TIMEOUT_SECONDS):
+        async with asyncio.timeout(_JOIN_TIMEOUT_SECONDS):
             while not is_admitted(replica, identity):
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(_JOIN_RETRY_SECONDS):
                         await replica.waiters.until(lambda: is_admitted(replica, identity))
-                if identity.was_admitted:
-                    _check_removed(replica)
-                elif not is_admitted(replica, identity) and settings.join:
+                if not is_admitted(replica, identity) and settings.join:
                     with contextlib.suppress(Unreachable, NoQuorum, Busy, OutcomeUnknown):
                         await _request_join(settings, identity, tls_identity)
     except TimeoutError:
@@ -161,13 +157,11 @@ async def wait_for_membership(
 
 
 def is_admitted(replica: PeerReplica, identity: StoredIdentity) -> bool:
-    """Return whether this peer is a member.
+    """Return whether a new peer has become a member.
 
     A new peer first replays the cluster's log, which may mention a former member with the same name. The new peer
     therefore counts as a member only once the registry records its data directory ID under that name.
     """
-    if identity.was_admitted:  # The peer has been a member before, or founded the cluster.
-        return replica.is_member
     if not replica.is_committed_member:
         return False
     node = replica.nodes().get(identity.name)
@@ -182,13 +176,19 @@ def removed_error(name: str) -> Refused:
     )
 
 
-def _check_removed(replica: PeerReplica) -> None:
-    """Raise `Refused` if both this peer's log and a majority of the other voters say that this peer is not a member.
-
-    `replica.refused` is true if that majority rejects this peer's connections.
-    """
-    if not replica.is_member and replica.refused:
-        raise removed_error(replica.name)
+async def _request_join_while_busy(
+    settings: PeerSettings, identity: StoredIdentity, tls_identity: PeerIdentity | None
+) -> JoinResponse:
+    """Repeat the join request while the cluster asks for that, as when the last holder of the name has just died."""
+    deadline = asyncio.get_running_loop().time() + _JOIN_TIMEOUT_SECONDS
+    while True:
+        try:
+            return await _request_join(settings, identity, tls_identity)
+        except Busy as error:
+            if asyncio.get_running_loop().time() > deadline:
+                raise
+            LOGGER.info("waiting to join: %s", error)
+            await asyncio.sleep(_JOIN_RETRY_SECONDS)
 
 
 async def _request_join(
@@ -215,22 +215,37 @@ async def _request_join(
 
     async def ask(address: str) -> JoinResponse:
         if tls_identity is None:
-            credentials = Credentials(insecure=True)
-        elif token is not None:
-            trusted = tls_identity.external_authorities()
-            return await join_with_token(address, token, body, now=tls_identity.now(), trusted=trusted)
-        else:
-            # Without a token, connect through the other peer's Unix socket. Its TCP port is not safe, because another
-            # user's program may be listening there.
-            credentials = Credentials(socket=await _find_socket(address))
-        async with Client([address], credentials=credentials) as client:
-            return await client.join(body)
+            async with Client([address], credentials=Credentials(insecure=True)) as client:
+                return await client.join(body)
+        if token is None:
+            return await _join_through_socket(address, body)
+        trusted = tls_identity.external_authorities()
+        return await join_with_token(address, token, body, now=tls_identity.now(), trusted=trusted)
 
     uses_unix_socket = tls_identity is not None and token is None
     answer = await ask_in_turn(settings.join, ask, resolve=not uses_unix_socket)
     if tls_identity is not None:
         tls_identity.accept_join(answer.cluster, answer.certificate, answer.authorities)
     return answer
+
+
+async def _join_through_socket(address: str, body: JoinBody) -> JoinResponse:
+    """Send a join request to a peer of the same user on this machine, or to such a voter if that peer cannot sign.
+
+    The peer's TCP port is not safe without a token, because another user's program may be listening there.
+    """
+
+    async def send(peer_address: str) -> JoinResponse:
+        async with Client([peer_address], credentials=Credentials(socket=await _find_socket(peer_address))) as client:
+            return await client.join(body)
+
+    try:
+        return await send(address)
+    except Refused as error:
+        local_voters = [str(voter) for voter in error.details.get("ask", ()) if find_socket(str(voter)) is not None]
+        if not local_voters:
+            raise
+        return await ask_in_turn(local_voters, send, resolve=False)
 
 
 async def join_with_token(

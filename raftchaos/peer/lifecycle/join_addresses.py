@@ -6,9 +6,8 @@ import asyncio
 import logging
 import socket
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Final
+from typing import Final, TypeVar
 
-from raftchaos.cluster.messages.cluster import JoinResponse
 from raftchaos.common.errors import Busy, NoQuorum, OutcomeUnknown, RaftchaosError, Refused, Unreachable
 from raftchaos.common.identity.joining import OtherCluster
 from raftchaos.common.network.address import format_address, parse_address
@@ -18,10 +17,10 @@ _MAX_LISTED_FAILURES: Final = 5
 
 LOGGER = logging.getLogger(__name__)
 
+T = TypeVar("T")
 
-async def ask_in_turn(
-    addresses: Sequence[str], ask: Callable[[str], Awaitable[JoinResponse]], *, resolve: bool
-) -> JoinResponse:
+
+async def ask_in_turn(addresses: Sequence[str], ask: Callable[[str], Awaitable[T]], *, resolve: bool) -> T:
     """Call `ask` with one address after another, and return the first response.
 
     An error that every peer of the cluster would repeat, such as an expired token, is raised at once.

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Mapping
 from typing import Any
 
 from raftchaos.cluster.consensus.replica import Replica
@@ -30,6 +30,12 @@ class PeerReplica(Replica):
     nodes: Callable[[], Mapping[str, Node]] = staticmethod(dict)
     """Returns the registry. The default returns an empty dict, and is replaced when the peer's components are wired up.
     """
+    revoked_directories: Callable[[], Container[str]] = staticmethod(tuple)
+    """Returns the data directory IDs whose peers must never connect again. It is replaced like `nodes`."""
+
+    def is_revoked(self, directory_id: str) -> bool:
+        """Return whether a data directory belonged to a node that a user has removed, or whose name was taken."""
+        return directory_id in self.revoked_directories()
 
     def on_peer_connected(self, peer: str) -> None:
         """Tell the connected peer which incarnation the registry records for it.

@@ -18,6 +18,8 @@ class ShutdownMonitor:
         self._directory = directory
         self._replica = replica
         self._machine = machine
+        self._is_removal_confirmed = False
+        self._wake = asyncio.Event()
 
     async def wait(self, running: asyncio.Task[None], stop_requested: asyncio.Event) -> None:
         """Return when a shutdown is requested, or raise the error that forces one.
@@ -26,7 +28,7 @@ class ShutdownMonitor:
             running: The asyncio task that runs the peer's components. If it fails, its error is raised.
             stop_requested: The event that requests a shutdown.
         """
-        wake = asyncio.Event()
+        wake = self._wake
         self._replica.on_change(wake.set)
         self._replica.on_applied(wake.set)
         running.add_done_callback(lambda _: wake.set())
@@ -47,7 +49,7 @@ class ShutdownMonitor:
     def check(self) -> None:
         """Raise an error if this peer cannot continue.
 
-        A peer cannot continue if its raftchaos release is incompatible with the cluster, it has been removed from the
+        A peer cannot continue if its raftchaos release is incompatible with the cluster, a user has removed it from the
         cluster, a copy of it has taken its place, or its Raft replica has stopped.
         """
         replica = self._replica
@@ -64,11 +66,21 @@ class ShutdownMonitor:
                 f"the replica of {replica.name} has stopped: {replica.failure}"
             ) from replica.failure
 
+    def confirm_removal(self) -> None:
+        """Note the cluster's answer that a user has removed this peer while it was away."""
+        self._is_removal_confirmed = True
+        self._wake.set()
+
     @property
     def removed(self) -> bool:
-        """Whether this peer was a member of the cluster and no longer is."""
+        """Whether a user has removed this peer. One that was removed automatically keeps running, and may rejoin."""
         identity = self._directory.identity
-        return identity is not None and identity.was_admitted and self._replica.removed
+        if identity is None or not identity.was_admitted:
+            return False
+        state = self._machine.state
+        is_revoked = identity.directory_id in state.access.revoked_directories
+        is_removed_by_user = is_revoked and identity.directory_id not in state.autopilot.former_nodes
+        return self._is_removal_confirmed or (is_removed_by_user and self._replica.removed)
 
     def _check_superseded(self) -> None:
         """Raise `Conflict` if a later incarnation of this peer has registered with the cluster.

@@ -1,14 +1,20 @@
-"""Answers a join request: validates it, has the leader add the peer, and signs the peer's certificate."""
+"""Answers a join request: validates it, has the leader add the peer, and signs the peer's certificate.
+
+It also answers a peer that asks to rejoin.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
+from raftchaos.cluster.autopilot.failed_nodes import judge_rejoin
 from raftchaos.cluster.consensus.replica import Replica
+from raftchaos.cluster.messages.autopilot import RejoinBody, RejoinOutcome
 from raftchaos.cluster.messages.cluster import JoinBody, JoinResponse
 from raftchaos.cluster.state_machine.commands import (
     SpendJoinToken,
 )
+from raftchaos.common import limits
 from raftchaos.common.errors import Refused
 from raftchaos.common.identity.certificates import (
     public_key_digest,
@@ -45,6 +51,16 @@ class Admission:
             return JoinResponse(cluster_id, members)
         certificate = identity.sign(access.signing_authority(), body.csr, body.name, body.directory_id, body.hosts)
         return JoinResponse(cluster_id, members, certificate, identity.contexts.authorities.decode())
+
+    async def readmit(self, body: RejoinBody, *, is_certificate_expired: bool) -> RejoinOutcome:
+        """Decide whether a peer may rejoin. If so, have the leader connect to it, and readmit it if need be."""
+        # The answer may make the peer exit, so it must not come from an outdated state.
+        await self._replica.read_barrier(timeout=limits.WRITE_TIMEOUT)
+        state = self._access.peer.state
+        outcome = judge_rejoin(state, body.name, body.directory_id, is_certificate_expired=is_certificate_expired)
+        if outcome is RejoinOutcome.ACCEPTED:
+            await self._membership.rejoin(body)
+        return outcome
 
 
 def validate_join(body: JoinBody, access: AccessManager) -> str | None:

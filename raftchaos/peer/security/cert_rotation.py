@@ -79,7 +79,6 @@ class CertificateManager:
         self._received_chain: str | None = None
         self._last_problem: str | None = None
         self._stale_keys_removed = False
-        identity.contexts.is_revoked = lambda directory: directory in peer.state.access.revoked_directories
         peer.bus.register(CaKeyRequest, self._on_key_request)
         peer.bus.register(CaKeyResponse, self._on_key)
         peer.bus.register(CertificateRequest, self._on_certificate_request)
@@ -157,6 +156,25 @@ class CertificateManager:
 
     # ---- CA keys, which only voters receive, and only over Raft connections
 
+    def has_ca_key(self) -> bool:
+        """Return whether this peer has the key of the CA that signs, or needs none because the CA is external."""
+        if self._identity.uses_external_ca:
+            return True
+        try:
+            return self._identity.ca_with_key(self._peer.state.access.signer) is not None
+        except (RaftchaosError, OSError) as error:
+            self._log_problem(str(error))
+            return False
+
+    def delete_keys_if_demoted(self) -> None:
+        """Delete the CA keys of a peer that has just handed over its vote, and may never start again."""
+        if self._identity.uses_external_ca or self._identity.name not in self._peer.log.status().observers:
+            return
+        try:
+            self._identity.folder.prune_authority_keys()
+        except (RaftchaosError, OSError) as error:
+            LOGGER.warning("cannot delete the CA's key in %s: %s", self._identity.folder.path, error)
+
     def _fetch_keys(self, trusted_fingerprints: list[str]) -> list[str]:
         """Request the CA keys that this peer lacks, and return the fingerprints of those CAs.
 
@@ -190,6 +208,8 @@ class CertificateManager:
         trusted_ca = self._peer.state.access.authorities.get(fingerprint)
         if trusted_ca is None or self._identity.uses_external_ca or self._identity.ca_with_key(fingerprint) is not None:
             return
+        if self._identity.name not in self._peer.log.status().quorum.voters:
+            return  # This peer was demoted after it had asked.
         try:
             certificate = load_certificates(trusted_ca.certificate.encode())[0]
             authority = CertificateAuthority.load(certificate, response.key.encode(), f"the response of {sender}")

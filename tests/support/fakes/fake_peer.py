@@ -17,8 +17,10 @@ from raftchaos.analytics.results.collection import CollectionState, QueryCheck
 from raftchaos.analytics.results.objectives import ObjectiveAnalysis
 from raftchaos.analytics.results.views import HealthScore, Insight, Insights
 from raftchaos.analytics.spec.objective import PrometheusSource
+from raftchaos.cluster.autopilot.failed_nodes import judge_rejoin
 from raftchaos.cluster.client import Client, Credentials
 from raftchaos.cluster.messages.access import AuditLine, IssuedToken
+from raftchaos.cluster.messages.autopilot import RejoinBody, RejoinOutcome
 from raftchaos.cluster.messages.cluster import HaltResponse, JoinBody, JoinResponse
 from raftchaos.cluster.messages.faults import ActiveFault
 from raftchaos.cluster.messages.quorum import Quorum
@@ -379,6 +381,11 @@ class FakePeer:
     @property
     def admission(self) -> FakePeer:
         return self
+
+    async def readmit(self, request: RejoinBody, *, is_certificate_expired: bool) -> RejoinOutcome:
+        return judge_rejoin(
+            self.machine.state, request.name, request.directory_id, is_certificate_expired=is_certificate_expired
+        )
 
     async def admit(self, request: JoinBody) -> JoinResponse:
         existing_node = self.machine.state.nodes.get(request.name)

@@ -9,7 +9,7 @@ are never lost.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from typing import Any
 
 from raftchaos.cluster.consensus.notify import Waiters
@@ -137,7 +137,7 @@ class InMemoryReplica:
         status = self.status()
         if status.leader is not None:
             self._apply()
-        view = (status.role, status.term, status.leader, status.quorum)
+        view = (status.role, status.term, status.leader, status.quorum, status.observers)
         if view != self._view:
             self._view = view
             for callback in self._change_callbacks:
@@ -293,7 +293,9 @@ class InMemoryReplica:
             leader_phrase = f"the leader is {leader}" if leader else "no leader is known"
             raise Conflict(f"{self.name} is not the leader; {leader_phrase}")
 
-    async def add_voter(self, name: str, raft_address: str, *, timeout: float) -> None:
+    async def add_voter(
+        self, name: str, raft_address: str, *, timeout: float, on_queued: Callable[[], object] = lambda: None
+    ) -> None:
         """See ReplicatedLog."""
         self._require_leadership()
         voters = self._network.voters
@@ -304,7 +306,19 @@ class InMemoryReplica:
         self._require_reachable(name, raft_address, timeout)
         self._network.observers.discard(name)
         voters.add(name)
+        on_queued()
         self._network.settle()
+
+    async def demote_voter(self, name: str, *, timeout: float, on_queued: Callable[[], object] = lambda: None) -> None:
+        """See ReplicatedLog."""
+        self._require_leadership()
+        if name == self.name:
+            raise Refused(f"{name} is the leader, and cannot demote itself")
+        if name in self._network.voters:
+            await self.remove_member(name, timeout=timeout)
+            self._network.observers.add(name)
+            on_queued()
+            self._network.settle()
 
     async def add_observer(self, name: str, raft_address: str, *, timeout: float) -> None:
         """See ReplicatedLog."""
@@ -357,14 +371,17 @@ class InMemoryReplica:
             name: len(network.log) - (0 if replica is None else replica._applied) for name, replica in replicas.items()
         }
 
+    def reconnect(self, name: str, raft_address: str) -> None:
+        """Do nothing, because in-memory replicas have no connections."""
+
     def set_address(self, name: str, raft_address: str) -> None:
         """Do nothing, because in-memory replicas have no addresses."""
 
-    async def transfer_leadership(self, *, timeout: float) -> bool:
+    async def transfer_leadership(self, *, timeout: float, avoid: Collection[str] = ()) -> bool:
         """See ReplicatedLog."""
         others = [name for name in self._network.reachable(self.name) if name != self.name]
         if not self._is_leader() or not others:
             return False
-        self._network.settle(leader=others[0])
+        self._network.settle(leader=min(others, key=lambda name: name in avoid))
         await asyncio.sleep(0)
         return not self._is_leader()

@@ -261,6 +261,15 @@ class PeerProcess:
         remove_stale_socket(f"127.0.0.1:{self.api}")
 
 
+def _is_promotion_due(nodes: list[dict[str, Any]], autopilot: dict[str, Any]) -> bool:
+    """Return whether there are too few voters, and enough observers for the next odd number."""
+    voter_count = sum(node["voter"] for node in nodes)
+    candidates = [
+        node for node in nodes if node["status"] == "active" and not (node["voter"] or node.get("observerOnly"))
+    ]
+    return autopilot["enabled"] and voter_count < autopilot["voters"] and len(candidates) > voter_count % 2
+
+
 class Cluster:
     """A group of peer processes that form one cluster."""
 
@@ -308,15 +317,18 @@ class Cluster:
         return [peer for peer in self.peers.values() if peer.process is not None and peer.process.poll() is None]
 
     def wait_ready(self, seconds: float = 60) -> None:
-        """Wait until every running peer is ready and sees all running peers as active."""
+        """Wait until every running peer is ready, sees all running peers as active, and no promotion is due."""
 
         def all_ready() -> bool:
             peers = self.running()
             if not all(peer.ready() for peer in peers):
                 return False
             for peer in peers:
-                node_statuses = {node["name"]: node["status"] for node in peer.get("/api/v1/nodes")["nodes"]}
+                nodes = peer.get("/api/v1/nodes")["nodes"]
+                node_statuses = {node["name"]: node["status"] for node in nodes}
                 if any(node_statuses.get(other.name) != "active" for other in peers):
+                    return False
+                if _is_promotion_due(nodes, peer.get("/api/v1/autopilot")):
                     return False
             return True
 

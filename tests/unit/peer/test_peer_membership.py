@@ -35,7 +35,8 @@ def config(folder: Path) -> ReplicaConfig:
 def receive_change(replica: PeerReplica, action: str, name: str, *, committed: bool = True) -> None:
     """Let the replica receive one membership change from the leader a."""
     index = replica.status().last_index + 1
-    entry = MemberChange(VOTER_CHANGE, action, name, "127.0.0.1:1").encode(), index, 0
+    address = "127.0.0.1:1" if action == "add" else ""
+    entry = MemberChange(VOTER_CHANGE, action, name, address).encode(), index, 0
     replica.on_received("a", append_entries(0, (index - 1, 0), [entry], commit=index if committed else 0))
 
 
@@ -55,13 +56,6 @@ async def test_a_new_peer_does_not_inherit_the_membership_of_an_earlier_peer_wit
     assert not is_admitted(replica, NEW)
     receive_change(replica, "add", "c")
     assert is_admitted(replica, NEW)
-    await replica.close()
-
-
-async def test_a_peer_that_was_admitted_before_is_a_member(tmp_path: Path) -> None:
-    replica = PeerReplica.join(config(tmp_path / "other"), ReplicatedState(), members={"a": "127.0.0.1:1"})
-    receive_change(replica, "add", "b", committed=False)
-    assert is_admitted(replica, replace(NEW, was_admitted=True))
     await replica.close()
 
 

@@ -7,6 +7,7 @@ pending work).
 from __future__ import annotations
 
 import logging
+from collections.abc import Collection
 from typing import Final
 
 from raftchaos.cluster.consensus.entries import VOTER_CHANGE, MemberChange
@@ -111,10 +112,15 @@ class Leader:
 
     # Leadership transfer
 
-    def best_successor(self) -> str | None:
-        """Return the available voter with the most complete log, or None if no other voter is available."""
+    def best_successor(self, avoid: Collection[str] = ()) -> str | None:
+        """Return the available voter with the most complete log, or None if no other voter is available.
+
+        A voter in `avoid` is returned only if there is no other.
+        """
         candidates = self._state.available_voters() - {self._state.name}
-        return max(candidates, key=lambda name: (self._flow_control.match_index(name), name), default=None)
+        return max(
+            candidates, key=lambda name: (name not in avoid, self._flow_control.match_index(name), name), default=None
+        )
 
     def begin_transfer(self, successor: str) -> None:
         """Stop accepting entries, so that the successor can catch up and take over."""

@@ -102,6 +102,9 @@ class NetworkListener(Protocol):
     def is_observer(self, name: str) -> bool:
         """Return whether the named peer, which may be this one, is a member without a vote."""
 
+    def is_revoked(self, directory_id: str) -> bool:
+        """Return whether a data directory belonged to a member that must never connect again."""
+
     def on_hello(self, peer: str, committed_configuration_index: int) -> None:
         """Handle the hello of an authenticated peer of this cluster, before the peer is admitted or refused."""
 
@@ -228,7 +231,7 @@ class TcpNetwork:
     def add_peer(self, name: str, address: str) -> None:
         """Stay connected to the named peer from now on. If the peer is already known, update its address."""
         if self.addresses.get(name) != address:
-            self._retry_soon(name)
+            self.retry_soon(name)
         self.addresses[name] = address
         if self._keepalive_task is not None:
             self._start_connecting(name)
@@ -300,7 +303,7 @@ class TcpNetwork:
             return min(outage_seconds, MAX_OBSERVER_RETRY_DELAY)
         return min(_RETRY_DELAY_SHARE_OF_OUTAGE * outage_seconds, MAX_VOTER_RETRY_DELAY)
 
-    def _retry_soon(self, *names: str) -> None:
+    def retry_soon(self, *names: str) -> None:
         """End the long delay before the next attempt to connect to these peers."""
         for name in names:
             if name in self._retry_now:
@@ -412,7 +415,7 @@ class TcpNetwork:
         self.other_cluster.on_hello(hello)
         handshake.check_compatible(hello, self.identity)
         self._check_certificate(connection, hello.identity.name, hello.identity.directory_id)
-        if self._tls is not None and self._tls.is_revoked(hello.identity.directory_id):
+        if self._listener.is_revoked(hello.identity.directory_id):
             raise HandshakeRefused(handshake.NOT_A_MEMBER)
         return hello
 
@@ -478,9 +481,9 @@ class TcpNetwork:
             old_connection.abort()
         self.connections[name] = connection
         self.refused_by.pop(name, None)
-        self._retry_soon(name)
+        self.retry_soon(name)
         if not self._listener.is_observer(name):
-            self._retry_soon(*self._retry_now)  # A partition may have ended.
+            self.retry_soon(*self._retry_now)  # A partition may have ended.
         return self._notify(self._listener.on_connected, name)
 
     # Established connections

@@ -289,7 +289,13 @@ def pin_key(transaction: Transaction, name: str, key: str) -> None:
         transaction.access = replace(transaction.access, identities=identities)
 
 
-def revoke_node(transaction: Transaction, name: str, directory: str) -> None:
+def forget_identity(transaction: Transaction, name: str) -> None:
+    """Drop the key and the certificate status of a node that leaves the registry."""
+    identities = {key: identity for key, identity in transaction.access.identities.items() if key != name}
+    transaction.access = replace(transaction.access, identities=identities)
+
+
+def revoke_directory(transaction: Transaction, directory: str) -> None:
     """Revoke the certificates of a removed node.
 
     `directory` is the ID of the node's data directory. It is added to the table of revoked IDs, together with the
@@ -299,8 +305,7 @@ def revoke_node(transaction: Transaction, name: str, directory: str) -> None:
     while len(revoked) >= limits.MAX_REVOKED_DIRECTORIES:
         del revoked[min(revoked, key=lambda key: (revoked[key], key))]
     revoked[directory] = transaction.context.index
-    identities = {key: identity for key, identity in transaction.access.identities.items() if key != name}
-    transaction.access = replace(transaction.access, revoked_directories=revoked, identities=identities)
+    transaction.access = replace(transaction.access, revoked_directories=revoked)
 
 
 def _name_taken_hint(name: str) -> str:

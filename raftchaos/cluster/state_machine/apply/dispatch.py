@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 from raftchaos.cluster.state_machine import commands, results
 from raftchaos.cluster.state_machine.apply import (
     access,
+    autopilot,
     halts,
     nodes,
     objectives,
@@ -43,6 +44,9 @@ HANDLERS: dict[type[Command], Handler] = {
     commands.NodeDegraded: nodes.node_degraded,
     commands.DrainNode: nodes.drain_node,
     commands.RemoveNode: nodes.remove_node,
+    commands.RemoveFailedNode: nodes.remove_failed_node,
+    commands.RecordVoterChange: autopilot.record_voter_change,
+    commands.ConfigureAutopilot: autopilot.configure_autopilot,
     commands.SubmitTask: tasks.submit_task,
     commands.CancelTask: tasks.cancel_task,
     commands.PauseTask: tasks.pause_task,

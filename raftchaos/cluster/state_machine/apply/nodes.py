@@ -18,9 +18,10 @@ from msgspec.structs import replace
 
 from raftchaos.cluster.planning import admission
 from raftchaos.cluster.state_machine import commands, results
-from raftchaos.cluster.state_machine.apply import outbox, reverts, transitions
-from raftchaos.cluster.state_machine.apply.access import admitted_key, pin_key, revoke_node
+from raftchaos.cluster.state_machine.apply import autopilot, outbox, reverts, transitions
+from raftchaos.cluster.state_machine.apply.access import admitted_key, forget_identity, pin_key, revoke_directory
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
+from raftchaos.cluster.state_machine.autopilot import ChangeAction, ChangeReason, FormerNode
 from raftchaos.cluster.state_machine.results import CommandResult
 from raftchaos.common import limits
 from raftchaos.common.events import EventType
@@ -49,7 +50,8 @@ def leader_started(transaction: Transaction, command: commands.LeaderStarted) ->
 def admit_node(transaction: Transaction, command: commands.AdmitNode) -> CommandResult:
     """Bind a node name to a peer's data directory and to the hash of its public key (`command.key`).
 
-    A peer must be admitted before it can vote. Its node has the status `FAILED` until the peer registers.
+    A peer must be admitted before it can vote. Its node has the status `FAILED` until the peer registers. This
+    also readmits a node that was removed automatically.
     """
     problem = _identity_problem(command)
     if problem is None and len(command.key) not in (0, _SHA256_HEX_LENGTH):
@@ -69,6 +71,9 @@ def admit_node(transaction: Transaction, command: commands.AdmitNode) -> Command
             f"the data directory of {command.name} belonged to a node that was removed",
             hint="start the peer with an empty data directory (--data-dir)",
         )
+    former_node = transaction.autopilot.former_nodes.get(command.directory)
+    if former_node is not None and (former_node.name, former_node.key_hash) != (command.name, command.key):
+        return _key_mismatch(former_node.name)
     if len(transaction.nodes) >= limits.MAX_NODES:
         return results.refuse(results.REFUSED, f"the cluster has {len(transaction.nodes)} nodes, which is the maximum")
     node = Node(
@@ -78,12 +83,27 @@ def admit_node(transaction: Transaction, command: commands.AdmitNode) -> Command
         raft_address=command.raft_address,
         api_address=command.api_address,
         status=NodeStatus.FAILED,
+        failed_ms=transaction.context.wall_ms,
+        drained=former_node is not None and former_node.drained,
+        observer_only=command.observer_only or (former_node is not None and former_node.observer_only),
     )
     if admission.used_bytes(transaction.base) + admission.max_node_bytes(node) > limits.MAX_ACTIVE_STATE_BYTES:
         return results.refuse(results.REFUSED, f"the replicated state has no space for {command.name}")
+    _update_former_nodes(transaction, node)
     transaction.nodes.put(node.name, node)
     pin_key(transaction, command.name, command.key)
     return results.ok()
+
+
+def _update_former_nodes(transaction: Transaction, admitted_node: Node) -> None:
+    """Record the return of a node that was removed automatically, and revoke any other that had its name."""
+    for former_node in _former_nodes_named(transaction, admitted_node.name):
+        if former_node.directory == admitted_node.data_directory_id:
+            autopilot.forget_former_node(transaction, former_node.directory)
+            autopilot.record_change(transaction, former_node.name, ChangeAction.REJOINED, ChangeReason.RETURNED)
+        elif former_node.directory not in transaction.access.revoked_directories:
+            # Raft knows its members only by name, so no earlier holder of this one may connect again.
+            revoke_directory(transaction, former_node.directory)
 
 
 def register_node(transaction: Transaction, command: commands.RegisterNode) -> CommandResult:
@@ -92,21 +112,8 @@ def register_node(transaction: Transaction, command: commands.RegisterNode) -> C
     if problem:
         return results.refuse(results.USAGE, problem)
     existing = transaction.nodes.get(command.name)
-    if existing is None:
-        if len(transaction.nodes) >= limits.MAX_NODES:
-            return results.refuse(
-                results.REFUSED, f"the cluster has {len(transaction.nodes)} nodes, which is the maximum"
-            )
-    elif existing.data_directory_id != command.directory:
-        return _name_taken(command.name)
-    elif existing.incarnation >= command.incarnation:
-        if existing.incarnation == command.incarnation:
-            return results.ok(incarnation=existing.incarnation, existing=True)
-        return results.refuse(
-            results.CONFLICT,
-            f"incarnation {command.incarnation} of {command.name} was superseded by {existing.incarnation}",
-            hint="two peers run from copies of one data directory; stop one of them",
-        )
+    if (early_result := _check_registry(transaction, command, existing)) is not None:
+        return early_result
     node = _build_node(command, existing)
     if existing is not None and existing.incarnation:
         now_ms = transaction.context.wall_ms
@@ -128,12 +135,38 @@ def register_node(transaction: Transaction, command: commands.RegisterNode) -> C
                 results.REFUSED,
                 f"the replicated state has no space for {command.name}, which needs {extra_bytes} more bytes",
             )
+    if not transaction.nodes and command.initial_voters is not None:
+        autopilot.configure_autopilot(transaction, commands.ConfigureAutopilot(voters=command.initial_voters))
     transaction.nodes.put(node.name, node)
     data = {"incarnation": node.incarnation, "version": node.version}
     transaction.emit(EventType.NODE_REGISTERED, data, node=node.name)
     _end_earlier_runs(transaction, node)
     outbox.drop_unknown_receivers(transaction)
     return results.ok(incarnation=node.incarnation)
+
+
+def _check_registry(
+    transaction: Transaction, command: commands.RegisterNode, existing: Node | None
+) -> CommandResult | None:
+    """Return the result of a registration that must leave the registry as it is, or None for a new incarnation."""
+    if existing is None:
+        if command.directory in transaction.autopilot.former_nodes:
+            return _node_not_found(command.name)  # It has to be admitted again first.
+        if len(transaction.nodes) >= limits.MAX_NODES:
+            return results.refuse(
+                results.REFUSED, f"the cluster has {len(transaction.nodes)} nodes, which is the maximum"
+            )
+    elif existing.data_directory_id != command.directory:
+        return _name_taken(command.name)
+    elif existing.incarnation == command.incarnation:
+        return results.ok(incarnation=existing.incarnation, existing=True)
+    elif existing.incarnation > command.incarnation:
+        return results.refuse(
+            results.CONFLICT,
+            f"incarnation {command.incarnation} of {command.name} was superseded by {existing.incarnation}",
+            hint="two peers run from copies of one data directory; stop one of them",
+        )
+    return None
 
 
 def update_proxies(transaction: Transaction, command: commands.UpdateProxies) -> CommandResult:
@@ -166,7 +199,10 @@ def node_failed(transaction: Transaction, command: commands.NodeFailed) -> Comma
     if node.status is NodeStatus.FAILED:
         return results.ok(existing=True)
     incidents = _updated_incidents(node, transaction.context.wall_ms, run_reasons.NODE_FAILED)
-    _set_status(transaction, node, NodeStatus.FAILED, (), incidents, failed_index=transaction.context.index)
+    context = transaction.context
+    _set_status(
+        transaction, node, NodeStatus.FAILED, (), incidents, failed_index=context.index, failed_ms=context.wall_ms
+    )
     for run_id in sorted(transaction.runs):
         run = transaction.runs[run_id]
         if run.node != node.name:
@@ -223,6 +259,8 @@ def drain_node(transaction: Transaction, command: commands.DrainNode) -> Command
 def remove_node(transaction: Transaction, command: commands.RemoveNode) -> CommandResult:
     """Remove a node from the registry, which frees its name for a new peer. Its unconfirmed faults stay listed."""
     node = transaction.nodes.get(command.name)
+    if node is None and not command.directory:
+        return _revoke_former_nodes(transaction, command.name)
     if node is None or command.directory not in ("", node.data_directory_id):
         return _node_not_found(command.name)
     live_run_count = sum(1 for run in transaction.runs.values() if run.node == node.name and run.live)
@@ -234,17 +272,64 @@ def remove_node(transaction: Transaction, command: commands.RemoveNode) -> Comma
         )
     if len(transaction.nodes) == 1:
         return results.refuse(results.REFUSED, f"{node.name} is the last node", hint="stop its peer instead")
+    _drop_node(transaction, node)
+    revoke_directory(transaction, node.data_directory_id)
+    return results.ok(removed=node.name)
+
+
+def remove_failed_node(transaction: Transaction, command: commands.RemoveFailedNode) -> CommandResult:
+    """Remove a failed node automatically, and remember it. Its unconfirmed faults stay listed."""
+    node = transaction.nodes.get(command.name)
+    if node is None or node.data_directory_id != command.directory:
+        return _node_not_found(command.name)
+    if node.status is not NodeStatus.FAILED:
+        return results.refuse(results.CONFLICT, f"{node.name} is {node.status} again, so it is not removed")
+    if len(transaction.nodes) == 1:
+        return results.refuse(results.REFUSED, f"{node.name} is the last node")
+    former_node = FormerNode(
+        name=node.name,
+        directory=node.data_directory_id,
+        key_hash=admitted_key(transaction, node.name),
+        drained=node.drained,
+        observer_only=node.observer_only,
+        removed_index=transaction.context.index,
+    )
+    _drop_node(transaction, node)
+    autopilot.remember_former_node(transaction, former_node)
+    autopilot.record_change(transaction, node.name, ChangeAction.REMOVED, command.reason)
+    if command.reason is ChangeReason.NAME_TAKEN:
+        revoke_directory(transaction, node.data_directory_id)
+    return results.ok(removed=node.name)
+
+
+def _drop_node(transaction: Transaction, node: Node) -> None:
     transaction.nodes.drop(node.name)
-    revoke_node(transaction, node.name, node.data_directory_id)
+    forget_identity(transaction, node.name)
     reverts.mark_node_removed(transaction, node.name)
     _remove_from_tasks(transaction, node)
     for run_id in sorted(transaction.runs):
         run = transaction.runs[run_id]
         if run.node == node.name and run.status is RunStatus.PLANNED:
-            transaction.transition_run(run, command.kind, RunStatus.SKIPPED, reason=run_reasons.NODE_REMOVED)
+            transaction.transition_run(
+                run, commands.RemoveNode.kind, RunStatus.SKIPPED, reason=run_reasons.NODE_REMOVED
+            )
     transaction.emit(EventType.NODE_REMOVED, {"incarnation": node.incarnation}, node=node.name)
     outbox.drop_unknown_receivers(transaction)
-    return results.ok(removed=node.name)
+
+
+def _revoke_former_nodes(transaction: Transaction, name: str) -> CommandResult:
+    """Turn the automatic removal of a node into a final one."""
+    former_nodes = _former_nodes_named(transaction, name)
+    if not former_nodes:
+        return _node_not_found(name)
+    for former_node in former_nodes:
+        autopilot.forget_former_node(transaction, former_node.directory)
+        revoke_directory(transaction, former_node.directory)
+    return results.ok(removed=name)
+
+
+def _former_nodes_named(transaction: Transaction, name: str) -> list[FormerNode]:
+    return [node for _, node in sorted(transaction.autopilot.former_nodes.items()) if node.name == name]
 
 
 def _remove_from_tasks(transaction: Transaction, node: Node) -> None:
@@ -274,6 +359,7 @@ def _build_node(command: commands.RegisterNode, existing: Node | None) -> Node:
         failed_index=existing.failed_index if existing else 0,
         notifiers=tuple(sorted(set(command.notifiers))),
         environment=command.environment,
+        observer_only=command.observer_only or (existing is not None and existing.observer_only),
     )
 
 
@@ -307,6 +393,7 @@ def _registration_problem(command: commands.RegisterNode) -> str | None:
         (len(command.notifiers) <= limits.MAX_NOTIFIERS, f"the node has more than {limits.MAX_NOTIFIERS} notifiers"),
         (all(is_name(name) for name in command.notifiers), "invalid notifier name"),
         (not command.environment or is_name(command.environment), "invalid environment name"),
+        (command.initial_voters in (None, *limits.VOTER_COUNTS), "invalid number of voters"),
     ]
     return _identity_problem(command) or next((problem for passed, problem in checks if not passed), None)
 
@@ -373,7 +460,7 @@ def _name_taken(name: str) -> CommandResult:
     return results.refuse(
         results.CONFLICT,
         f"the name {name} is taken by a peer with another data directory",
-        hint=f"remove the old peer with `raftchaos node remove {name}`, or choose another name",
+        hint=f"choose another name, or remove the old peer with `raftchaos node remove {name}`",
     )
 
 

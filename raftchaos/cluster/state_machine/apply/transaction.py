@@ -120,6 +120,7 @@ class Transaction:
         self.base = base
         self.context = context
         self.access = base.access
+        self.autopilot = base.autopilot
         self.notices_dropped = base.notices_dropped
         self.leadership = (base.term, base.leader, base.leader_ms)
         """The term, the name of its leader, and the time at which that leader announced itself."""
@@ -223,6 +224,7 @@ class Transaction:
             leader=leader,
             leader_ms=leader_ms,
             access=self.access,
+            autopilot=self.autopilot,
             notices_dropped=self.notices_dropped,
         )
 

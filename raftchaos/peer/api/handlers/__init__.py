@@ -7,6 +7,7 @@ before the handler runs. The first paragraph of a handler's docstring is publish
 
 - `queries` reads the status, nodes, tasks, proxies, faults, audit trail, metrics and health.
 - `mutations` submits and controls tasks, changes the membership and the proxies, and handles emergency stops.
+- `autopilot` shows and changes the autopilot's settings, and lets a peer rejoin.
 - `objectives` lists, saves and removes objectives.
 - `discovery` finds the services of the nodes and their dependencies.
 - `schedules` manages schedules and freezes (periods in which no task is accepted).

@@ -40,6 +40,9 @@ class LeaderlessReplica:
     def is_observer(self, name: str) -> bool:
         return False
 
+    def is_revoked(self, directory_id: str) -> bool:
+        return False
+
     def on_hello(self, peer: str, committed_configuration_index: int) -> None: ...
     def on_connected(self, peer: str) -> None: ...
     def on_disconnected(self, peer: str) -> None: ...

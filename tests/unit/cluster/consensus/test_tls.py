@@ -139,7 +139,7 @@ async def test_a_removed_peer_is_refused_by_its_data_directory(secure: SecureClu
     await secure.grow("a", "b")
     await secure.stop("b")
     files = secure.files("b")
-    secure.contexts["a"].is_revoked = lambda directory: directory == "directory-of-b"
+    secure.replicas["a"].is_revoked = lambda directory: directory == "directory-of-b"
     answer, _ = await secure.hello(peer_context(*files), "b")
     assert answer["denies_membership"]
 

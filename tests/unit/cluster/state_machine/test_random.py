@@ -21,6 +21,7 @@ from msgspec.structs import replace
 
 from raftchaos.cluster.replicated_log import CommittedEntry
 from raftchaos.cluster.state_machine import commands as c
+from raftchaos.cluster.state_machine.autopilot import ChangeAction, ChangeReason
 from raftchaos.cluster.state_machine.invariants import check
 from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.cluster.state_machine.objectives import ObjectiveAccess
@@ -412,6 +413,11 @@ _BY_TYPE: dict[Any, st.SearchStrategy[Any]] = {
     str: _TEXT,
     int: st.integers(0, 3),
     bool: st.booleans(),
+    bool | None: st.none() | st.booleans(),
+    int | None: st.none() | st.integers(0, 7),
+    float | None: st.none() | st.floats(-1, 100),
+    ChangeAction: st.sampled_from([str(action) for action in ChangeAction]),
+    ChangeReason: st.sampled_from([str(reason) for reason in ChangeReason]),
     float: st.floats(-1, 100),
     HookAt: st.sampled_from(["start", "end", "never"]),
     Survival: st.sampled_from(["survived", "broke", "unclear", "maybe"]),

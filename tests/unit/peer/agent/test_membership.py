@@ -9,12 +9,20 @@ from typing import Any
 import pytest
 
 from raftchaos.cluster.messages.cluster import JoinBody
-from raftchaos.cluster.state_machine.commands import AdmitNode, DrainNode, RegisterNode, RemoveNode, encode
+from raftchaos.cluster.state_machine.commands import (
+    AdmitNode,
+    ConfigureAutopilot,
+    DrainNode,
+    RegisterNode,
+    RemoveNode,
+    encode,
+)
 from raftchaos.cluster.state_machine.machine import ReplicatedState
-from raftchaos.common.errors import Conflict, NotFound, OutcomeUnknown, Refused, UsageError
+from raftchaos.common.errors import Busy, Conflict, NotFound, OutcomeUnknown, Refused, UsageError
 from raftchaos.common.identity.callers import CALLER, Caller
 from raftchaos.common.identity.roles import Role
 from raftchaos.peer.agent.context import PeerContext
+from raftchaos.peer.agent.member_polls import MemberPolls
 from raftchaos.peer.agent.membership import MembershipManager, MembershipResponse
 from tests.support.agent.lease_cluster import LeaseCluster, peer_context
 from tests.support.fakes.fake_replica import InMemoryReplica
@@ -29,13 +37,17 @@ class MembershipCluster:
         self.cluster = LeaseCluster("a", "b", "c")
         self.managers: dict[str, MembershipManager] = {}
         for name, log in self.cluster.logs.items():
-            self.managers[name] = MembershipManager(peer_context(log, 2))
+            peer = peer_context(log, 2)
+            self.managers[name] = MembershipManager(peer, MemberPolls(peer))
         self.cluster.elect("a")
 
     async def register(self) -> None:
         for name, log in self.cluster.logs.items():
             await log.propose(f"register-{name}", encode(RegisterNode(name, 1, f"dir-{name}", "", "")))
         await until(lambda: all(len(self.nodes(name)) == 3 for name in self.managers))
+
+    async def configure(self, **settings: Any) -> None:
+        await self.cluster.logs["a"].propose(f"configure-{settings}", encode(ConfigureAutopilot(**settings)))
 
     def nodes(self, at: str) -> list[str]:
         return sorted(self.cluster.logs[at].machine.state.nodes)
@@ -174,7 +186,7 @@ def test_an_abandoned_removal_is_finished_by_the_leader() -> None:
     run_scenario(scenario)
 
 
-def test_the_name_of_a_half_removed_voter_cannot_join() -> None:
+def test_the_name_of_a_half_removed_voter_joins_only_once_the_removal_is_complete() -> None:
     async def scenario(members: MembershipCluster) -> None:
         async def failing(name: str, *, timeout: float) -> None:
             raise Refused("not now")
@@ -184,12 +196,12 @@ def test_the_name_of_a_half_removed_voter_cannot_join() -> None:
         leader.remove_member = failing  # type: ignore[method-assign]
         with pytest.raises(OutcomeUnknown, match="not now"):
             await members.managers["b"].remove("c")
-        with pytest.raises(Refused, match="still a member"):
+        with pytest.raises(OutcomeUnknown, match="still a Raft member"):
             await members.managers["b"].join(join_body("c"), "")
+        assert members.nodes("a") == ["a", "b"]
         leader.remove_member = remove  # type: ignore[method-assign]
-        await members.managers["b"].remove("c")
         await members.managers["b"].join(join_body("c"), "")
-        await until(lambda: members.voters == ["a", "b", "c"])
+        await until(lambda: (members.voters, members.cluster.observers) == (["a", "b"], {"c"}))
 
     run_scenario(scenario)
 
@@ -232,7 +244,7 @@ def test_a_removal_does_not_wait_for_a_joining_peer_that_never_connects() -> Non
             raise Refused("it did not connect")
 
         leader: Any = members.cluster.logs["a"]
-        leader.add_voter = waiting
+        leader.add_observer = waiting
         await members.managers["b"].join(join_body("d"), "")
         await until(lambda: attempts == ["d"])
         await members.managers["b"].remove("c")
@@ -250,30 +262,31 @@ def start_new_peer(members: MembershipCluster, name: str) -> None:
     InMemoryReplica(name, ReplicatedState(), members.cluster, voter=False)
 
 
-def test_a_peer_that_joins_as_an_observer_stays_one_until_it_is_promoted() -> None:
+def test_a_promotion_is_refused_if_the_autopilot_would_undo_it() -> None:
     async def scenario(members: MembershipCluster) -> None:
         start_new_peer(members, "d")
-        request = join_body("d", observer=True)
-        await members.managers["b"].join(request, "")
+        await members.managers["b"].join(join_body("d", observer=True), "")
         await until(lambda: members.cluster.observers == {"d"})
-        # The peer repeats its request, this time without the observer flag.
-        await members.managers["b"].join(join_body("d"), "")
-        await asyncio.sleep(5)
-        assert (members.voters, members.cluster.observers) == (["a", "b", "c"], {"d"})
+        with pytest.raises(Refused, match="wants 3 voters, and has them"):
+            await members.managers["b"].promote("d")
+        await members.configure(voters=5)
         await members.managers["b"].promote("d")
         assert (members.voters, members.cluster.observers) == (["a", "b", "c", "d"], set())
+        assert not members.cluster.logs["b"].machine.state.nodes["d"].observer_only
         await members.managers["b"].promote("d")
 
     run_scenario(scenario)
 
 
-def test_the_eighth_peer_observes_and_is_not_promoted() -> None:
+def test_without_the_autopilot_a_user_promotes_up_to_seven_voters() -> None:
     async def scenario(members: MembershipCluster) -> None:
+        await members.configure(enabled=False)
         for name in "defghi":
             start_new_peer(members, name)
             await members.managers["b"].join(join_body(name), "")
-        await until(lambda: members.cluster.observers == {"h", "i"})
-        assert members.voters == list("abcdefg")
+        await until(lambda: members.cluster.observers == set("defghi"))
+        for name in "defg":
+            await members.managers["b"].promote(name)
         with pytest.raises(Refused, match="7 voters, and at most 7"):
             await members.managers["b"].promote("h")
         await members.managers["b"].remove("g")
@@ -300,7 +313,7 @@ def test_a_removed_observer_leaves_the_registry_and_the_members() -> None:
         request = join_body("d", observer=True)
         await members.managers["b"].join(request, "")
         await until(lambda: members.cluster.observers == {"d"})
-        with pytest.raises(Conflict, match="directory"):
+        with pytest.raises(Busy, match="has not been declared failed"):
             await members.managers["b"].join(join_body("d", "another", observer=True), "")
         await members.managers["b"].remove("d")
         assert (members.nodes("a"), members.cluster.observers) == (["a", "b", "c"], set())

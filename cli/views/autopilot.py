@@ -1,0 +1,59 @@
+"""The autopilot's settings and changes, for `status` and `autopilot`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final
+
+from raftchaos.cli.views.output import TableContent, escape, format_age, format_duration, table
+
+if TYPE_CHECKING:
+    from raftchaos.cluster.messages.autopilot import AutopilotView, MemberChangeView
+    from raftchaos.cluster.messages.cluster import ClusterStatus
+
+_RECENT_CHANGE_MS: Final = 24 * 3600 * 1000
+_MAX_RECENT_CHANGES: Final = 3
+
+
+def settings_table(autopilot: AutopilotView) -> TableContent:
+    """Return the table of the settings."""
+    rows = table("", "")
+    rows.show_header = False
+    rows.add_row("autopilot", "on" if autopilot.enabled else "[yellow]off[/]")
+    rows.add_row("wanted voters", str(autopilot.voters))
+    rows.add_row("remove after", format_duration(autopilot.remove_after_seconds))
+    return rows
+
+
+def change_lines(changes: Sequence[MemberChangeView], now_ms: float) -> list[str]:
+    """Return a line for each change, with its age and its reason."""
+    from raftchaos.cluster.autopilot.wording import describe_change
+
+    lines = []
+    for change in changes:
+        sentence = describe_change(change.node, change.action, change.reason)
+        lines.append(f"{format_age(change.wall_ms, now_ms)} ago: {escape(sentence)}")
+    return lines
+
+
+def recent_change_lines(autopilot: AutopilotView, now_ms: float) -> list[str]:
+    """Return the lines for the last few changes of the past day."""
+    changes = [change for change in autopilot.changes if now_ms - change.wall_ms < _RECENT_CHANGE_MS]
+    lines = change_lines(changes[-_MAX_RECENT_CHANGES:], now_ms)
+    if len(changes) > _MAX_RECENT_CHANGES:
+        lines.append("`raftchaos autopilot show` lists the earlier changes.")
+    return lines
+
+
+def autopilot_text(status: ClusterStatus) -> str | None:
+    """Return why the cluster may lack voters, or None if there is nothing to say."""
+    autopilot = status.autopilot
+    voter_count = len(status.quorum.voters)
+    if not autopilot.enabled:
+        return "[yellow]off[/]: no voter is replaced, and no node removed"
+    if voter_count >= autopilot.voters or not status.observers:
+        return None
+    needed_peers = "two healthy peers" if voter_count % 2 else "a healthy peer"
+    return (
+        f"wants {autopilot.voters} voters; adding to the present {voter_count} takes {needed_peers} without --observer"
+    )
