@@ -74,18 +74,18 @@ def _change_from_even(voters: list[Member], candidates: list[Member], wanted_vot
     if len(voters) < wanted_voters and candidates:
         return _promotion(voters, candidates, ChangeReason.TOO_FEW_VOTERS)
     if len(voters) > wanted_voters or any(map(_is_leaving, voters)):
-        return _demotion(voters)
+        return _demotion(voters, among=voters)
     return None
 
 
 def _change_from_odd(voters: list[Member], candidates: list[Member], wanted_voters: int) -> VoterChange | None:
     if len(voters) > wanted_voters:
-        # The user wants fewer voters, and so less tolerance. The unhealthy ones go first.
-        return _demotion(voters)
+        # The user wants fewer voters, and so less tolerance, but only a cluster of healthy voters has any to spare.
+        return _demotion(voters, among=[voter for voter in voters if not voter.is_healthy] or voters)
     if not candidates:
         return None
     if any(map(is_lost, voters)):
-        return _demotion(voters)
+        return _demotion(voters, among=voters)
     if any(map(_is_leaving, voters)):
         return _promotion(voters, candidates, ChangeReason.REPLACES_STOPPING_VOTER)
     # With an unhealthy voter, the larger majority might depend on the new one.
@@ -104,7 +104,7 @@ def _promotion(voters: list[Member], candidates: list[Member], reason: ChangeRea
     return VoterChange(min(candidates, key=rank).name, ChangeAction.PROMOTED, reason)
 
 
-def _demotion(voters: list[Member]) -> VoterChange | None:
+def _demotion(voters: list[Member], *, among: list[Member]) -> VoterChange | None:
     """Return the demotion of the voter that is needed least, or None if the CA's key might be lost with it."""
     zones = [voter.zone for voter in voters]
 
@@ -118,7 +118,7 @@ def _demotion(voters: list[Member]) -> VoterChange | None:
             voter.name,
         )
 
-    demoted = max(voters, key=rank)
+    demoted = max(among, key=rank)
     if not _keeps_ca_key([voter for voter in voters if voter is not demoted]):
         return None
     if demoted.departure is Departure.STOP:

@@ -26,7 +26,7 @@ def node_statuses(peer: PeerProcess) -> dict[str, str]:
 def test_a_cluster_of_any_size_runs_an_experiment(cluster: Cluster, shop: Shop, count: int) -> None:
     shop.start(count)
     status = cluster.leader().status()
-    assert len(status["quorum"]["voters"]) == count
+    assert len(status["quorum"]["voters"]) == min(count, 3)
     view = cluster.wait_task(cluster.submit(orchestration("parallel", [outage("one", 1)])), 30)
     assert view["verdict"] == "observed", view
     shop.wait_clean()
@@ -40,7 +40,8 @@ def test_joining_through_any_member(cluster: Cluster) -> None:
     cluster.add("node-4", cluster["node-3"])
     cluster.wait_ready()
     for peer in cluster.running():
-        assert len(peer.status()["quorum"]["voters"]) == 4
+        status = peer.status()
+        assert (status["quorum"]["voters"], status["observers"]) == (["node-1", "node-2", "node-3"], ["node-4"])
 
 
 def test_status_waits_until_a_new_peer_is_usable(cluster: Cluster) -> None:

@@ -73,6 +73,7 @@ def test_an_observer_runs_experiments_and_follows_the_next_leader(cluster: Clust
 
 def test_an_observer_is_promoted_restarted_and_removed(cluster: Cluster) -> None:
     cluster.start(2)
+    assert cluster["node-1"].cli("node", "promote", "node-2").returncode == 0
     for name in ("node-3", "node-4"):
         start_observer(cluster, name)
     cluster.wait_ready()
@@ -96,7 +97,8 @@ def test_an_observer_is_promoted_restarted_and_removed(cluster: Cluster) -> None
     wait_until(lambda: cluster["node-1"].ready() and cluster["node-3"].ready(), 15, "two of three are enough")
     cluster["node-2"].start()
     cluster.wait_ready()
-    # A removed observer exits. Another data directory can use its name only after the removal.
+    # A removed observer exits. Without the autopilot, another data directory can use its name only after the removal.
+    assert cluster["node-1"].cli("autopilot", "set", "--off").returncode == 0
     cluster["node-4"].end()
     cluster["node-4"].wait_childless()
     shutil.rmtree(cluster["node-4"].data)

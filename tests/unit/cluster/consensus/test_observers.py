@@ -175,3 +175,21 @@ async def test_adding_a_member_again_with_another_address_is_a_conflict(cluster:
     leader = await cluster.leader()
     with pytest.raises(Conflict):
         await leader.membership_changes.add_observer("d", "127.0.0.1:1", timeout=5)
+
+
+async def test_a_demoted_voter_stays_an_observer_and_no_longer_counts(either: Cluster) -> None:
+    await either.grow("a", "b")
+    leader: Any = await either.leader()
+    (other,) = {"a", "b"} - {leader.name}
+    with pytest.raises(Refused, match="cannot demote itself"):
+        await leader.membership_changes.demote_voter(leader.name, timeout=5)
+
+    def append_record() -> None:
+        assert leader.propose_as_leader("l:1", b"the reason", leader.status().term)
+
+    await leader.membership_changes.demote_voter(other, timeout=5, on_queued=append_record)
+    await until(lambda: either.machines[other].commands == ["the reason"])
+    status = either.replicas[other].status()
+    assert (status.role, status.quorum.voters, status.observers) == ("observer", (leader.name,), (other,))
+    await either.stop(other)
+    await leader.propose("l:2", b"alone", timeout=5)
