@@ -17,7 +17,8 @@ Its folders and modules:
 - `api` serves the HTTP API, `console` the web console, and `toxiproxy` the toxiproxy-compatible API.
 - `observation` connects probes, loads and the analyst, and keeps the data for reports.
 - `objectives` fetches the readings of objectives from Prometheus.
-- `discovery` watches the node's services on request, and `service_lookup` finds those that faults name.
+- `discovery` watches the node's services on request, and `service_lookup` finds the nodes that run those of a task.
+- `service_catalog` collects them at the leader while a fault names a dependency, which `dependency_lookup` finds there.
 - `health` checks the peer itself.
 - `kubernetes` looks up pods, authorizes requests, and cleans up after lost nodes.
 - `security` manages certificates and tokens, and `validator_process` parses untrusted documents in a sandbox.

@@ -1,4 +1,4 @@
-"""Looks up the services that faults name: the nodes of a task at its submission, and dependencies while it runs."""
+"""Looks up the nodes that run the services of a task, at its submission."""
 
 from __future__ import annotations
 
@@ -22,19 +22,19 @@ from raftchaos.experiments.state.statuses import CoordinationMode
 from raftchaos.experiments.state.targeting import matches
 from raftchaos.faults.discovery.truncation import truncate_inventory
 from raftchaos.faults.results.inventory import NodeInventory, ServiceKind
-from raftchaos.faults.selection.lookup import OtherNodes, find_instances, omitted_name, unknown_name
-from raftchaos.faults.selection.resolver import ServiceResolver
+from raftchaos.faults.selection.lookup import find_instances, omitted_name, unknown_name
 from raftchaos.peer.agent.context import PeerContext
 from raftchaos.peer.api.interface import raise_for_result
 from raftchaos.peer.kubernetes.workload_targets import target_workloads
 
+TIMEOUT_SECONDS: Final = 4.0
+"""The time for the nodes to list their services."""
 _FRESH_SECONDS: Final = 0.9
-"""All faults of a node share an answer for this long, which is slightly less than their refresh interval."""
+"""Submissions share an answer for this long, and a node is not asked more often."""
 _MAX_AGE_SECONDS: Final = 30.0
 """A silent node's last answer is used for this long, by which time the cluster has found out whether it has failed."""
 _REFRESH_WAIT_SECONDS: Final = 1.0
 """How long a lookup waits for a node whose earlier answer it can use instead."""
-_TIMEOUT_SECONDS: Final = 4.0
 _POLL_SECONDS: Final = 0.03
 _READING_PAUSE_SECONDS: Final = 0.25
 """The pause after each reading of this node, which bounds its load however many nodes ask."""
@@ -115,14 +115,15 @@ def _are_enough(candidates: Collection[str], orchestration: ResolvedOrchestratio
 
 def _unknown_services(nodes: Sequence[str], inventories: Mapping[str, NodeInventory], names: Sequence[str]) -> NotFound:
     if silent := [node for node in nodes if node not in inventories]:
-        return _silence(silent)
+        return silence(silent)
     inventory = inventories[nodes[0]]
     return omitted_name(next(filter(inventory.may_omit, names)), inventory)
 
 
-def _silence(nodes: list[str]) -> NotFound:
+def silence(nodes: Sequence[str]) -> NotFound:
+    """Return the error for nodes that have not listed their services in time."""
     return NotFound(
-        f"the services of {join_names(nodes)} could not be listed within {_TIMEOUT_SECONDS:g} s",
+        f"the services of {join_names(list(nodes))} could not be listed within {TIMEOUT_SECONDS:g} s",
         hint=InspectWith("raftchaos discover", "what each node reports"),
     )
 
@@ -138,8 +139,8 @@ def _no_target(
             node for node, inventory in inventories.items() if any(local.has_name(name) for local in inventory.services)
         ]
         if not running:
-            other_environments = _other_environments(nodes.values(), orchestration.environment)
-            return unknown_name(f"no node runs the service {name}", name, all_services, other_environments)
+            environments = other_environments(nodes.values(), orchestration.environment)
+            return unknown_name(f"no node runs the service {name}", name, all_services, environments)
         places.append(f"{name} runs on {join_names(sorted(running))}")
     return Refused(
         f"no available target node runs {' and '.join(orchestration.services)}: {'; '.join(places)}",
@@ -147,7 +148,8 @@ def _no_target(
     )
 
 
-def _other_environments(nodes: Iterable[Node], environment: str) -> list[str]:
+def other_environments(nodes: Iterable[Node], environment: str) -> list[str]:
+    """Return the environments of the nodes that do not count for the tasks of this one."""
     return sorted({node.environment for node in nodes if not node.serves(environment)})
 
 
@@ -178,13 +180,10 @@ class ServiceLookup:
         """Create the lookup. `read_inventory` returns the inventory of this node, and blocks."""
         self._peer = peer
         self._read_inventory = read_inventory
-        self._loop: asyncio.AbstractEventLoop | None = None
         self._answers: dict[str, _Answer] = {}
         self._asked_at: dict[str, float] = {}
         self._requesters: set[str] = set()
         self._has_requesters = asyncio.Event()
-        self.resolver = ServiceResolver(read_inventory, self._read_others)
-        """Resolves the names in this node's faults."""
         peer.bus.register(InventoryRequest, self._on_request)
         peer.bus.register(InventoryResponse, self._on_response)
 
@@ -202,12 +201,12 @@ class ServiceLookup:
 
     async def run(self) -> None:
         """Answer requests until cancelled. All requests that are waiting share one reading."""
-        self._loop = asyncio.get_running_loop()
+        loop = asyncio.get_running_loop()
         thread = ThreadPoolExecutor(1, "inventory")
         try:
             while await self._has_requesters.wait():
                 try:
-                    inventory = await self._loop.run_in_executor(thread, lambda: _for_others(self._read_inventory()))
+                    inventory = await loop.run_in_executor(thread, lambda: for_other_nodes(self._read_inventory()))
                 except Exception:  # The reading depends on other programs, which must not be able to stop the peer.
                     log.exception("could not list the services of this node")
                 else:
@@ -221,26 +220,6 @@ class ServiceLookup:
         finally:
             thread.shutdown(wait=False)
 
-    def _read_others(self, environment: str) -> OtherNodes:
-        """Describe the other nodes of an environment to a worker thread. Raises `NotFound`."""
-        if self._loop is None:
-            raise NotFound("the services of other nodes cannot be listed while this peer is starting")
-        collecting = asyncio.run_coroutine_threadsafe(self._collect_others(environment), self._loop)
-        try:
-            return collecting.result(2 * _TIMEOUT_SECONDS)
-        except TimeoutError:
-            raise NotFound("this peer was too busy to list the services of other nodes") from None
-
-    async def _collect_others(self, environment: str) -> OtherNodes:
-        """Raise `NotFound` if a live node of the environment does not answer, since it may run the dependency."""
-        nodes = self._peer.state.nodes
-        others = [name for name in live_nodes(nodes, environment) if name != self._peer.name]
-        inventories = await self._collect(others, awaited=others)
-        if silent := [name for name in others if name not in inventories]:
-            raise _silence(silent)
-        failed = [name for name, node in nodes.items() if node.serves(environment) and node.status is NodeStatus.FAILED]
-        return OtherNodes(list(inventories.values()), sorted(failed), _other_environments(nodes.values(), environment))
-
     async def _collect(self, nodes: Sequence[str], *, awaited: Sequence[str]) -> dict[str, NodeInventory]:
         """Return the inventory of each node that answers. Only those in `awaited` are given the full timeout."""
         started_at = time.monotonic()
@@ -249,7 +228,7 @@ class ServiceLookup:
             self._answers.pop(removed_node, None)
         while outdated := self._silent_since(started_at - _FRESH_SECONDS, nodes):
             lacks_answer = bool(self._silent_since(started_at - _MAX_AGE_SECONDS, awaited))
-            if time.monotonic() - started_at > (_TIMEOUT_SECONDS if lacks_answer else _REFRESH_WAIT_SECONDS):
+            if time.monotonic() - started_at > (TIMEOUT_SECONDS if lacks_answer else _REFRESH_WAIT_SECONDS):
                 break
             for node in outdated:
                 self._ask(node)
@@ -284,7 +263,7 @@ class ServiceLookup:
             self._answers[message.node] = _Answer(time.monotonic(), message.inventory)
 
 
-def _for_others(inventory: NodeInventory) -> NodeInventory:
+def for_other_nodes(inventory: NodeInventory) -> NodeInventory:
     """Truncate an inventory and leave out what only its node needs, since the message shares a connection with Raft."""
     services = (replace(service, pids=(), user_ids=(), cgroups=(), container_ids=()) for service in inventory.services)
     return truncate_inventory(replace(inventory, services=tuple(services)))

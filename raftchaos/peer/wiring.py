@@ -29,6 +29,8 @@ from raftchaos.common.network.kubernetes import NODE_LABEL
 from raftchaos.common.system.clock import Clock
 from raftchaos.faults.discovery.containers import ContainerReader
 from raftchaos.faults.discovery.inventory import read_inventory
+from raftchaos.faults.results.inventory import NodeInventory
+from raftchaos.faults.selection.resolver import ServiceResolver
 from raftchaos.monitoring.metrics.counts import PeerCounters
 from raftchaos.peer.agent.agent import Agent
 from raftchaos.peer.agent.autopilot import Autopilot
@@ -52,6 +54,7 @@ from raftchaos.peer.api.server import ApiServer
 from raftchaos.peer.api.survey import own_warnings, survey_nodes
 from raftchaos.peer.config import PeerSettings
 from raftchaos.peer.data_plane import DataPlane, ProxyLeaseListener
+from raftchaos.peer.dependency_lookup import DependencyLookup
 from raftchaos.peer.discovery import Discovery
 from raftchaos.peer.health.drift_check import DriftChecker
 from raftchaos.peer.health.processes import PeerProcesses
@@ -71,6 +74,7 @@ from raftchaos.peer.observation.probe_manager import Monitoring
 from raftchaos.peer.observation.reporting import Reporting
 from raftchaos.peer.security.cert_rotation import CertificateManager
 from raftchaos.peer.security.identity import PeerIdentity
+from raftchaos.peer.service_catalog import InventoryPublisher, ServiceCatalog
 from raftchaos.peer.service_lookup import ServiceLookup
 
 _CLOSE_TIMEOUT_SECONDS: Final = 5.0  # Per component.
@@ -122,7 +126,13 @@ class Peer:
         # A toxic can be set at any moment, and must end when this node loses its cluster.
         peer_context.activity.may_rest = settings.toxiproxy_listen is None
         containers = ContainerReader(settings.label.get(NODE_LABEL))
-        self.service_lookup = ServiceLookup(peer_context, lambda: read_inventory(containers.read()))
+
+        def read_own_inventory() -> NodeInventory:
+            return read_inventory(containers.read())
+
+        self.service_lookup = ServiceLookup(peer_context, read_own_inventory)
+        self.inventory_publisher = InventoryPublisher(peer_context, read_own_inventory)
+        self.service_catalog = ServiceCatalog(peer_context)
         self.data_plane = data_plane = DataPlane(
             settings,
             self._identity,
@@ -131,7 +141,7 @@ class Peer:
             agent=lambda: self.agent,
             own_pids=lambda: self.processes.pids(),
             cluster_addresses=self._cluster_addresses,
-            services=self.service_lookup.resolver,
+            services=ServiceResolver(read_own_inventory, DependencyLookup(peer_context).find_blocking),
             raise_if_faults_forbidden=self._raise_if_faults_forbidden,
             proxies_changed=lambda: self.registration.proxies_changed(),
         )
@@ -365,6 +375,8 @@ class Peer:
                 *self.monitoring.background_tasks(),
                 self.capability_checker.run(),
                 self.service_lookup.run(),
+                self.inventory_publisher.run(),
+                self.service_catalog.run(),
                 self.halts.run(),
                 self.agent.run(),
                 self.lease_renewer.run(),

@@ -93,6 +93,26 @@ MUTANTS = (
         SELECTION,
         "return list(nodes)",
     ),
+    Mutant(
+        "a dependency is not looked up without a node that may run it",
+        "peer.dependency_lookup:DependencyLookup._look_up",
+        "silent_nodes",
+        "unit/peer/test_dependency_lookup.py",
+    ),
+    Mutant(
+        "the catalog does not keep the inventory of a silent node",
+        "peer.service_catalog:ServiceCatalog._update_watches",
+        "confirmed_at",
+        "unit/peer/test_dependency_lookup.py",
+    ),
+    # ---- the nodes' reports
+    Mutant(
+        "an old report does not show that a node is healthy",
+        "peer.health.reports:HealthReports._kept_reports",
+        "MAX_AGE_SECONDS",
+        "unit/peer/test_health_reports.py",
+        "True",
+    ),
     # ---- the redirects of a task
     Mutant(
         "a halt ends the redirect of an aborted task",

@@ -7,7 +7,7 @@ published port or a ClusterIP, count as well as those on which it listens.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Sequence, Set
 from ipaddress import ip_address
 from typing import Final
 
@@ -16,7 +16,7 @@ from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.common.text import join_names
 from raftchaos.faults.network.sock_diag import Endpoint
 from raftchaos.faults.results.inventory import AddressTranslation, LocalService, NodeInventory
-from raftchaos.faults.selection.lookup import OtherNodes, find_instances, unknown_name
+from raftchaos.faults.selection.lookup import OtherNodes, find_instances, similar_name, unknown_name
 
 _LOOPBACK_HOSTS: Final = ("127.0.0.1", "127.0.1.1", "::1")
 """The loopback addresses that clients dial. Debian resolves a machine's own name to the second."""
@@ -69,6 +69,90 @@ def unreachable_dependency(name: str, inventories: Sequence[NodeInventory], othe
     if any(service.has_name(name) for inventory in inventories for service in inventory.services):
         return unknown_name(f"the dependency {name} listens on no TCP address that its client can reach", name, ())
     return unknown_name(f"no node runs the dependency {name}", name, _servers(inventories), others.other_environments)
+
+
+def relevant_parts(name: str, former: frozenset[Endpoint], inventories: Sequence[NodeInventory]) -> list[NodeInventory]:
+    """Return the inventories without what has no bearing on a dependency. Those of which nothing remains are left out.
+
+    The functions above give the same results for the parts as for the whole, provided that the client's own inventory
+    is complete. What remains are the services and translations with the name, and all that competes for or leads to
+    their addresses or the former ones.
+
+    Args:
+        former: The addresses that will be passed to `dependency_endpoints` as `previous`.
+    """
+    servers = _servers(inventories)
+    suggested_name = None if any(server.has_name(name) for server in servers) else similar_name(name, servers)
+
+    def is_named(known: str) -> bool:
+        return known in (name, suggested_name) or known.endswith(f"/{name}")  # A pod may mean NAMESPACE/NAME.
+
+    by_node = [_endpoints_in_question(inventory, is_named, former) for inventory in inventories]
+    everywhere = {endpoint for endpoint in former.union(*by_node) if not endpoint.address.is_loopback}
+    parts = [
+        _part_of(inventory, is_named, everywhere | on_node)
+        for inventory, on_node in zip(inventories, by_node, strict=True)
+    ]
+    return [part for part in parts if part.services or part.translations or part.is_truncated]
+
+
+def _endpoints_in_question(
+    inventory: NodeInventory, is_named: Callable[[str], bool], former: frozenset[Endpoint]
+) -> set[Endpoint]:
+    """Return where a node's services with the name listen, and where its translations of former addresses lead."""
+    endpoints: set[Endpoint] = set()
+    for service in inventory.services:
+        if any(map(is_named, (service.name, *service.aliases))):
+            for listener in service.listeners:
+                endpoints |= _expand(listener.address, service.namespace, inventory)
+    is_former = _address_test(inventory, former)
+    host_namespace = _host_namespace(inventory)
+    for translation in inventory.translations:
+        if is_former(translation.address, host_namespace):
+            endpoints |= {Endpoint(ip_address(target.host), target.port) for target in translation.targets}
+    return endpoints
+
+
+def _part_of(inventory: NodeInventory, is_named: Callable[[str], bool], endpoints: Set[Endpoint]) -> NodeInventory:
+    """Return the part of an inventory that has the name, or has to do with one of the endpoints."""
+    is_in_question = _address_test(inventory, endpoints)
+    host_namespace = _host_namespace(inventory)
+    services = tuple(
+        service
+        for service in inventory.services
+        if any(map(is_named, (service.name, *service.aliases)))
+        or any(is_in_question(listener.address, service.namespace) for listener in service.listeners)
+    )
+    translations = tuple(
+        translation
+        for translation in inventory.translations
+        if (translation.name is not None and is_named(translation.name))
+        or any(is_in_question(address, host_namespace) for address in (translation.address, *translation.targets))
+    )
+    inodes = {host_namespace, *(service.namespace for service in services)}
+    hosts = {str(endpoint.address) for endpoint in endpoints} if translations else set()
+    return NodeInventory(
+        node=inventory.node,
+        boot_id=inventory.boot_id,
+        services=services,
+        namespaces=tuple(
+            local for local in inventory.namespaces if local.inode in inodes or not hosts.isdisjoint(local.addresses)
+        ),
+        translations=translations,
+        omitted_names=inventory.omitted_names,
+    )
+
+
+def _address_test(inventory: NodeInventory, endpoints: Set[Endpoint]) -> Callable[[TcpAddress, int | None], bool]:
+    """Return a function that says whether an address, in a namespace of the node, covers one of the endpoints."""
+    ports = {endpoint.port for endpoint in endpoints}
+    return lambda address, namespace: (
+        address.port in ports and not _expand(address, namespace, inventory).isdisjoint(endpoints)
+    )
+
+
+def _host_namespace(inventory: NodeInventory) -> int | None:
+    return next((namespace.inode for namespace in inventory.namespaces if namespace.is_host), None)
 
 
 def listening_endpoints(service: LocalService, inventory: NodeInventory) -> frozenset[Endpoint]:
@@ -131,7 +215,7 @@ def _reachable_endpoints(
         listening += [(inventory, service.namespace, ports.endpoints_of(service)) for service in selected]
     translated = []
     for inventory in inventories:
-        host_namespace = next((namespace.inode for namespace in inventory.namespaces if namespace.is_host), None)
+        host_namespace = _host_namespace(inventory)
         if host_namespace is None or not inventory.translations:
             continue
         targets = _seen_from(inventory, host_namespace, listening)
@@ -162,7 +246,7 @@ def _seen_from(
     return frozenset(visible)
 
 
-def _expand(address: TcpAddress, namespace: int, inventory: NodeInventory) -> frozenset[Endpoint]:
+def _expand(address: TcpAddress, namespace: int | None, inventory: NodeInventory) -> frozenset[Endpoint]:
     """Replace a wildcard by the addresses of its namespace. The wildcard of IPv6 also accepts IPv4."""
     bound_address = ip_address(address.host)
     if not address.is_wildcard:

@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 from raftchaos.common.errors import NotFound, Refused
 from raftchaos.common.hints import InspectWith
 from raftchaos.common.text import join_names
+from raftchaos.faults.network.sock_diag import Endpoint
 from raftchaos.faults.results.inventory import OWN_SERVICE, LocalService, NodeInventory, RelatedProcesses, ServiceKind
 
 _MAX_LISTED_PROGRAMS: Final = 5
@@ -20,11 +21,22 @@ _ADMINISTRATORS: Final = (None, 0)
 """The starters of the system's units and containers, and of the programs of root."""
 
 
+class DependencyQuery(NamedTuple):
+    """A dependency about which a fault asks the other nodes of its environment."""
+
+    environment: str
+    name: str
+    former: frozenset[Endpoint] = frozenset()
+    """The addresses that the fault has matched so far, and that other services may have taken over."""
+    is_first: bool = False
+    """Whether a fault is about to begin. The nodes then read their inventories anew, since a refusal would be final."""
+
+
 class OtherNodes(NamedTuple):
     """The facts about the other nodes, from the view of one environment."""
 
     inventories: Sequence[NodeInventory] = ()
-    """The inventories of its nodes that have not failed."""
+    """The inventories of its nodes that have not failed, as far as they concern the dependency."""
     failed: Sequence[str] = ()
     """The names of its nodes that have failed."""
     other_environments: Sequence[str] = ()
@@ -124,10 +136,8 @@ def unknown_name(
     Args:
         other_environments: The environments whose nodes were left out.
     """
-    visible = [service for service in services if service.kind is not ServiceKind.WORKLOAD]
-    known_names = {known for service in visible for known in (service.name, *service.aliases)} - {name, OWN_SERVICE}
-    similar_names = difflib.get_close_matches(name, sorted(known_names), n=1)
-    suggestion = f" (did you mean {similar_names[0]}?)" if similar_names else ""
+    suggested_name = similar_name(name, services)
+    suggestion = f" (did you mean {suggested_name}?)" if suggested_name else ""
     if other_environments:
         return NotFound(
             f"{problem}{suggestion}; the nodes of {join_names(list(other_environments), 3)} do not count, "
@@ -135,3 +145,10 @@ def unknown_name(
             hint="check the name with `raftchaos discover`, and the experiment's `environment`",
         )
     return NotFound(problem + suggestion, hint=InspectWith("raftchaos discover", "the services and their dependencies"))
+
+
+def similar_name(name: str, services: Sequence[LocalService]) -> str | None:
+    """Return the name or alias of the services that is most like a mistyped one, if any is close to it."""
+    visible = [service for service in services if service.kind is not ServiceKind.WORKLOAD]
+    known_names = {known for service in visible for known in (service.name, *service.aliases)} - {name, OWN_SERVICE}
+    return next(iter(difflib.get_close_matches(name, sorted(known_names), n=1)), None)

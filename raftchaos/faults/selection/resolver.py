@@ -27,7 +27,7 @@ from raftchaos.faults.results.inventory import OWN_SERVICE, LocalService, NodeIn
 from raftchaos.faults.selection import destinations
 from raftchaos.faults.selection.clients import exclusive_owner
 from raftchaos.faults.selection.follower import ChangeHandler, Follower, FoundDestinations, is_running
-from raftchaos.faults.selection.lookup import OtherNodes, find_instances, unknown_name
+from raftchaos.faults.selection.lookup import DependencyQuery, OtherNodes, find_instances, unknown_name
 from raftchaos.faults.selection.model import Cgroup, Client, Selection, SocketOwner, Traffic
 from raftchaos.faults.spec.network_parameters import Namespace
 from raftchaos.faults.spec.resolved import Pod
@@ -46,9 +46,9 @@ class ServiceResolver:
     def __init__(
         self,
         read_local: Callable[[], NodeInventory],
-        read_others: Callable[[str], OtherNodes] = lambda _: OtherNodes(),
+        read_others: Callable[[DependencyQuery], OtherNodes] = lambda _: OtherNodes(),
     ) -> None:
-        """Create a resolver from two blocking functions, which describe this node, and the others of an environment."""
+        """Create a resolver from two blocking functions, which describe this node, and a dependency on the others."""
         self._read_local = read_local
         self._read_others = read_others
 
@@ -67,7 +67,9 @@ class ServiceResolver:
         if selection.called is None:
             return [Traffic(client, None) for client in clients]
         # An address must remain usable while other nodes do not answer.
-        others = OtherNodes() if selection.called_address else self._read_others(selection.environment)
+        others = OtherNodes()
+        if selection.called_address is None:
+            others = self._read_others(DependencyQuery(selection.environment, str(selection.dependency), is_first=True))
         selected = []
         for client in clients:
             endpoints, absence = self._find_destinations(selection, client.namespace, frozenset(), inventory, others)
@@ -114,7 +116,7 @@ class ServiceResolver:
             networks += host_resolver.resolve_names_blocking(host_names)
             return FoundDestinations(previous | {Endpoint(network.network_address, port) for network in networks})
         name = str(selection.dependency)
-        others = others or self._read_others(selection.environment)
+        others = others or self._read_others(DependencyQuery(selection.environment, name, previous))
         inventories = [local or self._read_local(), *others.inventories]
         if namespace.pod:
             name = destinations.qualify_for_pod(name, namespace.pod, inventories)

@@ -32,7 +32,7 @@ from raftchaos.faults.network.netns import NetNamespace
 from raftchaos.faults.results.inventory import LocalNamespace, LocalService, NodeInventory, ServiceKind, ServiceListener
 from raftchaos.faults.runtime.injection import report_targets
 from raftchaos.faults.runtime.targets import DecodedFault, TargetResolver
-from raftchaos.faults.selection.lookup import OtherNodes
+from raftchaos.faults.selection.lookup import DependencyQuery, OtherNodes
 from raftchaos.faults.selection.resolver import ServiceResolver
 from raftchaos.faults.spec.resolved import Pod
 from raftchaos.faults.stress import cgroups
@@ -100,10 +100,10 @@ CASES: Final = {
 }
 
 
-def read_other_nodes(environment: str) -> OtherNodes:
+def read_other_nodes(query: DependencyQuery) -> OtherNodes:
     """Return one node, whose only service is named after the environment."""
     listeners = (ServiceListener(TcpAddress("0.0.0.0", 7000)),)
-    store = LocalService(name=f"{environment}-store", kind=ServiceKind.UNIT, namespace=1, listeners=listeners)
+    store = LocalService(name=f"{query.environment}-store", kind=ServiceKind.UNIT, namespace=1, listeners=listeners)
     namespace = LocalNamespace(inode=1, is_host=True, addresses=(SERVER_HOST,))
     return OtherNodes([NodeInventory(boot_id="other", services=(store,), namespaces=(namespace,))])
 
