@@ -100,6 +100,7 @@ bench: $(READY)
 	$(BIN)/python benchmarks/discovery.py
 	$(BIN)/python benchmarks/failover.py
 	$(BIN)/python benchmarks/halt.py
+	$(BIN)/python benchmarks/large_cluster.py
 	$(BIN)/python benchmarks/proxy.py
 	$(BIN)/python benchmarks/fairness.py
 	$(BIN)/python benchmarks/rest.py

@@ -40,12 +40,12 @@ class RestingCluster:
         self._stack = stack
         self._ports = {name: first_port + 2 * index for index, name in enumerate((*VOTERS, OBSERVER))}
         self._token_file = folder / "token"
-        self._peers: dict[str, psutil.Process] = {}
+        self.peers: dict[str, psutil.Process] = {}
         folder.mkdir()
         founder, *others = VOTERS
         self._start_peer(founder)
         self._token_file.touch(0o600)
-        token = re.search(r"rcj1\S+", self._ask(founder, "token", "create", "--join", "--ttl", "24h"))
+        token = re.search(r"rcj1\S+", self.ask(founder, "token", "create", "--join", "--ttl", "24h"))
         assert token is not None
         self._token_file.write_text(token.group())
         join = ("--join", self._address(founder), "--token-file", str(self._token_file))
@@ -56,22 +56,22 @@ class RestingCluster:
     @property
     def observer(self) -> psutil.Process:
         """The observer's main process."""
-        return self._peers[OBSERVER]
+        return self.peers[OBSERVER]
 
     def leader(self) -> psutil.Process:
         """Return the leader's main process."""
-        status = json.loads(self._ask(VOTERS[0], "status", "--output", "json"))
+        status = json.loads(self.ask(VOTERS[0], "status", "--output", "json"))
         assert len(status["quorum"]["voters"]) == len(VOTERS), status["quorum"]
-        return self._peers[status["leader"]]
+        return self.peers[status["leader"]]
 
-    def add_stand_ins(self, count: int) -> None:
-        """Add further observers, and wait until they have registered."""
-        folder = self._folder / "stand-ins"
+    def add_stand_ins(self, count: int, *options: str, program: Path = STAND_INS, name: str = "stand-ins") -> None:
+        """Add further observers, and wait until they have registered. Their program writes to the file NAME.log."""
+        folder = self._folder / name
         folder.mkdir()
-        arguments = (STAND_INS, str(count), self._address(VOTERS[0]), self._token_file, folder)
-        process = self._start("stand-ins", self._programs / "python", *arguments)
+        arguments = (program, str(count), self._address(VOTERS[0]), self._token_file, folder, *options)
+        process = self._start(name, self._programs / "python", *arguments)
         deadline = time.monotonic() + count * JOIN_SECONDS_PER_STAND_IN
-        while "registered\n" not in (output := (self._folder / "stand-ins.log").read_text()):
+        while "registered\n" not in (output := (self._folder / f"{name}.log").read_text()):
             if process.poll() is not None or time.monotonic() > deadline:
                 raise RuntimeError(f"the stand-ins did not register:\n{output[-3000:]}")
             time.sleep(1.0)
@@ -83,8 +83,8 @@ class RestingCluster:
         addresses = ("--listen", self._address(name), "--raft-listen", f"127.0.0.1:{self._ports[name] + 1}")
         identity = ("--name", name, "--data-dir", self._folder / name)
         process = self._start(name, self._programs / "raftchaos", "peer", *identity, *addresses, *options)
-        self._peers[name] = psutil.Process(process.pid)
-        self._ask(name, "status", "--wait")
+        self.peers[name] = psutil.Process(process.pid)
+        self.ask(name, "status", "--wait")
 
     def _start(self, name: str, *command: str | Path) -> subprocess.Popen[bytes]:
         with (self._folder / f"{name}.log").open("wb") as log:
@@ -93,7 +93,8 @@ class RestingCluster:
         self._stack.callback(process.terminate)
         return process
 
-    def _ask(self, peer: str, *arguments: str) -> str:
+    def ask(self, peer: str, *arguments: str) -> str:
+        """Run a command against a peer, and return its output."""
         return subprocess.run(
             [self._programs / "raftchaos", *arguments],
             env=os.environ | {"RAFTCHAOS_PEER": self._address(peer)},

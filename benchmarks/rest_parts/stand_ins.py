@@ -13,13 +13,14 @@ import importlib
 import importlib.util
 import resource
 import sys
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
 import uvloop
 
 from raftchaos._version import VERSION
-from raftchaos.analytics.results.views import NodeWarnings
+from raftchaos.analytics.results.views import InsightWarning, NodeWarnings
 from raftchaos.cluster.log_clock import LogClock
 from raftchaos.cluster.state_machine.commands import RegisterNode
 from raftchaos.cluster.state_machine.machine import ReplicatedState
@@ -36,9 +37,22 @@ joining = importlib.import_module(f"raftchaos.peer.lifecycle.{'membership' if IS
 
 
 async def add_observer(
-    group: asyncio.TaskGroup, name: str, host: str, *, seed: str, token_file: Path, folder: Path
+    group: asyncio.TaskGroup,
+    number: int,
+    *,
+    seed: str,
+    token_file: Path,
+    folder: Path,
+    warnings: tuple[InsightWarning, ...] = (),
+    add_components: Callable[[PeerContext, LeaseRenewer, Path], Sequence[str]] = lambda *_: (),
 ) -> None:
-    """Start an observer at a loopback address of its own, and return once it has registered."""
+    """Start an observer at a loopback address of its own, and return once it has registered.
+
+    Args:
+        add_components: Starts further components with the data directory, and returns the fault types that they offer.
+    """
+    name = f"stand-in-{number}"
+    host = f"127.0.{1 + number // 200}.{1 + number % 200}"
     port = int(seed.rpartition(":")[2])
     join: Any = seed if IS_0_3_0 else (seed,)
     settings = PeerSettings(
@@ -59,17 +73,24 @@ async def add_observer(
     replica = await joining.open_replica(settings, directory, machine, tls_identity, log_clock)
     replica.nodes = lambda: machine.state.nodes
     peer = PeerContext(name, identity.incarnation, identity.directory_id, log=replica, machine=machine, clock=log_clock)
+    lease_renewer = LeaseRenewer(peer, health=tuple)
+    faults = list(add_components(peer, lease_renewer, settings.data_dir))
     command = RegisterNode(
-        name, peer.incarnation, peer.directory, settings.raft_listen, settings.listen, version=VERSION
+        name, peer.incarnation, peer.directory, settings.raft_listen, settings.listen, {}, faults, version=VERSION
     )
     registration = Registration(peer, describe=lambda: command, clean=lambda: True)
-    group.create_task(LeaseRenewer(peer, health=tuple).run())
+    group.create_task(lease_renewer.run())
     if not IS_0_3_0:
         from raftchaos.peer.agent.state_comparison import StateComparison
         from raftchaos.peer.health.reports import HealthReports
 
         report = NodeWarnings(
-            node=name, now_ms=0, warnings=(), is_analyst_down=False, health_score=100.0, fault_free_health_score=100.0
+            node=name,
+            now_ms=0,
+            warnings=warnings,
+            is_analyst_down=False,
+            health_score=100.0,
+            fault_free_health_score=100.0,
         )
         group.create_task(StateComparison(peer).run())
         group.create_task(HealthReports(peer, lambda: report).run())
@@ -86,10 +107,7 @@ async def main() -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (max_files, max_files))
     async with asyncio.TaskGroup() as group:
         for number in range(1, int(count) + 1):
-            host = f"127.0.{1 + number // 200}.{1 + number % 200}"
-            await add_observer(
-                group, f"stand-in-{number}", host, seed=seed, token_file=Path(token_file), folder=Path(folder)
-            )
+            await add_observer(group, number, seed=seed, token_file=Path(token_file), folder=Path(folder))
         print("registered", flush=True)
 
 
