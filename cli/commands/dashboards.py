@@ -14,6 +14,7 @@ from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import CommandGroup, client_options
 from raftchaos.cli.views.output import escape, format_utc, print_note, show
 from raftchaos.common.errors import RaftchaosError, UsageError
+from raftchaos.common.network.address import parse_address
 from raftchaos.common.text import join_names
 
 if TYPE_CHECKING:
@@ -28,16 +29,31 @@ def command() -> None:
 @command.command("export")
 @click.argument("folder", metavar="DIR", type=click.Path(file_okay=False, path_type=Path))
 @click.option("--group", metavar="NAME", help="Group of Prometheus' user, which may then read the token.")
+@click.option(
+    "--dns-name",
+    "dns_address",
+    metavar="NAME:PORT",
+    help="A name for the API of some or all peers, at which Prometheus asks for its targets; default: today's voters.",
+)
 @click.option("--runbooks", metavar="URL", help="URL of the pages in docs/guides/runbooks, for links in the alerts.")
 @click.option("--no-job", is_flag=True, help="Leave out the job, the CA and the token. This needs no peer.")
 @client_options
 def export_command(
-    folder: Path, group: str | None, runbooks: str | None, no_job: bool, peers: str, output: str
+    folder: Path,
+    group: str | None,
+    dns_address: str | None,
+    runbooks: str | None,
+    no_job: bool,
+    peers: str,
+    output: str,
 ) -> None:
     """Write the files with which Prometheus and Grafana monitor your cluster to DIR.
 
     DIR/prometheus/raftchaos.yml is a complete configuration. Its job discovers all peers, and comes with the cluster's
     CA and a token that can only read. This needs a running peer and the role admin.
+
+    With --dns-name, the job keeps working when all hosts are replaced, as long as the name leads to a live peer. If the
+    peers have certificates from your own CA, these must include the name.
 
     Repeating the command replaces the files. It keeps the token's permissions, and the token itself until half of its
     year has passed.
@@ -50,19 +66,28 @@ def export_command(
     from raftchaos.monitoring.dashboards.prometheus_job import export_job, read_cluster
 
     folder = folder.absolute()
+    if dns_address is not None:
+        parse_address(dns_address, what="--dns-name")
     gid = None if group is None else _group_id(group)
     try:
         cluster = None if no_job else call_peer(peers, read_cluster)
     except RaftchaosError:
         print_note("Nothing was exported, because the job needs a peer's response. --no-job exports the other files.")
         raise
+    if dns_address is not None and cluster is not None and cluster.authorities is None:
+        raise UsageError(
+            "found --dns-name, but peers that run with --insecure respond only under their own names",
+            hint="leave out --dns-name",
+        )
     paths = [str(file) for file in export(folder, DEFAULT_RUNBOOKS_URL if runbooks is None else runbooks)]
     if cluster is None:
         show(output, {"files": paths}, *map(escape, paths))
         return
-    job = call_peer(peers, lambda client: export_job(client, cluster, folder, gid, time.time()), warn_if_stale=False)
+    job = call_peer(
+        peers, lambda client: export_job(client, cluster, folder, gid, time.time(), dns_address), warn_if_stale=False
+    )
     paths += job.files
-    show(output, {"files": paths, "job": job}, *map(escape, paths), "", *map(escape, _describe_job(job)))
+    show(output, {"files": paths, "job": job}, *map(escape, paths), "", *map(escape, _describe_job(job, dns_address)))
 
 
 def _group_id(name: str) -> int:
@@ -74,8 +99,8 @@ def _group_id(name: str) -> int:
         ) from None
 
 
-def _describe_job(job: ExportedJob) -> Iterator[str]:
-    yield f"Prometheus will ask {join_names(list(job.discovery_nodes))} for the list of peers."
+def _describe_job(job: ExportedJob, dns_address: str | None) -> Iterator[str]:
+    yield f"Prometheus will ask {dns_address or join_names(list(job.discovery_nodes))} for the list of peers."
     if len(job.discovery_nodes) == 1:
         yield "Export again when more voters have joined, so that it does not depend on one peer."
     if job.loopback_nodes:

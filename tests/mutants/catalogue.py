@@ -1022,6 +1022,13 @@ MUTANTS = (
         "unit/peer/api/test_console.py",
     ),
     Mutant(
+        "a scraper needs a token to use an unknown host name",
+        "peer.api.auth:Guard._presents_token",
+        "",
+        "unit/peer/api/test_callers.py",
+        "return True",
+    ),
+    Mutant(
         "other sites cannot frame the console",
         "peer.api.handlers.console",
         "_CONTENT_SECURITY_POLICY",

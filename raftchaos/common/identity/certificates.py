@@ -36,6 +36,9 @@ A CA is valid until it is replaced, even if it was created on a machine with a w
 # signer's clock may be fast.
 BACKDATE_SECONDS: Final = 30 * 24 * 3600.0
 RENEWAL_FRACTION: Final = 0.5  # A certificate is renewed after this fraction of its lifetime.
+ANY_PEER_NAME: Final = "peer.raftchaos.invalid"
+"""A name in the certificate of every peer. With it, a third-party client can verify that it has reached some peer of
+the cluster, without knowing which. No real host has a name in this domain (RFC 6761)."""
 MAX_HOST_NAMES: Final = 16
 _MAX_HOST_NAME_LENGTH: Final = 253  # See RFC 1035.
 _HOST_NAME_PATTERN: Final = re.compile(
@@ -262,6 +265,7 @@ class CertificateAuthority:
         if subject.kind == PEER:
             usages.append(ExtendedKeyUsageOID.SERVER_AUTH)
             alt_names += subject_alt_names([*subject.names, *hosts])
+            alt_names.append(x509.DNSName(ANY_PEER_NAME))
         common_name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, subject.names[0])])
         period = _to_datetime(now - BACKDATE_SECONDS), _to_datetime(now + seconds)
         builder = (

@@ -1,8 +1,11 @@
 """The configuration with which Prometheus discovers and scrapes the peers of one cluster, with its CA and token.
 
-The job has one entry in `http_sd_configs` for each voter, so discovery continues while any of them responds. Prometheus
-merges the identical targets of these entries. It also keeps the last list of a peer that no longer responds, which is
-why the job must be exported again after one of these voters is removed.
+The job asks peers for the list of all nodes (`http_sd_configs`), and verifies each node under its own address.
+
+- With a DNS name for the peers, it asks whichever peer responds under that name, so all hosts can be replaced.
+- Otherwise it has one entry for each voter, and discovery continues while any of them responds. Prometheus merges the
+  identical targets of these entries. It also keeps the last list of a peer that no longer responds, which is why such a
+  job must be exported again after one of these voters is removed.
 
 Prometheus reads the files of the CA and the token again whenever it uses them, so replacing them needs no reload.
 """
@@ -25,6 +28,7 @@ from raftchaos.cluster.messages.access import TokenView
 from raftchaos.cluster.messages.cluster import NodeView
 from raftchaos.common import limits
 from raftchaos.common.errors import HostEnvironmentError, NoQuorum
+from raftchaos.common.identity.certificates import ANY_PEER_NAME
 from raftchaos.common.identity.tokens import parse_api_token
 from raftchaos.common.network.address import is_loopback, parse_address
 from raftchaos.common.system.files import Permissions, read_regular_file, write_atomically
@@ -54,6 +58,8 @@ class ScrapedCluster:
     authorities: str | None
     """The CAs to trust as PEM, or None if the peers run with `--insecure`."""
     tokens: tuple[TokenView, ...]
+    has_external_ca: bool
+    """Whether the user has issued the peers' certificates."""
 
 
 class JobToken(Struct, frozen=True, rename="camel"):
@@ -72,7 +78,7 @@ class ExportedJob(Struct, frozen=True, rename="camel"):
     files: tuple[str, ...]
     """The paths of the configuration and, unless the cluster is insecure, of the CA and the token."""
     discovery_nodes: tuple[str, ...]
-    """The names of the nodes that Prometheus asks for its targets."""
+    """The names of the nodes that Prometheus asks for its targets. It is empty if the job has a DNS name."""
     loopback_nodes: tuple[str, ...]
     """The names of the nodes that only a Prometheus on their own machine can scrape."""
     token: JobToken | None
@@ -90,9 +96,15 @@ async def read_cluster(client: Client) -> ScrapedCluster:
     deadline = loop.time() + _FOUNDING_TIMEOUT_SECONDS
     while loop.time() < deadline:
         nodes = await client.nodes()
-        authorities = "".join(authority.certificate for authority in (await client.authority()).authorities)
+        trust = await client.authority()
+        authorities = "".join(authority.certificate for authority in trust.authorities)
         if any(node.voter for node in nodes) and (is_insecure or authorities):
-            return ScrapedCluster(nodes, None if is_insecure else authorities, (await client.tokens()).tokens)
+            return ScrapedCluster(
+                nodes=nodes,
+                authorities=None if is_insecure else authorities,
+                tokens=(await client.tokens()).tokens,
+                has_external_ca=not any(authority.is_signer for authority in trust.authorities),
+            )
         await asyncio.sleep(_FOUNDING_POLL_SECONDS)
     raise NoQuorum(
         "the peer does not know the nodes and the CA of its cluster yet",
@@ -100,7 +112,9 @@ async def read_cluster(client: Client) -> ScrapedCluster:
     )
 
 
-async def export_job(client: Client, cluster: ScrapedCluster, folder: Path, gid: int | None, now: float) -> ExportedJob:
+async def export_job(
+    client: Client, cluster: ScrapedCluster, folder: Path, gid: int | None, now: float, dns_address: str | None = None
+) -> ExportedJob:
     """Write the configuration, the CA and a viewer's token to the folder `prometheus` that `export` has created.
 
     A token from an earlier export is kept for the first half of its lifetime. No token is ever revoked, because a copy
@@ -111,6 +125,7 @@ async def export_job(client: Client, cluster: ScrapedCluster, folder: Path, gid:
         gid: The group that may read the token. With None, an existing file keeps its permissions, and a new one is
             private.
         now: The time in seconds since the Unix epoch.
+        dns_address: `NAME:PORT`, where the name leads to some of the peers, or None to ask the present voters.
 
     Raises:
         HostEnvironmentError: A file cannot be read or written.
@@ -133,8 +148,13 @@ async def export_job(client: Client, cluster: ScrapedCluster, folder: Path, gid:
             # Bearer is the documented default, but the discovery of Prometheus 2.42 sends no type unless it is given.
             "authorization": {"type": "Bearer", "credentials_file": str(token_file)},
         }
-    voters = [node for node in cluster.nodes if node.voter]
-    config = _configuration([voter.api_address for voter in voters], credentials, job_folder / "rules")
+    if dns_address is None:
+        voters = [node for node in cluster.nodes if node.voter]
+        discoveries = [_discovery(voter.api_address, credentials) for voter in voters]
+    else:
+        voters = []
+        discoveries = [_discovery(dns_address, credentials, None if cluster.has_external_ca else ANY_PEER_NAME)]
+    config = _configuration(discoveries, credentials, job_folder / "rules")
     text = _HEADER + yaml.dump(config, Dumper=_DumperWithoutAliases, sort_keys=False)
     write_atomically(config_file, text.encode(), READABLE_FILE)
     return ExportedJob(
@@ -152,23 +172,30 @@ class _DumperWithoutAliases(yaml.SafeDumper):
         return True
 
 
-def _configuration(addresses: list[str], credentials: dict[str, Any] | None, rules_folder: Path) -> dict[str, Any]:
-    """Return a whole configuration of Prometheus, whose job asks the peers at `addresses` for its targets.
+def _discovery(address: str, credentials: dict[str, Any] | None, server_name: str | None = None) -> dict[str, Any]:
+    """Return an entry of `http_sd_configs`.
 
     Args:
         credentials: The settings of Prometheus' HTTP client, or None for plain HTTP.
+        server_name: The name that the peer's certificate must have, if it is not the host of `address`.
     """
-    scheme = "http" if credentials is None else "https"
-    client_settings = credentials or {}
-    discoveries = [
-        {"url": f"{scheme}://{address}{_TARGETS_PATH}", "refresh_interval": _REFRESH_INTERVAL, **client_settings}
-        for address in addresses
-    ]
+    if credentials is None:
+        return {"url": f"http://{address}{_TARGETS_PATH}", "refresh_interval": _REFRESH_INTERVAL}
+    discovery = {"url": f"https://{address}{_TARGETS_PATH}", "refresh_interval": _REFRESH_INTERVAL, **credentials}
+    if server_name is not None:
+        discovery["tls_config"] = {**credentials["tls_config"], "server_name": server_name}
+    return discovery
+
+
+def _configuration(
+    discoveries: list[dict[str, Any]], credentials: dict[str, Any] | None, rules_folder: Path
+) -> dict[str, Any]:
+    """Return a whole configuration of Prometheus. `credentials` has the same meaning as for `_discovery`."""
     job = {
         "job_name": "raftchaos",
         "scrape_interval": SCRAPE_INTERVAL,
-        "scheme": scheme,
-        **client_settings,
+        "scheme": "http" if credentials is None else "https",
+        **(credentials or {}),
         "http_sd_configs": discoveries,
     }
     return {

@@ -133,7 +133,12 @@ class Guard:
         """
 
         async def protected_handler(request: web.Request) -> web.StreamResponse:
-            check_same_origin(request, self._hosts)
+            hosts = self._hosts
+            # Prometheus may use a name that stands for all peers. A token rules out DNS rebinding, because a browser
+            # never adds one by itself, and `_authenticate` rejects a wrong one.
+            if allows_metrics_scrapers and self._presents_token(request):
+                hosts = hosts | {_host_of(f"//{request.headers.get('Host', '')}")}
+            check_same_origin(request, hosts)
             caller = self._authenticate(request, role)
             if caller is not None:
                 self._on_authenticated(request, caller.key)
@@ -158,6 +163,11 @@ class Guard:
         return protected_handler
 
     # ---- Authentication
+
+    def _presents_token(self, request: web.Request) -> bool:
+        """Return whether a token alone decides who the caller is."""
+        checks_tokens = not (self._policy.local or self._policy.insecure)
+        return checks_tokens and bool(request.headers.get("Authorization", "").split())
 
     def _authenticate(self, request: web.Request, role: Role) -> Caller | None:
         """Return the caller, or None if the request has no credentials. Raise Unauthenticated if they are invalid."""

@@ -28,8 +28,9 @@ class Prometheus:
     Its job is exported to that folder too.
     """
 
-    def __init__(self, folder: Path, cluster: Cluster, interval: int = 1) -> None:
+    def __init__(self, folder: Path, cluster: Cluster, interval: int = 1, export_options: tuple[str, ...] = ()) -> None:
         self.folder = folder
+        self._export_options = export_options
         folder.mkdir()
         self.address = f"127.0.0.1:{free_port()}"
         self.log = folder / "log"
@@ -49,7 +50,7 @@ class Prometheus:
 
     def _settings(self, cluster: Cluster, interval: int) -> dict[str, Any]:
         """Return the exported configuration with other intervals, and without an Alertmanager."""
-        export = cluster.running()[0].cli("dashboards", "export", str(self.folder))
+        export = cluster.running()[0].cli("dashboards", "export", str(self.folder), *self._export_options)
         assert export.returncode == 0, export.stderr
         settings: dict[str, Any] = yaml.safe_load((self.folder / "prometheus" / "raftchaos.yml").read_text())
         del settings["alerting"]

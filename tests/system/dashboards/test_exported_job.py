@@ -52,6 +52,19 @@ def test_a_cluster_with_ones_own_ca_is_scraped(cluster: Cluster, tmp_path: Path)
     assert exported_ca == certificate, "a key in the file of --tls-ca stays on the peer"
 
 
+@pytest.mark.parametrize("uses_own_ca", [False, True])
+def test_a_name_for_the_peers_is_enough_to_find_them(cluster: Cluster, tmp_path: Path, uses_own_ca: bool) -> None:
+    """`tests/system/systemd` has a name with several addresses, whose hosts are replaced."""
+    if uses_own_ca:
+        require_programs("openssl")
+        cluster.extra = OwnCa(tmp_path).sign("node-1")
+    peer = cluster.start(1)["node-1"]
+    # The certificate from the test's own CA has only the IP address.
+    options = ("--dns-name", f"127.0.0.1:{peer.api}" if uses_own_ca else f"localhost:{peer.api}")
+    with contextlib.closing(Prometheus(tmp_path / "monitoring", cluster, export_options=options)) as prometheus:
+        wait_for_up(prometheus, ["1"])
+
+
 def test_another_export_restores_the_scrapes_without_a_reload(cluster: Cluster, tmp_path: Path) -> None:
     peer = cluster.start(1)["node-1"]
     folder = tmp_path / "monitoring"

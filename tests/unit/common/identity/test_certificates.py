@@ -82,7 +82,7 @@ def test_a_peer_certificate_has_the_right_names_and_uses() -> None:
     leaf, issuer = load_certificates(chain)
     names = leaf.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     assert names.get_values_for_type(x509.UniformResourceIdentifier) == [subject.uri]
-    assert names.get_values_for_type(x509.DNSName) == ["node-1", "db.example"]
+    assert names.get_values_for_type(x509.DNSName) == ["node-1", "db.example", "peer.raftchaos.invalid"]
     assert [str(address) for address in names.get_values_for_type(x509.IPAddress)] == ["10.0.0.1"]
     assert issuer == authority.certificate
     leaf.verify_directly_issued_by(authority.certificate)

@@ -355,6 +355,17 @@ async def test_the_peers_own_host_names_and_any_ip_address_are_accepted(secured:
     assert (await secured.ask("GET", f"{API}/status", headers=headers))[0] == 200
 
 
+async def test_only_a_scraper_with_a_token_may_use_a_name_for_all_peers(secured: SecuredPeer) -> None:
+    async def status_of(path: str, headers: dict[str, str]) -> int:
+        return (await secured.ask("GET", path, headers={**headers, "Host": "peers.example:7480"}))[0]
+
+    token = bearer_header(secured.token("viewer"))
+    assert await status_of("/metrics", token) == 200
+    assert await status_of("/metrics", {}) == 403
+    assert await status_of("/metrics", bearer_header("wrong")) == 401
+    assert await status_of(f"{API}/status", token) == 403
+
+
 async def test_a_page_of_another_site_is_refused(secured: SecuredPeer) -> None:
     headers = bearer_header(secured.token("admin"))
     for origin in ("https://evil.example", "null", "http://127.0.0.1:1", "http://[x"):
