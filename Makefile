@@ -33,7 +33,7 @@ help:
 	@echo "make pages     update the generated pages, schemas and dashboards"
 	@echo "make pictures  take the pictures in docs/img anew, from real runs (needs chromium)"
 	@echo "make console   build the web console from its source (needs npm)"
-	@echo "make dist      build the wheel, the source archive and the container image in dist (as root on Debian 12)"
+	@echo "make dist      build the wheel, the source archive, the Debian package and the container image in dist (as root on Debian 12)"
 	@echo "make bench     run the benchmarks that the documentation cites (as root)"
 	@echo "make soak      run 10,000 simulated clusters, 100,000 generated documents, repeated kills, random failures and all scans (hours; as root)"
 	@echo "make lock      write the installed versions to requirements.lock"
@@ -118,6 +118,7 @@ $(IMAGE): $(READY) deploy/Dockerfile $(wildcard $(shell git ls-files raftchaos c
 dist: $(READY)
 	rm -f $(IMAGE)
 	$(MAKE) $(IMAGE)
+	PYTHON=$(CURDIR)/$(BIN)/python deploy/debian/build.sh dist dist/*.whl
 	$(BIN)/python -m twine check --strict dist/*.whl dist/*.tar.gz
 
 pages: $(READY)

@@ -59,6 +59,7 @@ OTHER_COMMANDS: dict[str, str] = {
     "doctor": "Show what does not work on this machine, and how to fix it.",
     "merge": "Combine the reports of the shards of a scan.",
     "exec": "Run a program whose connections go through the proxies of the peer.",
+    "cluster": "Make this host found, join or leave a cluster, as a service of systemd.",
     "node": "List, show, drain, uncordon, promote and remove nodes; create a cluster from a survivor.",
     "autopilot": "Show and configure how the leader replaces voters and removes failed nodes.",
     "reload": "Restart or upgrade a peer while its proxies keep relaying.",

@@ -14,8 +14,9 @@ import click
 from raftchaos.cli.completion import complete_token
 from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import CommandGroup, client_options, duration_seconds
-from raftchaos.cli.views.output import escape, format_utc, show, table
+from raftchaos.cli.views.output import escape, format_utc, print_note, show, table
 from raftchaos.common.errors import Conflict, UsageError
+from raftchaos.common.network.address import is_loopback, parse_address
 from raftchaos.common.system.files import write_atomically
 
 if TYPE_CHECKING:
@@ -87,26 +88,38 @@ def create(
         _create_certificate(name, role, lifetime, certificate, peers, output)
         return
 
-    async def request(client: Client) -> tuple[IssuedToken, str]:
-        """Create the token. Return it with the API address at which to join, which is empty for a caller's token."""
-        if name is not None:
-            return await client.create_token(name, role, lifetime), ""
-        issued = await client.create_join_token(ttl_seconds=lifetime, single_use=single_use)
-        return issued, (await client.status(other_nodes=False)).api_address
+    if name is None:
+        _create_join_token(lifetime, single_use, peers, output)
+        return
+    issued = call_peer(peers, lambda client: client.create_token(name, role, lifetime))
+    show(
+        output,
+        issued,
+        escape(issued.token),
+        "",
+        f"This token for the {role} {escape(name)} is shown only once: "
+        "store it where only its owner can read it, or use it with `raftchaos login HOST:PORT`.",
+    )
 
+
+def _create_join_token(lifetime: float | None, single_use: bool, peers: str, output: str) -> None:
+    """Create a join token, and print the command that uses it."""
     from raftchaos.peer.config import join_command
 
-    issued, address = call_peer(peers, request)
-    if name is not None:
-        lines = [
-            escape(issued.token),
-            "",
-            f"This token for the {role} {escape(name)} is shown only once: "
-            "store it where only its owner can read it, or use it with `raftchaos login HOST:PORT`.",
-        ]
-    else:
-        lines = [escape(join_command(issued.token, address))]
-    show(output, issued, *lines)
+    async def request(client: Client) -> tuple[IssuedToken, list[str]]:
+        """Return the token, and the API addresses of the peer that was called and of the other voters."""
+        own_address = (await client.status(other_nodes=False)).api_address
+        voter_addresses = [node.api_address for node in await client.nodes() if node.voter]
+        issued = await client.create_join_token(ttl_seconds=lifetime, single_use=single_use)
+        return issued, list(dict.fromkeys([own_address, *voter_addresses]))
+
+    issued, addresses = call_peer(peers, request)
+    if is_loopback(parse_address(addresses[0])[0]):  # Only further peers on this machine can join.
+        show(output, issued, escape(join_command(issued.token, addresses[0])))
+        return
+    show(output, issued, escape(f"RAFTCHAOS_JOIN_TOKEN={issued.token} raftchaos cluster join {' '.join(addresses)}"))
+    if output == "table":
+        print_note("Run this as root on a host with the Debian package. Elsewhere, use `raftchaos peer --join`.")
 
 
 def _create_certificate(name: str, role: Role, lifetime: float | None, file: Path, peers: str, output: str) -> None:

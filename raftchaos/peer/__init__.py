@@ -22,5 +22,6 @@ Its folders and modules:
 - `health` checks the peer itself.
 - `kubernetes` looks up pods, authorizes requests, and cleans up after lost nodes.
 - `security` manages certificates and tokens, and `validator_process` parses untrusted documents in a sandbox.
+- `system_service` sets up the peer that systemd runs, and takes it out of its cluster again.
 - `local_peer` runs whole peers as child processes, and `temporary_peer` lets commands and tests share one.
 """

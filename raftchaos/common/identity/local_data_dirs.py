@@ -12,7 +12,7 @@ from raftchaos.common.errors import HostEnvironmentError
 from raftchaos.common.identity.unix_socket import described_data_dirs
 from raftchaos.common.system.files import state_home
 
-_SERVICE_DATA_DIR: Final = Path("/var/lib/raftchaos")
+SERVICE_DATA_DIR: Final = Path("/var/lib/raftchaos")
 """The data directory of the systemd service, which runs as another user and has no state directory of its own."""
 _LINK_NAME_DIGITS: Final = 16
 
@@ -43,7 +43,7 @@ def remember_data_dir(data_dir: Path) -> None:
         OSError: The user's state directory cannot be written.
     """
     data_dir = data_dir.absolute()
-    if data_dir == _SERVICE_DATA_DIR or is_in_default_folder(data_dir):
+    if data_dir == SERVICE_DATA_DIR or is_in_default_folder(data_dir):
         return
     folder = _links_folder()
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -61,7 +61,7 @@ def local_data_dirs() -> list[Path]:
     The directory of a running or killed peer is included even if it was deleted, because a copy of its undo journal
     lies beside the peer's socket.
     """
-    candidates = [_SERVICE_DATA_DIR]
+    candidates = [SERVICE_DATA_DIR]
     # Either folder is missing if the user has no home, or has never run such a peer.
     with contextlib.suppress(HostEnvironmentError, OSError):
         candidates += default_folder().iterdir()

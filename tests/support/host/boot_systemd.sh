@@ -8,7 +8,7 @@ cd "$folder"
 
 # Changes to the system's folders stay in memory.
 mount -t tmpfs -o mode=755 run /run
-for path in /etc /home /opt /usr/local /var/lib; do
+for path in /etc /home /opt /usr /var; do
   mkdir -p "/run/overlays$path"/{upper,work}
   mount -t overlay -o "lowerdir=$path,upperdir=/run/overlays$path/upper,workdir=/run/overlays$path/work" overlay "$path"
 done
@@ -16,6 +16,8 @@ done
 mount --mkdir --no-canonicalize --bind . "$folder"
 mount -o loop "$folder/volume" /srv
 mount --bind "$folder/units" /etc/systemd/system
+mount -t tmpfs -o mode=755 units /lib/systemd/system # This hides the units of this machine, and takes those of packages.
+rm -f /usr/sbin/policy-rc.d                          # In a container, it keeps packages from controlling their services.
 touch /run/resolv.conf
 rm -f /etc/resolv.conf 2> /dev/null && touch /etc/resolv.conf # In a container, it is a mount point.
 mount --bind /run/resolv.conf /etc/resolv.conf
@@ -37,5 +39,5 @@ mount -t cgroup2 cgroup /sys/fs/cgroup
 # As on any host with systemd, a later mount reaches the services that have mount namespaces of their own.
 mount --make-rshared /
 ip link set lo up
-export container=raftchaos-test SYSTEMD_UNIT_PATH=/etc/systemd/system SYSTEMD_GENERATOR_PATH=/nonexistent
+export container=raftchaos-test SYSTEMD_UNIT_PATH=/etc/systemd/system:/lib/systemd/system SYSTEMD_GENERATOR_PATH=/nonexistent
 exec setpriv --bounding-set -sys_time,-sys_module /lib/systemd/systemd --unit=basic.target

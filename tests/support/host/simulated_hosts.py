@@ -7,8 +7,6 @@ repository go to an overlay. The namespaces have no names, so they end with the 
 from __future__ import annotations
 
 import contextlib
-import os
-import re
 import shlex
 import subprocess
 from collections.abc import Iterator, Sequence
@@ -22,7 +20,6 @@ DOMAIN: Final = "example"
 _SUBNET: Final = "10.78.0"
 _OVERLAID_FOLDERS: Final = ("/etc", "/opt", "/usr/local", "/var/lib", str(REPOSITORY_ROOT))
 _UNSHARE: Final = ("unshare", "--net", "--ipc", "--uts", "--mount", "--pid", "--mount-proc", "--kill-child")
-_SYSTEMCTL: Final = Path(__file__).with_name("systemctl.sh")
 
 
 class Host(Shell):
@@ -32,10 +29,6 @@ class Host(Shell):
         super().__init__(process, folder)
         self.pid = process.pid
 
-    def run_online(self, command: str) -> None:
-        """Run a command in the network of this machine, so that it can download packages."""
-        self.run(f"nsenter --net=/proc/self/fd/$MACHINE_NETWORK bash -c {shlex.quote(command)}")
-
     def power_off(self) -> None:
         """Kill all processes of the host at once."""
         self._process.kill()
@@ -44,46 +37,45 @@ class Host(Shell):
 
 @contextlib.contextmanager
 def simulated_hosts(folder: Path, names: Sequence[str]) -> Iterator[list[Host]]:
-    """Start a host `NAME.example` for each name. Its `systemctl` only runs the commands of a unit."""
-    addresses = {name: f"{_SUBNET}.{number}" for number, name in enumerate(names, 1)}
+    """Start a host `NAME.example` for each name."""
+    addresses = addresses_of(names)
     with contextlib.ExitStack() as cleanup:
-        switch = cleanup.enter_context(_start_shell(folder / "switch"))
-        switch.run("ip link add name switch up type bridge")
+        switch = cleanup.enter_context(network_switch(folder))
         hosts = []
         for name, address in addresses.items():
             host = cleanup.enter_context(_start_shell(folder / name))
             _set_up_files(host, name, addresses)
-            _call(
-                "ip",
-                "link",
-                "add",
-                "wire",
-                "netns",
-                host.pid,
-                "type",
-                "veth",
-                "peer",
-                f"to-{name}",
-                "netns",
-                switch.pid,
-            )
-            switch.run(f"ip link set to-{name} master switch up")
-            host.run("ip link set lo up", f"ip address add {address}/24 dev wire", "ip link set wire up")
+            connect(switch, host, host.pid, address)
             hosts.append(host)
         yield hosts
+
+
+def addresses_of(names: Sequence[str]) -> dict[str, str]:
+    """Return the IP address of each host."""
+    return {name: f"{_SUBNET}.{number}" for number, name in enumerate(names, 1)}
+
+
+@contextlib.contextmanager
+def network_switch(folder: Path) -> Iterator[Host]:
+    """Provide a namespace with a bridge, to which hosts can be connected."""
+    with _start_shell(folder / "switch") as switch:
+        switch.run("ip link add name switch up type bridge")
+        yield switch
+
+
+def connect(switch: Host, host: Shell, host_pid: int, address: str) -> None:
+    """Connect the network namespace of a process to the switch, and give it an address through the host's shell."""
+    port = f"to-{host_pid}"
+    _call("ip", "link", "add", "wire", "netns", host_pid, "type", "veth", "peer", port, "netns", switch.pid)
+    switch.run(f"ip link set {port} master switch up")
+    host.run("ip link set lo up", f"ip address add {address}/24 dev wire", "ip link set wire up")
 
 
 @contextlib.contextmanager
 def _start_shell(folder: Path) -> Iterator[Host]:
     folder.mkdir()
-    environment = {name: value for name, value in os.environ.items() if re.match(r"(?i)PIP_", name)}
-    environment |= {"HOME": str(folder), "PATH": "/usr/local/bin:/usr/sbin:/usr/bin", "LANG": "C.UTF-8"}
-    with open("/proc/self/ns/net", "rb") as network:
-        environment["MACHINE_NETWORK"] = str(network.fileno())
-        process = subprocess.Popen(
-            [*_UNSHARE, "bash"], env=environment, stdin=subprocess.PIPE, bufsize=0, pass_fds=[network.fileno()]
-        )
-    with process:
+    environment = {"HOME": str(folder), "PATH": "/usr/local/bin:/usr/sbin:/usr/bin", "LANG": "C.UTF-8"}
+    with subprocess.Popen([*_UNSHARE, "bash"], env=environment, stdin=subprocess.PIPE, bufsize=0) as process:
         try:
             yield Host(process, folder)
         finally:
@@ -103,7 +95,6 @@ def _set_up_files(host: Host, name: str, addresses: dict[str, str]) -> None:
         "mount -t tmpfs -o mode=755 run /run",
         f"printf '%s\\n' {shlex.join(entries)} >> /etc/hosts",
         f"hostname {name}",
-        f"install {_SYSTEMCTL} /usr/local/bin/systemctl",
         f"cd {REPOSITORY_ROOT}",
     )
 

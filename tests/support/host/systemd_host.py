@@ -9,7 +9,6 @@ from __future__ import annotations
 import contextlib
 import os
 import shlex
-import shutil
 import subprocess
 import sys
 import uuid
@@ -41,7 +40,16 @@ _TARGETS: Final = ("basic", "sysinit", "shutdown", "network-online")
 
 
 class SystemdHost(Shell):
-    """Root's shell on the host. The output of each unit is in `UNIT.log` in the shell's folder."""
+    """Root's shell on the host. With `systemd_host`, the output of each unit is in `UNIT.log` in the shell's folder."""
+
+    def __init__(self, process: subprocess.Popen[bytes], folder: Path, systemd: psutil.Process) -> None:
+        super().__init__(process, folder)
+        self.systemd = systemd
+
+    def power_off(self) -> None:
+        """Kill systemd, upon which the kernel kills all other processes of the host."""
+        with contextlib.suppress(psutil.NoSuchProcess):
+            self.systemd.kill()
 
     def write(self, path: str, text: str, mode: int = 0o644) -> None:
         """Create a file on the host."""
@@ -66,21 +74,37 @@ class SystemdHost(Shell):
 @contextlib.contextmanager
 def systemd_host(folder: Path) -> Iterator[SystemdHost]:
     """Boot a host and wait until its peer is ready. Afterwards, end all of its processes."""
+    with booted_host(folder, owns_processor=True) as host:
+        host.write("/etc/systemd/system/service.d/log.conf", f"[Service]\nStandardOutput=append:{folder}/%N.log\n")
+        _connect_remote_network(host)
+        _start_peer(host)
+        yield host
+
+
+@contextlib.contextmanager
+def booted_host(folder: Path, *, owns_processor: bool) -> Iterator[SystemdHost]:
+    """Boot a host without raftchaos and without a network. Afterwards, end all of its processes.
+
+    Args:
+        owns_processor: Whether the host runs on one processor, on which it takes precedence over other programs.
+    """
     require(os.geteuid() == 0, "the rights of root, to run systemd in namespaces")
     require(Path(_SYSTEMD).exists(), "the program systemd (install the package systemd)")
     require_programs("mkfs.ext4", "ip", "nft", "curl", "setpriv", "stress-ng")
     _prepare_files(folder)
-    with _limited_cgroups() as cgroup_by_controller, _boot(folder, cgroup_by_controller) as systemd_pid:
+    processors = {max(os.sched_getaffinity(0))} if owns_processor else os.sched_getaffinity(0)
+    with (
+        _limited_cgroups(_CPU_PRIORITY_FACTOR if owns_processor else 1) as cgroup_by_controller,
+        _boot(folder, cgroup_by_controller, processors) as systemd_pid,
+    ):
         enter = ["nsenter", "--cgroup", *_NAMESPACES, f"--target={systemd_pid}", "bash"]
         with subprocess.Popen(enter, env=_ENVIRONMENT, stdin=subprocess.PIPE, bufsize=0) as shell:
+            host = SystemdHost(shell, folder, psutil.Process(systemd_pid))
             try:
-                host = SystemdHost(shell, folder)
                 host.run(f"cd {folder}")
-                _connect_remote_network(host)
-                _start_peer(host)
                 yield host
             finally:
-                psutil.Process(systemd_pid).kill()  # The kernel then kills all other processes of the host.
+                host.power_off()
     (folder / "volume").unlink()
 
 
@@ -90,14 +114,12 @@ def _prepare_files(folder: Path) -> None:
     subprocess.run(["mkfs.ext4", "-q", "-E", "nodiscard", folder / "volume"], check=True, timeout=60)
     units = folder / "units"
     (units / "service.d").mkdir(parents=True)
-    (units / "service.d/log.conf").write_text(f"[Service]\nStandardOutput=append:{folder}/%N.log\n")
     for target in _TARGETS:
         (units / f"{target}.target").write_text("[Unit]\nDefaultDependencies=no\n")
-    shutil.copy(REPOSITORY_ROOT / "deploy/systemd/raftchaos.service", units)
 
 
 @contextlib.contextmanager
-def _limited_cgroups() -> Iterator[dict[str, Path]]:
+def _limited_cgroups(cpu_priority: int) -> Iterator[dict[str, Path]]:
     """Create the host's cgroups, and return them by controller. The host's systemd manages the unified one."""
     name = f"raftchaos-host-{uuid.uuid4().hex[:8]}"
     unified_root = cgroups.unified_mount_point()
@@ -108,11 +130,11 @@ def _limited_cgroups() -> Iterator[dict[str, Path]]:
         (unified_root / "cgroup.subtree_control").write_text("+cpu +io +memory")
         cpu = unified
         memory = unified
-        settings = {cpu / "cpu.weight": 100 * _CPU_PRIORITY_FACTOR, memory / "memory.max": _MEMORY_BYTES}
+        settings = {cpu / "cpu.weight": 100 * cpu_priority, memory / "memory.max": _MEMORY_BYTES}
     else:
         cpu = cgroups.cgroup_ancestry("cpu")[0] / name
         memory = cgroups.cgroup_ancestry("memory")[0] / name
-        settings = {cpu / "cpu.shares": 1024 * _CPU_PRIORITY_FACTOR, memory / "memory.limit_in_bytes": _MEMORY_BYTES}
+        settings = {cpu / "cpu.shares": 1024 * cpu_priority, memory / "memory.limit_in_bytes": _MEMORY_BYTES}
     with contextlib.ExitStack() as cleanup:
         for cgroup in {unified, cpu, memory}:
             cgroup.mkdir()
@@ -133,16 +155,16 @@ def _remove_cgroup_tree(top: Path) -> None:
 
 
 @contextlib.contextmanager
-def _boot(folder: Path, cgroup_by_controller: dict[str, Path]) -> Iterator[int]:
+def _boot(folder: Path, cgroup_by_controller: dict[str, Path], processors: set[int]) -> Iterator[int]:
     """Start systemd in new namespaces, and return its PID on this machine once it accepts commands."""
-    processor = max(os.sched_getaffinity(0))
+    cpu_list = ",".join(map(str, processors))
     unshare = ["unshare", *_NAMESPACES, "--mount-proc", "--kill-child"]
     script = Path(__file__).with_name("boot_systemd.sh")
     boot = shlex.join(["unshare", "--cgroup", "bash", str(script), str(folder), str(cgroup_by_controller["memory"])])
     # Only PID 1 joins the cgroups, because systemd cannot enable controllers beside a process that it does not see.
     join_cgroups = [f"echo $$ > {cgroup}/cgroup.procs" for cgroup in cgroup_by_controller.values()]
     first_process = ["sh", "-c", " && ".join([*join_cgroups, f"exec {boot}"])]
-    command = ["setpriv", "--pdeathsig", "KILL", "taskset", "--cpu-list", str(processor), *unshare, *first_process]
+    command = ["setpriv", "--pdeathsig", "KILL", "taskset", "--cpu-list", cpu_list, *unshare, *first_process]
     with subprocess.Popen(command, env=_ENVIRONMENT, stdin=subprocess.DEVNULL) as process:
 
         def ready_systemd_pid() -> int | None:
@@ -171,9 +193,9 @@ def _connect_remote_network(host: SystemdHost) -> None:
 
 def _start_peer(host: SystemdHost) -> None:
     """Put the program under test and its settings where the unit expects them, and start the unit."""
-    host.run(f"mkdir -p /opt/raftchaos/bin {PLUGINS}")
+    host.run(f"mkdir -p {PLUGINS}", f"cp {REPOSITORY_ROOT}/deploy/systemd/raftchaos.service /etc/systemd/system")
     program = f'#!/bin/sh\nPYTHONPATH={REPOSITORY_ROOT} exec {sys.executable} -m raftchaos.cli.main "$@"\n'
-    host.write("/opt/raftchaos/bin/raftchaos", program, 0o755)
+    host.write("/usr/bin/raftchaos", program, 0o755)
     host.write("/etc/raftchaos/peer.yaml", f"name: {NODE}\nplugins: {PLUGINS}\n")
-    host.run("ln -sf /opt/raftchaos/bin/raftchaos /usr/local/bin/", "systemctl start raftchaos")
+    host.run("systemctl daemon-reload", "systemctl start raftchaos")
     wait_until(lambda: host.attempt("raftchaos status --wait").exit_code == 0, 180, "the peer is ready", 1)

@@ -56,7 +56,7 @@ class Service:
     def install(self) -> None:
         """Copy the unit, and start it."""
         text = (PROJECT / "deploy" / "systemd" / UNIT).read_text()
-        corrected = text.replace("/opt/raftchaos/bin/raftchaos", str(self.command))
+        corrected = text.replace("/usr/bin/raftchaos", str(self.command))
         corrected = corrected.replace("/etc/raftchaos/peer.yaml", str(self.settings))
         (UNITS / UNIT).write_text(corrected)
         (UNITS / f"{UNIT}.d").mkdir()

@@ -1,0 +1,196 @@
+"""Tests that the Debian package is installed, upgraded, removed and purged under real systemd."""
+
+from __future__ import annotations
+
+import json
+import re
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+import pytest
+
+from raftchaos.common.identity.tokens import new_join_token, parse_join_token
+from tests.support.host.packaged_hosts import (
+    NEXT_VERSION,
+    hosts_with_package,
+    printed_join_command,
+    repack_as_next_version,
+)
+from tests.support.host.systemd_host import SystemdHost
+from tests.support.paths import REPOSITORY_ROOT
+
+pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.timeout(1800)]
+
+INSTALL: Final = "apt-get install -y ./raftchaos_*.deb"
+REMOVE: Final = "apt-get remove -y raftchaos"
+PURGE: Final = "apt-get purge -y raftchaos"
+APT_FAILED: Final = 100
+CHECK_REVERTS_ARE_CONFIRMED: Final = "raftchaos fault list"  # It exits with 6 otherwise.
+CONFIG: Final = "/etc/raftchaos/peer.yaml"
+JOURNAL: Final = "/var/lib/raftchaos/undo/journal"
+FLAG: Final = "/srv/flag"
+PROXY_SETTINGS: Final = """# The user's own comment.
+proxies: [{name: web, listen: "127.0.0.1:9101", upstream: "127.0.0.1:8000"}]
+"""
+# Each line of /srv/statuses is the status of a request, and the number of connections that were opened for it.
+KEPT_ALIVE_CLIENT: Final = (
+    "/usr/bin/curl -s --rate 5/s -o /dev/null -w '%%{stderr}%%{http_code} %%{num_connects}\\\\n' "
+    "http://127.0.0.1:9101/?[1-100000]"
+)
+
+
+@pytest.fixture
+def hosts(tmp_path: Path, package: Path) -> Iterator[list[SystemdHost]]:
+    """The hosts a and b, with the package installed. The first has founded a cluster."""
+    with hosts_with_package(tmp_path, "ab", package) as (a, b):
+        a.run(INSTALL, "raftchaos cluster create")
+        b.run(INSTALL)
+        yield [a, b]
+
+
+def join(host: SystemdHost, member: SystemdHost, options: str = "") -> str:
+    """Join a member's cluster with the command that the member prints."""
+    return host.run(f"{printed_join_command(member.run('raftchaos token create --join'))} {options}")
+
+
+def node_names(host: SystemdHost) -> list[str]:
+    return [node["name"] for node in json.loads(host.run("raftchaos node list -o json"))["nodes"]]
+
+
+def service_state(host: SystemdHost) -> list[str]:
+    return host.attempt("systemctl is-enabled raftchaos; systemctl is-active raftchaos").output.split()
+
+
+def install_flag_file_fault(host: SystemdHost) -> None:
+    """Install the example of a plug-in as its guide says. The host is offline, so it builds with this environment."""
+    pip_install = f"{sys.executable} -m pip install --no-index --no-build-isolation"
+    host.run(
+        f"cp -r {REPOSITORY_ROOT}/examples/plugins/python plugin",
+        f"{pip_install} --no-deps --target /usr/local/lib/raftchaos ./plugin",
+    )
+
+
+def assert_no_trace(host: SystemdHost) -> None:
+    """Assert that no process of raftchaos runs, and that no file of it remains. Changed files are in /run/overlays."""
+    host.run("pgrep -af /usr/lib/raftchaos", exit_code=1)
+    search = "find /run /lib/systemd/system/ /etc/systemd/system -path '*raftchaos*' -not -path '*/local/lib/*'"
+    assert host.run(search) == ""
+
+
+def test_a_failed_join_says_why_and_can_be_repeated(hosts: list[SystemdHost]) -> None:
+    a, b = hosts
+    assert service_state(b) == ["disabled", "inactive"]
+    command = printed_join_command(a.run("raftchaos token create --join"))
+    (token,) = re.findall(r"rcj1\.\S+", command)
+    unknown_token = new_join_token(parse_join_token(token).fingerprint).text
+    failures = {
+        command.replace(token, unknown_token): "the join token is unknown",
+        command.replace(":7480", ":7400"): "10.78.0.1:7400",
+        f"{command} --name a": "the name a is taken",
+    }
+    for failing_command, reason in failures.items():
+        assert reason in b.run(failing_command, exit_code=5)
+        assert service_state(b) == ["disabled", "inactive"]
+        assert b.run("ls /etc/raftchaos") == ""
+
+    assert "reached at 10.78.0.2:7480" in b.run(f"{command} --label zone=eu-1")
+    assert service_state(b) == ["enabled", "active"]
+    assert "eu-1" in a.run("raftchaos node show b")
+    secret = token.rpartition(".")[2]
+    b.run(f"grep -rlF -D skip -e {secret} /etc/raftchaos /var/lib/raftchaos /run/raftchaos*", exit_code=1)
+    assert secret not in b.run("ps -eww -o args; systemctl show raftchaos; journalctl")
+    assert "already joined" in b.run("raftchaos cluster create", exit_code=5)
+
+    # The founder is the only voter, and hands over its vote before it leaves.
+    assert "a has left the cluster" in a.run("raftchaos cluster leave")
+    assert json.loads(b.run("raftchaos status --strong -o json"))["quorum"]["voters"] == ["b"]
+
+
+def test_an_upgrade_keeps_connections_and_a_purge_leaves_nothing(hosts: list[SystemdHost], package: Path) -> None:
+    a, b = hosts
+    b.start_unit("web", f"{sys.executable} -m http.server --protocol HTTP/1.1 --bind 127.0.0.1 8000")
+    b.write(CONFIG, PROXY_SETTINGS)
+    join(b, a)
+    assert b.run(f"cat {CONFIG}").startswith(PROXY_SETTINGS)
+
+    repack_as_next_version(package, b.folder / "next.deb")
+    b.start_unit("client", KEPT_ALIVE_CLIENT, "StandardOutput=null\nStandardError=append:/srv/statuses")
+    b.repeat_until("cat /srv/statuses", "200 0")
+    assert "has not confirmed its reload" not in b.run("apt-get install -y ./next.deb && rm next.deb")
+    assert json.loads(b.run("raftchaos status -o json"))["version"] == NEXT_VERSION
+    assert "200 0" in b.run("timeout 60 tail -n 0 -f /srv/statuses | head -n 1")
+    first_request, *later_requests = b.run("systemctl stop client; cat /srv/statuses").splitlines()
+    assert (first_request, set(later_requests)) == ("200 1", {"200 0"})
+
+    rules_before = b.run("nft list ruleset")
+    a.run("raftchaos fault inject partition --node b --duration 20m --set hosts=10.78.0.99")
+    b.repeat_until("nft list ruleset", "10.78.0.99")
+    assert "b has left the cluster" in b.run(REMOVE)
+    assert b.run("nft list ruleset") == rules_before
+    assert b.run("ls /var/lib/raftchaos /etc/raftchaos").split() == [
+        "/etc/raftchaos:",
+        "peer.yaml",
+        "/var/lib/raftchaos:",
+    ]
+    assert node_names(a) == ["a"]
+    status = json.loads(a.run("raftchaos status --strong -o json"))
+    assert status["quorum"]["voters"] == ["a"]
+    a.run(CHECK_REVERTS_ARE_CONFIRMED)
+    b.run(PURGE)
+    assert_no_trace(b)
+
+    # The last node keeps its cluster until it is purged.
+    assert "a was the only node" in a.run(REMOVE)
+    a.run(INSTALL, "systemctl start raftchaos")
+    assert json.loads(a.run("raftchaos status --wait -o json"))["cluster"] == status["cluster"]
+    a.run(PURGE)
+    assert_no_trace(a)
+
+
+def test_a_voter_stays_while_the_cluster_needs_it_and_a_lost_cluster_keeps_no_host(hosts: list[SystemdHost]) -> None:
+    a, b = hosts
+    join(b, a, "--observer")
+    assert "the cluster refuses to remove a" in a.run(REMOVE, exit_code=APT_FAILED)
+    assert service_state(a) == ["enabled", "active"]
+    assert "keys are deleted" in a.run("raftchaos cluster leave --force", exit_code=3)
+    assert a.run("ls /var/lib/raftchaos") == ""
+
+    output = b.run(REMOVE)
+    assert "raftchaos node remove b" in output
+    assert "has left" not in output
+    b.run("test -e /var/lib/raftchaos/identity/peer.pem", PURGE)
+    assert_no_trace(b)
+
+
+def test_the_undo_journal_of_a_fault_that_may_be_active_is_never_deleted(hosts: list[SystemdHost]) -> None:
+    a, b = hosts
+    for host in hosts:
+        install_flag_file_fault(host)
+    a.run("systemctl reload raftchaos")
+    join(b, a)
+    a.run(f"raftchaos fault inject flag_file --node b --duration 20m --set path={FLAG}")
+    b.repeat_until(f"cat {FLAG}", ".")
+    b.run("mount -o remount,ro /srv")
+    assert "could not be reverted" in b.run(PURGE, exit_code=APT_FAILED)
+    assert "none of its faults" not in b.run("raftchaos cluster leave --force", exit_code=6)
+    b.run(f"test -s {JOURNAL}", f"test -e {FLAG}")
+    assert node_names(a) == ["a", "b"]
+
+    # The peer is down when the obstacle disappears.
+    b.attempt("systemctl stop raftchaos")
+    b.run("mount -o remount,rw /srv")
+    assert "b has left the cluster" in b.run(PURGE)
+    b.run(f"test -e {FLAG}", exit_code=1)
+    a.run(CHECK_REVERTS_ARE_CONFIRMED)
+    assert_no_trace(b)
+
+    # Another installation of raftchaos uses the data directory between the removal of the package and its purge.
+    a.run(f"raftchaos fault inject flag_file --duration 20m --set path={FLAG}")
+    a.repeat_until(f"cat {FLAG}", ".")
+    a.run(f"cp {JOURNAL} open-journal", REMOVE, f"cp open-journal {JOURNAL}")
+    assert "nothing was purged" in a.run(PURGE, exit_code=APT_FAILED)
+    a.run(f"test -s {JOURNAL}", INSTALL)
+    a.run(PURGE)
+    assert_no_trace(a)
