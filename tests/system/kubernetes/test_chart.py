@@ -57,6 +57,18 @@ def test_its_values() -> None:
     assert ("DaemonSet", "raftchaos-node") not in resources
 
 
+def test_all_pods_of_the_stateful_set_vote_and_no_others() -> None:
+    resources = objects(helm("template", "--set", "voters=5").stdout)
+    peers = resources["StatefulSet", "raftchaos"]["spec"]
+    (voter_script,) = peers["template"]["spec"]["containers"][0]["args"]
+    assert peers["replicas"] == 5
+    assert " --voters 5 " in voter_script
+    assert "--observer" not in voter_script
+    (node_script,) = resources["DaemonSet", "raftchaos-node"]["spec"]["template"]["spec"]["containers"][0]["args"]
+    assert "raftchaos peer --observer " in node_script
+    assert "expected 1, 3, 5 or 7" in helm("template", "--set", "voters=4").stderr
+
+
 OBJECTIVE = {"name": "disks", "kind": "saturation", "prometheus": "https://prometheus", "query": 'a{b="c"}\n/ d'}
 
 

@@ -2,8 +2,14 @@
 {{- if ne .Release.Namespace "raftchaos" }}
 {{- fail (printf "found the namespace %s, expected raftchaos: add -n raftchaos --create-namespace" .Release.Namespace) }}
 {{- end }}
+{{- if not (has (int .Values.voters) (list 1 3 5 7)) }}
+{{- fail (printf "found %v voters, expected 1, 3, 5 or 7" .Values.voters) }}
+{{- end }}
 {{- /* Further options, mounts and volumes of the voters. Any probe can read a world-readable file, so secrets get mode 0440. */}}
 {{- $options := ternary "" " --secrets /etc/raftchaos/secrets" (empty .Values.secrets) }}
+{{- if gt (int .Values.voters) 3 }}
+{{- $options = printf "%s --voters %v" $options .Values.voters }}
+{{- end }}
 {{- $mounts := "" }}
 {{- $volumes := "" }}
 {{- range $index, $host := keys (.Values.secrets | default dict) | sortAlpha }}
