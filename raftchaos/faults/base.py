@@ -80,6 +80,8 @@ class Host:
     proxy: ProxyControl
     data_dir: Path
     """The peer's data directory. A fault may keep small files in `data_dir/faults`."""
+    data_directory_id: str = field(default="", kw_only=True)
+    """The ID by which the cluster knows that directory."""
     plugins: Path | None = None
     """The directory of the executables that the peer allows as faults, or None if it allows none."""
     own_pids: Callable[[], frozenset[int]] = frozenset

@@ -78,6 +78,7 @@ class DataPlane:
         host = Host(
             proxy=self.proxy,
             data_dir=data_dir,
+            data_directory_id=identity.directory_id,
             plugins=settings.plugins,
             own_pids=own_pids,
             cluster_addresses=cluster_addresses,

@@ -178,7 +178,11 @@ class Peer:
         self.halts = LocalHalts(data_dir, peer_context)
         self.agent = Agent(peer_context, lease=self.lease_renewer.lease, executor=self.executor, halts=self.halts)
         self.leader = Leader(peer_context)
-        self._certificate_manager = None if tls_identity is None else CertificateManager(tls_identity, peer_context)
+        self._certificate_manager: CertificateManager | None = None
+        if tls_identity is not None:
+            self._certificate_manager = CertificateManager(
+                tls_identity, peer_context, is_node=replica.is_connected_to_node
+            )
         self.member_polls = MemberPolls(peer_context, self._has_ca_key)
         self.membership = MembershipManager(peer_context, self.member_polls)
         self.autopilot = Autopilot(peer_context, self.membership, self.member_polls, acting=lambda: self.leader.acting)

@@ -37,7 +37,6 @@ class MemberReport(PeerMessage, frozen=True):
     """False while the member's disk is full, or it recovers from a loss of data."""
     has_ca_key: bool
     """Whether the member can sign certificates. It is true in a cluster that has no CA of its own."""
-    departure: Departure | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

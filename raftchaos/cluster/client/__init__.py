@@ -261,18 +261,12 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls, ObjectiveCal
         responses = await _gather_responses(
             {peer: self._post("/halt", HaltResponse, body, peer=peer) for peer in self.peers}
         )
-        notified_nodes: set[str] = set()
-        # A peer can ask the nodes that it has notified, so one peer on each side of a partition is enough.
-        peers_to_ask = []
-        for peer, response in sorted(responses.items(), key=lambda item: -len(item[1].notified_peers)):
-            if not notified_nodes.issuperset(response.notified_peers):
-                peers_to_ask.append(peer)
-                notified_nodes.update(response.notified_peers)
+        notified_nodes = {name for response in responses.values() for name in response.notified_peers}
         return HaltResponse(
             id=body.id,
             committed=any(response.committed for response in responses.values()),
             notified_peers=tuple(sorted(notified_nodes)),
-            reverts=await self._confirm_halt(peers_to_ask) if confirm else None,
+            reverts=await self._confirm_halt(_one_peer_per_side(responses)) if confirm else None,
             disk_full=tuple(sorted({name for response in responses.values() for name in response.disk_full})),
             unstored_at=tuple(sorted({name for response in responses.values() for name in response.unstored_at})),
         )
@@ -376,3 +370,19 @@ async def _gather_responses(calls: Mapping[str, Coroutine[Any, Any, HaltResponse
     if not responses:
         raise next(error for error in outcomes if isinstance(error, BaseException))
     return responses
+
+
+def _one_peer_per_side(responses: Mapping[str, HaltResponse]) -> list[str]:
+    """Return enough of the peers that have accepted a halt to ask each side of a partition for its confirmations.
+
+    A peer can ask the nodes that it has notified. A voter may still count a cut-off observer among those for twenty
+    seconds, but such an observer cannot have committed the halt.
+    """
+    peers = []
+    covered_nodes: dict[bool, set[str]] = {True: set(), False: set()}
+    for peer, response in sorted(responses.items(), key=lambda item: -len(item[1].notified_peers)):
+        nodes_of_side = covered_nodes[response.committed]
+        if not nodes_of_side.issuperset(response.notified_peers):
+            peers.append(peer)
+            nodes_of_side.update(response.notified_peers)
+    return peers

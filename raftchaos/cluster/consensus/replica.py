@@ -475,6 +475,10 @@ class Replica:
         """Return False. A subclass that knows the removed members can refuse their data directories here."""
         return False
 
+    def registered_directory(self, name: str) -> str | None:
+        """Return None. A subclass that knows the members' data directories can return their IDs here."""
+        return None
+
     def on_hello(self, peer: str, committed_configuration_index: int) -> None:
         """Check whether a connecting peer knows of a committed membership change that this peer lacks."""
         self.node.recovery.on_peer_configuration(peer, committed_configuration_index)

@@ -118,7 +118,7 @@ class PatchFault(CatalogFault[P], Generic[P]):
         change, step = self._injections[key, target]
         patch = change.patch(change.before, change.after)
         try:
-            await run_blocking(remote_journal.store_undo_step, step, self._node_name)
+            await run_blocking(remote_journal.store_undo_step, step, self._node_name, self._host.data_directory_id)
             await run_blocking(Kubernetes(in_cluster_url()).request, "PATCH", change.path, patch, JSON_PATCH)
         except ApiServerFailed as error:
             raise InjectionFailed(f"{target} cannot be patched: {error}") from None

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable
+from collections.abc import Container
 from typing import Any, Final
 
 from raftchaos.common.errors import ApiServerFailed, RevertFailed
@@ -25,6 +25,8 @@ _MAX_PATCHES: Final = 2
 _UID_POINTER: Final = "/metadata/uid"
 _NODE_LABEL: Final = "raftchaos.io/undo"
 """The ConfigMap label that names the node whose peer made the change."""
+_DIRECTORY_LABEL: Final = "raftchaos.io/directory"
+"""The ConfigMap label with the ID of that peer's data directory. A new host may have taken the node's name."""
 INVALID_IMAGE: Final = "NONE-while-raftchaos-has-its-fault-on"
 """The image name with which the `pod_failure` fault stops containers.
 
@@ -41,9 +43,9 @@ This restriction keeps a user who can write ConfigMaps from making arbitrary cha
 """
 
 
-def store_undo_step(step: dict[str, Any], node: str) -> None:
+def store_undo_step(step: dict[str, Any], node: str, directory_id: str) -> None:
     """Store an undo step in a new ConfigMap, whose name is `step["note"]`. Raises `ApiServerFailed`."""
-    metadata = {"name": step["note"], "labels": {_NODE_LABEL: node}}
+    metadata = {"name": step["note"], "labels": {_NODE_LABEL: node, _DIRECTORY_LABEL: directory_id}}
     config_map = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"step": json.dumps(step)}}
     Kubernetes(str(step["server"])).request("POST", _config_maps_path(), config_map)
 
@@ -138,8 +140,8 @@ def _resolve_pointer(value: Any, pointer: str) -> Any:
     return value
 
 
-def revert_for_lost_nodes(server: Kubernetes, is_lost: Callable[[str], bool]) -> dict[str, str | None]:
-    """Revert the changes that the peers of lost nodes have made.
+def revert_for_lost_nodes(server: Kubernetes, live_directories: Container[str]) -> dict[str, str | None]:
+    """Revert the changes that were made by any peer whose data directory ID is not among `live_directories`.
 
     Returns a mapping from the name of each of their records to an error message, or to None if the record was reverted.
     Raises `ApiServerFailed` if the records cannot be listed.
@@ -147,7 +149,7 @@ def revert_for_lost_nodes(server: Kubernetes, is_lost: Callable[[str], bool]) ->
     error_by_record: dict[str, str | None] = {}
     for config_map in server.get(f"{_config_maps_path()}?labelSelector={_NODE_LABEL}")["items"]:
         metadata = config_map["metadata"]
-        if is_lost(metadata["labels"][_NODE_LABEL]):
+        if metadata["labels"].get(_DIRECTORY_LABEL) not in live_directories:
             try:
                 revert({**parse_undo_step(config_map), "server": server.url, "note": metadata["name"]})
                 error_by_record[metadata["name"]] = None

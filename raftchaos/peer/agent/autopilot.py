@@ -150,6 +150,7 @@ class Autopilot:
         try:
             async with asyncio.timeout(VOTE_HANDOVER_TIMEOUT):
                 await self._wait_for_demotion()
+                await self._wait_for_copy_of_ca_key()
         except TimeoutError:
             LOGGER.warning("no other peer has taken over the vote of this one within %g s", VOTE_HANDOVER_TIMEOUT)
 
@@ -173,6 +174,18 @@ class Autopilot:
                     return
             await wait_for_event(changed, _NOTICE_INTERVAL_SECONDS)
             changed.clear()
+
+    async def _wait_for_copy_of_ca_key(self) -> None:
+        """If this peer keeps its vote, wait until a voter that stays has the CA's key. All of them may be new."""
+        while self._peer.name in (voters := self._peer.log.status().quorum.voters):
+            departures = self._polls.departures()
+            reports = await self._polls.poll([self._peer.name, *(name for name in voters if name not in departures)])
+            own_report = reports.pop(self._peer.name, None)
+            if own_report is None or not own_report.has_ca_key:
+                return
+            if not reports or any(report.has_ca_key for report in reports.values()):
+                return
+            await asyncio.sleep(_NOTICE_INTERVAL_SECONDS)
 
     async def hand_over_leadership(self) -> None:
         """Let another voter take over if this peer leads. A voter that is shutting down is the last choice."""

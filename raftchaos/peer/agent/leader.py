@@ -42,8 +42,8 @@ class _LeaderTerm:
         self.leases = LeaderLeases(term, now)
         self.planner = TermPlanner(plan)
         self.is_planner_idle = False  # Whether the planner has last seen no task and no recent proposal.
-        # For each node, its incarnation and the sequence number of the last sample received from it.
-        self.last_sample: dict[str, tuple[int, int]] = {}
+        # For each node, its data directory ID and incarnation, and the sequence number of its last sample.
+        self.last_sample: dict[str, tuple[tuple[str, int], int]] = {}
         self.is_announced = False  # Whether `LeaderStarted` has been proposed.
         self.proposed_at: dict[bytes, float] = {}  # The times of recent proposals, by encoded command.
         self.batch_index = 0  # The log index of the last command that the planner has proposed.
@@ -151,8 +151,9 @@ class Leader:
         node = state.nodes.get(sender)
         if leadership is None or node is None or node.incarnation != message.incarnation:
             return
-        incarnation, last_number = leadership.last_sample.get(sender, (0, 0))
-        if incarnation != node.incarnation:
+        process = (node.data_directory_id, node.incarnation)
+        last_process, last_number = leadership.last_sample.get(sender, (process, 0))
+        if last_process != process:
             last_number = 0
         received = ReceivedSamples(
             node=sender,
@@ -164,7 +165,7 @@ class Leader:
         if not leadership.planner.add_samples(received):
             return  # Without an acknowledgment, the node sends them again.
         last_number = max(last_number, message.last_sequence_number)
-        leadership.last_sample[sender] = node.incarnation, last_number
+        leadership.last_sample[sender] = process, last_number
         self._peer.bus.send(sender, SampleAck(leadership.term, node.incarnation, last_number))
 
     async def _answer_pings(self) -> None:

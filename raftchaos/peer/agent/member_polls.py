@@ -30,6 +30,8 @@ class MemberPoll(PeerMessage, frozen=True):
 class DepartureNotice(PeerMessage, frozen=True):
     """A peer's announcement that it is shutting down."""
 
+    directory: str
+    """The ID of the peer's data directory."""
     incarnation: Count
     departure: Departure
 
@@ -55,7 +57,7 @@ class MemberPolls:
         """Called when a member has announced its departure."""
         self._peer = peer
         self._has_ca_key = has_ca_key
-        self._own_departure: Departure | None = None
+        self._own_notice: DepartureNotice | None = None
         self._notices: dict[str, _ReceivedNotice] = {}
         self._open_polls: dict[int, _OpenPoll] = {}
         self._last_number = 0
@@ -81,8 +83,8 @@ class MemberPolls:
 
     def announce(self, departure: Departure) -> None:
         """Tell all voters that this peer is shutting down, since any of them may be the next leader."""
-        self._own_departure = departure
-        notice = DepartureNotice(self._peer.incarnation, departure)
+        notice = DepartureNotice(self._peer.directory, self._peer.incarnation, departure)
+        self._own_notice = notice
         self._on_notice(self._peer.name, notice)
         for voter in self._peer.log.status().quorum.voters:
             if voter != self._peer.name:
@@ -95,10 +97,11 @@ class MemberPolls:
 
     def _holds(self, name: str, received: _ReceivedNotice) -> bool:
         node = self._peer.state.nodes.get(name)
-        if node is None or node.incarnation != received.notice.incarnation:
+        notice = received.notice
+        if node is None or (node.data_directory_id, node.incarnation) != (notice.directory, notice.incarnation):
             return False
         age = self._peer.clock.boot() - received.received_at
-        return received.notice.departure is Departure.STOP or age < RELOAD_SECONDS
+        return notice.departure is Departure.STOP or age < RELOAD_SECONDS
 
     def _on_notice(self, sender: str, notice: DepartureNotice) -> None:
         is_news = self.departures().get(sender) is not notice.departure
@@ -107,13 +110,14 @@ class MemberPolls:
             self.on_departure()
 
     def _on_poll(self, sender: str, request: MemberPoll) -> None:
+        if self._own_notice is not None:  # The sender may have missed it, for example because it was no voter yet.
+            self._peer.bus.send(sender, self._own_notice)
         status = self._peer.log.status()
         report = MemberReport(
             poll=request.number,
             applied_index=status.applied_index,
             can_vote=not (status.disk_full or status.recovering),
             has_ca_key=self._has_ca_key(),
-            departure=self._own_departure,
         )
         self._peer.bus.send(sender, report)
 
@@ -121,10 +125,6 @@ class MemberPolls:
         poll = self._open_polls.get(report.poll)
         if poll is None:
             return
-        node = self._peer.state.nodes.get(sender)
-        if report.departure is not None and node is not None:
-            # This peer may have missed the announcement, for example because it was no voter yet.
-            self._on_notice(sender, DepartureNotice(node.incarnation, report.departure))
         poll.reports[sender] = report
         if poll.awaited <= poll.reports.keys():
             poll.is_complete.set()

@@ -7,6 +7,7 @@ quorum. They change nothing. `raftchaos.cluster.reverts.confirmation` draws the 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Final
@@ -25,6 +26,7 @@ from raftchaos.cluster.reverts.confirmation import (
 )
 from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
+from raftchaos.common.errors import NoQuorum
 from raftchaos.common.records.record import PeerMessage
 from raftchaos.common.system.clock import Backoff
 from raftchaos.experiments.results.unconfirmed import UnconfirmedFault, UnconfirmedStatus
@@ -37,6 +39,7 @@ from raftchaos.peer.agent.wakeups import wait_for_event
 _FIRST_POLL_SECONDS: Final = 0.02
 """Most reverts take milliseconds, so the first repetition of a request follows soon."""
 _MAX_POLL_SECONDS: Final = 0.25
+_READ_TIMEOUT_SECONDS: Final = 1.0
 
 
 class RevertRequest(PeerMessage, frozen=True):
@@ -104,6 +107,17 @@ class RevertChecker:
 
         The wait ends after `timeout` seconds, or as soon as the only nodes left are those that cannot be reached.
         """
+        result = await self._ask_nodes(task, timeout, may_exempt=True)
+        if not result.exempt_nodes or self._peer.log.status().disk_full:
+            return result
+        # An observer may take twenty seconds to notice that it is cut off, and the halt may have been lifted since.
+        with contextlib.suppress(NoQuorum):
+            await self._peer.log.read_barrier(timeout=_READ_TIMEOUT_SECONDS)
+            if set(result.exempt_nodes) <= set(self._exempt_nodes(task)):
+                return result
+        return await self._ask_nodes(task, _MAX_POLL_SECONDS, may_exempt=False)
+
+    async def _ask_nodes(self, task: str | None, timeout: float, *, may_exempt: bool) -> RevertConfirmation:
         peer = self._peer
         loop = asyncio.get_running_loop()
         deadline = loop.time() + timeout
@@ -127,7 +141,7 @@ class RevertChecker:
                     check.reports,
                     unchecked,
                     knows_all_nodes=knows_all_nodes,
-                    exempt={*self._exempt_nodes(task), *check.reported_exempt_nodes},
+                    exempt={*self._exempt_nodes(task), *check.reported_exempt_nodes} if may_exempt else set(),
                     directory_ids=self._directory_ids(known_faults),
                 )
                 open_nodes = [*(node.name for node in result.unconfirmed_nodes), *result.exempt_nodes]
@@ -187,12 +201,14 @@ class RevertChecker:
             return
         response = RevertResponse(request.id, self._peer.name, request.requester, self._report(request.task))
         if request.needs_nodes and _knows_all_nodes(self._peer.log.status()):
+            # Only a voter notices at once that its state is outdated.
+            is_voter = self._peer.name in self._peer.log.status().quorum.voters
             faults = unchecked_faults(self._peer.state, request.task)[:MAX_LISTED_FAULTS]
             response = replace(
                 response,
                 nodes=tuple(nodes_to_confirm(self._peer.state, request.task)),
                 unchecked_faults=tuple(replace(fault, targets=()) for fault in faults),
-                exempt_nodes=tuple(self._exempt_nodes(request.task)),
+                exempt_nodes=tuple(self._exempt_nodes(request.task)) if is_voter else (),
             )
         self._peer.bus.send(sender, response)  # It returns the way the request came.
 

@@ -47,9 +47,11 @@ async def revert_for_lost_nodes(
         registry = nodes()
         if name != _responsible_node(registry):
             continue
-        live_nodes = {node_name for node_name, node in registry.items() if node.status is not NodeStatus.FAILED}
+        live_directories = {
+            node.data_directory_id for node in registry.values() if node.status is not NodeStatus.FAILED
+        }
         try:
-            for undo_record, problem in (await asyncio.to_thread(_revert, live_nodes)).items():
+            for undo_record, problem in (await asyncio.to_thread(_revert, live_directories)).items():
                 if problem:
                     log.warning("cannot revert a lost node's change (undo record %s): %s", undo_record, problem)
                 else:
@@ -65,10 +67,10 @@ def _responsible_node(registry: Mapping[str, Node]) -> str | None:
     return min((node.name for node in active_kubernetes_members), default=None)
 
 
-def _revert(live_nodes: set[str]) -> dict[str, str | None]:
-    """Revert the faults of all nodes except `live_nodes`.
+def _revert(live_directories: set[str]) -> dict[str, str | None]:
+    """Revert the faults of all nodes except those with these data directory IDs.
 
     Returns:
         An error message for each undo record, by the record's name. The message is None if the revert succeeded.
     """
-    return remote_journal.revert_for_lost_nodes(Kubernetes(in_cluster_url()), lambda node: node not in live_nodes)
+    return remote_journal.revert_for_lost_nodes(Kubernetes(in_cluster_url()), live_directories)

@@ -37,6 +37,19 @@ class PeerReplica(Replica):
         """Return whether a data directory belonged to a node that a user has removed, or whose name was taken."""
         return directory_id in self.revoked_directories()
 
+    def registered_directory(self, name: str) -> str | None:
+        """Return the data directory ID of the node with this name, or None if there is no such node."""
+        node = self.nodes().get(name)
+        return None if node is None else node.data_directory_id
+
+    def is_connected_to_node(self, name: str) -> bool:
+        """Return whether the connection with this name leads to the registered node.
+
+        A peer without a leader also accepts an earlier holder of the name, since its own registry may be outdated.
+        """
+        connection = self.network.connections.get(name)
+        return connection is not None and connection.peer_directory_id == self.registered_directory(name)
+
     def on_peer_connected(self, peer: str) -> None:
         """Tell the connected peer which incarnation the registry records for it.
 

@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import functools
 import logging
+from collections.abc import Callable
 from typing import Final
 
 from raftchaos.cluster.state_machine.commands import Command, DropAuthority, ReportIdentity, SignWith, TrustAuthority
@@ -71,7 +72,9 @@ def _cluster_of(certificate: str) -> str | None:
 class CertificateManager:
     """The background task that maintains the certificates of a peer that uses TLS."""
 
-    def __init__(self, identity: PeerIdentity, peer: PeerContext) -> None:
+    def __init__(self, identity: PeerIdentity, peer: PeerContext, *, is_node: Callable[[str], bool]) -> None:
+        """Register the handlers. `is_node` returns whether a message's sender is the registered node of its name."""
+        self._is_node = is_node
         self._identity = identity
         self._peer = peer
         self._wake = asyncio.Event()
@@ -196,7 +199,8 @@ class CertificateManager:
                 self._peer.bus.send(name, message)
 
     def _on_key_request(self, sender: str, request: CaKeyRequest) -> None:
-        if sender not in self._peer.log.status().quorum.voters or self._identity.uses_external_ca:
+        is_voter = sender in self._peer.log.status().quorum.voters and self._is_node(sender)
+        if not is_voter or self._identity.uses_external_ca:
             LOGGER.warning("refused to send the CA's key to %s: it is not a voter, or the CA is external", sender)
             return
         authority = self._identity.ca_with_key(request.fingerprint)
@@ -244,7 +248,7 @@ class CertificateManager:
         """Sign a certificate for the sender. Its identity comes from the connection, not from the request."""
         node = self._peer.state.nodes.get(sender)
         authority = self._identity.ca_with_key(self._peer.state.access.signer)
-        if node is None or authority is None or self._identity.uses_external_ca:
+        if node is None or not self._is_node(sender) or authority is None or self._identity.uses_external_ca:
             return
         try:
             chain = self._identity.sign(authority, request.request, sender, node.data_directory_id, request.hosts)

@@ -18,6 +18,7 @@ from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.common.identity.certificates import CertificateAuthority, certificate_to_pem, create_csr, new_key
 from raftchaos.peer.agent.context import PeerContext
 from raftchaos.peer.security.cert_rotation import (
+    CaKeyRequest,
     CaKeyResponse,
     CertificateManager,
     CertificateRequest,
@@ -52,6 +53,8 @@ class TwoPeers:
     def __init__(self, folder: Path, *, voters: str) -> None:
         self.clock = FakeWallClock()
         self.network = InMemoryNetwork()
+        self.namesakes: set[str] = set()
+        """The names under which another data directory than the registered one is connected."""
         self.identities = {"a": founder(folder, clock=self.clock), "b": peer(folder, "b", self.clock)}
         join_cluster(self.identities["a"], self.identities["b"])
         self.machines = {name: ReplicatedState() for name in "ab"}
@@ -63,9 +66,8 @@ class TwoPeers:
         machine = self.machines[name]
         directory = self.identities[name].directory_id
         clock = LogClock(self.clock, machine)
-        return CertificateManager(
-            self.identities[name], PeerContext(name, 1, directory, log=log, machine=machine, clock=clock)
-        )
+        context = PeerContext(name, 1, directory, log=log, machine=machine, clock=clock)
+        return CertificateManager(self.identities[name], context, is_node=lambda sender: sender not in self.namesakes)
 
     @property
     def state(self) -> ClusterState:
@@ -99,6 +101,16 @@ async def propose_new_ca(cluster: TwoPeers) -> CertificateAuthority:
     cluster.identities["a"].folder.write_authority(authority)
     await cluster.write(TrustAuthority(authority.fingerprint, certificate_to_pem(authority.certificate).decode()))
     return authority
+
+
+async def test_an_earlier_holder_of_a_voters_name_gets_neither_the_key_nor_a_certificate(tmp_path: Path) -> None:
+    cluster = TwoPeers(tmp_path, voters="ab")
+    cluster.namesakes.add("b")
+    requests = cluster.logs["b"].sent
+    async with cluster.running("a", "b"):
+        cluster.clock.now += RENEWAL_DUE_SECONDS
+        await until(lambda: min(requests.count(kind.__name__) for kind in (CaKeyRequest, CertificateRequest)) > 1)
+        assert not {CaKeyResponse.__name__, CertificateResponse.__name__} & set(cluster.logs["a"].sent)
 
 
 async def test_late_and_foreign_certificates_are_not_taken(tmp_path: Path) -> None:

@@ -14,8 +14,8 @@ from tests.support.waiting import until
 
 
 async def test_a_peer_without_a_quorum_reverts_nothing_for_other_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
-    own_node = Node("here", 1, "", "", "", labels={NODE_LABEL: "worker-1"})
-    lost_node = Node("gone", 1, "", "", "", labels={NODE_LABEL: "worker-2"}, status=NodeStatus.FAILED)
+    own_node = Node("here", 1, "dir-here", "", "", labels={NODE_LABEL: "worker-1"})
+    lost_node = Node("gone", 1, "dir-gone", "", "", labels={NODE_LABEL: "worker-2"}, status=NodeStatus.FAILED)
     reads = []
     reverted = []
     has_quorum = False
@@ -26,7 +26,7 @@ async def test_a_peer_without_a_quorum_reverts_nothing_for_other_nodes(monkeypat
             raise NoQuorum("no majority answers")
 
     monkeypatch.setattr(orphan_cleanup, "_POLL_INTERVAL_SECONDS", 0.01)
-    monkeypatch.setattr(orphan_cleanup, "_revert", lambda live_nodes: reverted.append(live_nodes) or {})
+    monkeypatch.setattr(orphan_cleanup, "_revert", lambda directories: reverted.append(directories) or {})
     cleanup = asyncio.create_task(
         orphan_cleanup.revert_for_lost_nodes("here", lambda: {"here": own_node, "gone": lost_node}, read_barrier)
     )
@@ -35,4 +35,4 @@ async def test_a_peer_without_a_quorum_reverts_nothing_for_other_nodes(monkeypat
     has_quorum = True
     await until(lambda: reverted)
     cleanup.cancel()
-    assert reverted[0] == {"here"}
+    assert reverted[0] == {"dir-here"}

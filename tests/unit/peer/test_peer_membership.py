@@ -11,6 +11,8 @@ from msgspec.structs import replace
 
 from raftchaos.cluster.consensus.config import ReplicaConfig
 from raftchaos.cluster.consensus.entries import VOTER_CHANGE, MemberChange
+from raftchaos.cluster.consensus.transport.connection import Connection
+from raftchaos.cluster.consensus.transport.handshake import HandshakeRefused, PeerIdentity
 from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.common.errors import HostEnvironmentError
 from raftchaos.common.subprocesses.ports import free_port
@@ -56,6 +58,20 @@ async def test_a_new_peer_does_not_inherit_the_membership_of_an_earlier_peer_wit
     assert not is_admitted(replica, NEW)
     receive_change(replica, "add", "c")
     assert is_admitted(replica, NEW)
+    await replica.close()
+
+
+async def test_a_peer_with_a_leader_admits_a_name_only_with_its_registered_directory(tmp_path: Path) -> None:
+    replica = PeerReplica.join(config(tmp_path), ReplicatedState(), members={"a": "127.0.0.1:1"})
+    for name in "abc":
+        receive_change(replica, "add", name)
+    connection = Connection(replica.network, "c")
+    old_holder = PeerIdentity("cluster", "c", "old", 1, "127.0.0.1:1")
+    replica.network._admit(connection, old_holder)
+    replica.nodes = lambda: {"c": replace(NODE, name="c", data_directory_id="rebuilt")}
+    with pytest.raises(HandshakeRefused, match="another data directory"):
+        replica.network._admit(connection, old_holder)
+    replica.network._admit(connection, replace(old_holder, directory_id="rebuilt"))
     await replica.close()
 
 

@@ -54,6 +54,7 @@ class Connection(asyncio.Protocol):
         self.peer = peer
         self.is_outgoing = peer is not None
         self.is_identified = False
+        self.peer_directory_id: str | None = None
         self.peer_incarnation = 0
         """The other side's start counter, which increases with each restart. The owner sets it during the handshake."""
         self.socket_address: object = None

@@ -105,6 +105,9 @@ class NetworkListener(Protocol):
     def is_revoked(self, directory_id: str) -> bool:
         """Return whether a data directory belonged to a member that must never connect again."""
 
+    def registered_directory(self, name: str) -> str | None:
+        """Return the data directory ID that the replicated state records for a member, if it records one."""
+
     def on_hello(self, peer: str, committed_configuration_index: int) -> None:
         """Handle the hello of an authenticated peer of this cluster, before the peer is admitted or refused."""
 
@@ -396,6 +399,7 @@ class TcpNetwork:
             connection.peer = hello.identity.name
             self._send_hello(connection, to=None)
         connection.peer_incarnation = hello.identity.incarnation
+        connection.peer_directory_id = hello.identity.directory_id
         self._unidentified.pop(connection, None)
         return self._make_current(connection, hello.identity.name)
 
@@ -440,10 +444,8 @@ class TcpNetwork:
             if not membership_may_be_outdated or unknown_peer_count >= limits.MAX_NODES:
                 raise HandshakeRefused(handshake.NOT_A_MEMBER)
             return
-        if (
-            self._directory_ids.get(peer.name, peer.directory_id) != peer.directory_id
-            and not membership_may_be_outdated
-        ):
+        known_directory = self._listener.registered_directory(peer.name) or self._directory_ids.get(peer.name)
+        if known_directory not in (None, peer.directory_id) and not membership_may_be_outdated:
             raise HandshakeRefused(f"the name {peer.name} belongs to another data directory; remove the old peer first")
         self._directory_ids[peer.name] = peer.directory_id
         if not connection.is_outgoing:

@@ -43,6 +43,9 @@ class LeaderlessReplica:
     def is_revoked(self, directory_id: str) -> bool:
         return False
 
+    def registered_directory(self, name: str) -> str | None:
+        return None
+
     def on_hello(self, peer: str, committed_configuration_index: int) -> None: ...
     def on_connected(self, peer: str) -> None: ...
     def on_disconnected(self, peer: str) -> None: ...

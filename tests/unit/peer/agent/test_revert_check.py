@@ -11,6 +11,7 @@ from raftchaos.cluster.messages.reverts import RevertConfirmation, RevertObstacl
 from raftchaos.cluster.state_machine.commands import CancelTask, DismissFault, Halt, NodeFailed, RunFinished
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
 from raftchaos.common import limits
+from raftchaos.common.errors import NoQuorum
 from raftchaos.common.runs import RunId, RunStatus
 from raftchaos.peer.api.task_views import find_task
 from tests.support.agent.agent_driver import TIMEOUT_SECONDS, AgentCluster, status_is
@@ -169,6 +170,21 @@ async def test_an_earlier_halt_exempts_nobody_while_a_new_one_is_not_committed(c
         await cluster.say(Halt(f"earlier-{number}", "", "c"))
     assert not (await first.halts.halt("again")).committed
     await confirm_until(cluster, None, {"b": RevertObstacle.UNREACHABLE})
+
+
+async def test_a_halt_exempts_nobody_at_a_peer_that_has_not_noticed_its_partition(
+    cluster: AgentCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def unanswered(*, timeout: float) -> int:
+        raise NoQuorum("no leader answers")
+
+    first = cluster.nodes["a"]
+    cluster.network.partition("ac", "b")
+    await cluster.say(NodeFailed(1, "b", 1))
+    await first.halts.halt("enough")
+    monkeypatch.setattr(first.replica, "read_barrier", unanswered)
+    result = await first.revert_checker.confirm(None, TIMEOUT_SECONDS)
+    assert (result.settled, result.exempt_nodes) == (False, ())
 
 
 async def test_a_halt_exempts_nobody_at_a_peer_without_a_quorum(cluster: AgentCluster) -> None:
