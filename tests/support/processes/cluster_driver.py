@@ -69,14 +69,14 @@ class ApiError(Exception):
         self.body = body
 
 
-def call_api(port: int, method: str, path: str, body: Any = None, timeout: float = 5.0) -> Any:
+def call_api(port: int, method: str, path: str, body: Any = None, timeout: float = 5.0, host: str = "127.0.0.1") -> Any:
     """Send one request to a peer's API and return the body of the response, decoded if it is JSON.
 
     Raises:
         ApiError: The status is 400 or above.
         OSError: The connection failed.
     """
-    address = f"127.0.0.1:{port}"
+    address = f"{host}:{port}"
     connection = BlockingConnection(HttpEndpoint(address, unix_socket=find_socket(address)), timeout)
     try:
         payload = None if body is None else json.dumps(body)

@@ -28,7 +28,15 @@ class Prometheus:
     Its job is exported to that folder too.
     """
 
-    def __init__(self, folder: Path, cluster: Cluster, interval: int = 1, export_options: tuple[str, ...] = ()) -> None:
+    def __init__(
+        self,
+        folder: Path,
+        cluster: Cluster,
+        interval: int = 1,
+        export_options: tuple[str, ...] = (),
+        launcher: tuple[str, ...] = (),
+    ) -> None:
+        """Start the server. `launcher` is a command that executes the rest of its arguments."""
         self.folder = folder
         self._export_options = export_options
         folder.mkdir()
@@ -38,6 +46,7 @@ class Prometheus:
         with self.log.open("wb") as log:
             self.process = subprocess.Popen(
                 [
+                    *launcher,
                     "prometheus",
                     f"--config.file={folder / 'prometheus.yml'}",
                     f"--storage.tsdb.path={folder / 'data'}",
