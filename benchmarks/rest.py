@@ -1,7 +1,7 @@
 """Measure the resources that a peer uses while it has nothing to do.
 
     python benchmarks/rest.py [--rounds 3] [--seconds 10]
-    python benchmarks/rest.py --against OTHER_VENV --seconds 3600 [--stand-ins 60]
+    python benchmarks/rest.py --against OTHER_VENV --seconds 3600 [--stand-ins 50]
 
 With `--against`, an observer of this installation is compared with one of another, each in a cluster with three voters.
 Memory is the median of the anonymous memory of all its processes. CPU time includes the processes that have exited, and
@@ -87,7 +87,7 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=float, default=10, help="how long the rest is watched")
     parser.add_argument("--against", type=Path, help="the virtual environment of the installation to compare with")
-    parser.add_argument("--stand-ins", type=int, default=60, help="0 leaves out the measurement of the leaders")
+    parser.add_argument("--stand-ins", type=int, default=50, help="0 leaves out the measurement of the leaders")
     parser.add_argument("--first-port", type=int, default=17600, help="the comparison uses 20 ports from this one on")
     options = parser.parse_args()
     if options.against is not None:

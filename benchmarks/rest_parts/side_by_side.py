@@ -15,18 +15,19 @@ from pathlib import Path
 
 import psutil
 
-from benchmarks.processes import cpu
+from benchmarks.processes import cpu, set_niceness
 
 VOTERS = ("a", "b", "c")
 OBSERVER = "observer"
 SETTLE_SECONDS = 60.0
 """The time until the heartbeats have reached their longest interval after the last change of the log."""
 SAMPLE_SECONDS = 2.0
-LEADER_SECONDS = 120.0
+LEADER_SECONDS = 60.0
 """The time for which the leader is measured, both without and with the stand-ins."""
 SEGMENT_HEADER_BYTES = 66  # Ethernet, IPv4, and TCP with timestamps.
 COMMAND_TIMEOUT_SECONDS = 120.0
 JOIN_SECONDS_PER_STAND_IN = 5.0
+STAND_IN_NICENESS = -5  # They share one process, and would all lose their connections if it had to wait.
 STAND_INS = Path(__file__).with_name("stand_ins.py")
 
 
@@ -70,6 +71,7 @@ class RestingCluster:
         folder.mkdir()
         arguments = (program, str(count), self._address(VOTERS[0]), self._token_file, folder, *options)
         process = self._start(name, self._programs / "python", *arguments)
+        set_niceness(process.pid, STAND_IN_NICENESS)
         deadline = time.monotonic() + count * JOIN_SECONDS_PER_STAND_IN
         while "registered\n" not in (output := (self._folder / f"{name}.log").read_text()):
             if process.poll() is not None or time.monotonic() > deadline:
@@ -207,6 +209,25 @@ def measure_leaders(clusters: Sequence[RestingCluster]) -> list[float]:
     raise RuntimeError("the leaders keep changing; measure on a machine that is less busy")
 
 
+def measure_cost_of_observers(clusters: Sequence[RestingCluster], stand_ins: int) -> list[float]:
+    """Return the percentage of a core that one observer costs the leader, for each of two clusters.
+
+    The same work takes more CPU time on a busy machine. So the stand-ins join one cluster at a time, and the change in
+    the other cluster's leader says by how much the machine has changed.
+    """
+    costs = [0.0, 0.0]
+    before = measure_leaders(clusters)
+    for changed, unchanged in ((1, 0), (0, 1)):
+        clusters[changed].add_stand_ins(stand_ins)
+        time.sleep(SETTLE_SECONDS)
+        after = measure_leaders(clusters)
+        print(f"the leaders: {before}, and with more stand-ins {after}", file=sys.stderr, flush=True)
+        expected = before[changed] * after[unchanged] / before[unchanged]
+        costs[changed] = (after[changed] - expected) / stand_ins
+        before = after
+    return costs
+
+
 def compare(
     environments: Sequence[Path], folder: Path, *, seconds: float, stand_ins: int, first_port: int
 ) -> list[dict[str, float]]:
@@ -221,11 +242,6 @@ def compare(
         print(f"the observers: {json.dumps(results)}", file=sys.stderr, flush=True)
         if not stand_ins:
             return results
-        without_stand_ins = measure_leaders(clusters)
-        for cluster in reversed(clusters):  # The other installation's stand-ins may keep the machine busy.
-            cluster.add_stand_ins(stand_ins)
-        time.sleep(SETTLE_SECONDS)
-        for figures, before, after in zip(results, without_stand_ins, measure_leaders(clusters), strict=True):
-            figures["leader_cpu_percent"] = before
-            figures["leader_cpu_percent_per_observer"] = (after - before) / stand_ins
+        for figures, cost in zip(results, measure_cost_of_observers(clusters, stand_ins), strict=True):
+            figures["leader_cpu_percent_per_observer"] = cost
         return results
