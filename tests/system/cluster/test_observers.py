@@ -161,3 +161,24 @@ def test_a_resting_observer_starts_its_proxy_process_on_first_use_and_wakes_for_
     assert cluster.wait_task(task, 30)["verdict"] == "observed"
     assert "did not inject" not in observer.output()
     wait_until(is_resting, 15, "it rests again")
+
+
+def test_a_resting_observer_without_a_proxy_sends_a_load_and_reports_its_health(cluster: Cluster, shop: Shop) -> None:
+    shop.start(1)
+    observer = start_observer(cluster, "node-2")
+    cluster.wait_ready()
+    wait_until(lambda: "raftchaos_lease_age_seconds NaN" in observer.get("/metrics"), 15, "it rests")
+    source = {"names": ["node-2"]}
+    load = {"name": "shoppers", "url": f"http://127.0.0.1:{shop.ports['node-1']}/", "requestsPerSecond": 20}
+    document = orchestration(
+        "parallel",
+        [outage("one", 6)],
+        {"names": ["node-1"]},
+        load=[{**load, "from": source}],
+        steadyState=[{"name": "host", "type": "health", "from": source, "expect": {"above": 0.1}}],
+    )
+    view = cluster.wait_task(cluster.submit(document), 90)
+    assert "'host' on node-2: no request came through its proxies" in view["reason"]
+    (shoppers,) = (probe for probe in view["service"]["probes"] if probe["name"] == "shoppers")
+    assert shoppers["total"] > 0
+    assert shoppers["notRun"] == 0
