@@ -1,8 +1,7 @@
 """Updates the analyst's insights in the background, so that fitting models delays neither recording nor queries.
 
-A host is *calm* if it has had no traffic for an hour and no recent fault, every metric with enough readings has a
-model, and its disks and its memory follow their forecasts. Its models are then fitted hourly, and the analyst can pause
-in between.
+A host is *calm* if it has had no traffic for an hour and no recent fault, and every metric with enough readings has a
+model. Its models are then fitted hourly, or sooner if readings leave them, and the analyst can pause in between.
 """
 
 from __future__ import annotations
@@ -43,8 +42,9 @@ REFRESH_INTERVAL_SECONDS: Final = 30.0
 """The insights are renewed with the latest readings this often, also while models are being fitted."""
 PROMPT_REFRESH_INTERVAL_SECONDS: Final = 10.0
 """They are renewed this often while a breach may be about to begin or end, or a resource is filling."""
-_CPU_REFIT_SECONDS: Final = 1800.0
-"""CPU usage leaves its forecast with every job, and a warning about it needs no new model, so it waits this long."""
+_EARLY_REFIT_SECONDS: Final = 600.0
+"""A calm host's model that its readings have left is replaced at this age. No warning waits for that."""
+_CPU_REFIT_SECONDS: Final = 1800.0  # CPU usage leaves its forecast with every job.
 _TRAFFIC_PAUSE_SECONDS: Final = 3600
 _RETRY_SECONDS: Final = 300.0  # A file system that does not answer is looked at again after this time.
 
@@ -52,6 +52,16 @@ _RETRY_SECONDS: Final = 300.0  # A file system that does not answer is looked at
 def is_fit_due(seconds_since_fit: float, *, is_outdated: bool) -> bool:
     """Return whether to refit on a host that is not calm. `is_outdated` says whether a metric is outdated."""
     return seconds_since_fit >= (MIN_UPDATE_INTERVAL_SECONDS if is_outdated else UPDATE_INTERVAL_SECONDS)
+
+
+def _fit_interval(model: MetricModel, expectation: Expectation, now: float) -> float:
+    """Return the age in seconds at which a model of a calm host is replaced, given its latest readings."""
+    lifetime = min(MAX_LIFETIME_SECONDS, LIFETIME_PER_HISTORY * model.history_seconds)
+    if not (has_left_forecast(expectation, expected_values(model), now) or is_filling(expectation, now)):
+        return lifetime
+    if expectation.insight.resource == "cpu":
+        return min(lifetime, _CPU_REFIT_SECONDS)
+    return min(model.history_seconds, _EARLY_REFIT_SECONDS)
 
 
 class InsightUpdater:
@@ -120,20 +130,16 @@ class InsightUpdater:
         models = self._tracker.models
         expectations = [expectation_of(insight, models[insight.metric], history) for insight in self._tracker.current]
         self._is_filling = any(is_filling(expectation, present) for expectation in expectations)
-        lifetimes = [LIFETIME_PER_HISTORY * model.history_seconds for model in models.values()]
-        interval = min([MAX_LIFETIME_SECONDS, *lifetimes])
-        for expectation in expectations:
-            has_left = has_left_forecast(expectation, expected_values(models[expectation.insight.metric]), present)
-            if has_left and expectation.insight.resource == "cpu":
-                interval = min(interval, _CPU_REFIT_SECONDS)
-            elif has_left or self._is_filling:
-                return
+        intervals = (
+            _fit_interval(models[expectation.insight.metric], expectation, present) for expectation in expectations
+        )
+        interval = min(intervals, default=MAX_LIFETIME_SECONDS)
         self._calm_fit_interval = interval
         self.expectations = tuple(expectations)
         if any(needs_assessment(expectation, present) for expectation in expectations):
             return
         waits = [
-            self._started_at + interval - now if models else interval,
+            self._started_at + interval - now if expectations else interval,
             *(seconds_valid(insight, present) for insight in self._tracker.current),
             *(self._seconds_until_modeled(metric, history) for metric in history.recording.resources()),
         ]
