@@ -13,7 +13,7 @@ from raftchaos.cluster.autopilot.failed_nodes import removal_times
 from raftchaos.cluster.autopilot.members import Departure, Member, MemberReport, describe_members
 from raftchaos.cluster.autopilot.voters import VoterChange, is_candidate, next_voter_change
 from raftchaos.cluster.state_machine.autopilot import ChangeAction, ChangeReason
-from raftchaos.common.errors import RaftchaosError
+from raftchaos.common.errors import NoQuorum, RaftchaosError
 from raftchaos.common.identity.callers import AUTOPILOT, CALLER, Caller
 from raftchaos.common.identity.roles import Role
 from raftchaos.common.system.clock import Backoff
@@ -164,7 +164,7 @@ class Autopilot:
             self._polls.announce(Departure.STOP)
             if self._peer.name in status.quorum.voters:
                 demotion_index = None
-                if self._expected_change() is None:
+                if not await self._expects_change():
                     return
             else:
                 # Until the demotion is committed, a new leader may undo it, and then needs this peer again.
@@ -186,6 +186,16 @@ class Autopilot:
             if not reports or any(report.has_ca_key for report in reports.values()):
                 return
             await asyncio.sleep(_NOTICE_INTERVAL_SECONDS)
+
+    async def _expects_change(self) -> bool:
+        """Return whether the leader will change a voter. This peer may not have heard of a new successor yet."""
+        if self._expected_change() is not None:
+            return True
+        try:
+            await self._peer.log.read_barrier(timeout=LEADERSHIP_HANDOVER_TIMEOUT)
+        except NoQuorum:
+            return True  # An election is under way. The caller gives up if there is no quorum.
+        return self._expected_change() is not None or self._peer.name not in self._peer.log.status().quorum.voters
 
     async def hand_over_leadership(self) -> None:
         """Let another voter take over if this peer leads. A voter that is shutting down is the last choice."""
