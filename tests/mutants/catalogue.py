@@ -54,6 +54,9 @@ SCAN_LEASE = "unit/scan/proxies/test_trial_host.py"
 SCAN_SESSION = "unit/scan/proxies/test_session.py"
 SCAN_VERDICT = "unit/scan/results/test_verdict.py"
 FROZEN_COMMAND = "unit/scan/targets/test_frozen_command.py"
+VOTERS = "unit/cluster/autopilot/test_voters.py"
+FAILED_NODES = "unit/cluster/autopilot/test_failed_nodes.py"
+AUTOPILOT = "simulation/test_autopilot.py"
 OBSERVERS = f"{TRANSCRIPT}[observers_follow_the_next_leader]"
 REPLACED = f"{TRANSCRIPT}[a_removed_node_comes_back_as_a_new_member]"
 
@@ -318,7 +321,7 @@ MUTANTS = (
     ),
     Mutant(
         "a revoked peer stays revoked",
-        "cluster.state_machine.apply.access:revoke_node",
+        "cluster.state_machine.apply.access:revoke_directory",
         "revoked",
         "unit/cluster/state_machine/test_access.py",
         "revoked: dict[str, int] = {}",
@@ -373,7 +376,7 @@ MUTANTS = (
     ),
     Mutant(
         "the faults of a removed node stay listed",
-        "cluster.state_machine.apply.nodes:remove_node",
+        "cluster.state_machine.apply.nodes:_drop_node",
         "mark_node_removed",
         UNCONFIRMED,
         "_ = reverts.drop_records_of(transaction, node.name)",
@@ -864,9 +867,9 @@ MUTANTS = (
     Mutant(
         "a new peer does not inherit the membership of its name",
         "peer.lifecycle.join:is_admitted",
-        "was_admitted",
+        "nodes",
         "simulation/test_newcomer.py",
-        "True",
+        "return True",
     ),
     Mutant(
         "only a former voter shuts down as removed",
@@ -885,9 +888,207 @@ MUTANTS = (
     Mutant(
         "a promotion is confirmed only when it is complete",
         "peer.agent.membership:MembershipManager._promote",
-        "add_voter",
+        "change_voter",
         OBSERVERS,
         "pass",
+    ),
+    # ---- the autopilot
+    Mutant(
+        "no voter changes without a quorum", "cluster.autopilot.voters:next_voter_change", "failure_tolerance", VOTERS
+    ),
+    Mutant("a peer with --observer is not promoted", "cluster.autopilot.voters:is_candidate", "observer_only", VOTERS),
+    Mutant(
+        "only a healthy observer is promoted", "cluster.autopilot.voters:is_candidate", "is_healthy", VOTERS, "True"
+    ),
+    Mutant("only an active observer is promoted", "cluster.autopilot.voters:is_candidate", "ACTIVE", VOTERS, "True"),
+    Mutant(
+        "an observer that shuts down is not promoted",
+        "cluster.autopilot.voters:is_candidate",
+        "departure",
+        VOTERS,
+        "True",
+    ),
+    Mutant("a voter that answers is not lost", "cluster.autopilot.voters:is_lost", "is_healthy", VOTERS),
+    Mutant("a voter that reloads is not lost", "cluster.autopilot.voters:is_lost", "RELOAD", VOTERS),
+    Mutant(
+        "a voter is not lost until it is declared failed", "cluster.autopilot.voters:is_lost", "FAILED", VOTERS, "True"
+    ),
+    Mutant(
+        "a voter keeps its vote while there is no candidate",
+        "cluster.autopilot.voters:_change_from_odd",
+        "candidates",
+        VOTERS,
+    ),
+    Mutant(
+        "a failed voter is demoted before its successor is promoted",
+        "cluster.autopilot.voters:_change_from_odd",
+        "is_lost",
+        VOTERS,
+    ),
+    Mutant("a stopping voter gets a successor", "cluster.autopilot.voters:_change_from_odd", "_is_leaving", VOTERS),
+    Mutant(
+        "an odd number of voters grows only if it can grow by two",
+        "cluster.autopilot.voters:_change_from_odd",
+        "len candidates",
+        VOTERS,
+        "True",
+    ),
+    Mutant(
+        "an odd number of voters grows only while all are healthy",
+        "cluster.autopilot.voters:_change_from_odd",
+        "all is_healthy",
+        VOTERS,
+        "True",
+    ),
+    Mutant(
+        "a cluster gets no more voters than it wants",
+        "cluster.autopilot.voters:_change_from_even",
+        "wanted_voters",
+        VOTERS,
+        "True",
+    ),
+    Mutant(
+        "a successor comes from another zone",
+        "cluster.autopilot.voters:_promotion",
+        "zones zone _is_leaving",
+        VOTERS,
+        "zones = []",
+    ),
+    Mutant(
+        "the last voter with the CA's key is not demoted", "cluster.autopilot.voters:_demotion", "_keeps_ca_key", VOTERS
+    ),
+    Mutant(
+        "a member that cannot vote is not healthy",
+        "cluster.autopilot.members:describe_members",
+        "can_vote",
+        VOTERS,
+        "True",
+    ),
+    Mutant(
+        "a member that lags is not healthy",
+        "cluster.autopilot.members:describe_members",
+        "MAX_LAG_ENTRIES",
+        VOTERS,
+        "True",
+    ),
+    Mutant(
+        "a voter is not removed for having failed",
+        "cluster.autopilot.failed_nodes:removal_times",
+        "voters",
+        FAILED_NODES,
+        "True",
+    ),
+    Mutant(
+        "a node with an unconfirmed fault is not removed for having failed",
+        "cluster.autopilot.failed_nodes:nodes_with_open_faults",
+        "",
+        FAILED_NODES,
+        "return set()",
+    ),
+    Mutant(
+        "failed nodes get time to return after an outage",
+        "cluster.autopilot.failed_nodes:removal_times",
+        "leader_ms",
+        FAILED_NODES,
+        "earliest_time = 0.0",
+    ),
+    Mutant(
+        "the name of a node that has not failed is not taken",
+        "cluster.autopilot.failed_nodes:claim_name",
+        "FAILED",
+        FAILED_NODES,
+    ),
+    Mutant(
+        "the name of a node that is joining is not taken",
+        "cluster.autopilot.failed_nodes:claim_name",
+        "_joined_by",
+        FAILED_NODES,
+    ),
+    Mutant(
+        "the name of a node that answers is not taken",
+        "cluster.autopilot.failed_nodes:claim_name",
+        "has_answered",
+        f"{AUTOPILOT}::test_a_node_that_answers_keeps_its_name",
+    ),
+    Mutant(
+        "the name of a node that reloads is not taken",
+        "cluster.autopilot.failed_nodes:claim_name",
+        "RELOAD",
+        f"{AUTOPILOT}::test_a_slow_reload_changes_nothing",
+    ),
+    Mutant(
+        "a node whose name was taken does not rejoin",
+        "cluster.autopilot.failed_nodes:judge_rejoin",
+        "is_revoked NAME_TAKEN",
+        FAILED_NODES,
+        "pass",
+    ),
+    Mutant(
+        "a node that has returned is not removed",
+        "cluster.state_machine.apply.nodes:remove_failed_node",
+        "FAILED",
+        FAILED_NODES,
+    ),
+    Mutant(
+        "an earlier holder of a name is revoked",
+        "cluster.state_machine.apply.nodes:_update_former_nodes",
+        "revoke_directory",
+        FAILED_NODES,
+        "pass",
+    ),
+    Mutant(
+        "a removed node rejoins only with its key",
+        "cluster.state_machine.apply.nodes:admit_node",
+        "key_hash",
+        FAILED_NODES,
+    ),
+    Mutant(
+        "voters change only after a poll",
+        "peer.agent.autopilot:Autopilot._confirmed_change",
+        "reports",
+        f"{AUTOPILOT}::test_only_a_peer_that_answers_replaces_a_voter",
+        "return self._expected_change()",
+    ),
+    Mutant(
+        "a failed node that answers is not removed",
+        "peer.agent.autopilot:Autopilot._remove_one_failed_node",
+        "reports",
+        f"{AUTOPILOT}::test_a_node_that_answers_is_not_removed",
+        "True",
+    ),
+    Mutant(
+        "a stopping voter hands over its vote",
+        "peer.agent.autopilot:Autopilot.hand_over_vote",
+        "",
+        f"{AUTOPILOT}::test_all_hosts_are_replaced_without_a_pause",
+        "return",
+    ),
+    Mutant(
+        "a stopping voter catches up before it gives up on a successor",
+        "peer.agent.autopilot:Autopilot._expects_change",
+        "read_barrier",
+        f"{AUTOPILOT}::test_a_stopping_voter_finds_a_successor_that_has_just_joined",
+        "pass",
+    ),
+    Mutant(
+        "the autopilot can be turned off",
+        "peer.agent.autopilot:Autopilot._is_in_charge",
+        "enabled",
+        f"{AUTOPILOT}::test_nothing_changes_while_the_autopilot_is_off",
+        "True",
+    ),
+    Mutant(
+        "no name is taken while the autopilot is off",
+        "peer.agent.membership:MembershipManager._free_name_if_failed",
+        "enabled",
+        f"{AUTOPILOT}::test_nothing_changes_while_the_autopilot_is_off",
+    ),
+    Mutant(
+        "a removed observer rejoins by itself",
+        "peer.lifecycle.rejoin:Rejoiner._try_to_rejoin",
+        "",
+        f"{AUTOPILOT}::test_a_removed_observer_rejoins_without_a_restart",
+        "return None",
     ),
     # ---- what a peer runs
     Mutant(

@@ -13,7 +13,9 @@ from typing import Any
 from raftchaos.cluster.consensus.entries import FIRST_ENTRY, OBSERVER_CHANGE, VOTER_CHANGE, MemberChange
 from raftchaos.cluster.consensus.storage import bootstrap
 from raftchaos.cluster.consensus.transport.tcp import TcpNetwork
+from raftchaos.common import limits
 from raftchaos.common.errors import RevertFailed
+from raftchaos.experiments.state.nodes import Node
 from tests.simulation import seams
 from tests.simulation.checks.every_check import Checks
 from tests.simulation.disk import SimulatedDisk
@@ -64,12 +66,16 @@ class Cluster:
     ) -> None:
         self.world = world
         self.drift = drift
+        self.wanted_voters = min(count for count in limits.VOTER_COUNTS if count >= voters)
+        """The initial setting of the autopilot, with which it demotes none of the founders."""
         self.raft_options: dict[str, Any] = raft
         self.network = Network(world)
         self.message_faults = MessageFaults(world, message_faults)
         self.disk = SimulatedDisk()
         self.removed: set[str] = set()
         """The nodes whose removal was requested."""
+        self.promoted: set[str] = set()
+        """The nodes whose promotion was requested."""
         self.restart_after: tuple[float, float] | None = (0.2, 2.0)
         """The range of seconds after which an ended main process is restarted, as by a service manager."""
         self.service = Service(world)
@@ -108,8 +114,17 @@ class Cluster:
                 machine.reaper.end()
         self._stack.close()
 
+    def add_machine(self, node_name: str | None = None) -> Machine:
+        """Add a machine with an empty data directory. Its peer asks to join, as `node_name` if given, once started."""
+        name = f"n{len(self.machines) + 1}"
+        machine = Machine(self, name, self.folder / name, node_name)
+        self.machines[name] = machine
+        machine.install()
+        return machine
+
     def _check_periodically(self) -> None:
         self.checks.check_now()
+        self.checks.members.observe()
         self.world.at(CHECK_INTERVAL_SECONDS, self._check_periodically)
 
     # ---- callbacks for peers
@@ -154,6 +169,15 @@ class Cluster:
         for machine in self.machines.values():
             if machine.main is not None and machine.main.started and machine.main_runs:
                 yield machine.main
+
+    def present_machines(self) -> list[Machine]:
+        """Return the machines that are not away, sorted by name."""
+        return [machine for _, machine in sorted(self.machines.items()) if not machine.is_away]
+
+    def machine_of(self, node: Node) -> Machine | None:
+        """Return the machine that has the data directory of a node, or None if that directory was erased."""
+        owners = (machine for machine in self.machines.values() if machine.directory_id == node.data_directory_id)
+        return next(owners, None)
 
     def leader(self) -> PeerProcess | None:
         """Return the ready leader with the highest term, if there is one."""

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from tests.simulation.peer import PeerProcess
 
 POLL_INTERVAL_SECONDS = 0.05
+CONNECT_TIMEOUT_SECONDS = 1.0
 
 T = TypeVar("T")
 
@@ -35,6 +36,9 @@ async def _ask_random_peer(machine: Machine, handle: Callable[[PeerProcess], Awa
     if not peers:
         raise Unreachable("no peer runs")
     peer = machine.rng.choice(peers)
+    if not machine.cluster.network.connects(machine.name, peer.machine.name):
+        await asyncio.sleep(CONNECT_TIMEOUT_SECONDS)
+        raise Unreachable(f"{peer.name} cannot be reached")
     answers: list[T | RaftchaosError] = []
 
     async def call() -> None:
@@ -59,16 +63,17 @@ async def request_join_once(settings: Settings, identity: StoredIdentity, keys: 
     This replaces `join._request_join`. Simulated peers have no keys.
     """
     machine = settings.machine
-    name = machine.name
-    request = JoinBody(name, identity.directory_id, f"{name}:7481", f"{name}:7480", machine.version, machine.observer)
+    host = machine.name
+    request = JoinBody(
+        identity.name, identity.directory_id, f"{host}:7481", f"{host}:7480", machine.version, machine.observer
+    )
     answer = await _ask_random_peer(machine, lambda peer: peer.services.admission.admit(request))
     return {"cluster": answer.cluster, "members": answer.members}
 
 
 async def ask_to_rejoin(machine: Machine, identity: StoredIdentity) -> RejoinOutcome:
     """Ask a random peer to connect to this machine again. This replaces `rejoin.request_rejoin`."""
-    name = machine.name
-    request = RejoinBody(name, identity.directory_id, f"{name}:7481", f"{name}:7480")
+    request = RejoinBody(identity.name, identity.directory_id, f"{machine.name}:7481", f"{machine.name}:7480")
     return await _ask_random_peer(
         machine, lambda peer: peer.services.admission.readmit(request, is_certificate_expired=False)
     )

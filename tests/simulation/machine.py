@@ -28,9 +28,17 @@ WALL_CLOCK_START = 1_700_000_000.0
 class Machine:
     """A machine, which implements `common.system.clock.Clock` for its processes. Instants are on its clock."""
 
-    def __init__(self, cluster: Cluster, name: str, folder: Path) -> None:
+    def __init__(self, cluster: Cluster, name: str, folder: Path, node_name: str | None = None) -> None:
         self.cluster = cluster
         self.name = name
+        """The machine's name in the network."""
+        self.node_name = node_name or name
+        """The name of its peer, which differs if the machine was built to replace another."""
+        self.zone: str | None = None
+        self.is_founder = False
+        """Whether the data directory was created as that of a member, so that the peer never had to join."""
+        self.is_away = False
+        """Whether the machine is shut down or shutting down, so that its peer is not restarted."""
         self.folder = folder
         self.world: World = cluster.world
         self.rng = self.world.rng(f"machine {name}")
@@ -95,12 +103,17 @@ class Machine:
         """
         directory = DataDirectory(self.folder)
         was_admitted = bool(member_of)
-        directory_id = f"directory-of-{self.name}-{self.installations}"
+        self.is_founder = was_admitted
         directory._write(
-            StoredIdentity(self.name, member_of, was_admitted, was_admitted, directory_id, self.incarnation)
+            StoredIdentity(self.node_name, member_of, was_admitted, was_admitted, self.directory_id, self.incarnation)
         )
         directory.close()
         self.cluster.disk.sync_all(self.folder)
+
+    @property
+    def directory_id(self) -> str:
+        """The ID of the current data directory."""
+        return f"directory-of-{self.name}-{self.installations}"
 
     @property
     def proxy_socket(self) -> str:
@@ -109,7 +122,7 @@ class Machine:
 
     def start_main(self) -> None:
         """Start a new incarnation of the peer."""
-        if self.main is not None or self.removed or self.off:
+        if self.main is not None or self.removed or self.off or self.is_away:
             return
         self.incarnation += 1
         self.world.note(self.name, f"starts, incarnation {self.incarnation}")
@@ -199,9 +212,32 @@ class Machine:
                 self.proxy.thaw()
             self._update_can_revert()
 
+    def shut_down(self) -> None:
+        """Tell the peer to stop, and do not start it again until `come_back`."""
+        self.world.note(self.name, "is shut down")
+        self.is_away = True
+        if self.main is not None and self.main.started:
+            self.main.stop()
+        else:
+            self.kill_main()
+
+    def vanish(self) -> None:
+        """Cut the power until `come_back`. No other machine is told."""
+        self.world.note(self.name, "vanishes")
+        self.is_away = True
+        self._power_off()
+        self.cluster.disk.cut(self.folder, self.rng)
+        self._power_on()
+
+    def come_back(self) -> None:
+        """Start the peer of a machine that was away, with its data directory."""
+        self.world.note(self.name, "comes back")
+        self.is_away = False
+        self.start_main()
+
     def reinstall(self) -> None:
-        """Replace a removed machine by one with the same name and no data, which asks to join."""
-        if not self.removed or self.main is not None:
+        """Replace a removed or absent machine by one with the same name and address and no data, which asks to join."""
+        if not (self.removed or self.is_away) or self.main is not None:
             return
         self.world.note(self.name, "comes back without its data directory")
         self.kill_proxy()
@@ -215,6 +251,7 @@ class Machine:
         self.installations += 1
         self.install()
         self.removed = False
+        self.is_away = False
         self.cluster.removed.discard(self.name)
         self.cluster.checks.log.forget(self.name)
         self.start_main()

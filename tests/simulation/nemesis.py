@@ -31,7 +31,15 @@ def pairs_between(*sides: list[str] | set[str]) -> Pairs:
 class Nemesis:
     """A source of random failures between `begin` and `end`."""
 
-    def __init__(self, cluster: Cluster, *, every: float = 0.6, removals: bool = False) -> None:
+    def __init__(
+        self, cluster: Cluster, *, every: float = 0.6, removals: bool = False, hosts_change: bool = False
+    ) -> None:
+        """Act every `every` seconds on average.
+
+        Args:
+            removals: Whether a user removes nodes.
+            hosts_change: Whether hosts come and go. No disk is then rolled back, since both could destroy the quorum.
+        """
         self._cluster = cluster
         self._world = cluster.world
         self._network = cluster.network
@@ -39,6 +47,7 @@ class Nemesis:
         self._health_rng = cluster.world.rng("service")
         self._mean_interval = every
         self._removals = removals
+        self._hosts_change = hosts_change
         self._running = False
         self.action_counts: dict[str, int] = {}
 
@@ -92,10 +101,10 @@ class Nemesis:
             (0.05, self._undo_fails),
             (0.02, self._stop),
             (0.10, self._power_cut),
-            (0.06, self._older_disk),
+            (0.0 if self._hosts_change else 0.06, self._older_disk),
             (0.03 if self._removals else 0.0, self._remove),
             (0.06 if self._removals else 0.0, self._begin_anew),
-            (0.04 if self._observers() else 0.0, self._promote),
+            (0.04 if self._observers() and not self._hosts_change else 0.0, self._promote),
         ]
         action = self._rng.choices([action for _, action in actions], [weight for weight, _ in actions])[0]
         self.action_counts[action.__name__] = self.action_counts.get(action.__name__, 0) + 1
@@ -113,10 +122,11 @@ class Nemesis:
 
     def _machine(self) -> Machine:
         """Choose a machine, preferably one with an active fault, where more can go wrong."""
-        with_faults = [name for name, machine in sorted(self._cluster.machines.items()) if machine.active()]
+        machines = self._cluster.present_machines() or list(self._cluster.machines.values())
+        with_faults = [machine for machine in machines if machine.active()]
         if with_faults and self._rng.random() < 0.6:
-            return self._cluster.machines[self._rng.choice(with_faults)]
-        return self._cluster.machines[self._rng.choice(sorted(self._cluster.machines))]
+            return self._rng.choice(with_faults)
+        return self._rng.choice(machines)
 
     # ---- network
 

@@ -186,6 +186,10 @@ class Network:
         """Return whether a partition blocks this direction."""
         return (source, destination) in self._cut
 
+    def connects(self, machine: str, other_machine: str) -> bool:
+        """Return whether both directions between two machines are open."""
+        return not (self.is_cut(machine, other_machine) or self.is_cut(other_machine, machine))
+
     def delay(self, source: str, destination: str, size: int) -> float:
         """Draw the seconds that `size` bytes take on this path."""
         seconds = self._rng.uniform(self.conditions.fastest, self.conditions.slowest) + size / BYTES_PER_SECOND
@@ -213,7 +217,7 @@ class Network:
         source = loop.machine
         destination = address.rpartition(":")[0]
         await asyncio.sleep(self.delay(source, destination, 0) + self.delay(destination, source, 0))
-        if self.is_cut(source, destination) or self.is_cut(destination, source):
+        if not self.connects(source, destination):
             await loop.create_future()  # This hangs until the caller gives up.
         listener = self.listeners.get(address)
         if listener is None or listener.loop.dead or self._rng.random() < self.conditions.refuse:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 from raftchaos.analytics.health import HealthReading
 from raftchaos.analytics.results.analyst_report import AnalystReport
-from raftchaos.cluster.autopilot.members import Departure
+from raftchaos.cluster.autopilot.members import ZONE_LABEL, Departure
 from raftchaos.cluster.consensus.replica import ReplicaConfig
 from raftchaos.cluster.log_clock import LogClock
 from raftchaos.cluster.planning.capability import PROXY_FAULT_TYPES
@@ -38,6 +38,7 @@ from raftchaos.peer.agent.lease_renewer import LeaseRenewer
 from raftchaos.peer.agent.member_polls import MemberPolls
 from raftchaos.peer.agent.membership import MembershipManager
 from raftchaos.peer.agent.registration import Registration
+from raftchaos.peer.agent.revert_check import RevertChecker
 from raftchaos.peer.agent.sample_reporter import SampleReporter
 from raftchaos.peer.agent.scheduler import Scheduler
 from raftchaos.peer.api.backend import PeerBackend
@@ -93,9 +94,11 @@ class PeerProcess:
 
     def __init__(self, machine: Machine) -> None:
         self.machine = machine
-        self.name = machine.name
+        self.name = machine.node_name
         self.incarnation = machine.incarnation
         self.started = False
+        self.departure: Departure | None = None
+        """Whether the process was told to stop or to reload."""
         self.exit_reason = ""
         """The reason for which the process ended legitimately, if it did."""
         self.leases: dict[int, float] = {}
@@ -127,7 +130,7 @@ class PeerProcess:
     @property
     def address(self) -> str:
         """The address of the Raft port."""
-        return f"{self.name}:7481"
+        return f"{self.machine.name}:7481"
 
     @property
     def identity(self) -> StoredIdentity:
@@ -181,7 +184,7 @@ class PeerProcess:
         )
         self.state = WatchedState(self)
         clock = LogClock(machine, self.state)
-        seams: dict[str, Any] = {"clock": clock, "rng": world.rng(f"raft {name} {incarnation}")}
+        seams: dict[str, Any] = {"clock": clock, "rng": world.rng(f"raft {machine.name} {incarnation}")}
         if members is None:
             self.replica = PeerReplica.open(config, self.state, **seams)
         else:
@@ -218,6 +221,7 @@ class PeerProcess:
         self.lease_renewer = LeaseRenewer(peer, health=tuple, reverting=lambda: self.agent.reverting())
         self.halts = LocalHalts(machine.folder, peer)
         self.agent = Agent(peer, lease=self.lease_renewer.lease, executor=self.executor, halts=self.halts)
+        self.revert_checker = RevertChecker(peer, unreverted_faults=self.agent.unreverted_faults, halts=self.halts)
         self.leader = Leader(peer)
         self.member_polls = MemberPolls(peer)
         self.membership = MembershipManager(peer, self.member_polls)
@@ -260,11 +264,13 @@ class PeerProcess:
             incarnation=self.incarnation,
             directory=self.identity.directory_id,
             raft_address=self.address,
-            api_address=f"{self.name}:7480",
+            api_address=f"{self.machine.name}:7480",
+            labels={} if self.machine.zone is None else {ZONE_LABEL: self.machine.zone},
             capabilities=list(self.executor.types),
             proxies=list(PROXIES),
             version=self.machine.version,
             observer_only=self.machine.observer,
+            initial_voters=self.machine.cluster.wanted_voters,
         )
 
     async def _main(self) -> None:
@@ -300,7 +306,7 @@ class PeerProcess:
 
     def _settings(self) -> Any:
         """Return the settings for joining. The cluster's founders have no peer to join."""
-        return Settings(self.machine, self.name, () if self.machine.installations == 1 else ("any peer",))
+        return Settings(self.machine, self.name, () if self.machine.is_founder else ("any peer",))
 
     async def _join_and_register(self) -> None:
         try:
@@ -327,13 +333,17 @@ class PeerProcess:
     def _after_turn(self) -> None:
         self.machine.cluster.checks.after_turn(self)
 
-    def stop(self) -> asyncio.Task[None]:
-        """Simulate SIGTERM: revert all faults, hand over the vote and the leadership, and exit."""
+    def stop(self, departure: Departure = Departure.STOP) -> asyncio.Task[None]:
+        """Simulate SIGTERM or a reload: revert all faults, hand over what `wiring.Peer.stop` does, and exit."""
 
         async def leave() -> None:
-            self.member_polls.announce(Departure.STOP)
+            if self.departure is not None:
+                return
+            self.departure = departure
+            self.member_polls.announce(departure)
             await self.agent.stop()
-            await self.autopilot.hand_over_vote()
+            if departure is Departure.STOP:
+                await self.autopilot.hand_over_vote()
             await self.autopilot.hand_over_leadership()
             self.exit_reason = STOPPED
             self._main_task.cancel()
@@ -355,7 +365,7 @@ class PeerProcess:
                 elif not isinstance(error, PeerExitError):
                     self._crashed(error)
         machine = self.machine
-        machine.world.note(self.name, f"main has ended: {self.exit_reason or 'without a reason'}")
+        machine.world.note(machine.name, f"main has ended: {self.exit_reason or 'without a reason'}")
         if self.exit_reason.startswith(REMOVED):
             machine.removed = True
         if self.exit_reason != STOPPED:
@@ -388,7 +398,7 @@ class PeerProcess:
 
     def on_lapsed(self, epoch: int) -> None:
         """Note the expiry of the lease in the trace."""
-        self.machine.world.note(self.name, f"its lease {epoch} has ended")
+        self.machine.world.note(self.machine.name, f"its lease {epoch} has ended")
 
 
 async def _no_warnings() -> Survey:

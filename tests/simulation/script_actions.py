@@ -152,6 +152,7 @@ class Actions:
         peer.run(remove(self._cluster, peer, self.machine(name).name))
 
     def _promote(self, rest: str) -> asyncio.Future[str]:
+        self._cluster.promoted.add(rest.split()[0])
         return self._request(rest.split(), lambda peer: peer.services.promote_node(rest.split()[0]))
 
     # ---- failures

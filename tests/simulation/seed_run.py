@@ -6,14 +6,17 @@ from dataclasses import dataclass, field
 
 from raftchaos.cluster.consensus.config import Timeouts
 from raftchaos.cluster.state_machine.commands import CancelTask, DrainNode, DropSchedule, ResumeTask
+from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.experiments.state.nodes import NodeStatus
 from raftchaos.experiments.state.schedules import Schedule
 from raftchaos.experiments.state.statuses import TaskStatus
 from tests.simulation.cluster import Cluster
+from tests.simulation.machine import Machine
 from tests.simulation.nemesis import Nemesis
 from tests.simulation.peer import PeerProcess
+from tests.simulation.turnover import Turnover
 from tests.simulation.workload import Workload
 from tests.simulation.world import World
 
@@ -23,6 +26,9 @@ RECOVERY_SECONDS = 90.0
 The longest tasks are planned for 18 s, and a task that no node can run is skipped step by step.
 """
 POLL_INTERVAL_SECONDS = 0.2
+WORK_SECONDS = (2.0, 6.0)
+REST_SECONDS = (4.0, 12.0)
+"""The ranges for the periods with and without tasks, while hosts come and go."""
 NEVER_SNAPSHOT = 20_000
 """A snapshot threshold so high that it is never reached."""
 TIMEOUTS = (Timeouts(), Timeouts(election_min=0.6, election_max=1.2, heartbeat=0.15))
@@ -81,11 +87,7 @@ class SeedRun:
     def run(self) -> Report:
         """Run the failure phase, the recovery and the final checks."""
         with self.cluster:
-            self.workload.begin()
-            self.nemesis.begin()
-            self.world.run(self.seconds)
-            self.workload.end()
-            self.nemesis.end()
+            action_counts = self._cause_failures()
             self._unblock_periodically()
             self._wait_for_recovery()
             self._check_agreement()
@@ -95,10 +97,20 @@ class SeedRun:
                 "injections": checks.faults.injections,
                 "answers": checks.history.answers,
                 "accepted": len(checks.history.accepted),
-                **{f"deed {name.strip('_')}": count for name, count in sorted(self.nemesis.action_counts.items())},
+                **{f"deed {name.strip('_')}": count for name, count in sorted(action_counts.items())},
+                **{f"change {reason}": count for reason, count in sorted(checks.members.reasons.items())},
                 **{f"log {kind}": count for kind, count in sorted(checks.state.kinds.items())},
             }
         return Report(self.seed, self.world.digest, self.world.violations, self.world.trace, counts)
+
+    def _cause_failures(self) -> dict[str, int]:
+        """Run the failure phase, repair everything, and return how often each kind of failure was caused."""
+        self.workload.begin()
+        self.nemesis.begin()
+        self.world.run(self.seconds)
+        self.workload.end()
+        self.nemesis.end()
+        return self.nemesis.action_counts
 
     # ---- recovery
 
@@ -106,10 +118,10 @@ class SeedRun:
         """Lift halts, drains and pauses repeatedly, since the users' last requests may still be in flight."""
         leader = self.cluster.leader()
         if self._recovery_obstacle() and leader is not None:
-            leader.run(self._unblock(leader))
+            leader.run(self._unblock(leader, cancels_tasks=self.world.now > self.repaired_at + self.cancel_after))
         self.world.at(1.0, self._unblock_periodically)
 
-    async def _unblock(self, peer: PeerProcess) -> None:
+    async def _unblock(self, peer: PeerProcess, *, cancels_tasks: bool) -> None:
         state = peer.state.state
         try:
             if state.halted:
@@ -121,7 +133,7 @@ class SeedRun:
                 if not _is_due(peer, schedule):  # A due schedule must first fire or record why it did not.
                     await peer.services.execute(DropSchedule(name))
             for name, task in sorted(state.tasks.items()):
-                if self.world.now > self.repaired_at + self.cancel_after and task.final_status is None:
+                if cancels_tasks and task.final_status is None:
                     await peer.services.execute(CancelTask(name, "enough"))
                 elif task.status is TaskStatus.PAUSED:
                     await peer.services.execute(ResumeTask(name))
@@ -144,49 +156,115 @@ class SeedRun:
         if leader is None:
             return "there is no leader"
         state = leader.state.state
-        machines = [machine for machine in self.cluster.machines.values() if not machine.removed]
+        machines = self._expected_members(state)
         for machine in machines:
-            node = state.nodes.get(machine.name)
-            if machine.name in self.cluster.removed and node is None:
-                return f"{machine.name} does not know that it was removed"
-            if machine.main is None or not machine.main.started:
-                return f"{machine.name} does not run"
-            if node is None or node.status is not NodeStatus.ACTIVE or node.incarnation != machine.incarnation:
-                return f"{machine.name} is not active in the registry"
-            if not (machine.main.lease_renewer.has_lease() or machine.main.activity.is_resting):
-                return f"{machine.name} holds no lease"
-            if machine.effects:
-                return f"{sorted(machine.effects)} was not reverted on {machine.name}"
-            if machine.main.state.applied_index != leader.state.applied_index:
-                return f"{machine.name} is behind"
-            if machine.main.replica.node.state.configuration != leader.replica.node.state.configuration:
-                return f"{machine.name} knows other members than the leader"
+            if obstacle := self._machine_obstacle(leader, machine):
+                return obstacle
+        if obstacle := self._membership_obstacle(leader, machines):
+            return obstacle
         if state.schedules:
             return f"schedules are still due: {sorted(state.schedules)}"
         unfinished = self.cluster.checks.history.unfinished(leader)
-        unconfirmed = [fault.run for fault in unconfirmed_faults(state) if not fault.is_node_removed]
+        live_nodes = {machine.node_name for machine in machines}
+        unconfirmed = [
+            fault.run for fault in unconfirmed_faults(state) if fault.node in live_nodes and not fault.is_node_removed
+        ]
         if state.halted or unfinished or state.tasks or unconfirmed:
             not_ended = sorted({*unfinished, *state.tasks})
             return f"halted {sorted(state.halts)}, not ended: {not_ended}, reverts not confirmed: {unconfirmed}"
         return ""
 
+    def _machine_obstacle(self, leader: PeerProcess, machine: Machine) -> str:
+        """Return why a machine is not a healthy member yet, or an empty string if it is."""
+        node = leader.state.state.nodes.get(machine.node_name)
+        if machine.name in self.cluster.removed and node is None:
+            return f"{machine.name} does not know that it was removed"
+        if machine.main is None or not machine.main.started:
+            return f"{machine.name} does not run"
+        if machine.main.services.peer.node is None or node is None or node.status is not NodeStatus.ACTIVE:
+            return f"{machine.name} is not active in the registry"
+        if not (machine.main.lease_renewer.has_lease() or machine.main.activity.is_resting):
+            return f"{machine.name} holds no lease"
+        if machine.effects:
+            return f"{sorted(machine.effects)} was not reverted on {machine.name}"
+        if machine.main.state.applied_index != leader.state.applied_index:
+            return f"{machine.name} is behind"
+        if machine.main.replica.node.state.configuration != leader.replica.node.state.configuration:
+            return f"{machine.name} knows other members than the leader"
+        return ""
+
+    def _expected_members(self, state: ClusterState) -> list[Machine]:
+        """Return the machines that must be members: all that are present, unless they were removed or lack the name."""
+        machines = []
+        for machine in self.cluster.present_machines():
+            node = state.nodes.get(machine.node_name)
+            holder = None if node is None else self.cluster.machine_of(node)
+            is_name_taken = holder not in (None, machine) and holder in self.cluster.present_machines()
+            # A peer that a user has removed is expected until it has learned of that, and has exited.
+            has_lost_name = (
+                machine.directory_id in state.access.revoked_directories and machine.name not in self.cluster.removed
+            )
+            if not (machine.removed or is_name_taken or has_lost_name):
+                machines.append(machine)
+        return machines
+
+    def _membership_obstacle(self, leader: PeerProcess, machines: list[Machine]) -> str:
+        """Return how the members differ from what the autopilot must reach with these machines, or an empty string."""
+        state = leader.state.state
+        configuration = leader.replica.node.state.configuration
+        if configuration.members.keys() != state.nodes.keys():
+            return f"the members are {sorted(configuration.members)}, but the nodes are {sorted(state.nodes)}"
+        live_nodes = {machine.node_name for machine in machines}
+        nodes_with_faults = {fault.node for fault in unconfirmed_faults(state) if not fault.is_node_removed}
+        if dead_observers := configuration.observers.keys() - live_nodes - nodes_with_faults:
+            return f"the failed observers {sorted(dead_observers)} are not removed"
+        wanted = state.autopilot.settings.voters
+        eligible = len([machine for machine in machines if not machine.observer])
+        # An even number of voters tolerates no more failures than the odd number below it.
+        expected = min(wanted, eligible if eligible % 2 else eligible - 1)
+        voters = configuration.voters.keys()
+        if len(voters & live_nodes) < expected or len(voters) > wanted:
+            return f"the voters are {sorted(voters)}, expected {expected} of {sorted(live_nodes)}, and at most {wanted}"
+        return ""
+
     def _check_agreement(self) -> None:
-        """Check that all peers have the same state, and a configuration that matches the machines' roles."""
+        """Check that all members have the same state."""
         if self.world.violations:
             return
-        peers = [peer for peer in self.cluster.peers() if not peer.replica.removed]
-        hashes = {peer.name: peer.state.state_hash() for peer in peers}
+        machines = self._expected_members(self.cluster.checks.state.state)
+        hashes = {machine.name: machine.main.state.state_hash() for machine in machines if machine.main is not None}
         if len(set(hashes.values())) > 1:
             self.world.violated("G8", f"the last states differ: {hashes}")
-        machines = {name: machine for name, machine in self.cluster.machines.items() if not machine.removed}
-        voters = {name for name, machine in machines.items() if not machine.observer}
-        for peer in peers:
-            configuration = peer.replica.node.state.configuration
-            if not voters <= set(configuration.voters) or {*configuration.voters, *configuration.observers} != set(
-                machines
-            ):
-                message = f"{sorted(voters)} of {sorted(machines)} were given a vote, {peer.name} knows {configuration}"
-                self.world.violated("MEMBERS", message)
+
+
+class TurnoverRun(SeedRun):
+    """The run of one seed in which hosts come and go, and in which periods with tasks alternate with rest."""
+
+    def __init__(self, seed: int, seconds: float) -> None:
+        super().__init__(seed, seconds)
+        self._rng = self.world.rng("turnover plan")
+        self.cancel_after = 3.0
+        self.nemesis = Nemesis(self.cluster, every=self._rng.choice((0.8, 2.0, 6.0)), hosts_change=True)
+        self.turnover = Turnover(
+            self.cluster, every=self._rng.choice((1.0, 2.0, 4.0)), remove_after=self._rng.choice((2.0, 5.0))
+        )
+
+    def _cause_failures(self) -> dict[str, int]:
+        self.nemesis.begin()
+        self.turnover.begin()
+        while self.world.now < self.seconds and not self.world.violations:
+            self.workload.begin()
+            self._run_for(self._rng.uniform(*WORK_SECONDS))
+            self.workload.end()
+            if (leader := self.cluster.leader()) is not None:
+                leader.run(self._unblock(leader, cancels_tasks=True))
+            self._run_for(self._rng.uniform(*REST_SECONDS))
+        self.turnover.end()
+        self.nemesis.end()
+        return {**self.nemesis.action_counts, **self.turnover.action_counts}
+
+    def _run_for(self, seconds: float) -> None:
+        self.world.run(min(self.seconds, self.world.now + seconds))
 
 
 def _is_due(peer: PeerProcess, schedule: Schedule) -> bool:

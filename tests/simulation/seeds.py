@@ -4,21 +4,32 @@ from __future__ import annotations
 
 import gc
 import logging
+from collections.abc import Callable
 
-from tests.simulation.seed_run import Report, SeedRun
+from tests.simulation.seed_run import Report, SeedRun, TurnoverRun
 
 GC_THRESHOLD = 50_000
 """The allocations between garbage collections. The default is 700, but a simulation creates few cycles."""
 
 
 def run_seed(seed: int, seconds: float) -> Report:
-    """Run one seed with logging disabled, since the log would only repeat the trace."""
+    """Run one seed with a fixed set of hosts, and with failures for `seconds`."""
+    return _run_quietly(lambda: SeedRun(seed, seconds).run())
+
+
+def run_turnover_seed(seed: int, seconds: float) -> Report:
+    """Run one seed in which hosts also come and go for `seconds`."""
+    return _run_quietly(lambda: TurnoverRun(seed, seconds).run())
+
+
+def _run_quietly(run: Callable[[], Report]) -> Report:
+    """Run a seed with logging disabled, since the log would only repeat the trace."""
     logging.disable(logging.CRITICAL)
     old_threshold = gc.get_threshold()
     gc.freeze()  # Modules and their objects are never collected.
     gc.set_threshold(GC_THRESHOLD)
     try:
-        return SeedRun(seed, seconds).run()
+        return run()
     finally:
         # Finalizers of killed processes must never run, since other processes now own their files.
         gc.freeze()

@@ -1,28 +1,32 @@
 """Simulated clusters violate no invariant under random failures.
 
 `--seeds 1-1000` runs other seeds, and `--simulated-seconds 60` longer ones. A seed gives the same trace in any process,
-and `--seeds 17 -s` prints all of it.
+and `--seeds 17 -s` prints all of it. `-k turnover` selects the seeds in which hosts also come and go.
 """
 
 from __future__ import annotations
 
 import multiprocessing
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from multiprocessing.pool import Pool
 
 import pytest
 
+from raftchaos.cluster.state_machine.autopilot import ChangeReason
 from tests.simulation.seed_run import Report
-from tests.simulation.seeds import run_seed
+from tests.simulation.seeds import run_seed, run_turnover_seed
 
 SEEDS = 20
 BATCH = 10
 QUICK_SEEDS = (1, 2, 3, 10, 13, 14, 20)  # `make test` runs these, which reach code that no other test does.
 SECONDS = 8.0  # The failure phase. With the recovery, a seed lasts about 13 simulated seconds.
 FURTHER_SEEDS = range(SEEDS + 1, 61)
+QUICK_TURNOVER_SEEDS = (2,)
+TURNOVER_SEEDS = range(1, 41)
+TURNOVER_SECONDS = 30.0  # Enough for a resting observer to be declared failed, to be removed, and to return.
 REPEAT_EVERY = 10
-SEEDS_PER_PROCESS = 400  # A finished seed stays in memory, so its process is replaced after this many.
+SEEDS_PER_PROCESS = 100  # A finished seed stays in memory, so its process is replaced after this many.
 TRACE_TAIL_LINES = 120
 
 
@@ -69,16 +73,53 @@ def test_no_invariant_is_violated(first: int) -> None:
 def test_a_further_seed_violates_no_invariant(
     seed: int, worker: Pool, other_worker: Pool, pytestconfig: pytest.Config
 ) -> None:
-    """Every tenth seed runs again in another process, and must give the same trace."""
-    arguments = (seed, pytestconfig.getoption("simulated_seconds") or SECONDS)
+    check_in_workers(run_seed, seed, SECONDS, worker, other_worker, pytestconfig)
 
-    report = worker.apply(run_seed, arguments)
+
+@pytest.mark.parametrize("seed", QUICK_TURNOVER_SEEDS)
+def test_a_seed_with_turnover_violates_no_invariant(seed: int) -> None:
+    assert_no_violation(run_turnover_seed(seed, TURNOVER_SECONDS))
+
+
+@pytest.mark.simulation
+@pytest.mark.timeout(900)
+def test_turnover_causes_every_kind_of_automatic_change() -> None:
+    missing_reasons = set(ChangeReason) - {ChangeReason.REQUESTED}
+    for seed in TURNOVER_SEEDS:
+        counts = run_turnover_seed(seed, TURNOVER_SECONDS).counts
+        missing_reasons -= {reason for reason in ChangeReason if f"change {reason}" in counts}
+        if not missing_reasons:
+            break
+    assert not missing_reasons
+
+
+@pytest.mark.simulation
+@pytest.mark.timeout(900)
+@pytest.mark.seeds(TURNOVER_SEEDS)
+def test_a_further_seed_with_turnover_violates_no_invariant(
+    seed: int, worker: Pool, other_worker: Pool, pytestconfig: pytest.Config
+) -> None:
+    check_in_workers(run_turnover_seed, seed, TURNOVER_SECONDS, worker, other_worker, pytestconfig)
+
+
+def check_in_workers(
+    run: Callable[[int, float], Report],
+    seed: int,
+    seconds: float,
+    worker: Pool,
+    other_worker: Pool,
+    pytestconfig: pytest.Config,
+) -> None:
+    """Run a seed in a worker. Every tenth seed runs again in the other one, and must give the same trace."""
+    arguments = (seed, pytestconfig.getoption("simulated_seconds") or seconds)
+
+    report = worker.apply(run, arguments)
 
     if pytestconfig.getoption("capture") == "no":
         print(*report.trace, sep="\n")
     assert_no_violation(report)
     if seed % REPEAT_EVERY == 1:
-        assert other_worker.apply(run_seed, arguments).digest == report.digest
+        assert other_worker.apply(run, arguments).digest == report.digest
 
 
 @pytest.mark.simulation

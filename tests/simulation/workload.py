@@ -299,8 +299,13 @@ class Workload:
         def on_response(answer: Any) -> None:
             self._world.note("user", f"halt {halt}: told {','.join(answer.notified_peers)}, logged {answer.committed}")
 
+        async def halt_and_confirm(target: PeerProcess) -> Any:
+            answer = await target.services.halt("a user", halt)
+            target.run(self._cluster.checks.halts.check_confirmation(target))
+            return answer
+
         self._cluster.checks.halts.expect_prompt_revert(peer)
-        self._request(peer, f"halt {halt}", lambda target: target.services.halt("a user", halt), on_response)
+        self._request(peer, f"halt {halt}", halt_and_confirm, on_response)
 
     def _resume(self, peer: PeerProcess) -> None:
         def on_response(lifted: Any) -> None:
@@ -353,6 +358,7 @@ def promote(cluster: Cluster, peer: PeerProcess, name: str) -> Coroutine[Any, An
     """Ask a peer to promote an observer, and note the outcome in the trace."""
     machine = cluster.machines[name]
     installations = machine.installations
+    cluster.promoted.add(name)
 
     async def call() -> None:
         try:

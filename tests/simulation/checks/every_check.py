@@ -8,7 +8,9 @@ from raftchaos.cluster.replicated_log import CommittedEntry
 from tests.simulation.checks.fault_check import FaultCheck
 from tests.simulation.checks.halt_check import HaltCheck
 from tests.simulation.checks.history_check import HistoryCheck
+from tests.simulation.checks.listing_check import ListingCheck
 from tests.simulation.checks.log_check import LogCheck
+from tests.simulation.checks.member_check import MemberCheck
 from tests.simulation.checks.state_check import StateCheck
 from tests.simulation.checks.verdict_check import VerdictCheck
 
@@ -27,12 +29,15 @@ class Checks:
         self.state = StateCheck(cluster)
         self.faults = FaultCheck(cluster)
         self.halts = HaltCheck(cluster)
+        self.members = MemberCheck(cluster)
+        self.listing = ListingCheck(cluster)
         self.history = HistoryCheck(cluster)
         self.verdicts = VerdictCheck(cluster)
 
     def peer_started(self, peer: PeerProcess) -> None:
         """Handle a peer that has read its files."""
         self.log.peer_started(peer)
+        self.listing.observe()
 
     def peer_ended(self, peer: PeerProcess) -> None:
         """Handle a peer whose main process has ended."""
@@ -40,20 +45,28 @@ class Checks:
     def after_turn(self, peer: PeerProcess) -> None:
         """Handle a completed iteration of a peer's event loop."""
         self.log.after_turn(peer)
+        self.members.after_turn(peer)
 
     def applied(self, peer: PeerProcess, entry: CommittedEntry, result: dict[str, Any]) -> None:
         """Handle a command that a peer has applied."""
+        is_first_to_apply = entry.index > self.state.newest
+        state_before = self.state.state
         self.state.applied(peer, entry, result)
+        if is_first_to_apply:
+            self.members.applied(peer, entry, state_before)
+            self.listing.check_now()
         self.halts.applied(peer, entry)
 
     def injected(self, machine: Machine, effect: Effect) -> None:
         """Handle an injected fault."""
         self.faults.injected(machine, effect)
         self.halts.injected(machine, effect)
+        self.listing.injected(machine, effect)
         self.check_now()
 
     def reverted(self, machine: Machine, key: str) -> None:
         """Handle a reverted fault."""
+        self.listing.observe()
         self.check_now()
 
     def check_now(self) -> None:

@@ -105,7 +105,7 @@ class FaultCheck:
             if len(active) <= task.max_nodes:
                 continue
             started = {run.node for run in state.runs.values() if run.id.task == name and run.status in STARTED}
-            if started & {machine.name for machine in active}:
+            if started & {machine.node_name for machine in active}:
                 names = sorted(machine.name for machine in active)
                 self._world.violated("G7", f"faults are on {names}, the task {name} allows {task.max_nodes} nodes")
 
@@ -116,7 +116,7 @@ class FaultCheck:
                 nodes.setdefault(RunId.parse(effect.run).task, set()).add(machine.name)
         for peer in self._cluster.peers():
             for run in self._active_runs(peer):
-                nodes.setdefault(run.task, set()).add(peer.name)
+                nodes.setdefault(run.task, set()).add(peer.machine.name)
         modes = self._cluster.checks.state.modes
         for task, names in nodes.items():
             if len(names) > 1 and modes.get(task) is CoordinationMode.SEQUENTIAL:

@@ -1,6 +1,6 @@
 """Check G6: a halt acts at once on a peer that knows of it, and on all peers once it is committed.
 
-No fault may start until the halt is lifted.
+No fault may start until the halt is lifted, and none may remain once the nodes are said to have confirmed it.
 """
 
 from __future__ import annotations
@@ -70,6 +70,18 @@ class HaltCheck:
     def expect_prompt_revert(self, peer: PeerProcess) -> None:
         """Schedule a check that this peer, which was just asked to halt, begins to revert."""
         self._world.at(MAX_REACTION_SECONDS, self._check_reverting, peer, peer.loop.thawed_at)
+
+    async def check_confirmation(self, peer: PeerProcess) -> None:
+        """Let a halted peer ask the nodes, and check that no earlier fault remains if `halt` would exit with 0."""
+        machines = self._cluster.machines.values()
+        earlier_faults = [(machine, effect) for machine in machines for effect in machine.active()]
+        confirmation = await peer.revert_checker.confirm(None, limits.REVERT_CONFIRMATION_TIMEOUT)
+        if not confirmation.settled:
+            return
+        self._world.note(peer.name, f"the halt is settled, without {list(confirmation.exempt_nodes)}")
+        for machine, effect in earlier_faults:
+            if effect in machine.active():
+                self._world.violated("G6", f"{peer.name} calls a halt settled, but {effect.key} is on {machine.name}")
 
     def _check_reverting(self, peer: PeerProcess, thawed_at: float) -> None:
         if peer.dead or peer.loop.frozen or peer.loop.thawed_at != thawed_at or not peer.halts.halted:

@@ -63,7 +63,8 @@ class LogCheck:
 
     def peer_started(self, peer: PeerProcess) -> None:
         """Check that the peer has everything that its previous process had synced."""
-        old = self._journals.get(peer.name)
+        host = peer.machine.name
+        old = self._journals.get(host)
         new = peer.replica.node.state.journal
         if old is not None and old.entries:
             index = min(old.stable_index, self.newest)
@@ -73,28 +74,29 @@ class LogCheck:
                 self._world.violated("LOG", f"{peer.name} has forgotten term {old.term}, it has {new.term}")
             if new.term == old.term and old.voted_for is not None and new.voted_for != old.voted_for:
                 self._world.violated("LOG", f"{peer.name} has forgotten its vote in term {old.term}")
-        self._journals[peer.name] = new
-        self._restored.discard(peer.name)
-        self._checked_status.pop(peer.name, None)
-        self._checked_commit_index[peer.name] = new.commit_index
+        self._journals[host] = new
+        self._restored.discard(host)
+        self._checked_status.pop(host, None)
+        self._checked_commit_index[host] = new.commit_index
 
     def after_turn(self, peer: PeerProcess) -> None:
         """Check what the peer has done in its last turn of the event loop."""
         state = peer.replica.node.state
+        host = peer.machine.name
         vote = state.term, state.journal.voted_for
         status = state.role, vote, state.library.commit_index, state.is_voter
-        if status == self._checked_status.get(peer.name):
+        if status == self._checked_status.get(host):
             return
-        self._checked_status[peer.name] = status
+        self._checked_status[host] = status
         if state.role is not Role.FOLLOWER and not state.is_voter:
             self._world.violated("LOG", f"{peer.name} campaigns or leads in term {state.term} without a vote")
-        if self._votes.get(peer.name) != vote:
-            self._votes[peer.name] = vote
+        if self._votes.get(host) != vote:
+            self._votes[host] = vote
             self._check_vote(state)
-        if state.is_leader and self._leaders.get(state.term) != peer.name:
-            self._check_new_leader(state)
-        if state.library.commit_index > self._checked_commit_index[peer.name]:
-            self._check_commits(state)
+        if state.is_leader and self._leaders.get(state.term) != host:
+            self._check_new_leader(host, state)
+        if state.library.commit_index > self._checked_commit_index[host]:
+            self._check_commits(host, state)
 
     def _check_vote(self, state: RaftState) -> None:
         """Check that an observer votes only for a candidate that knows of its promotion."""
@@ -108,18 +110,18 @@ class LogCheck:
             ):
                 self._world.violated("LOG", f"{state.name} observes, and {peer.name} asked for its vote")
 
-    def _check_new_leader(self, state: RaftState) -> None:
-        self._world.note(state.name, f"leads in term {state.term}")
-        first_leader = self._leaders.setdefault(state.term, state.name)
-        if first_leader != state.name:
-            self._world.violated("LOG", f"term {state.term} has two leaders: {first_leader} and {state.name}")
+    def _check_new_leader(self, host: str, state: RaftState) -> None:
+        self._world.note(host, f"leads in term {state.term}")
+        first_leader = self._leaders.setdefault(state.term, host)
+        if first_leader != host:
+            self._world.violated("LOG", f"term {state.term} has two leaders: {first_leader} and {host}")
         earlier = (index for term, index in self._newest_committed_in_term.items() if term < state.term)
         index = max(earlier, default=0)
         if index >= state.journal.first_index and _fingerprint(state.journal, index) != self.committed[index]:
             self._world.violated("LOG", f"{state.name} leads in term {state.term} without the committed entry {index}")
 
-    def _check_commits(self, state: RaftState) -> None:
-        first_index = max(self._checked_commit_index[state.name] + 1, state.journal.first_index)
+    def _check_commits(self, host: str, state: RaftState) -> None:
+        first_index = max(self._checked_commit_index[host] + 1, state.journal.first_index)
         for index in range(first_index, state.library.commit_index + 1):
             fingerprint = _fingerprint(state.journal, index)
             if self.committed.setdefault(index, fingerprint) != fingerprint:
@@ -130,7 +132,7 @@ class LogCheck:
                 self.newest = index
                 self._newest_committed_in_term[state.term] = index
                 self._check_on_majority(state, index)
-        self._checked_commit_index[state.name] = state.library.commit_index
+        self._checked_commit_index[host] = state.library.commit_index
 
     def _check_on_majority(self, state: RaftState, index: int) -> None:
         """Check the newest configuration, or the one before if the change was appended right after this commit."""
@@ -146,8 +148,18 @@ class LogCheck:
         self._world.violated("LOG", f"{state.name} has committed entry {index}, which only {holders} of {voters} hold")
 
     def _has_on_disk(self, name: str, index: int, term: int) -> bool:
-        journal = self._journals.get(name)
-        return journal is not None and index <= journal.stable_index and journal.contains(index, term)
+        machines = self._cluster.machines
+        journals = [journal for host, journal in self._journals.items() if machines[host].node_name == name]
+        return any(index <= journal.stable_index and journal.contains(index, term) for journal in journals)
+
+    def possible_voters(self) -> list[set[str]]:
+        """Return the voters of the newest committed configuration, and of each one that a later leader may commit."""
+        configurations = [
+            configuration for journal in self._journals.values() for configuration in journal.configurations
+        ]
+        committed = [journal.configuration_at(journal.commit_index) for journal in self._journals.values()]
+        newest_index = max((configuration.index for configuration in committed), default=0)
+        return [set(configuration.voters) for configuration in configurations if configuration.index >= newest_index]
 
 
 def _fingerprint(journal: MemoryJournal, index: int) -> tuple[int, int] | None:
