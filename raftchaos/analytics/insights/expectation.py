@@ -109,6 +109,14 @@ def is_filling(expectation: Expectation, now: float) -> bool:
     return has_come_far and newest - min(latest_values) > _STILL_FILLING_HEADROOM * headroom
 
 
+def is_about_to_be_full(expectation: Expectation, now: float) -> bool:
+    """Return whether a disk without a warning will be full within five minutes if it goes on as in the last one."""
+    values = _values_since(expectation.readings, now - _MINUTE)
+    if expectation.insight.resource != "disk" or expectation.insight.is_alerting or not values:
+        return False
+    return values[-1] + _LEVEL_MINUTES * (values[-1] - values[0]) > FULL_PERCENT
+
+
 def seconds_valid(insight: Insight, now: float) -> float | None:
     """Return for how long an insight holds if its forecast comes true, or None if time alone does not change it."""
     if insight.is_sudden or (insight.status is InsightStatus.APPROACHING and insight.is_imminent):
@@ -126,10 +134,15 @@ def carried_forward(expectation: Expectation, now: float) -> Insight:
     means = _minute_means(expectation.readings, now)
     current = median(means) if means else insight.current
     expected = _expected_at(expectation.forecast, now)
-    offset = 0.0 if expected.low <= current <= expected.high else current - expected.value
+    # A load returns to its forecast, but a disk or the memory goes on from where it is.
+    is_noise = insight.resource == "cpu" and expected.low <= current <= expected.high
+    offset = 0.0 if is_noise else current - expected.value
     due = _expected_at(expectation.forecast, insight.due_at + elapsed)
     lowest, highest = value_bounds(insight.metric)
-    predicted, low, high = (min(highest, max(lowest, value + offset)) for value in (due.value, due.low, due.high))
+    change = due.value + offset - insight.predicted
+    predicted, low, high = (
+        min(highest, max(lowest, value + change)) for value in (insight.predicted, insight.low, insight.high)
+    )
     lookahead_seconds = insight.lookahead_seconds
     if lookahead_seconds > insight.horizon_seconds:  # The end of a long-range forecast does not move.
         lookahead_seconds = max(insight.horizon_seconds, lookahead_seconds - elapsed)

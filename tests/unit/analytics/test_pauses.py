@@ -100,6 +100,13 @@ def test_a_filling_disk_is_announced_as_soon_as_without_pauses(tmp_path: Path, s
 
 
 @pytest.mark.simulation
+def test_a_disk_that_fills_within_two_minutes_is_announced_before_it_is_full(tmp_path: Path) -> None:
+    host = SimulatedHost(tmp_path, {"disk": filling(20 * MINUTE, 2 * MINUTE)})
+    host.run(22 * MINUTE, until=lambda: is_warning(host))
+    assert is_warning(host)
+
+
+@pytest.mark.simulation
 def test_a_lasting_breach_needs_no_analyst_until_it_ends(tmp_path: Path) -> None:
     host = SimulatedHost(tmp_path, {"disk": lambda elapsed: 96 if elapsed < 30 * MINUTE else 94})
     host.run(29 * MINUTE)
