@@ -1459,7 +1459,7 @@ MUTANTS = (
     Mutant(
         "a paused analyst runs again for a disk that fills",
         "analytics.analyst.supervisor:AnalystProcess._check_reading",
-        "needs_assessment",
+        "is_over _is_assessment_pending",
         "unit/analytics/test_pauses.py",
         "is_over",
     ),

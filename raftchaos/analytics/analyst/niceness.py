@@ -1,7 +1,7 @@
 """Sets the CPU priority of the *analyst*, the child process that records and analyzes metrics.
 
 The priority is low during background work. It is normal while a query is pending, because users need the answers most
-when the host is busy.
+when the host is busy, and while a new process starts because of readings that may need a warning.
 
 The analyst runs in its own session, for which Linux creates a scheduling group called an *autogroup* (see sched(7)).
 The niceness of the autogroup determines the analyst's share of the CPU, so this module sets it in addition to the

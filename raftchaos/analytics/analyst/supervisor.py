@@ -7,6 +7,7 @@ in the backlog, and are checked against the expectations that the last process h
 from __future__ import annotations
 
 import asyncio
+import functools
 import logging
 import math
 import os
@@ -119,6 +120,7 @@ class AnalystProcess(ChildProcess):
         self._file_systems: dict[str, float | None] | None = None  # These are from the latest reading.
         self._is_connected = False
         self._needed_until = -math.inf
+        self._is_assessment_pending = False
         self._pause_request_id: int | None = None
         self._pause: Pause | None = None  # It is kept until the next process takes over its state.
         self._paused_at = clock.boot()
@@ -256,9 +258,9 @@ class AnalystProcess(ChildProcess):
             self._update_priority()
 
     def _update_priority(self) -> None:
-        """Give the analyst low priority, except while a query is pending."""
+        """Give the analyst low priority, except while a query or a possible warning waits for it."""
         if self.pid is not None:
-            set_priority(self.pid, low=not self._pending_queries)
+            set_priority(self.pid, low=not (self._pending_queries or self._is_assessment_pending))
 
     # ---- Readings and pauses
 
@@ -266,21 +268,21 @@ class AnalystProcess(ChildProcess):
         """Read the host's usage and save the backlog, both in threads, since a file system may not answer."""
         await self._started.wait()
         host_sampler = HostSampler(self._data_dir)
-        file_system_sampler = await asyncio.to_thread(FileSystemSampler, self._data_dir)
+        file_system_sampler = functools.cache(lambda: FileSystemSampler(self._data_dir))
 
         def read() -> HostReading:
-            return HostReading(self._clock.wall(), host_sampler.read(), file_system_sampler.read())
+            return HostReading(self._clock.wall(), host_sampler.read(), file_system_sampler().read())
 
         saved_at = self._clock.boot()
         while True:
             await asyncio.sleep(HOST_READING_INTERVAL_SECONDS)
             try:
                 self.observe(await asyncio.to_thread(read))
-            except OSError as error:
+                if self._clock.boot() - saved_at >= _BACKLOG_SAVE_INTERVAL_SECONDS:
+                    saved_at = self._clock.boot()
+                    await asyncio.to_thread(save_backlog, self._data_dir, tuple(self._backlog.observations))
+            except (OSError, RuntimeError) as error:  # A host that has run out of processes starts no thread.
                 log.warning("cannot read the host's resource usage: %s", error)
-            if self._clock.boot() - saved_at >= _BACKLOG_SAVE_INTERVAL_SECONDS:
-                saved_at = self._clock.boot()
-                await asyncio.to_thread(save_backlog, self._data_dir, tuple(self._backlog.observations))
 
     def _send_observations(self) -> None:
         # After its reply to a request to pause, the analyst must get nothing that the backlog would repeat.
@@ -312,8 +314,10 @@ class AnalystProcess(ChildProcess):
             expectations.append(expectation if value is None else expectation.with_reading(Reading(reading.at, value)))
         self._pause = replace(self._pause, expectations=tuple(expectations))
         self._reported_at = self._clock.boot()
+        # At low priority, a new process would need ten times as long for its imports on a busy host.
+        self._is_assessment_pending = any(needs_assessment(expectation, reading.at) for expectation in expectations)
         is_over = self._clock.boot() - self._paused_at >= self._pause.seconds
-        if is_over or any(needs_assessment(expectation, reading.at) for expectation in expectations):
+        if is_over or self._is_assessment_pending:
             self._should_run.set()
             return
         self._report = replace(
@@ -379,7 +383,7 @@ class AnalystProcess(ChildProcess):
         return frame_receiver(TO_MAIN, self._on_message, limits.MAX_ANALYST_MESSAGE_BYTES)
 
     def _on_tick(self) -> None:
-        if self._pending_queries:
+        if self._pending_queries or self._is_assessment_pending:
             # A newly started analyst lowers its own priority, so restore normal priority.
             self._update_priority()
         if self._progress is None:
@@ -395,6 +399,9 @@ class AnalystProcess(ChildProcess):
             self._progress = None
             self._is_restoring = message.is_restoring
             self._backlog.discard_saved(message.saved_observations)
+            if self._is_assessment_pending and self._is_connected:
+                self._is_assessment_pending = False
+                self._update_priority()
             if message.can_pause and self._is_connected:
                 self._request_pause_if_unused()
             return

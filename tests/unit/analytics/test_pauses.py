@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 import json
 import math
+import os
 import random
+import threading
 from pathlib import Path
 
 import psutil
@@ -222,6 +224,45 @@ async def test_a_real_analyst_exits_for_a_pause_and_a_query_brings_another(
             await until(lambda: analyst.pid is None, 100)
             assert not psutil.pid_exists(pid)
         assert (analyst.restarts, analyst.is_down) == (0, False)
+    finally:
+        running.cancel()
+        await asyncio.gather(running, return_exceptions=True)
+
+
+def test_an_analyst_that_starts_because_of_a_filling_disk_has_normal_priority_until_it_reports(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    host = SimulatedHost(tmp_path, {})
+    host.run(7 * MINUTE)
+    assert not host.supervisor.is_running
+    is_low: list[bool] = []
+    host.supervisor.pid = os.getpid()
+    monkeypatch.setattr("raftchaos.analytics.analyst.supervisor.set_priority", lambda _, low: is_low.append(low))
+    while not host.supervisor.is_running:
+        host.clock.now += 10
+        host.supervisor.observe(HostReading(host.clock.now, {}, {"/var": 98.0}))
+    host.supervisor._on_tick()
+    assert is_low == [False]
+    host.work()
+    assert is_low == [False, True]
+
+
+async def test_readings_go_on_after_the_host_could_not_start_a_thread(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    def refuse(_: threading.Thread) -> None:
+        raise RuntimeError("can't start new thread")
+
+    monkeypatch.setattr("raftchaos.analytics.analyst.supervisor.HOST_READING_INTERVAL_SECONDS", 0.01)
+    analyst = AnalystProcess(tmp_path, "node-1", SystemClock())
+    analyst.start()
+    running = asyncio.create_task(analyst.run())
+    try:
+        with monkeypatch.context() as patch:
+            patch.setattr(threading.Thread, "start", refuse)
+            await until(lambda: "can't start new thread" in caplog.text)
+        await until(lambda: analyst.disk_percents)
+        assert not running.done()
     finally:
         running.cancel()
         await asyncio.gather(running, return_exceptions=True)
