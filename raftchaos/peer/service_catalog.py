@@ -220,7 +220,10 @@ class ServiceCatalog:
             for (requester, request_id), pending in list(self._requests.items()):
                 if not self._ask_for_new_readings(pending):
                     del self._requests[requester, request_id]
-                    self._peer.bus.send(requester, await self._answer(pending.request))
+                    try:
+                        self._peer.bus.send(requester, await self._answer(pending.request))
+                    except ValueError as error:  # Another node's invalid address must not stop each leader in turn.
+                        log.warning("cannot look up %r for %s: %s", pending.request.name, requester, error)
 
     def _update_watches(self) -> None:
         """Watch exactly the live nodes of the environments that have had a request lately."""

@@ -189,3 +189,12 @@ async def test_a_dependency_that_does_not_fit_into_a_message_is_refused(
     monkeypatch.setattr(service_catalog, "_MAX_RESPONSE_BYTES", 100)
     with pytest.raises(NotFound, match="too many instances"):
         await hosts.store_nodes()
+
+
+async def test_an_invalid_address_fails_the_lookup_and_does_not_stop_the_leader(hosts: Hosts) -> None:
+    hosts.services["e"].append(replace(STORE, listeners=(ServiceListener(TcpAddress("nowhere", 6379)),)))
+    with pytest.raises(NotFound):
+        await hosts.store_nodes()
+    hosts.services["e"].pop()
+    await asyncio.sleep(2)
+    assert await hosts.store_nodes() == "d"
