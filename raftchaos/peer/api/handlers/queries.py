@@ -159,7 +159,12 @@ async def prometheus_targets(context: Context, request: web.Request) -> web.Stre
         # Prometheus keeps its previous targets after an error, whereas an empty list would delete them.
         raise NoQuorum("this peer has not received the list of nodes yet", hint="ask another peer, or try again")
     groups = [TargetGroup((registry[name].api_address,), {"__meta_raftchaos_node": name}) for name in sorted(registry)]
-    return json_response(groups)
+    response = json_response(groups)
+    if staleness_reason(context.services.status()) is not None:
+        # An old list is better than none while there is no quorum. But Prometheus would keep this connection for good,
+        # even to a peer that has been removed, instead of resolving the name of the peers again.
+        response.force_close()
+    return response
 
 
 async def healthz(context: Context, request: web.Request) -> web.StreamResponse:

@@ -175,3 +175,13 @@ async def test_a_peer_without_the_list_of_nodes_does_not_empty_the_targets(serve
     served.peers[0].machine = ReplicatedState()
     async with http_session() as session, session.get(f"http://{served.addresses[0]}{TARGETS}") as response:
         assert response.status == 503
+
+
+@pytest.mark.parametrize(("has_quorum", "connection"), [(True, None), (False, "close")])
+async def test_a_peer_that_may_be_out_of_date_makes_prometheus_connect_again(
+    served: ServedPeers, has_quorum: bool, connection: str | None
+) -> None:
+    served.peers[0].quorum = has_quorum
+    async with http_session() as session, session.get(f"http://{served.addresses[0]}{TARGETS}") as response:
+        assert len(await response.json()) == len(served.peers[0].state.nodes)
+        assert response.headers.get("Connection") == connection
