@@ -1,14 +1,15 @@
-"""Turns the signals that end a command into a cancellation, so that the command can clean up."""
+"""Turns the signals that end a command into a cancellation or an exception, so that the command can clean up."""
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import errno
 import os
 import signal
 import termios
 import threading
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Iterator
 from typing import Final, TypeVar
 
 T = TypeVar("T")
@@ -58,6 +59,26 @@ async def cancel_on_signal(work: Awaitable[T]) -> T:
         raise SystemExit(SIGNAL_EXIT_BASE + received_signals[0]) from None
     finally:
         current_asyncio_task = None  # The command is ending, so later signals have nothing to cancel.
+
+
+@contextlib.contextmanager
+def exit_on_signal() -> Iterator[None]:
+    """Raise `SystemExit` in blocking code on the first SIGTERM or SIGHUP, so that its `finally` clauses run."""
+    handled = [number for number in (signal.SIGTERM, signal.SIGHUP) if signal.getsignal(number) is signal.SIG_DFL]
+
+    def on_signal(signal_number: int, _frame: object) -> None:
+        for number in handled:
+            signal.signal(number, signal.SIG_IGN)
+        _discard_output_to_closed_terminal()
+        raise SystemExit(SIGNAL_EXIT_BASE + signal_number)
+
+    for number in handled:
+        signal.signal(number, on_signal)
+    try:
+        yield
+    finally:
+        for number in handled:
+            signal.signal(number, signal.SIG_DFL)
 
 
 def _discard_output_to_closed_terminal() -> None:

@@ -8,6 +8,7 @@ from typing import IO, TYPE_CHECKING, Any
 
 import click
 
+from cli.signals import exit_on_signal
 from raftchaos.cli.options import CommandGroup, output_option
 from raftchaos.cli.views.output import escape, show
 from raftchaos.common.errors import Unreachable, UsageError
@@ -56,7 +57,8 @@ def create(output: str, **options: Any) -> None:
     """
     from raftchaos.peer.system_service.enrolling import enroll
 
-    status = enroll(_given(options), token=None)
+    with exit_on_signal():
+        status = enroll(_given(options), token=None)
     show(
         output,
         status,
@@ -97,7 +99,8 @@ def join(addresses: tuple[str, ...], token_file: IO[str] | None, output: str, **
             f"found no join token in {JOIN_TOKEN_VARIABLE if token_file is None else token_file.name}",
             hint="run `raftchaos token create --join` on a host of the cluster; it prints the command to run here",
         )
-    status = enroll(_given({"join": split_addresses(addresses), **options}), parse_join_token(token_text))
+    with exit_on_signal():
+        status = enroll(_given({"join": split_addresses(addresses), **options}), parse_join_token(token_text))
     summary = f"{status.name} is a member of the cluster {status.cluster}, and is reached at {status.api_address}"
     show(output, status, escape(summary))
 

@@ -80,7 +80,7 @@ def _prepare_data_directory(name: str, *, joins: bool) -> None:
     if identity.was_admitted or identity.has_raft_files:
         raise Conflict(
             f"this host has already joined the cluster {identity.cluster}, as {identity.name}",
-            hint="`systemctl start raftchaos` starts its peer, and `raftchaos cluster leave` frees the host",
+            hint="`systemctl enable --now raftchaos` starts its peer, and `raftchaos cluster leave` frees the host",
         )
     unit.stop()
     revert_faults()

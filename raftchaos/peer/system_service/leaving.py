@@ -14,18 +14,28 @@ from typing import Final
 
 from msgspec import Struct
 
-from raftchaos.common.errors import HostEnvironmentError, NotFound, RaftchaosError, Refused, RevertFailed, Unreachable
+from raftchaos.common.errors import (
+    HostEnvironmentError,
+    NoQuorum,
+    NotFound,
+    OutcomeUnknown,
+    RaftchaosError,
+    Refused,
+    RevertFailed,
+    Unreachable,
+)
 from raftchaos.common.identity.local_data_dirs import SERVICE_DATA_DIR
 from raftchaos.common.system.files import is_locked
 from raftchaos.experiments.results.unconfirmed import left_behind
 from raftchaos.faults.journal.offline_revert import revert_all
 from raftchaos.peer.agent.data_directory import read_identity
-from raftchaos.peer.config import load_settings, peer_settings
+from raftchaos.peer.config import PeerSettings, load_settings, peer_settings
 from raftchaos.peer.system_service import unit
 from raftchaos.proxy.control.inherited import shut_down_inherited
 
 _READY_TIMEOUT_SECONDS: Final = 45.0
 """How long a restarted peer may take to find a majority, before the host gives up on telling the cluster."""
+_FORCE_HINT: Final = "To leave anyway, run `raftchaos cluster leave --force`"
 
 
 class Membership(StrEnum):
@@ -62,7 +72,8 @@ def leave(*, force: bool) -> Departure:
     Raises:
         RevertFailed: A fault may still be active. The data is kept, and the service stays enabled.
         Refused: The cluster refuses the removal, above all if it would lose its majority. The peer keeps running.
-        HostEnvironmentError: The service cannot be controlled, or the undo journal cannot be read.
+        HostEnvironmentError: The service cannot be controlled, the undo journal cannot be read, or the cluster could
+            not be asked although it may work, as with an invalid configuration file.
     """
     unit.check_root()
     has_unit = unit.is_installed()
@@ -77,11 +88,16 @@ def leave(*, force: bool) -> Departure:
             node = identity.name
             membership = _remove_node(node, has_unit=has_unit)
     except RaftchaosError as error:
-        if isinstance(error, Refused) and not force:  # The cluster works, and may depend on this voter.
+        if isinstance(error, Refused) and not force:
             raise Refused(
                 f"the cluster refuses to remove {node}, which keeps running but is drained: {error.message}",
-                hint="start the voters that are down, or promote an observer, and repeat the command. To leave anyway, "
-                "run `raftchaos cluster leave --force`",
+                hint=f"start the voters that are down, or promote an observer, and repeat the command. {_FORCE_HINT}",
+            ) from error
+        # Only a peer that does not run, or finds no majority, is known to be of no use to its cluster.
+        if has_unit and not force and not isinstance(error, Unreachable | unit.PeerExited):
+            raise HostEnvironmentError(
+                f"this host stays in its cluster, which may depend on its vote: {error.message}",
+                hint=f"correct that, and repeat the command. {_FORCE_HINT}",
             ) from error
         membership = Membership.UNCONFIRMED
         problem = error.message
@@ -102,9 +118,10 @@ def _remove_node(name: str, *, has_unit: bool) -> Membership:
     """Remove the node through its own peer. Raises the error that has prevented this."""
     if not has_unit:
         raise HostEnvironmentError(f"found no running systemd with the unit {unit.UNIT}, which would start the peer")
-    listen = load_settings(unit.CONFIG_FILE, {"data-dir": SERVICE_DATA_DIR}).listen
+    listen = _service_settings().listen
     membership = None
-    with contextlib.suppress(Unreachable):  # The peer is not running.
+    # The peer may not be running, and a majority may be missing only during an election.
+    with contextlib.suppress(Unreachable, NoQuorum, OutcomeUnknown):
         membership = asyncio.run(_drain_and_remove(listen, name, may_restart=True))
     if membership is None:
         # A restart ends the node's runs and confirms their reverts, and the stop before it hands over the vote.
@@ -112,6 +129,10 @@ def _remove_node(name: str, *, has_unit: bool) -> Membership:
         membership = asyncio.run(_drain_and_remove(listen, name, may_restart=False))
     assert membership is not None
     return membership
+
+
+def _service_settings() -> PeerSettings:
+    return load_settings(unit.CONFIG_FILE if unit.CONFIG_FILE.exists() else None, {"data-dir": SERVICE_DATA_DIR})
 
 
 async def _drain_and_remove(listen: str, name: str, *, may_restart: bool) -> Membership | None:
@@ -149,6 +170,7 @@ def delete_data() -> None:
 
     Raises:
         HostEnvironmentError: A peer is using the directory, or a file cannot be deleted.
+        UsageError: The configuration file, which says where the secrets are, is invalid.
     """
     if not SERVICE_DATA_DIR.exists():
         return
@@ -156,9 +178,11 @@ def delete_data() -> None:
         raise HostEnvironmentError(
             f"a peer that systemd has not started is using {SERVICE_DATA_DIR}", hint="stop it, and repeat the command"
         )
-    secret_dir = peer_settings({"data-dir": SERVICE_DATA_DIR}).secret_dir
+    secret_dirs = (peer_settings({"data-dir": SERVICE_DATA_DIR}).secret_dir, _service_settings().secret_dir)
     try:
-        for entry in set(SERVICE_DATA_DIR.iterdir()) - {secret_dir}:
+        for entry in SERVICE_DATA_DIR.iterdir():
+            if any(secret_dir.is_relative_to(entry) for secret_dir in secret_dirs):
+                continue
             if entry.is_dir() and not entry.is_symlink():
                 shutil.rmtree(entry)
             else:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import signal
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -11,6 +12,7 @@ from typing import Final
 
 import pytest
 
+from cli.signals import SIGNAL_EXIT_BASE
 from raftchaos.common.identity.tokens import new_join_token, parse_join_token
 from tests.support.host.packaged_hosts import (
     NEXT_VERSION,
@@ -95,6 +97,12 @@ def test_a_failed_join_says_why_and_can_be_repeated(hosts: list[SystemdHost]) ->
         assert service_state(b) == ["disabled", "inactive"]
         assert b.run("ls /etc/raftchaos") == ""
 
+    # The connection of the user's terminal breaks while the peer is still trying to join.
+    hang_up = "until systemctl is-active raftchaos; do sleep 0.1; done; kill -HUP $!; wait $!"
+    b.run(f"{command.replace(':7480', ':7400')} & {hang_up}", exit_code=SIGNAL_EXIT_BASE + signal.SIGHUP)
+    assert service_state(b) == ["disabled", "inactive"]
+    assert b.run("ls /etc/raftchaos; find /run -maxdepth 1 -name raftchaos-join.env") == ""
+
     assert "reached at 10.78.0.2:7480" in b.run(f"{command} --label zone=eu-1")
     assert service_state(b) == ["enabled", "active"]
     assert "eu-1" in a.run("raftchaos node show b")
@@ -154,8 +162,13 @@ def test_a_voter_stays_while_the_cluster_needs_it_and_a_lost_cluster_keeps_no_ho
     join(b, a, "--observer")
     assert "the cluster refuses to remove a" in a.run(REMOVE, exit_code=APT_FAILED)
     assert service_state(a) == ["enabled", "active"]
+    a.run(f"cp {CONFIG} peer.yaml", f"echo 'lables: [typo]' >> {CONFIG}")
+    assert "this host stays in its cluster" in a.run(REMOVE, exit_code=APT_FAILED)
+    assert service_state(a) == ["enabled", "active"]
+    a.run(f"(cat peer.yaml; echo 'secrets: /var/lib/raftchaos/own/secrets') > {CONFIG}")
+    a.run("mkdir -p /var/lib/raftchaos/own/secrets")
     assert "keys are deleted" in a.run("raftchaos cluster leave --force", exit_code=3)
-    assert a.run("ls /var/lib/raftchaos") == ""
+    assert a.run("ls /var/lib/raftchaos").split() == ["own"]
 
     output = b.run(REMOVE)
     assert "raftchaos node remove b" in output
