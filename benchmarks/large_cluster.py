@@ -112,7 +112,7 @@ def measure(folder: Path, stand_ins: int, faulted: int, first_port: int) -> dict
         # Each stand-in applies the whole log. The faulted ones have their own process, so that their leases last.
         cluster.add_stand_ins(faulted, "1", str(store_file), program=STAND_INS, name="faulted")
         cluster.add_stand_ins(stand_ins - faulted, str(faulted + 1), str(store_file), program=STAND_INS, name="others")
-        wait_until(lambda: not read_status(cluster)["unsafeReasons"], "all nodes have reported")
+        wait_until(lambda: "uncheckedNodes" not in read_status(cluster), "all nodes have reported")
         term = read_status(cluster)["term"]
         figures = {"nodes": read_status(cluster)["nodes"]["total"], "elections_during_joins": term - first_term}
         figures["leader_cpu_percent_at_rest"] = cluster.leader().cpu_percent(LEADER_SECONDS)

@@ -27,6 +27,7 @@ from raftchaos.cli.views.progress import (
 )
 from raftchaos.cli.views.series import series_format
 from raftchaos.cli.views.task import format_active_seconds, format_affected, format_counters, task_exit_code, task_parts
+from raftchaos.cluster.messages.autopilot import AutopilotView
 from raftchaos.cluster.messages.cluster import ClusterStatus, NodeCounts, NotificationCounts
 from raftchaos.cluster.messages.quorum import Quorum
 from raftchaos.common.errors import NoQuorum, error_classes_by_code
@@ -113,6 +114,7 @@ def test_voters_that_are_not_reached_are_named(capsys: pytest.CaptureFixture[str
         last_term=1,
         last_index=1,
         state_hash="",
+        autopilot=AutopilotView(enabled=True, voters=3, remove_after_seconds=86_400, changes=()),
     )
     render(*status_parts(status))
     assert "2 of 3 voters reachable, not node-2" in capsys.readouterr().out

@@ -111,7 +111,7 @@ def test_proxies_that_change_during_registration_are_reported_afterwards() -> No
     run_scenario(scenario)
 
 
-def test_a_removed_node_survives_a_refused_proxy_update() -> None:
+def test_a_removed_node_keeps_running_and_publishes_no_proxies() -> None:
     async def scenario(cluster: LeaseCluster, peer: LeasePeer) -> None:
         cluster.elect("b")
         await peer.registration.wait()
@@ -119,8 +119,8 @@ def test_a_removed_node_survives_a_refused_proxy_update() -> None:
         cluster.append("b:1:2", encode(RemoveNode("a")))
         peer.proxies = []
         peer.registration.proxies_changed()
-        await until(lambda: cluster.commands(UpdateProxies))
+        await until(lambda: not peer.registration.registered)
         await asyncio.sleep(1.0)
-        assert len(cluster.commands(UpdateProxies)) == 1
+        assert not cluster.commands(UpdateProxies)
 
     run_scenario(scenario)

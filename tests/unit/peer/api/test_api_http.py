@@ -231,8 +231,8 @@ async def test_the_openapi_document_matches_the_route_table(http: aiohttp.Client
 def test_routes_are_unique_and_viewers_cannot_change_anything() -> None:
     assert len({(route.method, route.path) for route in ROUTES}) == len(ROUTES)
     for route in ROUTES:
-        # Previews and checks change nothing, and a join proves its own token.
-        if route.method != "GET" and not route.path.endswith(("/preview", "/check", "/join")):
+        # Previews and checks change nothing, and a peer that joins or rejoins proves its own token or certificate.
+        if route.method != "GET" and not route.path.endswith(("/preview", "/check", "/join", "/rejoin")):
             assert route.role in (Role.OPERATOR, Role.ADMIN)
 
 

@@ -117,7 +117,7 @@ async def test_each_route_admits_only_its_role_and_higher_ones(secured: SecuredP
         assert body["code"] in ("usage", "unauthenticated")
     elif path in ("/healthz", "/readyz"):
         assert set(body) == {"live", "ready"}
-    elif route.role is Role.OPEN:  # the console's page and its form
+    elif route.role is Role.OPEN and not path.endswith("/rejoin"):  # the console's page and its form
         assert status != 403
     else:
         assert (status, body["code"]) == (401, "unauthenticated")
@@ -126,6 +126,8 @@ async def test_each_route_admits_only_its_role_and_higher_ones(secured: SecuredP
         if route.role.allows(Role.VIEWER) and not role.allows(route.role):
             assert (status, body["code"]) == (403, "forbidden")
             assert str(route.role) in body["detail"]
+        elif path.endswith("/rejoin"):  # No token stands in for a peer's certificate.
+            assert status == 401
         elif not route.path.endswith("/join"):
             assert status not in (401, 403)
 
@@ -301,6 +303,19 @@ async def test_a_missing_body_times_out(secured: SecuredPeer, monkeypatch: pytes
     async with asyncio.timeout(10):
         assert (await reader.readline()).startswith(b"HTTP/1.1 408")
     writer.close()
+
+
+async def test_a_peer_can_rejoin_only_as_itself(secured: SecuredPeer) -> None:
+    body = {"name": "node-2", "directoryId": DIRECTORY, "raftAddress": "h:1", "apiAddress": "h:2"}
+
+    async def rejoin(name: str, directory: str, kind: str = "peer") -> int:
+        chain = peer_files(secured.folder / "caller", secured.authority, name, directory=directory, kind=kind)[1]
+        return (await secured.ask("POST", f"{API}/rejoin", json=body, chain=chain))[0]
+
+    assert await rejoin("node-3", DIRECTORY) == 401
+    assert await rejoin("node-2", "another") == 401
+    assert await rejoin("node-2", DIRECTORY, kind="admin") == 401
+    assert await rejoin("node-2", DIRECTORY) == 200
 
 
 async def test_a_removed_peers_certificate_and_one_of_another_directory_are_refused(secured: SecuredPeer) -> None:

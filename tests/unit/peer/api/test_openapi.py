@@ -51,6 +51,9 @@ def example_requests(document: dict[str, Any]) -> dict[tuple[str, str], tuple[st
         ("POST", "/authority/rotate"): ("", None),
         ("GET", "/authority"): ("", None),
         ("POST", "/join"): ("", JOIN_REQUEST),
+        ("POST", "/rejoin"): ("", JOIN_REQUEST),
+        ("POST", "/autopilot"): ("", {"removeAfterSeconds": 3600}),
+        ("GET", "/autopilot"): ("", None),
         ("POST", "/documents/check"): ("", {"text": json.dumps(document)}),
         ("POST", "/tasks/preview"): ("", {"document": document}),
         ("POST", "/tasks"): ("", {"document": document, "id": "new"}),
@@ -116,7 +119,9 @@ async def test_every_response_matches_its_schema(
     http: aiohttp.ClientSession,
     document: dict[str, object],
     tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
+    monkeypatch.setattr(type(served.peers[0]), "insecure", True)  # Without TLS, no certificate can prove a rejoin.
     async with http.get(f"{PREFIX}/openapi.json") as response:
         openapi = await response.json()
     for schema in openapi["components"]["schemas"].values():
