@@ -118,8 +118,8 @@ def test_three_peers_with_a_failover_prometheus_and_a_forecast(shell: Shell) -> 
     shell.run(kill_leader)
     shell.repeat_until(status, rf"leader +(?!{old_leader})node-\d.*\n.*2 of 3 voters reachable")
     assert "passed" in shell.run(list_tasks)
-    halt_output = shell.run(f'{halt} || echo "exit code $?"')
-    assert f"{old_leader}: no response" in halt_output
-    assert "exit code 6" in halt_output
+    halt_output = shell.run(f'{halt}; echo "exit code $?"')
+    assert f"{old_leader}: no confirmation, but no experiment has a fault there" in halt_output
+    assert "exit code 0" in halt_output
     assert "lifted: halt-" in shell.run(resume)
     shell.run(*clean_up)
