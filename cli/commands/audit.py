@@ -11,8 +11,9 @@ from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import CommandGroup, client_options
 from raftchaos.cli.views.output import escape, format_utc, format_value, show, table
 from raftchaos.common import limits
+from raftchaos.common.text import clip
 
-_MAX_COMMAND_CHARACTERS = 100
+_MAX_COMMAND_BYTES = 100
 
 
 @click.group("audit", cls=CommandGroup)
@@ -40,6 +41,8 @@ def command() -> None:
 def show_trail(limit: int, after: int | None, peers: str, output: str) -> None:
     """Show what callers did, from where, and with what outcome, oldest first.
 
+    The table shortens long commands; `-o json` has all their fields.
+
     \b
     Example:
       raftchaos audit show --after 1200
@@ -65,7 +68,7 @@ def show_trail(limit: int, after: int | None, peers: str, output: str) -> None:
             timestamp,
             escape(caller_text),
             escape(origin),
-            escape(command_text[:_MAX_COMMAND_CHARACTERS]),
+            escape(clip(command_text, _MAX_COMMAND_BYTES)),
             escape(outcome_text),
         )
     show(output, trail, rows)

@@ -22,7 +22,8 @@ def command() -> None:
     """Make this host found, join or leave a cluster, as a service of systemd.
 
     These commands are for root, on a host with the Debian package. Further settings of the peer, which have the names
-    of the options of `raftchaos peer`, go into /etc/raftchaos/peer.yaml, before or afterward.
+    of the options of `raftchaos peer`, go into /etc/raftchaos/peer.yaml, before or afterward. `raftchaos status` shows
+    the cluster.
     """
 
 
@@ -49,7 +50,8 @@ def _given(options: dict[str, Any]) -> dict[str, Any]:
 def create(output: str, **options: Any) -> None:
     """Found a new cluster on this host: configure the service, start it, and wait until its peer is ready.
 
-    The peer listens on all interfaces, at the ports 7480 and 7481.
+    The peer listens on all interfaces, at the ports 7480 and 7481. The cluster will have three voters; for five,
+    run `raftchaos autopilot set --voters 5` afterward.
 
     \b
     Example:
@@ -112,7 +114,7 @@ def leave(force: bool, output: str) -> int:
     """Revert the faults of this host, remove its node from the cluster, and stop and disable the service.
 
     This interrupts the node's runs, closes its proxies, and deletes the peer's data and keys. Removing the Debian
-    package runs this command.
+    package runs this command. For a peer that you have started yourself, use `raftchaos node remove` instead.
 
     The data is kept if this is the only node, or if the cluster does not confirm the removal; in the latter case, the
     exit code is 3. If the cluster refuses, because it needs this voter, the peer keeps running. If a fault cannot be
@@ -137,7 +139,8 @@ def _describe_departure(departure: Departure) -> Iterator[str]:
     yield "The service is stopped and disabled, and none of its faults is active."
     match departure.membership:
         case Membership.NONE:
-            yield "This host was not a member of a cluster."
+            yield f"The service was not a member of a cluster: {SERVICE_DATA_DIR} had no data of one."
+            yield "A peer with another data directory is not affected; remove it with `raftchaos node remove NAME`."
         case Membership.REMOVED:
             yield f"{node} has left the cluster."
         case Membership.ONLY_NODE:

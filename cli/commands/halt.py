@@ -32,7 +32,7 @@ def command(reason: str, peers: str, output: str) -> int:
     """Revert every fault at once and start nothing more, until `raftchaos resume`.
 
     Waits up to five seconds for each node to confirm its reverts. If one does not, it is named, and the exit code is 6.
-    Once the halt is in the log, that code is not caused by a silent node on which no experiment has a fault.
+    It is 0, however, if the halt is in the log and no experiment has a fault on the silent node.
 
     Unless you name a peer, your pytest runs on this machine are halted too.
     A scan needs no peer, so end it with Ctrl-C.

@@ -227,11 +227,12 @@ def uncordon(name: str, peers: str, output: str) -> int:
 def promote(name: str, peers: str, output: str) -> None:
     """Make the observer NAME a voter, even if it was started with --observer.
 
-    While the autopilot is on, this is refused if the cluster has all the voters that it wants.
+    While the autopilot is on, this is refused if the cluster has all the voters that it wants. To get more, run
+    `raftchaos autopilot set --voters 5`, which promotes observers by itself.
 
     \b
     Example:
-      raftchaos node promote node-8
+      raftchaos node promote node-4
     """
     show(output, call_peer(peers, lambda client: client.promote(name)), f"{escape(name)} votes")
 

@@ -53,7 +53,8 @@ def autopilot_text(status: ClusterStatus) -> str | None:
         return "[yellow]off[/]: no voter is replaced, and no node removed"
     if voter_count >= autopilot.voters or not status.observers:
         return None
-    needed_peers = "two healthy peers" if voter_count % 2 else "a healthy peer"
+    next_step = "two at a time, once two observers are" if voter_count % 2 else "one, once an observer is"
     return (
-        f"wants {autopilot.voters} voters; adding to the present {voter_count} takes {needed_peers} without --observer"
+        f"wants {autopilot.voters} voters, but has {voter_count}; "
+        f"it adds {next_step} healthy and not restricted by --observer"
     )

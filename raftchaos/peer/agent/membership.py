@@ -507,7 +507,8 @@ def _check_voter_is_wanted(name: str, state: ClusterState, quorum: Quorum) -> No
         raise Refused(
             f"{name} cannot vote: the cluster wants {settings.voters} voters, and has them",
             hint=RunCommand(
-                "raise that number with --voters, or choose the voters yourself", "raftchaos autopilot set --off"
+                "raise that number with `raftchaos autopilot set --voters N`, or choose the voters yourself",
+                "raftchaos autopilot set --off",
             ),
         )
 

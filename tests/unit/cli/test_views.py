@@ -16,6 +16,7 @@ from raftchaos.cli.commands.status import status_parts
 from raftchaos.cli.main import main, requested_output_format
 from raftchaos.cli.options import duration_seconds
 from raftchaos.cli.views import output
+from raftchaos.cli.views.autopilot import autopilot_text
 from raftchaos.cli.views.dry_run import preview_parts
 from raftchaos.cli.views.output import escape, format_age, format_value, progress_bar, render, table
 from raftchaos.cli.views.progress import (
@@ -84,10 +85,9 @@ def test_the_keyword_of_a_run_is_spelled_out_and_an_error_message_is_not() -> No
     assert explain_run_reason("cannot start: unknown") == "cannot start: unknown"
 
 
-def test_voters_that_are_not_reached_are_named(capsys: pytest.CaptureFixture[str]) -> None:
-    voters = ("node-1", "node-2", "node-3")
-    quorum = Quorum(voters, ("node-1", "node-3"), has_quorum=True, missing=0)
-    status = ClusterStatus(
+def cluster_status(quorum: Quorum) -> ClusterStatus:
+    """Return the status of a cluster that wants three voters, as its leader reports it."""
+    return ClusterStatus(
         name="node-1",
         version="0",
         cluster="c",
@@ -116,12 +116,32 @@ def test_voters_that_are_not_reached_are_named(capsys: pytest.CaptureFixture[str
         state_hash="",
         autopilot=AutopilotView(enabled=True, voters=3, remove_after_seconds=86_400, changes=()),
     )
+
+
+def test_voters_that_are_not_reached_are_named(capsys: pytest.CaptureFixture[str]) -> None:
+    voters = ("node-1", "node-2", "node-3")
+    quorum = Quorum(voters, ("node-1", "node-3"), has_quorum=True, missing=0)
+    status = cluster_status(quorum)
     render(*status_parts(status))
     assert "2 of 3 voters reachable, not node-2" in capsys.readouterr().out
     render(*status_parts(replace(status, quorum=replace(quorum, reachable=voters), unsafe_reasons=("a", "b"))))
     text = capsys.readouterr().out
     assert "3 of 3 voters reachable\n" in text.replace(" \n", "\n")
     assert re.search("safe to start +no: a; b", text)
+
+
+@pytest.mark.parametrize(
+    ("voters", "beginning"),
+    [
+        (("node-1",), "wants 3 voters, but has 1; it adds two at a time, once two observers are healthy"),
+        (("node-1", "node-2"), "wants 3 voters, but has 2; it adds one, once an observer is healthy"),
+    ],
+)
+def test_the_status_says_why_an_observer_is_not_promoted(voters: tuple[str, ...], beginning: str) -> None:
+    status = cluster_status(Quorum(voters, voters, has_quorum=True, missing=0))
+    text = autopilot_text(replace(status, observers=("node-3",)))
+    assert text is not None
+    assert text.startswith(beginning)
 
 
 PROBES = [
