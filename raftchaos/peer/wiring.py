@@ -18,6 +18,7 @@ from raftchaos._version import VERSION
 from raftchaos.analytics.results.views import NodeWarnings
 from raftchaos.cluster.autopilot.members import Departure
 from raftchaos.cluster.log_clock import LogClock
+from raftchaos.cluster.messages.autopilot import RejoinOutcome
 from raftchaos.cluster.no_quorum import full_disk_remedy
 from raftchaos.cluster.state_machine.commands import RegisterNode
 from raftchaos.cluster.state_machine.machine import ReplicatedState
@@ -188,7 +189,7 @@ class Peer:
         self.autopilot = Autopilot(peer_context, self.membership, self.member_polls, acting=lambda: self.leader.acting)
         self.rejoiner = Rejoiner(
             replica,
-            ask=lambda: request_rejoin(settings, self._identity.directory_id, machine.state.nodes, tls_identity),
+            ask=lambda: self._ask_to_rejoin(tls_identity),
             on_removed=self.shutdown_monitor.confirm_removal,
         )
         self.state_comparison = StateComparison(peer_context)
@@ -305,6 +306,17 @@ class Peer:
 
     def _own_warnings(self) -> NodeWarnings:
         return own_warnings(self._api_backend, int(1000 * self._clock.wall()))
+
+    async def _ask_to_rejoin(self, tls_identity: PeerIdentity | None) -> RejoinOutcome:
+        """Ask to rejoin, and delete the CA's key if this peer was removed for good.
+
+        A voter that was replaced while it was away then never receives the log that says so.
+        """
+        nodes = self.machine.state.nodes
+        outcome = await request_rejoin(self._settings, self._identity.directory_id, nodes, tls_identity)
+        if outcome.is_removed_for_good and self._certificate_manager is not None:
+            self._certificate_manager.delete_keys()
+        return outcome
 
     def _has_ca_key(self) -> bool:
         return self._certificate_manager is None or self._certificate_manager.has_ca_key()

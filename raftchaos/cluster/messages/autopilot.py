@@ -75,6 +75,11 @@ class RejoinOutcome(StrEnum):
     UNKNOWN = "unknown"
     """The peer was removed too long ago, or belongs to another cluster."""
 
+    @property
+    def is_removed_for_good(self) -> bool:
+        """Whether the cluster knows the peer, and will never admit its data directory again."""
+        return self in (RejoinOutcome.REMOVED, RejoinOutcome.NAME_TAKEN, RejoinOutcome.CERTIFICATE_EXPIRED)
+
 
 class RejoinResponse(ApiResponse, frozen=True):
     """The answer to a `RejoinBody`."""

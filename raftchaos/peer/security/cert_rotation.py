@@ -171,7 +171,12 @@ class CertificateManager:
 
     def delete_keys_if_demoted(self) -> None:
         """Delete the CA keys of a peer that has just handed over its vote, and may never start again."""
-        if self._identity.uses_external_ca or self._identity.name not in self._peer.log.status().observers:
+        if self._identity.name in self._peer.log.status().observers:
+            self.delete_keys()
+
+    def delete_keys(self) -> None:
+        """Delete this peer's copies of the CA keys. A failure is only logged."""
+        if self._identity.uses_external_ca:
             return
         try:
             self._identity.folder.prune_authority_keys()

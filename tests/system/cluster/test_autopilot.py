@@ -201,6 +201,22 @@ def test_a_new_host_takes_the_name_of_a_failed_node_but_not_of_a_live_one(
     assert (fault["node"], fault["isNodeRemoved"]) == ("node-2", True)
 
 
+def test_a_voter_whose_name_was_taken_deletes_its_key_when_it_returns(cluster: Cluster, tmp_path: Path) -> None:
+    cluster.start(3)
+    original = cluster["node-3"]
+    wait_until(lambda: ca_keys(original), 10, "the voter has the key")
+    original.signal(signal.SIGSTOP)
+    (tmp_path / "rebuilt").mkdir()
+    namesake = cluster.peers["rebuilt"] = PeerProcess("node-3", tmp_path / "rebuilt")
+    namesake.start(cluster["node-1"].api)
+    wait_until(namesake.ready, 60, "the new host is a member")
+
+    original.signal(signal.SIGCONT)
+
+    wait_until(lambda: "taken its name" in str(original.status()["reasons"]), 30, "the old peer knows why")
+    assert not ca_keys(original)
+
+
 def test_a_quick_series_of_replacements_keeps_the_quorum(cluster: Cluster) -> None:
     cluster.start(3)
     for number in range(1, 4):
