@@ -35,6 +35,8 @@ class LogCheck:
         self._checked_commit_index: dict[str, int] = {}
         self._checked_status: dict[str, object] = {}
         self._votes: dict[str, tuple[int, str | None]] = {}
+        self._electorates: dict[tuple[str, int], set[str]] = {}
+        """The voters that each candidate knew of, by its name and term. A request can arrive after a compaction."""
         self._leaders: dict[int, str] = {}
 
     def forget(self, name: str) -> None:
@@ -90,6 +92,9 @@ class LogCheck:
         self._checked_status[host] = status
         if state.role is not Role.FOLLOWER and not state.is_voter:
             self._world.violated("LOG", f"{peer.name} campaigns or leads in term {state.term} without a vote")
+        if state.role is not Role.FOLLOWER:
+            known_voters = (name for configuration in state.journal.configurations for name in configuration.voters)
+            self._electorates.setdefault((peer.name, state.term), set(known_voters))
         if self._votes.get(host) != vote:
             self._votes[host] = vote
             self._check_vote(state)
@@ -102,13 +107,10 @@ class LogCheck:
         """Check that an observer votes only for a candidate that knows of its promotion."""
         if state.journal.voted_for is None or state.is_voter:
             return
-        for peer in self._cluster.peers():
-            candidate = peer.replica.node.state
-            is_candidate = peer.name == state.journal.voted_for and candidate.term == state.term
-            if is_candidate and not any(
-                state.name in configuration.voters for configuration in candidate.journal.configurations
-            ):
-                self._world.violated("LOG", f"{state.name} observes, and {peer.name} asked for its vote")
+        candidate = state.journal.voted_for
+        electorate = self._electorates.get((candidate, state.term))
+        if electorate is not None and state.name not in electorate:
+            self._world.violated("LOG", f"{state.name} observes, and {candidate} asked for its vote")
 
     def _check_new_leader(self, host: str, state: RaftState) -> None:
         self._world.note(host, f"leads in term {state.term}")
