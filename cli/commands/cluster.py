@@ -136,7 +136,7 @@ def _describe_departure(departure: Departure) -> Iterator[str]:
     from raftchaos.peer.system_service.leaving import Membership
 
     node = departure.node or "NAME"
-    yield "The service is stopped and disabled, and none of its faults is active."
+    yield "The service is neither running nor enabled, and none of its faults is active."
     match departure.membership:
         case Membership.NONE:
             yield f"The service was not a member of a cluster: {SERVICE_DATA_DIR} had no data of one."

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from raftchaos.cli.views.output import TableContent, escape, format_age, format_duration, table
+from raftchaos.common.text import format_names
 
 if TYPE_CHECKING:
     from raftchaos.cluster.messages.autopilot import AutopilotView, MemberChangeView
@@ -46,11 +47,14 @@ def recent_change_lines(autopilot: AutopilotView, now_ms: float) -> list[str]:
 
 
 def autopilot_text(status: ClusterStatus) -> str | None:
-    """Return why the cluster may lack voters, or None if there is nothing to say."""
+    """Return why the cluster may lack voters, or keeps an absent one, or None if there is nothing to say."""
     autopilot = status.autopilot
     voter_count = len(status.quorum.voters)
     if not autopilot.enabled:
         return "[yellow]off[/]: no voter is replaced, and no node removed"
+    absent_voters = [name for name in status.quorum.voters if name not in status.quorum.reachable]
+    if absent_voters and status.quorum.has_quorum and not status.observers:
+        return f"has no observer to replace {escape(format_names(absent_voters))}; let another peer join"
     if voter_count >= autopilot.voters or not status.observers:
         return None
     next_step = "two at a time, once two observers are" if voter_count % 2 else "one, once an observer is"

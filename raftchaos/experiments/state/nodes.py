@@ -91,7 +91,7 @@ class Node(Record, frozen=True):
             return self.reasons
         if not self.incarnation:
             return ("the peer has not yet started as a member of the cluster",)
-        return ("the leader could not renew its lease",)
+        return ("the peer has stopped, or cannot reach the leader",)
 
     @property
     def schedulable(self) -> bool:

@@ -123,7 +123,9 @@ def test_voters_that_are_not_reached_are_named(capsys: pytest.CaptureFixture[str
     quorum = Quorum(voters, ("node-1", "node-3"), has_quorum=True, missing=0)
     status = cluster_status(quorum)
     render(*status_parts(status))
-    assert "2 of 3 voters reachable, not node-2" in capsys.readouterr().out
+    text = capsys.readouterr().out
+    assert "2 of 3 voters reachable, not node-2" in text
+    assert "has no observer to replace node-2" in text
     render(*status_parts(replace(status, quorum=replace(quorum, reachable=voters), unsafe_reasons=("a", "b"))))
     text = capsys.readouterr().out
     assert "3 of 3 voters reachable\n" in text.replace(" \n", "\n")
