@@ -1050,6 +1050,13 @@ MUTANTS = (
         "return self._expected_change()",
     ),
     Mutant(
+        "a poll that has waited is repeated before a change",
+        "peer.agent.autopilot:Autopilot._change_voters",
+        "reports poll first_reports",
+        f"{AUTOPILOT}::test_a_voter_that_fails_while_a_poll_waits_for_another_member_prevents_the_change",
+        "reports = first_reports",
+    ),
+    Mutant(
         "a failed node that answers is not removed",
         "peer.agent.autopilot:Autopilot._remove_one_failed_node",
         "reports",

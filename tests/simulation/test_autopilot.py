@@ -12,6 +12,7 @@ from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
 from raftchaos.common import limits
 from raftchaos.experiments.state.nodes import NodeStatus
+from raftchaos.peer.agent.member_polls import POLL_TIMEOUT_SECONDS
 from tests.simulation.cluster import Cluster
 from tests.simulation.machine import Machine
 from tests.simulation.nemesis import pairs_between
@@ -110,6 +111,20 @@ def test_a_stopping_voter_finds_a_successor_that_has_just_joined(hosts: Hosts) -
     hosts["n3"].shut_down()
     hosts.until(lambda: hosts["n3"].main is None)
     assert hosts.voters == ["n1", "n2", "n4"]
+
+
+def test_a_voter_that_fails_while_a_poll_waits_for_another_member_prevents_the_change(hosts: Hosts) -> None:
+    hosts.join()
+    silent = hosts.join()
+    hosts.advance(limits.LEASE_SECONDS)
+    silent.freeze()
+    hosts["n3"].freeze()
+    hosts.until(lambda: hosts.state.nodes["n3"].status is NodeStatus.FAILED)
+    hosts.advance(0.8 * POLL_TIMEOUT_SECONDS)
+    hosts["n2"].vanish()
+    hosts.advance(FAILURE_SECONDS)
+    hosts["n3"].thaw()  # Had it been demoted, the only other voter would be gone.
+    hosts.until(lambda: hosts.voters == ["n1", "n3", "n4"])
 
 
 def test_only_a_peer_that_answers_replaces_a_voter(hosts: Hosts) -> None:

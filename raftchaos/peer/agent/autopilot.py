@@ -30,7 +30,6 @@ _NOTICE_INTERVAL_SECONDS: Final = 0.1  # A stopping voter repeats its notice, be
 # A change that is wanted but not possible, as for a candidate that lags, is tried again after these seconds.
 _FIRST_RETRY_SECONDS: Final = 0.05
 _MAX_RETRY_SECONDS: Final = 30.0
-_MAX_REPORT_AGE_SECONDS: Final = 2 * POLL_TIMEOUT_SECONDS
 _MAX_SLEEP_SECONDS: Final = 600.0  # Removals are due by the wall clock, which may be set meanwhile.
 
 LOGGER = logging.getLogger(__name__)
@@ -109,15 +108,17 @@ class Autopilot:
 
     async def _change_voters(self) -> None:
         """Poll the members, and make the change that their answers allow, if any."""
-        polled_at = self._peer.clock.boot()
         names = [member.name for member in self._members(None) if member.is_voter or is_candidate(member)]
-        reports = await self._polls.poll(names)
-        if self._confirmed_change(reports) is None:
+        first_reports = await self._polls.poll(names)
+        if self._confirmed_change(first_reports) is None:
             return
         async with self._membership.exclusive_change():
-            # Another change may have come first.
+            # The wait for a silent member, or for another change, has made the answers old. A second poll of those who
+            # have answered takes only a round trip, unless one of them has failed meanwhile.
+            polled_at = self._peer.clock.boot()
+            reports = await self._polls.poll(first_reports)
             change = self._confirmed_change(reports)
-            if change is None or self._peer.clock.boot() - polled_at > _MAX_REPORT_AGE_SECONDS:
+            if change is None or self._peer.clock.boot() - polled_at >= POLL_TIMEOUT_SECONDS:
                 return
             if change.name == self._peer.name and change.action is ChangeAction.DEMOTED:
                 await self.hand_over_leadership()  # A leader cannot demote itself, so the next one does it.
