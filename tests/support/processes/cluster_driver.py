@@ -186,6 +186,10 @@ class PeerProcess:
         """Run a `raftchaos` command against this peer."""
         return run_raftchaos(*words, "--peer", f"127.0.0.1:{self.api}")
 
+    def promote(self, name: str) -> None:
+        """Make an observer a voter. The autopilot never gives a cluster of two peers a second voter."""
+        self.post(f"/api/v1/nodes/{name}/promote")
+
     def status(self) -> dict[str, Any]:
         """Return the status without the warnings of other nodes, so that a frozen one causes no delay."""
         status: dict[str, Any] = self.get("/api/v1/status?otherNodes=false")

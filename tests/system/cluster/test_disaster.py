@@ -94,7 +94,8 @@ def _old_members_are_refused_and_new_ones_join(cluster: Cluster, shop: Shop, sur
     shutil.rmtree(old.data)
     old.start(survivor.api)
     cluster.wait_ready()
-    assert survivor.status()["quorum"]["voters"] == ["node-1", "node-3"]
+    assert old in cluster.running(), old.output()
+    assert survivor.status()["observers"] == ["node-1"]
     run_experiment(cluster, old)
     shop.wait_clean_of("node-1", "node-3")
 

@@ -94,18 +94,13 @@ def test_a_peer_whose_data_directory_is_gone_is_a_new_member(cluster: Cluster) -
     victim.end()
     victim.wait_childless()
     shutil.rmtree(victim.data)
-    # The peer is refused under its old name, because it may have voted.
-    victim.start(cluster["node-1"].api)
-    assert victim.wait_exit() == 5, victim.output()
-    assert "node remove" in victim.output()
-    assert "Traceback" not in victim.output()
-    # Once the old member is removed, the name is free.
-    wait_until(lambda: node_statuses(cluster["node-1"]).get("node-3") == "failed", 20, "node-3 is failed")
-    cluster["node-1"].delete("/api/v1/nodes/node-3", timeout=10)
-    wait_until(lambda: "node-3" not in node_statuses(cluster["node-2"]), 10, "node-3 is removed")
+    # The old member may have voted, so the peer gets its name only after that member has failed and been removed.
     victim.start(cluster["node-1"].api)
     cluster.wait_ready()
-    assert len(cluster["node-1"].status()["quorum"]["voters"]) == 3
+    wait_until(lambda: len(cluster["node-1"].status()["quorum"]["voters"]) == 3, 20, "the new member votes")
+    changes = cluster["node-1"].get("/api/v1/autopilot")["changes"]
+    actions = [change["action"] for change in changes if change["node"] == "node-3"]
+    assert actions[-2:] == ["removed", "promoted"]
 
 
 @pytest.mark.parametrize("options", [(), ("--insecure",)], ids=["tls", "insecure"])
@@ -187,7 +182,7 @@ def test_a_peer_that_is_killed_while_joining_blocks_no_membership_change(cluster
     cluster["node-1"].delete("/api/v1/nodes/node-2", timeout=10)
     joiner.start(cluster["node-1"].api)
     cluster.wait_ready()
-    assert cluster["node-1"].status()["quorum"]["voters"] == ["node-1", "node-3"]
+    assert cluster["node-1"].status()["observers"] == ["node-3"]
 
 
 def test_the_leader_can_be_removed(cluster: Cluster) -> None:

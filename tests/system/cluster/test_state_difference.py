@@ -27,6 +27,8 @@ def start_and_diverge(cluster: Cluster, count: int, monkeypatch: pytest.MonkeyPa
     with monkeypatch.context() as patch:
         patch.setenv("PYTHONPATH", str(folder), prepend=":")
         cluster.start(count)
+    if count == 2:
+        cluster["node-1"].promote("node-2")
     cluster["node-2"].post("/api/v1/halt", {"reason": "The payment provider reports an incident."})
     wait_until(lambda: all("stateDifference" in peer.status() for peer in cluster.running()), 30, "all peers know")
 

@@ -133,6 +133,7 @@ def test_toxics_end_when_the_majority_is_lost_and_can_be_set_without_one(api: To
     proxies = ToxicProxies(api)
     other.start(proxies.peer.api)
     wait_until(lambda: len(proxies.peer.get("/api/v1/nodes")["nodes"]) == 2 and other.ready(), 30, "two peers")
+    proxies.peer.promote(other.name)
     other.kill()
     wait_until(lambda: not proxies.peer.ready(), 20, "there is no majority")
     wait_until(lambda: not proxies.affected_in_api(), limits.LEASE_SECONDS + limits.REVERT_BUDGET, "they are over")

@@ -53,12 +53,13 @@ def test_a_cluster_founded_with_a_wrong_clock_keeps_working_once_it_is_corrected
     clock(off)
     cluster.start(2)
     monkeypatch.undo()
+    cluster["node-1"].promote("node-2")
     for name in ("node-2", "node-1"):
         peer = cluster[name]
         assert peer.stop() == 0
         peer.start()
         cluster.wait_ready()
-    cluster["node-1"].post("/api/v1/authority/rotate")
+    wait_until(lambda: cluster.leader().post("/api/v1/authority/rotate"), 10, "a voter with the CA's key rotates it")
     wait_until(lambda: len(cluster["node-2"].get("/api/v1/authority")["authorities"]) == 1, 30, "the CA is replaced")
 
 
