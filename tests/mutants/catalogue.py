@@ -414,6 +414,13 @@ MUTANTS = (
         "unit/peer/agent/test_revert_check.py",
     ),
     Mutant(
+        "an exemption is confirmed by the leader",
+        "peer.agent.revert_check:RevertChecker.confirm",
+        "read_barrier",
+        "unit/peer/agent/test_revert_check.py",
+        "pass",
+    ),
+    Mutant(
         "a fault that an exempt node reports is an obstacle",
         "cluster.reverts.confirmation:_reports_faults",
         "",
@@ -868,7 +875,7 @@ MUTANTS = (
         "a new peer does not inherit the membership of its name",
         "peer.lifecycle.join:is_admitted",
         "nodes",
-        "simulation/test_newcomer.py",
+        "unit/peer/test_peer_membership.py",
         "return True",
     ),
     Mutant(

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from raftchaos.cluster.messages.reverts import RevertConfirmation, RevertObstacle
 from raftchaos.cluster.state_machine.commands import CancelTask, DismissFault, Halt, NodeFailed, RunFinished
@@ -191,3 +192,16 @@ async def test_a_halt_exempts_nobody_at_a_peer_without_a_quorum(cluster: AgentCl
     assert (await cluster.nodes["a"].halts.halt("enough")).committed
     cluster.network.partition("a", "bc")
     await confirm_until(cluster, None, dict.fromkeys("bc", RevertObstacle.UNREACHABLE))
+
+
+async def test_a_peer_whose_disk_is_full_exempts_nobody_by_its_own_state(
+    cluster: AgentCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    first = cluster.nodes["a"]
+    assert (await first.halts.halt("enough")).committed
+    status = first.replica.status()
+    status = replace(status, quorum=replace(status.quorum, disk_full=("a",)))
+    cluster.network.partition("a", "bc")
+    monkeypatch.setattr(first.replica, "status", lambda: status)
+    result = await first.revert_checker.confirm(None, TIMEOUT_SECONDS)
+    assert (result.settled, result.exempt_nodes) == (False, ())
