@@ -8,8 +8,8 @@ from typing import IO, TYPE_CHECKING, Any
 
 import click
 
-from cli.signals import exit_on_signal
 from raftchaos.cli.options import CommandGroup, output_option
+from raftchaos.cli.signals import exit_on_signal
 from raftchaos.cli.views.output import escape, show
 from raftchaos.common.errors import Unreachable, UsageError
 

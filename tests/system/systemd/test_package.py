@@ -12,7 +12,7 @@ from typing import Final
 
 import pytest
 
-from cli.signals import SIGNAL_EXIT_BASE
+from raftchaos.cli.signals import SIGNAL_EXIT_BASE
 from raftchaos.common.identity.tokens import new_join_token, parse_join_token
 from tests.support.host.packaged_hosts import (
     NEXT_VERSION,
