@@ -1064,6 +1064,12 @@ MUTANTS = (
         "reports = first_reports",
     ),
     Mutant(
+        "a voter that is needed keeps its name",
+        "peer.agent.membership:MembershipManager._demote_failed_voter",
+        "has_majority_without",
+        f"{AUTOPILOT}::test_a_failed_voter_keeps_its_name_while_another_voter_is_stopping",
+    ),
+    Mutant(
         "a failed node that answers is not removed",
         "peer.agent.autopilot:Autopilot._remove_one_failed_node",
         "reports",

@@ -127,6 +127,16 @@ def test_a_voter_that_fails_while_a_poll_waits_for_another_member_prevents_the_c
     hosts.until(lambda: hosts.voters == ["n1", "n3", "n4"])
 
 
+def test_a_failed_voter_keeps_its_name_while_another_voter_is_stopping(hosts: Hosts) -> None:
+    hosts["n3"].vanish()
+    hosts.advance(FAILURE_SECONDS)
+    hosts.peer("n2").member_polls.announce(Departure.STOP)
+    hosts.start("n3")
+    hosts.advance(FAILURE_SECONDS)
+    assert hosts.voters == ["n1", "n2", "n3"]
+    assert hosts.state.nodes["n3"].data_directory_id == hosts["n3"].directory_id
+
+
 def test_only_a_peer_that_answers_replaces_a_voter(hosts: Hosts) -> None:
     hosts.join(observer=True)
     silent = hosts.join()

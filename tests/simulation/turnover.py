@@ -124,7 +124,11 @@ class Turnover:
     def _claim_name(self) -> None:
         """Build a second host with the name of another, which may be alive, or return after it has lost it."""
         holder = self._rng.choice(list(self._cluster.machines.values()))
-        self._start_new(self._cluster.add_machine(holder.node_name))
+        name = holder.node_name
+        # Only the first voters of a simulation vote before they have registered, so that their names are not protected.
+        is_voter = any(name in voters for voters in self._cluster.checks.log.possible_voters())
+        if name in self._cluster.checks.state.state.nodes or not is_voter:
+            self._start_new(self._cluster.add_machine(name))
 
     def _bring_back(self, machine: Machine, directory_id: str) -> None:
         if machine.is_away and machine.directory_id == directory_id and directory_id not in self._gone_at:

@@ -52,6 +52,13 @@ def failure_tolerance(voters: Sequence[Member]) -> int:
     return sum(voter.is_healthy for voter in voters) - majority
 
 
+def has_majority_without(name: str, members: Sequence[Member]) -> bool:
+    """Return whether the other voters would have a majority of their own, counting only those that stay."""
+    others = [member for member in members if member.is_voter and member.name != name]
+    staying_count = sum(voter.is_healthy and voter.departure is None for voter in others)
+    return 2 * staying_count > len(others)
+
+
 def is_candidate(member: Member) -> bool:
     """Return whether the member is an observer that may be promoted automatically."""
     if member.is_voter or member.observer_only:

@@ -22,7 +22,8 @@ from collections.abc import AsyncIterator
 from typing import Any, Final, Literal
 
 from raftchaos.cluster.autopilot.failed_nodes import NameClaim, claim_name
-from raftchaos.cluster.autopilot.voters import VoterChange
+from raftchaos.cluster.autopilot.members import describe_members
+from raftchaos.cluster.autopilot.voters import VoterChange, has_majority_without
 from raftchaos.cluster.autopilot.wording import describe_change
 from raftchaos.cluster.messages.autopilot import RejoinBody
 from raftchaos.cluster.messages.cluster import JoinBody
@@ -380,17 +381,31 @@ class MembershipManager:
     async def remove_failed(self, node: Node, reason: ChangeReason) -> None:
         """Remove a failed node as the leader.
 
+        A voter is demoted first. Once the registry has dropped it, the majority could not count on its return.
+
         Raises:
+            Busy: If the other voters cannot do without the node at present.
             Conflict: If the node has returned meanwhile.
             RaftchaosError: As for a removal that a user has requested.
         """
         async with self.exclusive_change():
             status = self._peer.log.status()
             if node.name in status.quorum.voters:
-                _check_quorum_without(node.name, status.quorum)
+                await self._demote_failed_voter(node.name)
             await self._peer.write(RemoveFailedNode(status.term, node.name, node.data_directory_id, reason))
             LOGGER.info("%s", describe_change(node.name, ChangeAction.REMOVED, reason))
             await self._remove_member(node.name)
+
+    async def _demote_failed_voter(self, name: str) -> None:
+        first_reports = await self._polls.poll(self._peer.log.status().quorum.voters)
+        reports = await self._polls.poll(first_reports)  # The wait for a silent voter has made the answers old.
+        members = describe_members(self._peer.log.status(), self._peer.state.nodes, self._polls.departures(), reports)
+        if name in reports or not has_majority_without(name, members):
+            raise Busy(
+                f"the name {name} belongs to a failed voter, which the cluster cannot do without at present",
+                hint="start the other voters, or choose another name",
+            )
+        await self.change_voter(VoterChange(name, ChangeAction.DEMOTED, ChangeReason.FAILED))
 
     def _unknown_node_error(self, name: str) -> NotFound:
         names = ", ".join(sorted(self._peer.state.nodes))

@@ -94,7 +94,8 @@ class MemberCheck:
         if machine is None:
             return False
         now = self._world.now
-        is_cut_off = now - self._cut_since.get((leader, machine.name), now) > _NOTICE_SECONDS
+        is_still_cut_off = not self._cluster.network.connects(leader.machine.name, machine.name)
+        is_cut_off = is_still_cut_off and now - self._cut_since.get((leader, machine.name), now) > _NOTICE_SECONDS
         return is_cut_off or now - self._ran_at.get(machine.name, 0.0) > _NOTICE_SECONDS
 
     def _machine_named(self, leader: PeerProcess, name: str) -> Machine | None:

@@ -11,6 +11,7 @@ from typing import Any
 import aiohttp
 import jsonschema
 import numpy as np
+import pytest
 from msgspec.structs import replace
 
 from raftchaos.analytics.analyst.protocol import ObjectivesUpdate
