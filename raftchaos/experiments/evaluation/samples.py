@@ -16,6 +16,7 @@ from raftchaos.common.records.record import Count, Finite, PeerMessage, Record, 
 from raftchaos.probes.results.metric_timing import MetricReading
 from raftchaos.probes.results.probe_failures import ProbeFailure
 from raftchaos.probes.results.response_shapes import ResponseBaseline
+from raftchaos.probes.results.service_activity import ServiceActivity
 from raftchaos.probes.results.write_audit import WriteAuditStatus
 from raftchaos.probes.traffic.call_log import CallLog, RequestPeriod
 from raftchaos.probes.traffic.traffic_bucket import HUNG_AFTER_SECONDS, NO_STATUS_COUNTS, PendingRequests, StatusCounts
@@ -123,6 +124,8 @@ class ProbeSample(Record, frozen=True, array_like=True, gc=False):
     """For an assertion about anomalies, their number since the first fault."""
     metric_reading: MetricReading | None = None
     """For a query of metrics, the times that its value describes, if they are known."""
+    service_activity: ServiceActivity | None = None
+    """For a `service` probe, what the service did in the second before `at_ms`. None if it could not be observed."""
 
     @property
     def is_stalled(self) -> bool:
