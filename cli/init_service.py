@@ -35,13 +35,12 @@ from raftchaos.cli.onboarding.credentials import write_secrets
 from raftchaos.cli.onboarding.experiments import APPLICATION_FILE_NAME, HealthCriteria
 from raftchaos.cli.onboarding.instances import find_instance_parameters
 from raftchaos.cli.onboarding.service_experiments import (
-    Dependency,
     PlannedExperiment,
-    ServicePlan,
     can_cut_off_instance,
     find_dependencies,
     plan_experiments,
 )
+from raftchaos.cli.onboarding.service_plan import Dependency, ServicePlan
 from raftchaos.cli.views.output import as_yaml, escape, print_note, show, table
 from raftchaos.cluster.client import Client
 from raftchaos.common.errors import NotFound, Refused, UsageError

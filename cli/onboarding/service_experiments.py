@@ -11,90 +11,36 @@ probed directly if its address is known.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
+from raftchaos.cli.onboarding.dependency_events import EVENT_BUILDERS, Event, fault_step
 from raftchaos.cli.onboarding.experiments import APPLICATION_FILE_NAME
 from raftchaos.cli.onboarding.http_request import Json
+from raftchaos.cli.onboarding.service_plan import ERROR_FAULTS, Dependency, ServicePlan
 from raftchaos.common import limits
-from raftchaos.common.schema.fault_type import SPEAKS_HTTP_PARAMETER
 from raftchaos.experiments.results.dependency_matrix import CellPosition, FaultKind
 from raftchaos.experiments.spec.documents import API_VERSION
 from raftchaos.faults.results.inventory import OWN_SERVICE, ServiceKind
 from raftchaos.faults.results.service_map import DependencyKind, MappedService, ServiceLink, ServiceMap
-from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.peer.config import sanitize_name
 from raftchaos.probes.spec.application import EVERY_REQUEST
 
-STEP_SECONDS: Final = 15
-"""The usual length of a fault: three times the outage that a probe tolerates, so that a longer one is certain."""
-_DELAY_MS: Final = 2000
-"""Well above the usual latency limit. Below it, a cell would depend on whether a check had to open a connection."""
 _HANG_SECONDS: Final = 10
 """The time after which a request without a response counts as hanging."""
 _HANG_PROBE: Final = "no hang"
-_SILENCE_SECONDS: Final = 2 * _HANG_SECONDS
-"""The time for which a required dependency is silent. Behind a load balancer, not every check meets the fault."""
 _DIGEST_LENGTH: Final = 6
-_ERROR_FAULTS: Final[Mapping[str | None, tuple[str, Json]]] = {
-    "http": ("http_error", {"statusCode": 503}),
-    "redis": ("redis_error", {"error": "loading"}),
-    "postgresql": ("postgresql_error", {"error": "query_canceled", "match": {"query": "*"}}),
-    "mysql": ("mysql_error", {"error": "interrupted", "match": {"query": "*"}}),
-    "mongodb": ("mongodb_error", {"error": "max_time_expired"}),
-    "amqp": ("amqp_error", {"error": "connection_close"}),
-    "kafka": ("kafka_error", {"error": "not_leader_or_follower"}),
+_FILE_NUMBERS: Final = {
+    FaultKind.SLOW: 1,
+    FaultKind.SHORT_OUTAGE: 1,
+    FaultKind.DOWN: 2,
+    FaultKind.ERRORS: 3,
+    FaultKind.RESTART: 5,
+    FaultKind.FAILOVER: 6,
+    FaultKind.NEW_ADDRESS: 7,
 }
-"""The fault and its parameters for each protocol. These errors reach reads too, and discard no data unnoticed."""
-_PROTOCOLS_WITH_OPTIONAL_TLS: Final = ("postgresql", "mysql")
-
-
-class Dependency(NamedTuple):
-    """A server that the service calls."""
-
-    name: str
-    """The name of its service, or HOST:PORT."""
-    protocol: str | None
-    """The protocol whose errors it gets. Its other ports may have other protocols."""
-    node: str
-    """The node on which the service gets the faults."""
-    is_optional: bool = False
-    speaks_http: bool = False
-    """Whether all calls to it were observed to be HTTP, or the user has said so."""
-    server_nodes: tuple[str, ...] = ()
-    """The nodes on which the dependency itself runs."""
-
-    @property
-    def has_error_fault(self) -> bool:
-        """Whether raftchaos can imitate the errors of its protocol."""
-        return self.protocol in _ERROR_FAULTS
-
-    @property
-    def relevant_consents(self) -> tuple[Consent, ...]:
-        """The consents that injecting these errors may need."""
-        if self.protocol in _PROTOCOLS_WITH_OPTIONAL_TLS:
-            return Consent.CLOSE_DATABASE_CONNECTIONS, Consent.DISABLE_TLS
-        return (Consent.CLOSE_DATABASE_CONNECTIONS,) if self.has_error_fault and not self.speaks_http else ()
-
-
-class ServicePlan(NamedTuple):
-    """Everything that determines the experiments of a service."""
-
-    service: MappedService
-    dependencies: Sequence[Dependency]
-    has_application: bool
-    """Whether there is an Application document with requests to probe."""
-    objectives: Sequence[str] = ()
-    consents: frozenset[Consent] = frozenset()
-    instance_parameters: Mapping[str, Json] = {}
-    """For a node, the parameters with which an `http` probe reaches the instance there."""
-    environments: Mapping[str, str] = {}
-    """The environment of each node that is restricted to one."""
-    step_seconds: int = STEP_SECONDS
-
-    def missing_consents(self, dependency: Dependency) -> list[Consent]:
-        """Return the consents that a dependency's errors may need, and that the user has not given."""
-        return [consent for consent in dependency.relevant_consents if consent not in self.consents]
+"""The numbers with which the files begin. They never change, so that `init --force` replaces the earlier files."""
+_INSTANCE_FILE_NUMBER: Final = 4
 
 
 class PlannedExperiment(NamedTuple):
@@ -106,9 +52,8 @@ class PlannedExperiment(NamedTuple):
     @property
     def file_name(self) -> str:
         """The name of its file. A folder runs in alphabetical order, so the number puts the mildest faults first."""
-        kinds = list(FaultKind)
-        rank = len(kinds) if self.position.dependency is None else kinds.index(self.position.fault)
-        return f"{rank + 1}-{self.document['metadata']['name']}.yaml"
+        number = _INSTANCE_FILE_NUMBER if self.position.dependency is None else _FILE_NUMBERS[self.position.fault]
+        return f"{number}-{self.document['metadata']['name']}.yaml"
 
 
 def find_dependencies(service_map: ServiceMap, service: MappedService) -> list[Dependency]:
@@ -120,7 +65,7 @@ def find_dependencies(service_map: ServiceMap, service: MappedService) -> list[D
             links_by_name.setdefault(link.dependency, []).append(link)
     dependencies = []
     for name, links in sorted(links_by_name.items()):
-        main_link = max(links, key=lambda link: (link.protocol in _ERROR_FAULTS, link.open_connections))
+        main_link = max(links, key=lambda link: (link.protocol in ERROR_FAULTS, link.open_connections))
         # A redirect covers all ports of a dependency.
         speaks_http = all(link.protocol == "http" for link in links)
         dependencies.append(
@@ -136,12 +81,11 @@ def find_dependencies(service_map: ServiceMap, service: MappedService) -> list[D
 
 
 def plan_experiments(plan: ServicePlan) -> Iterator[PlannedExperiment]:
-    """Yield the experiments of a service. Unless a dependency speaks HTTP, its errors need a consent."""
+    """Yield an experiment for each event that applies to a dependency, and one that cuts off an instance."""
     for dependency in plan.dependencies:
-        yield _dependency_experiment(plan, dependency, FaultKind.SLOW)
-        yield _dependency_experiment(plan, dependency, FaultKind.DOWN)
-        if dependency.has_error_fault and Consent.CLOSE_DATABASE_CONNECTIONS not in plan.missing_consents(dependency):
-            yield _dependency_experiment(plan, dependency, FaultKind.ERRORS)
+        for fault, build_event in EVENT_BUILDERS.items():
+            if event := build_event(plan, dependency):
+                yield _dependency_experiment(plan, dependency, fault, event)
     if can_cut_off_instance(plan.service):
         yield _instance_experiment(plan)
 
@@ -152,40 +96,23 @@ def can_cut_off_instance(service: MappedService) -> bool:
     return len(service.instances if has_selectable_instances else service.nodes) > 1
 
 
-def _dependency_experiment(plan: ServicePlan, dependency: Dependency, fault: FaultKind) -> PlannedExperiment:
-    selection = {"service": plan.service.name, "dependency": dependency.name}
+def _dependency_experiment(
+    plan: ServicePlan, dependency: Dependency, fault: FaultKind, event: Event
+) -> PlannedExperiment:
     probes = _probes(plan, dependency.node, must_keep_working=dependency.is_optional)
     extra_fields: Json = {}
-    if fault is FaultKind.SLOW:
-        situation = "is slow"
-        steps = [_step("slow", "network_delay", plan.step_seconds, {**selection, "delayMs": _DELAY_MS})]
-    elif fault is FaultKind.DOWN:
-        situation = "is down"
-        silence_seconds = plan.step_seconds
-        if plan.has_application and not dependency.is_optional:
-            probes.append(_hang_probe(plan, dependency.node))
-            # A check that hangs delays the next, so there are too few of them for the probe's own statistics.
-            extra_fields["assertions"] = [{"probe": _HANG_PROBE, "minSuccessRate": 1}]
-            silence_seconds = max(silence_seconds, _SILENCE_SECONDS)
-        # Only resets show whether a pool reconnects, and only silence shows whether calls have a timeout.
-        steps = [
-            _step("refuses connections", "packet_reject", plan.step_seconds, selection),
-            _step("does not answer", "partition", silence_seconds, selection),
-        ]
-    else:
-        situation = "answers with errors"
-        fault_type, parameters = _ERROR_FAULTS[dependency.protocol]
-        if dependency.speaks_http:
-            parameters = {**parameters, SPEAKS_HTTP_PARAMETER: True}
-        steps = [_step("errors", fault_type, plan.step_seconds, {**selection, **parameters})]
-        if consents := [consent.value for consent in dependency.relevant_consents if consent in plan.consents]:
-            extra_fields["safety"] = {"allow": consents}
+    if fault is FaultKind.DOWN and plan.has_application and not dependency.is_optional:
+        probes.append(_hang_probe(plan, dependency.node))
+        # A check that hangs delays the next, so there are too few of them for the probe's own statistics.
+        extra_fields["assertions"] = [{"probe": _HANG_PROBE, "minSuccessRate": 1}]
+    if event.consents:
+        extra_fields["safety"] = {"allow": [consent.value for consent in event.consents]}
     expectation = "keep working while" if dependency.is_optional else "recover if"
     spec = {
-        "description": f"Does {plan.service.name} {expectation} {dependency.name} {situation}?",
+        "description": f"Does {plan.service.name} {expectation} {dependency.name} {event.situation}?",
         **_common_fields(plan, dependency.node, dependency.server_nodes),
         "steadyState": probes,
-        "steps": steps,
+        "steps": list(event.steps),
         **extra_fields,
     }
     return _experiment(plan, CellPosition(plan.service.name, dependency.name, fault), spec)
@@ -199,7 +126,7 @@ def _instance_experiment(plan: ServicePlan) -> PlannedExperiment:
         "description": f"Does {plan.service.name} recover after one of its instances is cut off?",
         **_common_fields(plan, node),
         "steadyState": _probes(plan, node, must_keep_working=False),
-        "steps": [_step("cut off", "partition", plan.step_seconds, {"service": container or plan.service.name})],
+        "steps": [fault_step("cut off", "partition", plan.step_seconds, {"service": container or plan.service.name})],
     }
     return _experiment(plan, CellPosition(plan.service.name, None, FaultKind.DOWN), spec)
 
@@ -243,10 +170,6 @@ def _hang_probe(plan: ServicePlan, node: str) -> Json:
         "timeoutSeconds": _HANG_SECONDS,
         "during": ["before", "chaos"],
     }
-
-
-def _step(name: str, fault_type: str, seconds: int, parameters: Json) -> Json:
-    return {"name": name, "scenario": fault_type, "durationSeconds": seconds, "parameters": parameters}
 
 
 def _experiment(plan: ServicePlan, position: CellPosition, spec: Json) -> PlannedExperiment:

@@ -20,11 +20,16 @@ _FAULT_ANNOTATION: Final = "raftchaos.io/fault"
 
 
 class FaultKind(StrEnum):
-    """A column of the matrix."""
+    """A column of the matrix: an event at a dependency."""
 
     SLOW = "slow"
-    DOWN = "down"
     ERRORS = "errors"
+    SHORT_OUTAGE = "short-outage"
+    DOWN = "down"
+    """The long outage."""
+    RESTART = "restart"
+    FAILOVER = "failover"
+    NEW_ADDRESS = "new-address"
 
 
 class CellPosition(ApiObject, frozen=True):

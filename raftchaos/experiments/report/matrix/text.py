@@ -42,18 +42,17 @@ class Remark(NamedTuple):
 def matrix_table(cells: Sequence[MatrixCell]) -> Table:
     """Return a row for each dependency, and last for the service's own instance."""
     subjects = {(cell.position.service, cell.position.dependency) for cell in cells}
+    faults = [fault for fault in FaultKind if any(cell.position.fault is fault for cell in cells)]
     rows = []
     for service, dependency in sorted(subjects, key=lambda subject: (subject[0], subject[1] is None, subject[1])):
-        labels = [_label_at(CellPosition(service, dependency, fault), cells) for fault in FaultKind]
+        labels = [_label_at(CellPosition(service, dependency, fault), cells) for fault in faults]
         rows.append([f"{service}: {_INSTANCE_LABEL}" if dependency is None else f"{service} → {dependency}", *labels])
-    return Table(["dependency", *(fault.value for fault in FaultKind)], rows, _notes(cells))
+    return Table(["dependency", *(fault.value for fault in faults)], rows, _notes(cells))
 
 
 def _label_at(position: CellPosition, cells: Sequence[MatrixCell]) -> str:
     labels = [cell_label(cell) for cell in cells if cell.position == position]
-    if labels:
-        return "; ".join(labels)
-    return "-" if position.dependency is None else OUTCOME_LABELS[CellOutcome.NOT_TESTED]
+    return "; ".join(labels) or "-"
 
 
 def cell_label(cell: MatrixCell) -> str:
@@ -83,15 +82,6 @@ def _notes(cells: Sequence[MatrixCell]) -> list[str]:
             "Checks failed while connections were moved to or from the proxy, which did not count: "
             f"{', '.join(redirected)}."
         )
-    positions = {cell.position for cell in cells}
-    missing = {
-        CellPosition(position.service, position.dependency, fault)
-        for position in positions
-        for fault in FaultKind
-        if position.dependency is not None
-    } - positions
-    if missing:
-        notes.append(f"The run had no experiment for: {', '.join(sorted(map(cell_subject, missing)))}.")
     return notes
 
 

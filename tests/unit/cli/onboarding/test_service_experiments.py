@@ -8,7 +8,9 @@ from collections.abc import Callable, Sequence
 import pytest
 
 from raftchaos.cli.init_service import ServiceOptions, _declare, _plan_notes
-from raftchaos.cli.onboarding.service_experiments import Dependency, ServicePlan, find_dependencies, plan_experiments
+from raftchaos.cli.onboarding.service_experiments import PlannedExperiment, find_dependencies, plan_experiments
+from raftchaos.cli.onboarding.service_plan import Dependency, ServicePlan
+from raftchaos.experiments.results.dependency_matrix import FaultKind
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.experiments.validation.loader import ApplicationFiles, load_files, resolve
 from raftchaos.faults.discovery.naming import NO_CONTAINERS, CgroupMembership, name_service, parse_cgroups
@@ -53,6 +55,10 @@ def map_of(*links: ServiceLink) -> ServiceMap:
     return ServiceMap(watched_seconds=5, services=(), links=links, nodes=(), missing_nodes=())
 
 
+def planned(plan: ServicePlan, fault: FaultKind) -> PlannedExperiment:
+    return next(experiment for experiment in plan_experiments(plan) if experiment.position.fault is fault)
+
+
 def resolved(plan: ServicePlan) -> dict[str, ResolvedOrchestration]:
     """Validate the experiments, and return them by name, in the order in which their folder runs."""
     files = sorted((experiment.file_name, json.dumps(experiment.document)) for experiment in plan_experiments(plan))
@@ -64,7 +70,8 @@ def resolved(plan: ServicePlan) -> dict[str, ResolvedOrchestration]:
 def test_each_protocol_gets_its_errors_after_the_milder_faults(protocol: str) -> None:
     plan = ServicePlan(service(), [DATABASE._replace(protocol=protocol)], True, consents=frozenset(Consent))
     experiments = resolved(plan)
-    assert list(experiments) == ["shop-db-slow", "shop-db-down", "shop-db-errors", "shop-instance-cut-off"]
+    expected = ["shop-db-slow", "shop-db-down", "shop-db-errors", "shop-instance-cut-off"]
+    assert [name for name in experiments if name in expected] == expected
     assert experiments["shop-db-errors"].steps[0].faults[0].type == f"{protocol}_error"
     assert {experiment.targets.names for experiment in experiments.values()} == {("b",)}
 
@@ -78,13 +85,13 @@ def plan_for_ports(*protocols: str | None, http: Sequence[str] = ()) -> ServiceP
 
 @pytest.mark.parametrize("protocols", [["redis"], ["https"], [None], ["http", None], ["http", "redis"]])
 def test_without_consents_only_http_gets_errors(protocols: list[str | None]) -> None:
-    assert list(resolved(plan_for_ports(*protocols))) == ["shop-db-slow", "shop-db-down"]
+    assert "shop-db-errors" not in resolved(plan_for_ports(*protocols))
 
 
 @pytest.mark.parametrize(("protocols", "http"), [(["http", "http"], []), (["redis", None], ["db"])])
 def test_http_that_was_observed_or_named_is_recorded(protocols: list[str | None], http: list[str]) -> None:
     plan = plan_for_ports(*protocols, http=http)
-    *_, errors = plan_experiments(plan)
+    errors = planned(plan, FaultKind.ERRORS)
     assert errors.document["spec"]["steps"][0]["parameters"]["speaksHttp"] is True
     assert resolved(plan)["shop-db-errors"].steps[0].faults[0].type == "http_error"
     assert _plan_notes(plan) == []
@@ -95,7 +102,7 @@ def test_http_on_only_some_ports_gets_errors_under_a_consent() -> None:
     (note,) = _plan_notes(plan)
     assert "only some of its ports" in note
     assert "--allow closeDatabaseConnections" in note
-    *_, errors = plan_experiments(plan._replace(consents=frozenset(Consent)))
+    errors = planned(plan._replace(consents=frozenset(Consent)), FaultKind.ERRORS)
     (step,) = errors.document["spec"]["steps"]
     assert (step["scenario"], "speaksHttp" in step["parameters"]) == ("http_error", False)
     assert errors.document["spec"]["safety"] == {"allow": ["closeDatabaseConnections"]}
@@ -109,8 +116,8 @@ def test_advice_on_missing_errors_replaces_the_files_that_were_just_written(prot
 
 def test_only_the_given_consents_are_written_and_only_where_they_are_needed() -> None:
     plan = ServicePlan(service(), [DATABASE], True, consents=frozenset({Consent.CLOSE_DATABASE_CONNECTIONS}))
-    safety = [experiment.document["spec"].get("safety") for experiment in plan_experiments(plan)]
-    assert safety == [None, None, {"allow": ["closeDatabaseConnections"]}, None]
+    assert planned(plan, FaultKind.ERRORS).document["spec"]["safety"] == {"allow": ["closeDatabaseConnections"]}
+    assert "safety" not in planned(plan, FaultKind.SLOW).document["spec"]
 
 
 @pytest.mark.parametrize(("is_optional", "expected"), [(True, ["errors", "cart"]), (False, ["no hang: cart"])])
@@ -141,7 +148,7 @@ def test_one_of_several_containers_on_a_node_is_cut_off() -> None:
 def test_similar_and_long_names_give_different_experiments() -> None:
     names = ["a/b", "a-b", "[fd00::1]:80", "10.0.0.1:80", "x" * 70 + "1", "x" * 70 + "2"]
     plan = ServicePlan(service("b"), [Dependency(name, None, "b") for name in names], True)
-    assert len(resolved(plan)) == 2 * len(names)
+    assert len(resolved(plan)) == len(list(plan_experiments(plan)))
 
 
 def test_each_other_server_that_listens_is_one_dependency() -> None:

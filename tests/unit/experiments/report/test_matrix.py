@@ -110,8 +110,8 @@ def test_the_table_mentions_the_errors_of_a_redirect() -> None:
 def test_the_table_shows_what_was_not_tested() -> None:
     table = text.matrix_table(build_matrix({"later": CUT_OFF, BROKEN.task.name: DOWN}, [BROKEN]))
     assert table.rows == [
-        ["shop → db", "not tested", "✗ did not recover", "not tested"],
-        ["shop: one instance", "-", "not tested", "-"],
+        ["shop → db", "✗ did not recover"],
+        ["shop: one instance", "not tested"],
     ]
     assert "because shop was still broken" in " ".join(table.notes)
 
@@ -135,5 +135,5 @@ def test_the_report_has_the_details_of_each_experiment(form: str) -> None:
 def test_annotations_give_the_position() -> None:
     assert [CellPosition.from_annotations(position.to_annotations()) for position in (DOWN, CUT_OFF)] == [DOWN, CUT_OFF]
     assert CellPosition.from_annotations({"owner": "ann"}) is None
-    with pytest.raises(UsageError, match="slow, down, errors"):
+    with pytest.raises(UsageError, match="slow, errors, short-outage"):
         CellPosition.from_annotations({"raftchaos.io/service": "shop"})

@@ -1,0 +1,95 @@
+"""The events that a dependency can have, such as an outage or a failover, and the faults that imitate each.
+
+An event is a column of the table of `raftchaos run`. Its *builder* returns the part of an experiment that is peculiar
+to the event, or None if the event does not apply to the dependency. `service_experiments` adds the rest.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Final, NamedTuple
+
+from raftchaos.cli.onboarding.http_request import Json
+from raftchaos.cli.onboarding.service_plan import ERROR_FAULTS, Dependency, ServicePlan
+from raftchaos.common.schema.fault_type import SPEAKS_HTTP_PARAMETER
+from raftchaos.experiments.results.dependency_matrix import FaultKind
+from raftchaos.faults.spec.traffic_access import Consent
+
+_DELAY_MS: Final = 2000
+"""Well above the usual latency limit. Below it, a cell would depend on whether a check had to open a connection."""
+_SILENCE_SECONDS: Final = 20
+"""The time for which a dependency is silent: twice the time after which a request counts as hanging."""
+
+
+class Event(NamedTuple):
+    """The part of an experiment that depends on the event."""
+
+    situation: str
+    """What the dependency does, as the end of "Does shop recover if redis ...?"."""
+    steps: Sequence[Json]
+    consents: Sequence[Consent] = ()
+    """The side effects that the steps have, and that the user has accepted."""
+
+
+def fault_step(name: str, fault_type: str, seconds: int, parameters: Json) -> Json:
+    """Return a step that injects one fault."""
+    return {"name": name, "scenario": fault_type, "durationSeconds": seconds, "parameters": parameters}
+
+
+def _calls(plan: ServicePlan, dependency: Dependency) -> Json:
+    """Return the parameters with which a fault selects the service's calls to a dependency."""
+    return {"service": plan.service.name, "dependency": dependency.name}
+
+
+def _slow(plan: ServicePlan, dependency: Dependency) -> Event:
+    parameters = {**_calls(plan, dependency), "delayMs": _DELAY_MS}
+    return Event("is slow", [fault_step("slow", "network_delay", plan.step_seconds, parameters)])
+
+
+def _errors(plan: ServicePlan, dependency: Dependency) -> Event | None:
+    """Return the errors of the dependency's protocol. Unless that is HTTP, they need a consent."""
+    if not dependency.has_error_fault or Consent.CLOSE_DATABASE_CONNECTIONS in plan.missing_consents(dependency):
+        return None
+    fault_type, parameters = ERROR_FAULTS[dependency.protocol]
+    if dependency.speaks_http:
+        parameters = {**parameters, SPEAKS_HTTP_PARAMETER: True}
+    step = fault_step("errors", fault_type, plan.step_seconds, {**_calls(plan, dependency), **parameters})
+    consents = [consent for consent in dependency.relevant_consents if consent in plan.consents]
+    return Event("answers with errors", [step], consents)
+
+
+def _short_outage(plan: ServicePlan, dependency: Dependency) -> Event | None:
+    return None
+
+
+def _long_outage(plan: ServicePlan, dependency: Dependency) -> Event:
+    # Only resets show whether a pool reconnects, and only silence shows whether calls have a timeout.
+    calls = _calls(plan, dependency)
+    steps = [
+        fault_step("refuses connections", "packet_reject", plan.step_seconds, calls),
+        fault_step("does not answer", "partition", max(plan.step_seconds, _SILENCE_SECONDS), calls),
+    ]
+    return Event("is down", steps)
+
+
+def _restart(plan: ServicePlan, dependency: Dependency) -> Event | None:
+    return None
+
+
+def _failover(plan: ServicePlan, dependency: Dependency) -> Event | None:
+    return None
+
+
+def _new_address(plan: ServicePlan, dependency: Dependency) -> Event | None:
+    return None
+
+
+EVENT_BUILDERS: Final[Mapping[FaultKind, Callable[[ServicePlan, Dependency], Event | None]]] = {
+    FaultKind.SLOW: _slow,
+    FaultKind.ERRORS: _errors,
+    FaultKind.SHORT_OUTAGE: _short_outage,
+    FaultKind.DOWN: _long_outage,
+    FaultKind.RESTART: _restart,
+    FaultKind.FAILOVER: _failover,
+    FaultKind.NEW_ADDRESS: _new_address,
+}
