@@ -38,7 +38,7 @@ def read_application_input(options: ApplicationOptions) -> ApplicationInput:
     """Parse the options, which name at least one request, and read the password. Raises `UsageError`."""
     if options.user is None and (options.login_url or options.password_stdin):
         raise UsageError("--login and --password-stdin need a user name", hint="add --user NAME")
-    requests = _parse_urls(options.urls)
+    requests = parse_requests(options.urls)
     login = None
     if options.user is not None:
         password = read_init_password(options.user, from_stdin=options.password_stdin)
@@ -46,7 +46,8 @@ def read_application_input(options: ApplicationOptions) -> ApplicationInput:
     return ApplicationInput(requests, dict(map(parse_header, options.headers)), login)
 
 
-def _parse_urls(texts: Sequence[str]) -> list[HttpRequest]:
+def parse_requests(texts: Sequence[str]) -> list[HttpRequest]:
+    """Parse requests of the form `[METHOD ]URL[ BODY]`. Raises `UsageError`."""
     requests = []
     for declared in parse_url_options(texts, {}):
         (step,) = declared.steps

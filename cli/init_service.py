@@ -16,6 +16,7 @@ from raftchaos.cli.init_application import (
     application_text,
     draft_notes,
     login_advice,
+    parse_requests,
     print_trials,
     read_application_input,
 )
@@ -31,8 +32,10 @@ from raftchaos.cli.init_files import (
 )
 from raftchaos.cli.init_prompts import prompt_consent
 from raftchaos.cli.onboarding.application import ApplicationDraft, draft_application, repeat_reads
+from raftchaos.cli.onboarding.audit_load import audit_load
 from raftchaos.cli.onboarding.credentials import write_secrets
 from raftchaos.cli.onboarding.experiments import APPLICATION_FILE_NAME, HealthCriteria
+from raftchaos.cli.onboarding.http_request import Json
 from raftchaos.cli.onboarding.instances import find_instance_parameters
 from raftchaos.cli.onboarding.service_experiments import (
     PlannedExperiment,
@@ -45,12 +48,14 @@ from raftchaos.cli.views.output import as_yaml, escape, print_note, show, table
 from raftchaos.cluster.client import Client
 from raftchaos.common.errors import NotFound, Refused, UsageError
 from raftchaos.common.schema.errors import spelling_hint
+from raftchaos.common.text import format_names
 from raftchaos.experiments.evaluation.metric_resolution import MAX_WINDOW_PER_FAULT
 from raftchaos.experiments.results.tasks import PreviewResponse
 from raftchaos.experiments.validation.loader import ApplicationFiles, load_files
 from raftchaos.faults.results.service_map import DependencyKind, MappedService, ServiceMap
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.peer.config import default_data_dir, sanitize_name
+from raftchaos.reports.fixes import AUDIT_EXAMPLE
 
 _EXPERIMENT_COMMENT: Final = """\
 # A probe with `during: [before, after]` may fail during the fault, but must recover.
@@ -72,6 +77,8 @@ class ServiceOptions(NamedTuple):
     """The dependencies that speak plain HTTP, whatever discovery has found."""
     consents: Sequence[str]
     watch_seconds: int
+    audit: tuple[str, str] | None = None
+    """The request that queues a job, and the URL that shows its result."""
 
 
 def init_service(
@@ -103,7 +110,8 @@ def init_service(
         check_overwrite([folder / APPLICATION_FILE_NAME], force)
         draft = _draft_healthy_application(options.name, application, criteria)
         texts[folder / APPLICATION_FILE_NAME] = application_text(draft)
-    plan = _discover_plan(options, draft, peers)
+    load = _audit_load(options, draft)
+    plan = _discover_plan(options, draft, peers)._replace(audit_load=load)
     if draft is not None:
         check_application_owner(folder / APPLICATION_FILE_NAME, plan.service.name)
     experiment_folder = folder / "experiments"
@@ -123,7 +131,7 @@ def init_service(
         # It may hold a consent that the user has withdrawn, or edits for a dependency that was idle this time.
         backup = set_aside(file)
         print_notes([f"{file.name} was not written again and no longer runs: it is now {backup}"])
-    print_notes([*_plan_notes(plan), _store_secrets(draft, folder)])
+    print_notes([*_plan_notes(plan), _audit_note(plan), _store_secrets(draft, folder)])
     _show_result(plan, experiments, list(texts), experiment_folder, output)
 
 
@@ -143,6 +151,20 @@ def _draft_healthy_application(name: str, options: ApplicationOptions, criteria:
                 hint="correct --url, or name the expected status with --status",
             )
     return draft
+
+
+def _audit_load(options: ServiceOptions, draft: ApplicationDraft | None) -> Json | None:
+    if options.audit is None:
+        return None
+    write_text, read_url = options.audit
+    try:
+        (write,) = parse_requests([write_text])
+    except UsageError:
+        raise UsageError(
+            "the first value of --audit is not of the form '[METHOD ]URL[ BODY]', or contains a user name",
+            hint=f"for example: {AUDIT_EXAMPLE}",
+        ) from None
+    return audit_load(write, read_url, None if draft is None else draft.document["spec"])
 
 
 def _discover_plan(options: ServiceOptions, draft: ApplicationDraft | None, peers: str) -> ServicePlan:
@@ -274,6 +296,11 @@ def _discovery_notes(service_map: ServiceMap, service: MappedService) -> list[st
         for link in service_map.links_from(service.name)
         if link.dependency_kind is DependencyKind.NOT_LISTENING
     ]
+    if paths := sorted({path for instance in service.instances for path in instance.unix_sockets}):
+        notes.append(
+            f"raftchaos cannot see Unix sockets, and {service.name} has some open: {format_names(paths)}. "
+            "Dependencies behind them get no experiment, and requests that arrive through them are not observed"
+        )
     partly_seen = [node.name for node in service_map.nodes if node.gaps and node.name in service.nodes]
     if unseen := [*partly_seen, *(node.name for node in service_map.missing_nodes)]:
         notes.append(
@@ -307,13 +334,20 @@ def _plan_notes(plan: ServicePlan) -> list[str]:
             notes.append(
                 f"{subject}, because that closes its open connections, which can lose a transaction. {consent_advice}"
             )
-    lacks_instance_probe = any(dependency.node not in plan.instance_parameters for dependency in plan.dependencies)
-    if len(plan.service.instances) > 1 and lacks_instance_probe:
-        notes.append(
-            "the instance with the faults is not probed directly, so a load balancer may hide that it stays broken. "
-            "An objective in --steady-state shows that if it has a series for each instance"
-        )
     return notes
+
+
+def _audit_note(plan: ServicePlan) -> str | None:
+    """Return what the audit does or, for a worker that has none, how to get one."""
+    if plan.audit_load is not None:
+        return "every experiment queues a job each second for its audit, and nothing deletes their results"
+    if any(instance.addresses for instance in plan.service.instances):
+        return None
+    return (
+        f"{plan.service.name} answers no requests. Its traffic shows whether its work resumes, but not whether it "
+        "loses jobs. To check that, name a request that queues a job and a URL that shows the job's result, as in "
+        f"--force {AUDIT_EXAMPLE}"
+    )
 
 
 def _store_secrets(draft: ApplicationDraft | None, folder: Path) -> str | None:

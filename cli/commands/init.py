@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from raftchaos.scan.results.scan_result import ReportWithResult
 
 _CONFIG_FILE_NAME: Final = "peer.yaml"
-_SERVICE_PARAMETERS: Final = ("objectives", "optional", "http", "consents", "seconds", "peers")
+_SERVICE_PARAMETERS: Final = ("objectives", "optional", "http", "consents", "audit", "seconds", "peers")
 """The parameters that apply only with --service."""
 _SCAN_PARAMETERS: Final = (
     "flows",
@@ -141,6 +141,12 @@ class _CommandWithProgram(click.Command):
     help="With --service: accept this side effect of injecting a dependency's errors. Repeatable.",
 )
 @click.option(
+    "--audit",
+    nargs=2,
+    metavar="'[METHOD ]URL[ BODY]' URL",
+    help="With --service: look for lost jobs. The request queues a job named {record}, and the URL shows its result.",
+)
+@click.option(
     "--seconds",
     metavar="N",
     type=click.IntRange(1, MAX_WATCH_SECONDS),
@@ -202,6 +208,7 @@ def command(
     optional: tuple[str, ...],
     http: tuple[str, ...],
     consents: tuple[str, ...],
+    audit: tuple[str, str] | None,
     seconds: int,
     max_latency_ms: float | None,
     status: str | None,
@@ -263,6 +270,7 @@ def command(
             http=http,
             consents=consents,
             watch_seconds=seconds,
+            audit=audit,
         )
         init_service(folder, service_options, options, criteria, peers=peers, output=output, force=force)
         return 0

@@ -13,6 +13,7 @@ which faults it could inject. Prompts and terminal output belong to the parent p
 - `ports` lists the ports that are in use on this machine.
 - `experiments` generates the experiments after a scan, and `service_experiments` those for a running service.
 - `service_plan` holds what is known about a running service, and `dependency_events` the faults of each event.
+- `audit_load` describes the requests that show whether a worker loses jobs.
 - `instances` finds the address of one instance behind a load balancer.
 - `peer` assembles the configuration of the first peer.
 - `preflight` holds the checks of `doctor`.

@@ -142,6 +142,8 @@ def _common_fields(plan: ServicePlan, node: str, server_nodes: Sequence[str] = (
         fields["environment"] = plan.environments[reserved_node]
     if plan.has_application:
         fields["application"] = f"../{APPLICATION_FILE_NAME}"
+    if plan.audit_load is not None:
+        fields["load"] = [plan.audit_load]
     return fields
 
 

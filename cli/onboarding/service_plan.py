@@ -66,6 +66,8 @@ class ServicePlan(NamedTuple):
     environments: Mapping[str, str] = {}
     """The environment of each node that is restricted to one."""
     step_seconds: int = STEP_SECONDS
+    audit_load: Json | None = None
+    """The load that queues jobs and looks for lost ones, if the user has described one."""
 
     def missing_consents(self, dependency: Dependency) -> list[Consent]:
         """Return the consents that a dependency's errors may need, and that the user has not given."""

@@ -7,6 +7,9 @@ from __future__ import annotations
 
 from typing import Final
 
+AUDIT_EXAMPLE: Final = "--audit 'POST http://shop.example/orders name={record}' '/orders/{record}'"
+"""The option of `raftchaos init --service` with which the experiments look for lost jobs."""
+
 _CLIENT_CONCLUSIONS: Final = {
     "401": "that their credentials are wrong",
     "403": "that they lack permission",

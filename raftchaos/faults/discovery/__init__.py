@@ -8,6 +8,7 @@ A node's *inventory* lists its services with their processes and addresses. Faul
 - `inventory` reads the processes, with the socket tables and addresses of their network namespaces.
 - `watch` adds the connections of some seconds. It learns of short ones from `tracepoint`.
 - `http_observer` tells `watch` on which connections HTTP responses arrive.
+- `unix_sockets` tells `watch` which services have connections that it cannot see.
 - `truncation` limits the size of an inventory that is sent to another node.
 - `join` builds the map.
 """

@@ -293,7 +293,12 @@ def _describe_services(networks: Sequence[_Network], clients: set[str | None]) -
         for service in network.services:
             if service.listeners or service.name in clients:
                 addresses = listening_addresses(service, network.namespace)
-                instance = ServiceInstance(node=network.node, addresses=addresses, container=service.container)
+                instance = ServiceInstance(
+                    node=network.node,
+                    addresses=addresses,
+                    container=service.container,
+                    unix_sockets=service.unix_sockets,
+                )
                 instances_by_name[service.name].append(instance)
                 aliases_by_name[service.name].update(service.aliases)
                 kinds_by_name[service.name] = service.kind

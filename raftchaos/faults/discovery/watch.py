@@ -10,7 +10,7 @@ import contextlib
 import threading
 import time
 from collections import Counter, defaultdict
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -30,6 +30,7 @@ from raftchaos.faults.discovery.tracepoint import (
     TraceEvent,
 )
 from raftchaos.faults.discovery.truncation import truncate_inventory
+from raftchaos.faults.discovery.unix_sockets import paths_held_by, read_socket_paths
 from raftchaos.faults.network.netns import NetNamespace
 from raftchaos.faults.results.inventory import DiscoveryGap, DiscoveryGapKind, LocalService, NodeInventory, OutboundCall
 
@@ -202,7 +203,7 @@ class _Watch:
             )
         return replace(
             inventory,
-            services=tuple(services.values()),
+            services=_with_unix_sockets(services.values(), calls),
             calls=tuple(calls),
             watched_seconds=self._seconds - self._remaining_seconds(),
             gaps=(*inventory.gaps, *self._gaps),
@@ -264,6 +265,22 @@ def _find_http_calls(connections: Mapping[_Call, CallConnections], observer: Htt
         if http_ports and has_received_http(client, clients_by_server[call.namespace, call.destination], http_ports):
             http_calls.add(call)
     return http_calls
+
+
+def _with_unix_sockets(services: Iterable[LocalService], calls: Iterable[OutboundCall]) -> tuple[LocalService, ...]:
+    """Add their Unix sockets to the services that listen or call, since only those appear in the map."""
+    clients = {(call.namespace, call.service) for call in calls}
+    paths_by_namespace: dict[int, dict[int, str]] = {}
+    completed = []
+    for service in services:
+        paths: tuple[str, ...] = ()
+        if service.pids and (service.listeners or (service.namespace, service.name) in clients):
+            if service.namespace not in paths_by_namespace:
+                namespace = NetNamespace(service.namespace, f"/proc/{service.pids[0]}/ns/net")
+                paths_by_namespace[service.namespace] = read_socket_paths(namespace)
+            paths = paths_held_by(service.pids, paths_by_namespace[service.namespace])
+        completed.append(replace(service, unix_sockets=paths))
+    return tuple(completed)
 
 
 def _open_clients(namespace: NamespaceSnapshot) -> list[ClientSocket]:

@@ -124,6 +124,12 @@ def close(connections: Iterable[TcpSocket]) -> int:
     return reset_count
 
 
+def dump(request: bytes) -> list[bytes]:
+    """Return the kernel's description of each socket that matches a request for any address family."""
+    _, replies = _exchange(_SOCK_DIAG_BY_FAMILY, _NLM_F_DUMP, request)
+    return replies
+
+
 def _parse_endpoint(family: int, address: bytes, port: bytes) -> Endpoint:
     if family == socket.AF_INET:
         return Endpoint(IPv4Address(address[:4]), int.from_bytes(port))
@@ -131,8 +137,12 @@ def _parse_endpoint(family: int, address: bytes, port: bytes) -> Endpoint:
 
 
 def _request(message_type: int, flags: int, family: int, socket_id: bytes) -> tuple[int, list[bytes]]:
-    """Send a sock_diag request, and return the kernel's error number and replies."""
+    """Send a request about TCP connections, and return the kernel's error number and replies."""
     body = struct.pack("=BBBxI", family, socket.IPPROTO_TCP, 1 << (_INET_DIAG_INFO - 1), _ESTABLISHED) + socket_id
+    return _exchange(message_type, flags, body)
+
+
+def _exchange(message_type: int, flags: int, body: bytes) -> tuple[int, list[bytes]]:
     replies: list[bytes] = []
     try:
         with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_SOCK_DIAG) as sock:

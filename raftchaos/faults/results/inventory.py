@@ -74,6 +74,8 @@ class LocalService(ApiObject, frozen=True, kw_only=True):
     listeners: tuple[ServiceListener, ...] = ()
     programs: tuple[RelatedProcesses, ...] = ()
     """The processes by who has started them. Any user can give a program the name of a service."""
+    unix_sockets: tuple[str, ...] = ()
+    """The paths of some Unix sockets that it serves or is connected to. They are read only during a watch."""
 
     def has_name(self, name: str) -> bool:
         """Return whether a name is that of the service, or one of its aliases."""

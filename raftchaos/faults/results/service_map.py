@@ -21,6 +21,8 @@ class ServiceInstance(ApiObject, frozen=True, kw_only=True):
     """The addresses at which it listens. A wildcard is replaced by the addresses of its network namespace."""
     container: str | None = None
     """The name that selects only this container of a Compose service."""
+    unix_sockets: tuple[str, ...] = ()
+    """The paths of some Unix sockets that it serves or is connected to. Calls through them are missing from the map."""
 
 
 class MappedService(ApiObject, frozen=True, kw_only=True):

@@ -6,12 +6,16 @@ import json
 from collections.abc import Callable, Sequence
 
 import pytest
+from msgspec.structs import replace
 
-from raftchaos.cli.init_service import ServiceOptions, _declare, _plan_notes
+from raftchaos.cli.init_service import ServiceOptions, _audit_note, _declare, _discovery_notes, _plan_notes
+from raftchaos.cli.onboarding.audit_load import audit_load
+from raftchaos.cli.onboarding.http_request import HttpRequest
 from raftchaos.cli.onboarding.service_experiments import PlannedExperiment, find_dependencies, plan_experiments
 from raftchaos.cli.onboarding.service_plan import Dependency, ServicePlan
+from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.experiments.results.dependency_matrix import FaultKind
-from raftchaos.experiments.state.resolved import ResolvedOrchestration
+from raftchaos.experiments.state.resolved import AssertionKind, ResolvedOrchestration
 from raftchaos.experiments.validation.loader import ApplicationFiles, load_files, resolve
 from raftchaos.faults.discovery.naming import NO_CONTAINERS, CgroupMembership, name_service, parse_cgroups
 from raftchaos.faults.results.inventory import OWN_SERVICE, ServiceKind
@@ -163,6 +167,9 @@ def test_each_other_server_that_listens_is_one_dependency() -> None:
         ("--service shop", "add --url"),
         ("--service shop --flow ./buy", "--flow applies only to a scan"),
         ("--service shop -- true", "already running"),
+        ("--service shop --steady-state up --audit http://shop/orders /orders", "has no {record}"),
+        ("--service shop --steady-state up --audit http://ann@shop/{record} /orders", "first value of --audit"),
+        ("--service shop --steady-state up --audit http://shop/{record} ftp://shop", "second value of --audit"),
         ("--optional redis", "--optional applies only with --service"),
     ],
 )
@@ -184,3 +191,35 @@ def test_a_dependency_gets_valid_experiments_whatever_its_unit_is_called(unit: s
 def test_an_experiment_gets_the_environment_of_its_dependency_if_its_node_has_none() -> None:
     plan = ServicePlan(service("b"), [DATABASE._replace(server_nodes=("c",))], True, environments={"c": "prod"})
     assert {experiment.environment for experiment in resolved(plan).values()} == {"prod"}
+
+
+def test_a_worker_is_offered_the_audit() -> None:
+    worker = service("b")
+    assert "--audit" in str(_audit_note(ServicePlan(worker, [DATABASE], False)))
+    server = replace(worker, instances=(ServiceInstance(node="b", addresses=(TcpAddress("10.0.0.2", 80),)),))
+    assert _audit_note(ServicePlan(server, [DATABASE], False)) is None
+
+
+def test_every_experiment_gets_the_audit() -> None:
+    write = HttpRequest("http://shop.example/orders", "POST", body="name={record}")
+    plan = ServicePlan(service(), [DATABASE], True, audit_load=audit_load(write, "/orders/{record}", None))
+    for experiment in resolved(plan).values():
+        (load,) = experiment.load
+        assert load.parameters.audit is not None
+        assert load.parameters.audit.read == "http://shop.example/orders/{record}"
+        assert AssertionKind.AUDIT in {assertion.kind for assertion in experiment.assertions}
+
+
+@pytest.mark.parametrize(("host", "has_credentials"), [("shop.example", True), ("other.example", False)])
+def test_the_audit_sends_credentials_only_to_their_application(host: str, has_credentials: bool) -> None:
+    spec = {"baseUrl": "https://shop.example", "headers": {"Token": {"valueFrom": "token"}}, "login": [{"path": "/"}]}
+    load = audit_load(HttpRequest(f"https://{host}/orders/{{record}}", "PUT"), "/orders", spec)
+    assert ("headers" in load, "login" in load) == (has_credentials, has_credentials)
+
+
+def test_open_unix_sockets_are_named() -> None:
+    assert _discovery_notes(map_of(), service()) == []
+    instance = ServiceInstance(node="b", addresses=(), unix_sockets=("/run/db.sock",))
+    (note,) = _discovery_notes(map_of(), replace(service(), instances=(instance,)))
+    assert "cannot see Unix sockets" in note
+    assert "/run/db.sock" in note
