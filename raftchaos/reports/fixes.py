@@ -47,6 +47,47 @@ def recover_sooner() -> str:
     )
 
 
+def restore_state(names: str) -> str:
+    """Return the fix for a service whose requests keep failing, when nothing shows which of the usual causes it is."""
+    return (
+        f"Find what delays the recovery: broken connections to {names} that are kept, a long backoff, a circuit "
+        "breaker that stays open, or something that is set up only once, such as a script, a subscription or an "
+        "address."
+    )
+
+
+def keep_reconnecting(names: str) -> str:
+    """Return the fix for a client that has given up."""
+    return (
+        f"Let the client for {names} reconnect without a limit on its attempts, and limit its backoff. Check that no "
+        "error ends the thread or task that uses it."
+    )
+
+
+def resume_work(names: str) -> str:
+    """Return the fix for a service that is connected again, but no longer does its work."""
+    return (
+        f"After each reconnection to {names}, subscribe again and restart the consumers. Check that no error ends the "
+        "thread or task that does the work, and that each new connection looks up the address again."
+    )
+
+
+def leave_old_connections(names: str) -> str:
+    """Return the fix for a client that stays with a server which is gone, or is no longer the primary."""
+    return (
+        f"Give calls to {names} a timeout, and idle connections a heartbeat or a TCP keep-alive of about 30 s. Discard "
+        "a connection after a timeout or a read-only error, and look up the address again."
+    )
+
+
+def add_fallback(names: str) -> str:
+    """Return the fix for requests that fail although their dependency is meant to be optional."""
+    return (
+        f"Catch {errors_from(names)}, and use a fallback such as a cache, a default or a queue. If the service cannot "
+        f"work without {names}, test only that it recovers."
+    )
+
+
 def keep_running(names: str) -> str:
     """Return the fix for a service that exits because of a fault."""
     return (

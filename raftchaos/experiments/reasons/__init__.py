@@ -9,11 +9,12 @@ of reasons is in `raftchaos.common.schema.reason`.
 |---|---|
 | `observations` | what was observed at one probe, proxy or load |
 | `steady_state` | how the service behaved under faults and after them |
+| `service` | what a `service` probe found |
 | `assertions` | what was measured for an assertion |
 | `execution` | how the steps were executed, and who or what ended the task |
 | `redirect` | what the start and the end of a redirect did to the service |
 | `explanation` | the union of all reasons, and the explanation of a task |
-| `sentences` | the English text for each reason; no other module formats reasons |
+| `sentences`, `service_sentences` | the English text for each reason; no other module formats reasons |
 
 To add a reason, define its class, add it to the union at the end of its module, and add a `case` to `sentences`. mypy
 reports a missing case, and `tests/unit/experiments/test_reason_sentences.py` reports a missing example.

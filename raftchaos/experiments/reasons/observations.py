@@ -10,6 +10,7 @@ from __future__ import annotations
 from typing import Literal
 
 from raftchaos.common.schema.reason import BaseReason
+from raftchaos.experiments.reasons.service import ServiceFinding
 from raftchaos.probes.results.probe_failures import ProbeFailure
 
 # ---- Error counts
@@ -327,5 +328,6 @@ Observation = (
     | TooFewBaselineRequests
     | NoWriteConfirmed
     | NoResponseBaseline
+    | ServiceFinding
 )
 """Any reason why a service is unhealthy, or not known to be healthy."""

@@ -17,6 +17,8 @@ from typing import Final, assert_never
 from raftchaos.common.schema.reason import Abridged, NameSample
 from raftchaos.experiments.reasons import assertions, execution, observations, redirect, steady_state
 from raftchaos.experiments.reasons.explanation import AnyReason, Explanation
+from raftchaos.experiments.reasons.service import ServiceFinding
+from raftchaos.experiments.reasons.service_sentences import describe_finding
 from raftchaos.experiments.results.explanations import CATEGORY_HEADINGS, explain_run_reason
 from raftchaos.experiments.state import run_reasons
 from raftchaos.experiments.state.nodes import PROXY_PROCESS_LOST
@@ -157,6 +159,8 @@ def _observation(reason: observations.Observation) -> str:  # noqa: C901 - one f
         case observations.NoWriteConfirmed(load, node, failure):
             detail = f"on {node}: {describe_failure(failure)}" if failure else "yet"
             return f"no write of {_quoted(load)} has been confirmed {detail}"
+        case ServiceFinding():
+            return describe_finding(reason)
         case observations.NoResponseBaseline(load, good, last_failure):
             example = f" ({describe_failure(last_failure)})" if last_failure else ""
             amount = f"only {good} of its requests" if good else "none of its requests"

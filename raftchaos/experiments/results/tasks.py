@@ -16,6 +16,7 @@ from raftchaos.common.identity.impersonation import Impersonation
 from raftchaos.common.runs import RunStatus
 from raftchaos.common.schema.api_body import ApiObject, ApiRequestBody, ApiResponse, Reason
 from raftchaos.common.verdict import Verdict
+from raftchaos.experiments.reasons.service import ServiceCause, ServiceResult
 from raftchaos.experiments.results.unconfirmed import UnconfirmedFault
 from raftchaos.experiments.state.dependency_calls import DependencyUse
 from raftchaos.experiments.state.runs import Effect
@@ -322,6 +323,24 @@ class AssertionOutcome(ApiObject, frozen=True):
     """The code and the facts behind `message`."""
 
 
+class ObservedService(ApiObject, frozen=True, kw_only=True):
+    """What a `service` probe found. The task's other probes are not included."""
+
+    probe: str
+    result: ServiceResult
+    cause: ServiceCause
+    is_failure: bool
+    """Whether the finding fails the task, unless something other than the faults may explain it."""
+    text: str
+    """What was seen, as a clause."""
+    advice: str | None
+    """What to do about it, or null if it calls for nothing."""
+    restarts: int
+    """How often a process of the service exited and was replaced."""
+    has_unchecked_work: bool
+    """Whether the service also uses the dependency outside of requests. Jobs may have been lost there unseen."""
+
+
 class ServiceOutcome(ApiObject, frozen=True):
     """The outcome of a task for the service under test."""
 
@@ -342,6 +361,8 @@ class ServiceOutcome(ApiObject, frozen=True):
     """A sentence that states how long faults were active and how many checks failed during that time."""
     dependency_calls: tuple[DependencyCalls, ...] = ()
     """The calls of each probe and load to each dependency. The dependencies that get faults come first."""
+    observed: ObservedService | None = None
+    """The worst finding of the task's `service` probes, or null if it has none."""
 
 
 class BreachPoint(ApiObject, frozen=True):

@@ -6,7 +6,7 @@ A *scenario* is a named group of faults. A *one-shot* fault is a single event, s
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import Annotated, Any, Final
+from typing import Annotated, Any, Final, Literal
 
 from msgspec import Meta, field
 
@@ -51,6 +51,12 @@ class UnconditionalStep(SpecModel):
         "How long the faults last, in seconds, above 0, at most a day; default 60. A one-shot fault, such as a kill, "
         "ends earlier if its target is serving again.",
     ] = _DEFAULT_DURATION_SECONDS
+    until: Annotated[
+        Literal["recovered"] | None,
+        "With `recovered`, the service has to recover while the faults last, as after a failover. The step ends as "
+        "soon as all probes that apply `after` hold again. The service gets 130 s, or `recoveryTimeoutSeconds` or "
+        "the time that its TCP keep-alive needs if that is longer, but at most `durationSeconds`.",
+    ] = None
     delay_before_seconds: Annotated[Delay, "Delay before the step's faults start, in seconds; default 0."] = 0.0
     continue_on_failure: Annotated[
         bool,
@@ -93,6 +99,8 @@ class UnconditionalStep(SpecModel):
             return FieldConflict("exactly one of scenario, faults and orchestration")
         if self.bisect is not None and self.ramp is not None:
             return ExclusiveFields(("bisect", "ramp"))
+        if self.until is not None and (self.bisect is not None or self.ramp is not None):
+            return FieldConflict("until only without bisect and ramp")
         if self.backoff_seconds is not None and not self.retries:
             return FieldConflict("backoffSeconds only together with retries")
         return validate_pod_targets(self.target_pods, self.target_services)

@@ -14,6 +14,7 @@ from raftchaos.common.records.record import Count, Finite, Record
 from raftchaos.common.schema.reason import Abridged
 from raftchaos.experiments.reasons.assertions import AssertionReason
 from raftchaos.experiments.reasons.execution import Reach
+from raftchaos.experiments.reasons.service import ServiceFinding
 from raftchaos.experiments.reasons.steady_state import Confounder, SteadyStateReason
 from raftchaos.experiments.state.dependency_calls import StoredDependencyCalls
 from raftchaos.experiments.state.probe_counts import CountsDuringFaults
@@ -104,3 +105,5 @@ class Evaluation(Record, frozen=True, omit_defaults=True):
     """The calls of each probe and load to each dependency. The dependencies that get faults come first."""
     reach: Reach | None = None
     """The judged requests that a fault missed or may have missed. None if there are none, or nothing was measured."""
+    service_finding: ServiceFinding | None = None
+    """The worst finding of the task's `service` probes, or None if it has none."""

@@ -76,6 +76,7 @@ from raftchaos.experiments.validation.steps import (
     check_conditions,
     check_pod_targets,
     check_step_count,
+    check_until,
     embed_nested_step,
     expand_nested_step,
     inherit_pod_targets,
@@ -299,6 +300,7 @@ def _resolve_experiment(
         _check_deadline(document, resolved, problems)
     _check_bisections(document, resolved, problems)
     _check_rollout(document, resolved, problems)
+    check_until(spec_context, resolved)
     # All steps have the same value of `retarget`, which moves a fault to the replacement of a process or pod.
     if resolved.steps[0].retarget and resolved.mode is CoordinationMode.PEER_TO_PEER:
         actual = f"replacements together with the mode {resolved.mode}"
@@ -542,7 +544,7 @@ def _build_step(
     return ResolvedStep(
         name=step.name if variant.strength is None else f"{step.name} {variant.strength:g}",
         scenario=step.scenario or ", ".join(fault.type for fault in variant.faults),
-        faults=variant.faults,
+        faults=tuple(replace(fault, until_recovered=step.until == "recovered") for fault in variant.faults),
         duration_seconds=step.duration_seconds,
         delay_before_seconds=step.delay_before_seconds,
         continue_on_failure=step.continue_on_failure,

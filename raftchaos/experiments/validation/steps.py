@@ -34,6 +34,7 @@ from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.experiments.validation.faults import ValidationContext
 from raftchaos.faults.spec.resolved import Condition, PodRule, ResolvedStep
 from raftchaos.probes.catalog import probe_type
+from raftchaos.probes.spec.resolved import ProbePhase
 
 _NESTING_STEP_FIELDS: Final = frozenset({"name", "orchestration", "when", "else"})
 """The fields that a step may have if it refers to another experiment."""
@@ -93,6 +94,23 @@ def check_conditions(context: ValidationContext, spec: Mapping[str, Any], resolv
             actual = f"{condition.expression[:MAX_EXPRESSION_CHARS_SHOWN]}: {error.found}"
             path = (*context.path, *step_path, "when")
             context.problems.add(context.origin, path, actual, error.violation, word=error.misspelled_word)
+
+
+def check_until(context: ValidationContext, resolved: ResolvedOrchestration) -> None:
+    """Check that the service's recovery can be judged under each step that waits for it."""
+    for step in resolved.steps:
+        if not step.until_recovered:
+            continue
+        if not any(ProbePhase.AFTER in probe.during for probe in resolved.steady_state):
+            expected = "a probe in steadyState that applies `after`"
+        elif resolved.steps_in_parallel:
+            expected = "until only without stepsInParallel"
+        elif not step.runs_full_duration:
+            expected = "until only with faults that last"
+        else:
+            continue
+        actual = f"until: recovered in the step {step.name}"
+        context.problems.add(context.origin, (*context.path, "steps"), actual, FieldConflict(expected))
 
 
 class NestedExperiment(NamedTuple):

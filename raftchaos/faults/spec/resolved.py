@@ -99,6 +99,8 @@ class ResolvedFault(Record, frozen=True, omit_defaults=True, dict=True):
     """The side effects that the experiment allows. Only `ResolvedOrchestration.steps_for_nodes` sets this."""
     environment: str = ""
     """The environment of the task. Only `ResolvedOrchestration.steps_for_nodes` sets this."""
+    until_recovered: bool = False
+    """Whether the fault's step has `until: recovered`. A new field of the step would change all stored digests."""
 
     def __post_init__(self) -> None:
         if not is_plain(self.parameters, limits.MAX_DOCUMENT_DEPTH):
@@ -172,6 +174,11 @@ class ResolvedStep(Record, frozen=True):
     """Whether a fault moves to the replacement process or pod if the original one exits."""
     impersonation: Impersonation | None = None
     """The Kubernetes user on whose behalf the step runs. Only `ResolvedOrchestration.steps_for_nodes` sets this."""
+
+    @property
+    def until_recovered(self) -> bool:
+        """Whether the service has to recover while the faults last, and the step ends as soon as it has."""
+        return self.faults[0].until_recovered
 
     @property
     def verdict_traffic(self) -> VerdictTraffic | None:

@@ -25,6 +25,8 @@ from raftchaos.common.schema.errors import closest_match
 from raftchaos.experiments.evaluation.verdict import Conclusion
 from raftchaos.experiments.reasons.explanation import AnyReason
 from raftchaos.experiments.reasons.sentences import describe, describe_explanation
+from raftchaos.experiments.reasons.service import ServiceFinding
+from raftchaos.experiments.reasons.service_sentences import advise_on_finding
 from raftchaos.experiments.results.explanations import explain_run
 from raftchaos.experiments.results.obstacle_text import run_reason_text
 from raftchaos.experiments.results.redaction import fault_view
@@ -34,6 +36,7 @@ from raftchaos.experiments.results.tasks import (
     BreachPoint,
     DependencyCalls,
     NodeOutcome,
+    ObservedService,
     ProbeCountsDuringFaults,
     ProbeOutcome,
     ReasonView,
@@ -269,6 +272,20 @@ def _service_outcome(evaluation: Evaluation) -> ServiceOutcome:
         ),
         fault_summary=describe(evaluation.fault_summary),
         dependency_calls=tuple(DependencyCalls(**asdict(calls)) for calls in evaluation.dependency_calls),
+        observed=None if evaluation.service_finding is None else _observed_service(evaluation.service_finding),
+    )
+
+
+def _observed_service(finding: ServiceFinding) -> ObservedService:
+    return ObservedService(
+        probe=finding.probe,
+        result=finding.result,
+        cause=finding.cause,
+        is_failure=finding.is_failure,
+        text=describe(finding),
+        advice=advise_on_finding(finding),
+        restarts=finding.restarts,
+        has_unchecked_work=finding.has_unchecked_work,
     )
 
 

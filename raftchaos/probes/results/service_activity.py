@@ -116,7 +116,7 @@ class LinkActivity(Record, frozen=True, array_like=True, gc=False):
     oldest_connection_ms: Count = 0
     """The age of the oldest of them. One that is older than the observation counts from the observation's start."""
     keep_alive_ms: Count | None = None
-    """The longest time that TCP keep-alive needs to give up on one of them, or None if none uses it or it is unknown."""
+    """The longest time that TCP keep-alive needs to give up on one of them. None if that is unknown or it is off."""
     unacknowledged_ms: Count = 0
     """The longest time for which one of them has had sent data that the other end has not acknowledged."""
     is_http: bool = False
@@ -154,3 +154,5 @@ class ServiceActivity(Record, frozen=True, array_like=True, gc=False):
     """Whether packets were lost or only sampled, so that the absence of a message or an answer proves nothing."""
     instance: str = ""
     """What tells this instance from others that the same node observes. A replacement keeps the value."""
+    background_calls: Count = 0
+    """The messages to the dependency, and the attempts to connect to it, while no HTTP request was unanswered."""

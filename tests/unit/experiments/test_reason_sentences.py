@@ -8,7 +8,7 @@ import pytest
 
 from raftchaos.common.records.record import pack, unpack
 from raftchaos.common.schema.reason import Abridged, NameSample
-from raftchaos.experiments.reasons import assertions, execution, observations, redirect, steady_state
+from raftchaos.experiments.reasons import assertions, execution, observations, redirect, service, steady_state
 from raftchaos.experiments.reasons.explanation import AnyReason, Explanation
 from raftchaos.experiments.reasons.sentences import describe, describe_explanation
 from raftchaos.experiments.state.statuses import ReasonCategory
@@ -58,6 +58,12 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         "'shop' was failing for 0 s to 3 s, the limit is 1 s",
     ),
     (NO_ANSWER, NO_ANSWER_TEXT),
+    (
+        service.ServiceFinding(
+            "shop", service.ServiceResult.NOT_RECOVERED, service.ServiceCause.EXITED, subject="node", exit_status=1
+        ),
+        "the process node exited with status 1, and stayed dead",
+    ),
     (
         observations.WindowOutOfRange(WRONG_ANSWERS, 60_000),
         f"'shop' was out of range over its window of 60 s ({FAILURE})",

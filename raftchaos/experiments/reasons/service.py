@@ -1,0 +1,107 @@
+"""What a `service` probe found: what happened to the observed service, and why.
+
+`raftchaos.experiments.evaluation.service.judge` derives the finding, and `service_sentences` words it.
+"""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import Final
+
+from raftchaos.common.schema.reason import BaseReason
+
+MAX_NAME_BYTES: Final = 64
+"""The limit on each name in a finding, which keeps it below `limits.MAX_SERVICE_REASON_BYTES`."""
+
+
+class ServiceResult(StrEnum):
+    """What happened to a service under the faults of a task. Whether that fails the task is a separate matter."""
+
+    SURVIVED = "survived"
+    """Requests met the faults, and all answers were as good as before."""
+    DEGRADED = "degraded"
+    """Answers failed or were late, or the service was restarted."""
+    RESUMED = "resumed"
+    """No request met the faults, and the service's own work went on afterward. Lost jobs would not show."""
+    NOT_RECOVERED = "notRecovered"
+    UNKNOWN = "unknown"
+
+
+class ServiceCause(StrEnum):
+    """The evidence for a result. The comments name the meaning of a finding's `subject`, `count` and `total`."""
+
+    REQUESTS_WELL = "requestsWell"
+    """`count` requests called the dependency under the faults, most of them for the route `subject`."""
+    WORK_RESUMED = "workResumed"
+
+    ANSWERS_FAILED = "answersFailed"
+    """`count` of `total` requests for the route `subject` failed."""
+    ANSWERS_LATE = "answersLate"
+    """`count` of `total` requests for the route `subject` were late, by up to `duration_ms`."""
+    REQUESTS_HUNG = "requestsHung"
+    """A request for the route `subject` waited for `duration_ms` while the dependency was silent."""
+    RESTARTED = "restarted"
+    """The process `subject` exited and was replaced, and no client was cut off."""
+    CRASHED = "crashed"
+    """The process `subject` exited, and `count` clients were cut off or refused."""
+    RECOVERED_LATE = "recoveredLate"
+    """The service recovered only after `duration_ms`."""
+
+    EXITED = "exited"
+    """The process `subject` exited, and was not replaced by one that lasted."""
+    STILL_FAILING = "stillFailing"
+    """`count` of the last `total` requests for the route `subject` failed or were late."""
+    WORK_STOPPED = "workStopped"
+    """A steady kind of message was silent for `duration_ms`, although the service is connected or tries to connect."""
+    NOT_RECONNECTED = "notReconnected"
+    """The work has stopped, and the service has no connection to the dependency and does not try to open one."""
+    KEPT_DEAD_CONNECTIONS = "keptDeadConnections"
+    """After `duration_ms` of a fault that a client can get away from, the service still used its old connections."""
+
+    NO_TRAFFIC = "noTraffic"
+    """The service had no requests and no work that involves the dependency."""
+    FAULT_NOT_MET = "faultNotMet"
+    """`total` requests were well, most of them for the route `subject`, but none was seen to call the dependency."""
+    ANSWERS_UNREADABLE = "answersUnreadable"
+    """The answers had to stay good, but the service's clients do not speak plain HTTP."""
+    TOO_FEW_REQUESTS = "tooFewRequests"
+    """Too few requests for the route `subject` came after the faults, or before them, to show a recovery."""
+    WORK_NOT_SEEN = "workNotSeen"
+    """A kind of message has not come back, but it was irregular, or there may be no work to do."""
+    PRODUCER_MAY_HAVE_PAUSED = "producerMayHavePaused"
+    """A kind of message has not come back, but the service is connected, and the fault was long."""
+    PROCESS_MISSING = "processMissing"
+    """The process `subject` has ended and was not replaced, but it may have been meant to end."""
+    NOT_OBSERVED = "notObserved"
+    """Records are missing or incomplete."""
+    STILL_OBSERVING = "stillObserving"
+    """The observation ended before the baseline was complete, or before the time to recover was over."""
+    NOT_RUNNING = "notRunning"
+    """The service had no process before the first fault."""
+    FAILING_BEFORE = "failingBefore"
+    """Most requests of every route failed before the first fault: `count` of `total`."""
+
+
+class ServiceFinding(BaseReason, frozen=True):
+    """The result of observing a service, with its evidence. `ServiceCause` says which of the other fields apply."""
+
+    probe: str
+    result: ServiceResult
+    cause: ServiceCause
+    is_failure: bool = False
+    """Whether the finding fails the task."""
+    step: str | None = None
+    """The step that the finding concerns, if it concerns a single one."""
+    subject: str | None = None
+    """A route, the name of a process, or a kind of message."""
+    count: int = 0
+    total: int = 0
+    duration_ms: int = 0
+    exit_status: int | None = None
+    """The exit status of the process, or the negated number of its signal, if it is known."""
+    dependency: str | None = None
+    """The dependency that the probe names."""
+    restarts: int = 0
+    """How often a process of the service exited and was replaced. It is counted whatever the cause is."""
+    has_unchecked_work: bool = False
+    """Whether the service also uses the dependency outside of requests. Jobs may have been lost there unseen."""

@@ -1,0 +1,136 @@
+"""The wording of a `ServiceFinding`: a clause that states what was seen, and the advice for its cause."""
+
+from __future__ import annotations
+
+from typing import assert_never
+
+from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding
+from raftchaos.reports import fixes
+
+
+def describe_finding(finding: ServiceFinding) -> str:
+    """Return a clause without an initial capital or a final period."""
+    clause = _evidence(finding)
+    if finding.step is not None:
+        clause = f"at the step '{_printable(finding.step)}', {clause}"
+    if finding.restarts and finding.cause is not ServiceCause.RESTARTED:
+        clause += f"; the service was restarted {_times(finding.restarts)}"
+    return clause
+
+
+def _evidence(finding: ServiceFinding) -> str:  # noqa: C901 - one flat case for each cause
+    subject = _printable(finding.subject or "the service")
+    share = f"{finding.count} of {finding.total} requests"
+    duration = f"{finding.duration_ms / 1000:.0f} s"
+    match finding.cause:
+        case ServiceCause.REQUESTS_WELL:
+            return f"{finding.count} requests met the fault, such as {subject}, and all answers were as good as before"
+        case ServiceCause.WORK_RESUMED:
+            return "the service's work resumed, but whether jobs were lost was not checked"
+        case ServiceCause.ANSWERS_FAILED:
+            return f"{share} for {subject} failed"
+        case ServiceCause.ANSWERS_LATE:
+            return f"{share} for {subject} were late, and took up to {duration}"
+        case ServiceCause.REQUESTS_HUNG:
+            return f"a request for {subject} hung for at least {duration}"
+        case ServiceCause.RESTARTED:
+            return f"{_exit(finding)} and was restarted {_times(finding.restarts)}, without cutting off a client"
+        case ServiceCause.CRASHED:
+            clients = "1 client was" if finding.count == 1 else f"{finding.count} clients were"
+            return f"{_exit(finding)}, and {clients} cut off or refused"
+        case ServiceCause.RECOVERED_LATE:
+            return f"the service recovered only after {duration}"
+        case ServiceCause.EXITED:
+            return f"{_exit(finding)}, and stayed dead"
+        case ServiceCause.STILL_FAILING:
+            return f"{finding.count} of the last {finding.total} requests for {subject} still failed or were late"
+        case ServiceCause.WORK_STOPPED:
+            return f"the service's work has stopped: there were no more {subject} for {duration}"
+        case ServiceCause.NOT_RECONNECTED:
+            return f"there were no more {subject} for {duration}, and the service no longer tries to connect"
+        case ServiceCause.KEPT_DEAD_CONNECTIONS:
+            return f"the service still relied on its old connections after {duration}"
+        case ServiceCause.NO_TRAFFIC:
+            return "the service had no requests or work that met the fault"
+        case ServiceCause.FAULT_NOT_MET:
+            return f"{finding.total} requests were well, such as {subject}, but none was seen to call the dependency"
+        case ServiceCause.ANSWERS_UNREADABLE:
+            return "the service's answers could not be judged, because its clients do not use plain HTTP"
+        case ServiceCause.TOO_FEW_REQUESTS:
+            return f"there were too few requests for {subject} to show whether it has recovered"
+        case ServiceCause.WORK_NOT_SEEN:
+            return f"there were few or no more {subject} for {duration}, but there may have been no work"
+        case ServiceCause.PRODUCER_MAY_HAVE_PAUSED:
+            return f"there were no more {subject} for {duration}, but their producer may have paused during the fault"
+        case ServiceCause.PROCESS_MISSING:
+            return f"{_exit(finding)} and was not replaced, which may have been intended"
+        case ServiceCause.NOT_OBSERVED:
+            return "the service was not observed for all of the time"
+        case ServiceCause.STILL_OBSERVING:
+            return "the service has not been observed for long enough"
+        case ServiceCause.NOT_RUNNING:
+            return "the service has no process"
+        case ServiceCause.FAILING_BEFORE:
+            return f"{share} failed without any fault"
+        case _:
+            assert_never(finding.cause)
+
+
+def advise_on_finding(finding: ServiceFinding) -> str | None:  # noqa: C901 - one case for each cause
+    """Return what to do about a finding in full sentences, or None if it calls for nothing."""
+    dependency = finding.dependency or "each dependency"
+    match finding.cause:
+        case ServiceCause.REQUESTS_WELL | ServiceCause.WORK_RESUMED:
+            return None
+        case ServiceCause.ANSWERS_FAILED:
+            return fixes.add_fallback(dependency) if finding.is_failure else None
+        case ServiceCause.ANSWERS_LATE:
+            return fixes.add_timeout(dependency) if finding.is_failure else None
+        case ServiceCause.REQUESTS_HUNG:
+            return fixes.add_timeout(dependency)
+        case ServiceCause.RESTARTED:
+            return f"If the exit is not deliberate, work in progress may be lost. {fixes.keep_running(dependency)}"
+        case ServiceCause.CRASHED | ServiceCause.EXITED:
+            return fixes.keep_running(dependency)
+        case ServiceCause.RECOVERED_LATE:
+            return f"{fixes.recover_sooner()} If this time is acceptable, raise `recoveryTimeoutSeconds`."
+        case ServiceCause.STILL_FAILING:
+            return fixes.restore_state(dependency)
+        case ServiceCause.WORK_STOPPED:
+            return fixes.resume_work(dependency)
+        case ServiceCause.NOT_RECONNECTED:
+            return fixes.keep_reconnecting(dependency)
+        case ServiceCause.KEPT_DEAD_CONNECTIONS:
+            return fixes.leave_old_connections(dependency)
+        case ServiceCause.NO_TRAFFIC | ServiceCause.TOO_FEW_REQUESTS:
+            return f"Run the experiment while the service is in use, or probe a page that calls {dependency}."
+        case ServiceCause.FAULT_NOT_MET:
+            return f"These requests are cached, or do not need {dependency}. Probe a page that calls it every time."
+        case ServiceCause.ANSWERS_UNREADABLE:
+            return "Probe the service's pages or objectives, and remove `chaos` from the `during` of this probe."
+        case ServiceCause.WORK_NOT_SEEN | ServiceCause.PRODUCER_MAY_HAVE_PAUSED | ServiceCause.PROCESS_MISSING:
+            return "Check that the service still does its work. If it does, run the experiment under steady traffic."
+        case ServiceCause.NOT_OBSERVED | ServiceCause.STILL_OBSERVING:
+            return "Run the experiment again."
+        case ServiceCause.NOT_RUNNING | ServiceCause.FAILING_BEFORE:
+            return "Repair or restart the service."
+        case _:
+            assert_never(finding.cause)
+
+
+def _exit(finding: ServiceFinding) -> str:
+    process = "the service" if finding.subject is None else f"the process {_printable(finding.subject)}"
+    if finding.exit_status is None:
+        return f"{process} exited"
+    if finding.exit_status < 0:
+        return f"{process} exited on signal {-finding.exit_status}"
+    return f"{process} exited with status {finding.exit_status}"
+
+
+def _times(count: int) -> str:
+    return "once" if count == 1 else f"{count} times"
+
+
+def _printable(text: str) -> str:
+    """Replace control characters, since the service's clients choose the routes."""
+    return "".join(character if character.isprintable() else "?" for character in text)
