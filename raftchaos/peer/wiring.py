@@ -12,6 +12,7 @@ import logging
 import socket
 import sys
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from raftchaos._version import VERSION
@@ -83,6 +84,10 @@ _CLOSE_TIMEOUT_SECONDS: Final = 5.0  # Per component.
 LOGGER = logging.getLogger(__name__)
 
 
+def _read_inventory(containers: ContainerReader) -> NodeInventory:
+    return read_inventory(containers.read())
+
+
 class Peer:
     """The components of a running peer.
 
@@ -109,14 +114,13 @@ class Peer:
         self.machine = machine
         self._clock = clock
         self.shutdown_monitor = ShutdownMonitor(directory, replica, machine)
-        name = settings.name
         data_dir = settings.data_dir
         # The values that `_on_applied` saw when it last updated the Raft addresses of the other peers.
         self._last_nodes: object = {}
         self._last_configuration_index = 0
         self.counts = PeerCounters()
         self._context = peer_context = PeerContext(
-            name,
+            settings.name,
             self._identity.incarnation,
             self._identity.directory_id,
             log=replica,
@@ -127,13 +131,11 @@ class Peer:
         # A toxic can be set at any moment, and must end when this node loses its cluster.
         peer_context.activity.may_rest = settings.toxiproxy_listen is None
         containers = ContainerReader(settings.label.get(NODE_LABEL))
-
-        def read_own_inventory() -> NodeInventory:
-            return read_inventory(containers.read())
-
+        read_own_inventory = partial(_read_inventory, containers)
         self.service_lookup = ServiceLookup(peer_context, read_own_inventory)
         self.inventory_publisher = InventoryPublisher(peer_context, read_own_inventory)
         self.service_catalog = ServiceCatalog(peer_context)
+        services = ServiceResolver(read_own_inventory, DependencyLookup(peer_context).find_blocking)
         self.data_plane = data_plane = DataPlane(
             settings,
             self._identity,
@@ -142,7 +144,7 @@ class Peer:
             agent=lambda: self.agent,
             own_pids=lambda: self.processes.pids(),
             cluster_addresses=self._cluster_addresses,
-            services=ServiceResolver(read_own_inventory, DependencyLookup(peer_context).find_blocking),
+            services=services,
             raise_if_faults_forbidden=self._raise_if_faults_forbidden,
             proxies_changed=lambda: self.registration.proxies_changed(),
         )
@@ -154,6 +156,7 @@ class Peer:
             clock,
             self.counts,
             data_plane.proxy,
+            services,
             # The experiment steps whose faults could not be reverted yet.
             reverting=lambda: self.agent.reverting(),
             on_bucket=lambda bucket: self.registration.proxy_usage.on_bucket(bucket),

@@ -14,6 +14,7 @@ files and sockets from *helper* processes, through a remote procedure call clien
 - `http` has that prober, and the logins, sequences and response checks that it shares with loads.
 - `metrics` reads series from Prometheus, and finds out which period of time the value of a PromQL query describes.
 - `load` sends loads, `write_audit` verifies their writes, and `jobs` follows the jobs of a queue.
+- `service` counts the packets of a service that a `service` probe watches.
 - `traffic` has the records in which requests and calls are counted.
 - `runtime` runs the child processes and their helpers, and `__main__` is the entry point of a child.
 

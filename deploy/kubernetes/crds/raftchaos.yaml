@@ -137,6 +137,7 @@ spec:
                       description: Type of the probe, see below.
                       type: string
                       enum:
+                      - service
                       - traffic
                       - http
                       - tcp
@@ -185,7 +186,7 @@ spec:
                         - after
                     from:
                       description: 'The nodes that run the probe: one (the default; another node takes over if that one is
-                        lost), targets, {names} or {selector}.'
+                        lost), targets, {names} or {selector}. For a `service` probe, the default is targets.'
                       x-kubernetes-preserve-unknown-fields: true
                     intervalSeconds:
                       description: How often the probe runs, in seconds, 0.1 to 3600. If omitted, it runs once a second, and
@@ -841,6 +842,13 @@ spec:
                       maximum: 86400.0
                       minimum: 0
                       exclusiveMinimum: true
+                    until:
+                      description: With `recovered`, the service has to recover while the faults last, as after a failover.
+                        The step ends as soon as all probes that apply `after` hold again. The service gets 130 s, or `recoveryTimeoutSeconds`
+                        or the time that its TCP keep-alive needs if that is longer, but at most `durationSeconds`.
+                      type: string
+                      enum:
+                      - recovered
                     delayBeforeSeconds:
                       description: Delay before the step's faults start, in seconds; default 0.
                       type: number

@@ -78,7 +78,7 @@ class Probe(SpecModel):
     from_: Annotated[
         SourceNodes,
         "The nodes that run the probe: one (the default; another node takes over if that one is lost), targets, "
-        "{names} or {selector}.",
+        "{names} or {selector}. For a `service` probe, the default is targets.",
     ] = field(default="one", name="from")
     interval_seconds: Annotated[
         Annotated[float, Meta(ge=0.1, le=3600)] | None,
@@ -110,6 +110,8 @@ class Probe(SpecModel):
 
     @classmethod
     def normalize(cls, data: Mapping[str, Any]) -> Mapping[str, Any]:
+        if data.get("type") == "service":
+            return {"from": "targets", **data}
         if data.get("objective") is None:
             return data
         return {"name": data["objective"], "type": "prometheus", **data}

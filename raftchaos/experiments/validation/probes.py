@@ -44,7 +44,7 @@ _BASELINE_TIMEOUT_SECONDS: Final = 30.0
 # The extra time that a traffic probe needs, because real requests arrive unevenly.
 _TRAFFIC_MARGIN_SECONDS: Final = 5
 _BREAKER_SILENCE_SECONDS: Final = 5  # An open circuit breaker is recognized after this long without a request.
-_PASSIVE_PROBE_TYPES: Final = ("traffic", "health")
+_PASSIVE_PROBE_TYPES: Final = ("service", "traffic", "health")
 """The probe types that evaluate existing measurements instead of checking the service themselves."""
 ProbeArguments = Mapping[str, Mapping[str, Any]]
 """The `parameters` and `expect` of a probe, including all defaults."""

@@ -39,8 +39,8 @@ _INET_DIAG_INFO = 2
 _INET_DIAG_MARK = 15
 _INET_DIAG_MSG: Final = struct.Struct("=B3x48s4xII4xI")  # family, socket ID, unread and unacknowledged bytes, inode
 _SOCKET_ID: Final = struct.Struct("=2s2s16s16s12x")  # local port, remote port, local address, remote address
-_TCP_INFO: Final = struct.Struct("=44xI4xI96xII")
-"""The milliseconds since data was last sent and last received, and the numbers of segments with data in and out."""
+_TCP_INFO: Final = struct.Struct("=44xI4xI64xQ24xII")
+"""The milliseconds since data was last sent and received, the acknowledged bytes, and the data segments in and out."""
 
 
 class Endpoint(NamedTuple):
@@ -69,6 +69,9 @@ class TcpSocket(NamedTuple):
     """The seconds since data was last received, or since the connection was opened if none was."""
     inode: int
     """The number by which /proc/PID/fd refers to the socket."""
+    unacknowledged_bytes: int = 0
+    """The data that the program has written and that the other end has not acknowledged."""
+    acknowledged_bytes: int = 0
 
     @property
     def is_proxy_socket(self) -> bool:
@@ -85,7 +88,7 @@ def list_established() -> list[TcpSocket]:
             _, socket_id, unread_bytes, unacknowledged_bytes, inode = _INET_DIAG_MSG.unpack_from(body)
             local_port, remote_port, local_address, remote_address = _SOCKET_ID.unpack(socket_id)
             attributes = parse_attributes(body[_INET_DIAG_MSG.size :])
-            sent_ms_ago, received_ms_ago, received_count, sent_count = _TCP_INFO.unpack_from(
+            sent_ms_ago, received_ms_ago, acknowledged_bytes, received_count, sent_count = _TCP_INFO.unpack_from(
                 attributes[_INET_DIAG_INFO]
             )
             # The handshake counts as received, and the clock is too coarse to tell it from the first request.
@@ -100,6 +103,8 @@ def list_established() -> list[TcpSocket]:
                     idle_seconds=-1.0 if is_busy else received_ms_ago / 1000,
                     received_seconds_ago=received_ms_ago / 1000,
                     inode=inode,
+                    unacknowledged_bytes=unacknowledged_bytes,
+                    acknowledged_bytes=acknowledged_bytes,
                 )
             )
     return connections

@@ -49,7 +49,7 @@ class ServiceResolver:
         read_others: Callable[[DependencyQuery], OtherNodes] = lambda _: OtherNodes(),
     ) -> None:
         """Create a resolver from two blocking functions, which describe this node, and a dependency on the others."""
-        self._read_local = read_local
+        self.read_local = read_local
         self._read_others = read_others
 
     def resolve(self, selection: Selection, pods: Sequence[Pod] = ()) -> list[Traffic]:
@@ -62,7 +62,7 @@ class ServiceResolver:
             NotFound: The service does not run here, or the dependency has no address.
             Refused: A name is ambiguous, or the service cannot be told apart from other programs.
         """
-        inventory = self._read_local()
+        inventory = self.read_local()
         clients = _find_clients(selection, pods, inventory)
         if selection.called is None:
             return [Traffic(client, None) for client in clients]
@@ -72,7 +72,7 @@ class ServiceResolver:
             others = self._read_others(DependencyQuery(selection.environment, str(selection.dependency), is_first=True))
         selected = []
         for client in clients:
-            endpoints, absence = self._find_destinations(selection, client.namespace, frozenset(), inventory, others)
+            endpoints, absence = self.find_destinations(selection, client.namespace, frozenset(), inventory, others)
             if absence is not None:
                 raise absence
             selected.append(Traffic(client, endpoints))
@@ -88,18 +88,18 @@ class ServiceResolver:
             on_change,
             _FOLLOWER_THREADS,
             find_client=partial(self._find_client_again, selection, namespace) if follows_client else None,
-            find_destinations=partial(self._find_destinations, selection, namespace) if selection.called else None,
+            find_destinations=partial(self.find_destinations, selection, namespace) if selection.called else None,
         )
 
     def _find_client_again(self, selection: Selection, namespace: NetNamespace) -> Client:
-        inventory = self._read_local()
+        inventory = self.read_local()
         candidates = tuple(service for service in inventory.services if service.namespace == namespace.inode)
         instances = find_instances(str(selection.service), [structs.replace(inventory, services=candidates)])
         if not instances:
             raise NotFound(f"the service {selection.service} has stopped")
         return _service_client(selection, instances[0], namespace, inventory)
 
-    def _find_destinations(
+    def find_destinations(
         self,
         selection: Selection,
         namespace: NetNamespace,
@@ -117,7 +117,7 @@ class ServiceResolver:
             return FoundDestinations(previous | {Endpoint(network.network_address, port) for network in networks})
         name = str(selection.dependency)
         others = others or self._read_others(DependencyQuery(selection.environment, name, previous))
-        inventories = [local or self._read_local(), *others.inventories]
+        inventories = [local or self.read_local(), *others.inventories]
         if namespace.pod:
             name = destinations.qualify_for_pod(name, namespace.pod, inventories)
         current, vacated = destinations.dependency_endpoints(name, namespace.inode, inventories, previous)
@@ -134,10 +134,16 @@ def _find_clients(selection: Selection, pods: Sequence[Pod], inventory: NodeInve
     if not instances:
         problem = f"the service {selection.service} does not run on this node"
         raise unknown_name(problem, selection.service, inventory.services)
-    return [_service_client(selection, instance, _namespace_of(instance), inventory) for instance in instances]
+    return [_service_client(selection, instance, namespace_of(instance), inventory) for instance in instances]
 
 
-def _namespace_of(service: LocalService) -> NetNamespace:
+def client_of(service: LocalService, inventory: NodeInventory) -> Client:
+    """Return what tells an instance outside of pods from its neighbors. Raises `NotFound` or `Refused`."""
+    return _service_client(Selection(service.name), service, namespace_of(service), inventory)
+
+
+def namespace_of(service: LocalService) -> NetNamespace:
+    """Return the network namespace of an instance. Raises `NotFound` or `Refused`."""
     if service.namespace == netns.own_namespace().inode:
         return netns.own_namespace()
     return target_resolver.resolve_namespace(Namespace(pid=oldest_pid(service.pids)))

@@ -40,8 +40,8 @@ def relayed_conditions(builder: NftScriptBuilder, traffic: Traffic) -> list[str]
     """Return the conditions for the packets that the proxy sends to the destinations for a redirected client."""
     if traffic.destinations is None:
         return []
-    sets = _endpoint_sets(builder, "destinations", traffic.destinations)
-    return [f"socket mark {PROXY_SOCKET_MARK} {_destination(version)} {name}" for version, name in sets.items()]
+    sets = endpoint_sets(builder, "destinations", traffic.destinations)
+    return [f"socket mark {PROXY_SOCKET_MARK} {destination_endpoint(version)} {name}" for version, name in sets.items()]
 
 
 def sparing_rules(builder: NftScriptBuilder, traffic: Traffic, *, is_outgoing: bool = True) -> list[str]:
@@ -68,7 +68,9 @@ def record_connections(builder: NftScriptBuilder, traffic: Traffic) -> None:
     is_live = f"meta nfproto @{builder.qualified_name('live')}"
     rules = []
     for version in _KEYWORDS_BY_IP_VERSION:
-        element = f"{_connection_set(builder, version)} {{ {_source(version)} . {_destination(version)} }}"
+        element = (
+            f"{connection_set(builder, version)} {{ {source_endpoint(version)} . {destination_endpoint(version)} }}"
+        )
         # Another program may reuse the port of a connection that has ended.
         rules.append(f"{is_live} tcp flags & syn == syn delete {element}")
         rules.append(f"{is_live} {_user_condition(builder, owner)} update {element}")
@@ -84,9 +86,9 @@ def render_sets(table: str, name: str, traffic: Traffic) -> str:
 
 def _add_changing_sets(builder: NftScriptBuilder, traffic: Traffic) -> None:
     if traffic.destinations is None:
-        _endpoint_sets(builder, "listeners", traffic.client.listeners)
+        endpoint_sets(builder, "listeners", traffic.client.listeners)
     else:
-        _endpoint_sets(builder, "destinations", traffic.destinations)
+        endpoint_sets(builder, "destinations", traffic.destinations)
     if traffic.client.owner is not None:
         _cgroup_set(builder, traffic.client.owner)
         _user_set(builder, traffic.client.owner)
@@ -95,10 +97,12 @@ def _add_changing_sets(builder: NftScriptBuilder, traffic: Traffic) -> None:
 def _conditions(builder: NftScriptBuilder, traffic: Traffic, is_outgoing: bool) -> list[str]:
     _add_changing_sets(builder, traffic)
     owner = traffic.client.owner
-    local_end, remote_end = (_source, _destination) if is_outgoing else (_destination, _source)
+    local_end, remote_end = (
+        (source_endpoint, destination_endpoint) if is_outgoing else (destination_endpoint, source_endpoint)
+    )
     conditions = []
     if traffic.destinations is not None:
-        for version, name in _endpoint_sets(builder, "destinations", traffic.destinations).items():
+        for version, name in endpoint_sets(builder, "destinations", traffic.destinations).items():
             is_called = f"{remote_end(version)} {name}"
             if owner is None:
                 conditions.append(is_called)
@@ -109,19 +113,29 @@ def _conditions(builder: NftScriptBuilder, traffic: Traffic, is_outgoing: bool) 
         conditions.append('oifname != "lo"' if is_outgoing else 'iifname != "lo"')
     else:
         # A connection has no owner until the service has accepted it.
-        for version, name in _endpoint_sets(builder, "listeners", traffic.client.listeners).items():
+        for version, name in endpoint_sets(builder, "listeners", traffic.client.listeners).items():
             conditions.append(f"{local_end(version)} {name}")
             conditions += _owner_conditions(builder, owner, version, is_outgoing)
     return list(dict.fromkeys(conditions))
 
 
-def _owner_conditions(builder: NftScriptBuilder, owner: SocketOwner, version: int, is_outgoing: bool) -> list[str]:
+def own_socket_conditions(builder: NftScriptBuilder, owner: SocketOwner) -> list[str]:
+    """Return the conditions for the packets that the open sockets of an owner send. An empty owner has none."""
     if owner.cgroups:
         return [f"socket cgroupv2 level {level} {_cgroup_set(builder, owner)}" for level in owner.levels]
-    recorded = _connection_set(builder, version)
+    return [_user_condition(builder, owner)] if owner.uids else []
+
+
+def _owner_conditions(builder: NftScriptBuilder, owner: SocketOwner, version: int, is_outgoing: bool) -> list[str]:
+    if owner.cgroups:
+        return own_socket_conditions(builder, owner)
+    recorded = connection_set(builder, version)
     if is_outgoing:
-        return [_user_condition(builder, owner), f"{_source(version)} . {_destination(version)} {recorded}"]
-    return [f"{_destination(version)} . {_source(version)} {recorded}"]
+        return [
+            _user_condition(builder, owner),
+            f"{source_endpoint(version)} . {destination_endpoint(version)} {recorded}",
+        ]
+    return [f"{destination_endpoint(version)} . {source_endpoint(version)} {recorded}"]
 
 
 def _user_condition(builder: NftScriptBuilder, owner: SocketOwner) -> str:
@@ -129,11 +143,13 @@ def _user_condition(builder: NftScriptBuilder, owner: SocketOwner) -> str:
     return f"socket mark != {PROXY_SOCKET_MARK} meta skuid {_user_set(builder, owner)}"
 
 
-def _source(version: int) -> str:
+def source_endpoint(version: int) -> str:
+    """Return the expression for the source address and port of a TCP packet of an IP version."""
     return f"{_KEYWORDS_BY_IP_VERSION[version]} saddr . tcp sport"
 
 
-def _destination(version: int) -> str:
+def destination_endpoint(version: int) -> str:
+    """Return the expression for the destination address and port of a TCP packet of an IP version."""
     return f"{_KEYWORDS_BY_IP_VERSION[version]} daddr . tcp dport"
 
 
@@ -141,7 +157,7 @@ def _endpoint_type(version: int) -> str:
     return f"ipv{version}_addr . inet_service"
 
 
-def _endpoint_sets(builder: NftScriptBuilder, name: str, endpoints: Iterable[Endpoint]) -> dict[int, str]:
+def endpoint_sets(builder: NftScriptBuilder, name: str, endpoints: Iterable[Endpoint]) -> dict[int, str]:
     """Add one set for each IP version, and return their names by version."""
     sets = {}
     for version in _KEYWORDS_BY_IP_VERSION:
@@ -159,6 +175,7 @@ def _user_set(builder: NftScriptBuilder, owner: SocketOwner) -> str:
     return builder.add_set("users", "type uid", [str(uid) for uid in owner.uids])
 
 
-def _connection_set(builder: NftScriptBuilder, version: int) -> str:
+def connection_set(builder: NftScriptBuilder, version: int) -> str:
+    """Add the set in which rules record connections by their local and remote end, and return its name."""
     definition = f"type {_endpoint_type(version)} . {_endpoint_type(version)}; {_CONNECTION_SET_OPTIONS}"
     return builder.add_set(f"connections{version}", definition, ())

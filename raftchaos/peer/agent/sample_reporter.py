@@ -44,19 +44,23 @@ from raftchaos.experiments.state.probe_assignment import ProbeAssignmentCache, a
 from raftchaos.experiments.state.resolved import AssertionKind
 from raftchaos.experiments.state.statuses import TaskStatus
 from raftchaos.experiments.state.tasks import Task
+from raftchaos.faults.observation.instances import Observation
+from raftchaos.faults.selection.model import Selection
 from raftchaos.peer.agent.call_timing import CallTimingSampler
 from raftchaos.peer.agent.context import PeerContext
 from raftchaos.peer.agent.wakeups import wait_for_event
-from raftchaos.probes.catalog import health, traffic
+from raftchaos.probes.catalog import health, service, traffic
 from raftchaos.probes.results.metric_timing import MetricReading
 from raftchaos.probes.results.probe_failures import (
     HealthScoreTooLow,
     HealthScoreUnavailable,
     MeasurementFailure,
     ProbeFailure,
+    ServiceNotObservable,
     UnexplainedAnomaly,
 )
 from raftchaos.probes.results.response_shapes import ResponseBaseline, TaskBaselines
+from raftchaos.probes.results.service_activity import ServiceActivity
 from raftchaos.probes.results.write_audit import WriteAuditRequest, WriteAuditStatus
 from raftchaos.probes.spec.resolved import ResolvedLoad, ResolvedProbe
 from raftchaos.probes.traffic.call_log import RequestPeriod
@@ -64,6 +68,7 @@ from raftchaos.probes.traffic.traffic_bucket import PROXY_BUCKET_LAG_MS, BucketA
 
 _MAX_BUFFERED_SAMPLES: Final = 20_000  # Beyond this, the oldest are dropped and never reach a new leader.
 _MAX_SAMPLES_PER_MESSAGE: Final = 1_000
+_MAX_ACTIVITIES_PER_MESSAGE: Final = 100  # Each may take 15 KB, and the message shares a connection with Raft.
 _ACK_TIMEOUT_SECONDS: Final = 1.0  # Unacknowledged samples are sent again after this time.
 _BASELINE_BUCKETS: Final = 60  # The number of buckets kept while no task runs, as the next task's baseline.
 _BASELINE_HOST_LOADS: Final = 10  # The same for the readings of the machine's load.
@@ -165,6 +170,7 @@ class SampleReporter:
         latest_analysis: Callable[[], AnalystReport],
         set_write_audits: Callable[[Mapping[str, WriteAuditRequest]], None] = lambda audits: None,
         set_baselines: Callable[[BaselinesByKey, BaselinesByKey], None] = lambda probes, loads: None,
+        set_observations: Callable[[Mapping[str, Observation]], None] = lambda observations: None,
     ) -> None:
         """Create the reporter.
 
@@ -178,11 +184,13 @@ class SampleReporter:
                 function is always called before `set_loads`.
             set_baselines: Replaces the response baselines of the probes and of the loads, each by key. A probe or load
                 without an entry collects its baseline. This function is always called before the other three.
+            set_observations: Replaces the set of watched services. Their results must be passed to `on_observation`.
         """
         self._peer = peer
         self._set_baselines = set_baselines
         self._set_write_audits = set_write_audits
         self._set_probes = set_probes
+        self._set_observations = set_observations
         self._set_loads = set_loads
         self._latest_health = latest_health
         self._samples: deque[TaskSample] = deque(maxlen=_MAX_BUFFERED_SAMPLES)
@@ -324,6 +332,16 @@ class SampleReporter:
                 ),
             )
 
+    def on_observation(self, key: str, result: ServiceActivity | ServiceNotObservable) -> None:
+        """Record the second that has just ended for an instance that a `service` probe watches."""
+        if key not in self._probe_sources:
+            return
+        if isinstance(result, ServiceActivity):
+            sample = ProbeSample(self._now_ms(), ((0, 0),), service_activity=result)
+        else:
+            sample = ProbeSample(self._now_ms(), ((0, 0),), result)
+        self._add(*self._probe_sources[key], sample)
+
     def on_probe_request(self, key: str, period: RequestPeriod) -> None:
         """Record when a check of a probe was in progress, on the boot clock."""
         if key in self._probe_sources:
@@ -366,6 +384,7 @@ class SampleReporter:
             return
         self._last_inputs = state.tasks, state.nodes
         probes: dict[str, ResolvedProbe] = {}
+        observations: dict[str, Observation] = {}
         loads: dict[str, ResolvedLoad] = {}
         write_audits: dict[str, WriteAuditRequest] = {}
         previous_traffic_probes = self._traffic_probes
@@ -386,6 +405,9 @@ class SampleReporter:
                     continue
                 elif probe.type == health.PROBE.type:
                     self._health_thresholds[task_id, index] = from_plain(probe.expect, health.HealthExpected).above
+                elif probe.type == service.PROBE.type:
+                    observations[f"{task_id}/{index}"] = _observation_of(probe, task)
+                    self._probe_sources[f"{task_id}/{index}"] = task_id, ProbeSource(index)
                 else:
                     probes[f"{task_id}/{index}"] = probe
                     self._probe_sources[f"{task_id}/{index}"] = task_id, ProbeSource(index)
@@ -409,6 +431,7 @@ class SampleReporter:
         self._extend(self._call_timing_sampler.update_tasks(self._tasks))
         self._set_baselines(*_baselines_by_key(self._tasks.values()))
         self._set_probes(probes)
+        self._set_observations(observations)
         self._set_write_audits(write_audits)
         self._set_loads(loads)
         if not self._tasks:
@@ -448,6 +471,9 @@ class SampleReporter:
         batch = tuple(
             islice(self._samples, first_number - oldest_number, first_number - oldest_number + _MAX_SAMPLES_PER_MESSAGE)
         )
+        activity_indexes = [index for index, entry in enumerate(batch) if entry.sample.service_activity is not None]
+        if len(activity_indexes) > _MAX_ACTIVITIES_PER_MESSAGE:
+            batch = batch[: activity_indexes[_MAX_ACTIVITIES_PER_MESSAGE]]
         if batch and self._peer.bus.send(status.leader, SampleBatch.of(self._peer.incarnation, first_number, batch)):
             self._sent_number = first_number + len(batch) - 1
             self._sent_at = now
@@ -456,6 +482,20 @@ class SampleReporter:
         if (sender, message.term) == self._leader and message.incarnation == self._peer.incarnation:
             self._acked_number = max(self._acked_number, min(message.last_sequence_number, self._last_number))
             self._wake.set()
+
+
+def _observation_of(probe: ResolvedProbe, task: Task) -> Observation:
+    experiment = task.orchestration
+    parameters = from_plain(probe.parameters, service.ServiceParameters)
+    pods = [pod for step in experiment.steps if parameters.service in step.services for pod in step.pods]
+    return Observation(
+        selection=Selection(
+            parameters.service, parameters.dependency, parameters.external_host, experiment.environment
+        ),
+        step=experiment.steps_for_nodes[0],
+        pods=tuple(dict.fromkeys(pods)),
+        kubernetes_namespace=experiment.namespace,
+    )
 
 
 def _baselines_by_key(tasks: Iterable[Task]) -> tuple[BaselinesByKey, BaselinesByKey]:

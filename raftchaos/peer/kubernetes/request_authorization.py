@@ -19,8 +19,11 @@ from raftchaos.probes.catalog import PROBES, probe_type
 from raftchaos.probes.catalog.base import find_hosts
 
 Address = IPv4Address | IPv6Address
-_PASSIVE_PROBE_TYPES: Final = frozenset({"alert", "health", "prometheus", "traffic"})
-"""The probes that contact no workload. They only read data that monitoring or raftchaos has already collected."""
+_PASSIVE_PROBE_TYPES: Final = frozenset({"alert", "health", "prometheus", "service", "traffic"})
+"""The probes that contact no workload. They only read data that monitoring or raftchaos has already collected.
+
+A `service` probe is checked on the node, for each instance that it finds (`raftchaos.faults.observation.instances`).
+"""
 
 
 def authorize_requests(server: Kubernetes, experiment: ResolvedOrchestration) -> None:

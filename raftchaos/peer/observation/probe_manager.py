@@ -23,8 +23,11 @@ from msgspec.structs import replace
 from raftchaos.analytics.analyst.supervisor import AnalystProcess
 from raftchaos.common import limits
 from raftchaos.common.events import Event
+from raftchaos.common.network.kubernetes import NODE_LABEL
 from raftchaos.common.runs import RunId
 from raftchaos.common.system.clock import Clock
+from raftchaos.faults.observation.observer import ObservationResult
+from raftchaos.faults.selection.resolver import ServiceResolver
 from raftchaos.monitoring.live_events import LiveEvents
 from raftchaos.monitoring.metrics.counts import PeerCounters
 from raftchaos.peer.agent.context import PeerContext
@@ -36,6 +39,7 @@ from raftchaos.peer.health.score import NodeHealth
 from raftchaos.peer.objectives.collector import Collector
 from raftchaos.peer.observation.analytics_feed import AnalyticsFeed
 from raftchaos.peer.observation.report_store import ReportStore
+from raftchaos.peer.observation.service_observers import ServiceObservers
 from raftchaos.probes.probers.base import ProbePolicy
 from raftchaos.probes.results.probe_failures import ProbeFailure, ProbeProcessUnresponsive
 from raftchaos.probes.runtime.ipc import LoadResult, ProbeResult
@@ -110,6 +114,7 @@ class Monitoring:
         clock: Clock,
         counters: PeerCounters,
         proxy: ProxySupervisor,
+        services: ServiceResolver,
         *,
         reverting: Callable[[], Sequence[str]],
         on_bucket: Callable[[bytes], None],
@@ -137,9 +142,11 @@ class Monitoring:
         self.load = LoadProcess(clock, policy, self._on_load_result)
         self.queries = QueryProcess(clock, policy)
         self.collector = Collector(peer, self.queries, self.analyst)
+        self._observers = ServiceObservers(services, settings.label.get(NODE_LABEL), self._on_observation)
         self._sample_reporter = SampleReporter(
             peer,
             set_probes=partial(self.probe_multiplexer.set_probes, "steady states"),
+            set_observations=self._observers.set_observations,
             set_loads=self.load.set_loads,
             set_write_audits=self.load.set_audits,
             set_baselines=self._set_baselines,
@@ -162,6 +169,7 @@ class Monitoring:
             self._host_load_monitor,
             self._hooks,
             self.probes,
+            self._observers,
             self.load,
             self.queries,
             self.collector,
@@ -188,6 +196,9 @@ class Monitoring:
             self._sample_reporter.on_probe_request(result.key, result.period)
         self._hooks.on_result(result.key, result.failure)
         self.probe_multiplexer.on_result(result)
+
+    def _on_observation(self, key: str, result: ObservationResult) -> None:
+        self._sample_reporter.on_observation(key, result)
 
     def _on_event(self, event: Event) -> None:
         # Ignore the events that are replayed from the Raft log at startup, because they have already been counted.

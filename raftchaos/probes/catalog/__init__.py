@@ -7,8 +7,8 @@ Each module is named after one probe type and defines three things:
 - `PROBE`, a `ProbeType`, is the catalog entry that combines the parameters and the expectation with a summary and an
   example.
 
-Most probes are *polled*: a node repeats the check and records each result. The exception is `traffic`, which evaluates
-the existing requests that pass through the proxies.
+Most probes are *polled*: a node repeats the check and records each result. The exceptions are `traffic`, which
+evaluates the existing requests that pass through the proxies, and `service`, which watches a running service.
 
 `base` holds the value types and base classes that the probe types share. The ways in which a check can fail are in
 `raftchaos.probes.results.probe_failures`.
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from raftchaos.probes.catalog.base import ProbeType
 
 ProbeName = Literal[
-    "traffic", "http", "tcp", "prometheus", "alert", "kubernetes", "health", "command", "process", "file"
+    "service", "traffic", "http", "tcp", "prometheus", "alert", "kubernetes", "health", "command", "process", "file"
 ]
 """The probe types, with the most commonly needed ones first."""
 PROBES: Final[tuple[str, ...]] = get_args(ProbeName)

@@ -132,6 +132,8 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
             )
         case probe_failures.HelperFailed():
             return failure.error
+        case probe_failures.ServiceNotObservable():
+            return f"could not watch the service: {failure.reason}"
         case probe_failures.ProbeProcessUnresponsive():
             return "the probe process did not respond in time"
         case probe_failures.ProbeCrashed():

@@ -428,6 +428,12 @@ class HelperFailed(MeasurementFailure, frozen=True, tag="helperFailed"):
     error: FailureText
 
 
+class ServiceNotObservable(MeasurementFailure, frozen=True, tag="serviceNotObservable"):
+    """The node cannot or may not watch the service of a `service` probe."""
+
+    reason: FailureText
+
+
 class ProbeProcessUnresponsive(MeasurementFailure, frozen=True, tag="probeProcessUnresponsive"):
     """The process that runs probes did not report a result in time."""
 
@@ -824,6 +830,7 @@ ProbeFailure = (
     | FileUnreadable
     | FileModifiedInFuture
     | HelperFailed
+    | ServiceNotObservable
     | ProbeProcessUnresponsive
     | ProbeCrashed
     | HealthScoreUnavailable

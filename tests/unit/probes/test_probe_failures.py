@@ -127,6 +127,7 @@ SENTENCES: Final[list[tuple[ProbeFailure, str]]] = [
         "the file's modification time is 3600 s in the future: the clock was set back",
     ),
     (probe_failures.HelperFailed("this is not a pod"), "this is not a pod"),
+    (probe_failures.ServiceNotObservable("nft is missing"), "could not watch the service: nft is missing"),
     (probe_failures.ProbeProcessUnresponsive(), "the probe process did not respond in time"),
     (probe_failures.ProbeCrashed("KeyError('groups')"), "the probe could not run: KeyError('groups')"),
     (

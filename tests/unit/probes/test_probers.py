@@ -516,5 +516,5 @@ async def test_a_secret_of_the_peer_is_sent_to_its_host_only(tmp_path: Path) -> 
 def test_every_type_of_probe_is_registered() -> None:
     declared = {file.name for file in iter_modules(catalog.__path__)} - {"base"}
     assert declared == set(catalog.PROBES), "name it in ProbeName (raftchaos/probes/catalog/__init__.py)"
-    in_main_process = {"traffic", "health"}
+    in_main_process = {"service", "traffic", "health"}
     assert declared - in_main_process == PROBERS.keys(), "name it in PROBERS (raftchaos/probes/runtime/runner.py)"

@@ -1,0 +1,12 @@
+"""Watches the instances of a running service for the `service` probe, without sending anything to them.
+
+The package lives beside the faults because it finds a service as they do, and needs the same privileges and permission.
+
+- `instances` finds the instances on this node, checks the permission to watch them, and follows their replacements.
+- `rules` renders the nftables rules that copy an instance's packets, and `capture` has those copies counted by a
+  sandboxed process (`raftchaos.probes.service`).
+- `processes` follows an instance's processes, and `connections` lists its open connections.
+- `observer` combines all of that into one `ServiceActivity` for each second and instance.
+
+`raftchaos/probes/DESIGN.md` gives the reasons for the design.
+"""

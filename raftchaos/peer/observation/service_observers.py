@@ -1,0 +1,51 @@
+"""Runs an observer for each `service` probe that is assigned to this node."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Mapping
+from functools import partial
+
+from raftchaos.faults.observation.instances import InstanceFinder, Observation, kubernetes_authorizer
+from raftchaos.faults.observation.observer import ObservationResult, ServiceObserver
+from raftchaos.faults.selection.resolver import ServiceResolver
+
+
+class ServiceObservers:
+    """The observers of this node, by the key of their probe. Use it only on the event loop's thread."""
+
+    def __init__(
+        self,
+        services: ServiceResolver,
+        kubernetes_node: str | None,
+        on_result: Callable[[str, ObservationResult], None],
+    ) -> None:
+        """Create the collection. `on_result` receives the key of a probe and each of its results."""
+        self._services = services
+        self._authorize = kubernetes_authorizer(kubernetes_node) if kubernetes_node else None
+        self._on_result = on_result
+        self._observers: dict[str, ServiceObserver] = {}
+
+    def set_observations(self, observations: Mapping[str, Observation]) -> None:
+        """Replace the set of observations. Those with a known key continue."""
+        for key in self._observers.keys() - observations.keys():
+            self._observers.pop(key).stop()
+        for key, observation in observations.items():
+            if key in self._observers:
+                self._observers[key].observation = observation
+            else:
+                finder = InstanceFinder(self._services, self._authorize)
+                deliver = partial(self._deliver, asyncio.get_running_loop(), key)
+                self._observers[key] = ServiceObserver(observation, finder, deliver)
+
+    async def run(self) -> None:
+        """Wait until cancelled, and then stop all observers."""
+        try:
+            await asyncio.Event().wait()
+        finally:
+            self.set_observations({})
+
+    def _deliver(self, loop: asyncio.AbstractEventLoop, key: str, result: ObservationResult) -> None:
+        with contextlib.suppress(RuntimeError):  # The loop has been closed.
+            loop.call_soon_threadsafe(self._on_result, key, result)

@@ -1,0 +1,41 @@
+"""The `service` probe, which watches a running service from outside and sends nothing to it."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from raftchaos.common.schema.base import SpecModel
+from raftchaos.common.schema.values import CalledHost, ServiceName
+from raftchaos.common.schema.violations import FieldConflict, Violation
+from raftchaos.probes.catalog.base import ProbeType
+
+
+class ServiceParameters(SpecModel):
+    """The service to watch, and the dependency whose calls are told apart from its other traffic."""
+
+    service: Annotated[ServiceName, "The service to watch on each target node, as `raftchaos discover` names it."]
+    dependency: Annotated[
+        ServiceName | None,
+        "The dependency that gets the faults, as `raftchaos discover` names it. It shows which requests met a fault.",
+    ] = None
+    external_host: Annotated[
+        CalledHost | None, "Alternative to `dependency`: the called HOST or HOST:PORT (the port defaults to 443)."
+    ] = None
+
+    def validate(self) -> Violation | None:
+        if self.dependency is not None and self.external_host is not None:
+            return FieldConflict("dependency or externalHost, not both")
+        return None
+
+
+class ServiceExpected(SpecModel):
+    """There is nothing to set, because the service is compared with its own behavior before the first fault."""
+
+
+PROBE = ProbeType(
+    type="service",
+    parameters=ServiceParameters,
+    expect=ServiceExpected,
+    summary="a running service keeps answering its clients, keeps its processes and goes on with its work",
+    example={"parameters": {"service": "shop", "dependency": "redis"}},
+)

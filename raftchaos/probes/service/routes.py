@@ -1,0 +1,65 @@
+"""Turns the paths of a service's real requests into a few templates, which may leave the host."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from raftchaos.probes.results.service_activity import MAX_ROUTES, OTHER_ROUTES
+
+_PLACEHOLDER: Final = "{id}"
+_WORD_SEGMENT: Final = re.compile(rb"[A-Za-z][a-z]{0,14}(?:[-_.][a-z]{1,15})?|v[0-9]{1,2}")
+"""A segment that a programmer may have written, such as `sign_in` or `v2`. Any other may be an ID or a token."""
+_MAX_SEGMENTS: Final = 4
+_MAX_WORDS_BELOW_ROOT: Final = 24
+_MAX_WORDS_BELOW_OTHERS: Final = 8
+"""A path with more different words below it is taken for a collection whose members have names, as users do."""
+_MAX_CACHED_PATHS: Final = 4096
+_DIGITS_TO_ZERO: Final = bytes.maketrans(b"123456789", b"0" * 9)
+
+
+class RouteNames:
+    """The routes of one service. A path always gets the same route, and there are at most `MAX_ROUTES` of them."""
+
+    def __init__(self) -> None:
+        self._routes: set[str] = set()
+        self._words_by_parent: dict[str, set[bytes]] = {}
+        self._cache: dict[tuple[bytes, bytes], str] = {}
+
+    def name(self, method: bytes, path: bytes) -> str:
+        """Return the route of a request, such as `GET /items/{id}`. The path must have no query."""
+        # Paths that differ only in their digits share an entry, unless those may be the version of an API.
+        version, separator, rest = path.rpartition(b"/v")
+        key = (method, version + separator + rest[:2] + rest[2:].translate(_DIGITS_TO_ZERO))
+        route = self._cache.get(key)
+        if route is None:
+            if len(self._cache) >= _MAX_CACHED_PATHS:
+                self._cache.clear()
+            route = self._cache[key] = self._admit(f"{method.decode()} {self._template(path) or '/'}")
+        return route
+
+    @property
+    def _is_full(self) -> bool:
+        return len(self._routes) >= MAX_ROUTES - 1  # One is left for `OTHER_ROUTES`.
+
+    def _admit(self, route: str) -> str:
+        if not self._is_full:
+            self._routes.add(route)
+        return route if route in self._routes else OTHER_ROUTES
+
+    def _template(self, path: bytes) -> str:
+        segments = [segment for segment in path.split(b"/") if segment]
+        template = ""
+        for segment in segments[:_MAX_SEGMENTS]:
+            template += f"/{segment.decode() if self._is_word(template, segment) else _PLACEHOLDER}"
+        return f"{template}/..." if len(segments) > _MAX_SEGMENTS else template
+
+    def _is_word(self, parent: str, segment: bytes) -> bool:
+        if not _WORD_SEGMENT.fullmatch(segment):
+            return False
+        words = self._words_by_parent.get(parent, set())
+        has_room = len(words) < (_MAX_WORDS_BELOW_OTHERS if parent else _MAX_WORDS_BELOW_ROOT)
+        if has_room and not self._is_full:
+            words.add(segment)
+            self._words_by_parent[parent] = words
+        return segment in words
