@@ -104,6 +104,14 @@ def report_failure(names: str) -> str:
     )
 
 
+def keep_jobs(names: str) -> str:
+    """Return the fix for a service that loses or repeats work that it has accepted."""
+    return (
+        f"Acknowledge a job only when its result is stored, and retry it after {errors_from(names)}. Give each job an "
+        "idempotency key, so that a retry does no harm."
+    )
+
+
 def correct_status(names: str, status: str, *, is_redirect: bool) -> str:
     """Return the consequence of a status that hides an outage, and its fix."""
     if is_redirect:

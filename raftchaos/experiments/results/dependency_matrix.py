@@ -63,28 +63,41 @@ class CellOutcome(StrEnum):
     """What happened to the service. Whether that is acceptable is a matter of the experiment's verdict."""
 
     SURVIVED = "survived"
-    """No check failed from the first fault on."""
+    """Requests met the fault, and neither they nor any check failed from the first fault on."""
     DEGRADED = "degradedAndRecovered"
+    RESUMED = "resumed"
+    """The service's work went on after the fault. That does not show whether it has lost jobs."""
     NOT_RECOVERED = "didNotRecover"
+    UNKNOWN = "couldNotTell"
+    """The experiment has run, but its evidence is incomplete."""
     NOT_TESTED = "notTested"
-    """The experiment has not run, or its evidence is incomplete."""
+    """The experiment has not run."""
 
 
 class CellFinding(StrEnum):
     """What the user should know about a cell."""
 
     STAYED_BROKEN = "stayedBroken"
+    STUCK_UNDER_FAULT = "stuckUnderFault"
+    """The service did not get away from a fault such as a failover, but was healthy once that was reverted."""
     RECOVERED_LATE = "recoveredLate"
-    WAITED_TOO_LONG = "waitedTooLong"
-    """Requests exceeded a time limit that applied during the fault."""
-    STOPPED_LISTENING = "stoppedListening"
+    RESTARTED = "restarted"
+    """A process exited and was replaced, which the experiment has allowed."""
+    LOST_WRITES = "lostWrites"
+    """The audit has found writes that were lost, duplicated or reordered."""
     REQUESTS_FAILED = "requestsFailed"
-    """The service broke any other condition that applied during the fault."""
+    """The service broke any other condition, such as one that applied during the fault."""
     ONLY_INSTANCE_DEGRADED = "onlyInstanceDegraded"
     """The instance with the fault failed checks, but the service as a whole did not."""
     SLOW_FAILOVER = "slowFailover"
     """The service failed checks while one of its instances was cut off."""
     UNHEALTHY_BEFORE = "unhealthyBefore"
+    SLOW_BEFORE = "slowBefore"
+    """No fault was injected, because the service answered correctly, but too slowly."""
+    MAY_HAVE_STOPPED = "mayHaveStopped"
+    """Some work or a process has not come back, which may or may not be due to the fault."""
+    NOT_OBSERVED = "notObserved"
+    """All checks passed, but no `service` probe shows that any of them met the fault."""
     INCONCLUSIVE = "inconclusive"
 
 
@@ -97,14 +110,26 @@ class MatrixCell(ApiObject, frozen=True, kw_only=True):
     finding: CellFinding | None = None
     task: str | None = None
     verdict: Verdict | None = None
+    """The experiment's verdict, except that a cell which could not tell has never passed."""
     nodes: tuple[str, ...] = ()
-    """The nodes that the experiment targeted."""
+    """The nodes on which the service was tested, as far as they are known."""
     explanation: str | None = None
     """The reasons for the verdict in words."""
     has_redirect_errors: bool = False
     """Whether the verdict has left out checks that failed at the start or the end of a redirect."""
+    advice: str | None = None
+    """What the experiment's own report advises for the cause of a failure, a restart, or a lack of evidence."""
+    restarts: int = 0
+    """How often a process of the service exited and was replaced."""
+    has_unchecked_work: bool = False
+    """Whether the service uses the dependency outside of requests, and no audit has looked for lost jobs."""
+    outage_seconds: float | None = None
+    """For a long outage, the time for which the dependency was to refuse connections."""
 
     @property
     def is_service_broken(self) -> bool:
-        """Whether the service was unhealthy when the experiment ended, so that no other should follow."""
-        return self.finding in (CellFinding.STAYED_BROKEN, CellFinding.UNHEALTHY_BEFORE)
+        """Whether the service was or may have been broken at the end, so that no other experiment should follow.
+
+        The next one would take the silence of a stopped worker for its usual state.
+        """
+        return self.finding in (CellFinding.STAYED_BROKEN, CellFinding.MAY_HAVE_STOPPED, CellFinding.UNHEALTHY_BEFORE)

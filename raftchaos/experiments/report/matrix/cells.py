@@ -1,4 +1,8 @@
-"""Derive the cells of the dependency matrix from the reports of their experiments."""
+"""Derive the cells of the dependency matrix from the reports of their experiments.
+
+A cell claims only what was seen. Any probe can show that a service degraded or stayed broken, but only the `service`
+probe shows that requests or work have met the fault. Without that, passing checks prove nothing.
+"""
 
 from __future__ import annotations
 
@@ -9,11 +13,21 @@ from msgspec.structs import replace
 
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.evaluation.recovery import CONFIRMATION_SECONDS
-from raftchaos.experiments.results.dependency_matrix import CellFinding, CellOutcome, CellPosition, MatrixCell
+from raftchaos.experiments.reasons.service import ServiceCause, ServiceResult
+from raftchaos.experiments.results.dependency_matrix import (
+    CellFinding,
+    CellOutcome,
+    CellPosition,
+    FaultKind,
+    MatrixCell,
+)
+from raftchaos.experiments.results.diagnosis import NoReconnect, ProcessExited, SlowRecovery
 from raftchaos.experiments.results.explanations import explain_verdict
 from raftchaos.experiments.results.report import ProbeState, ReportedProbe, TaskReport
+from raftchaos.experiments.results.tasks import ObservedService
+from raftchaos.experiments.state.resolved import AssertionKind
 from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus
-from raftchaos.probes.results.probe_failures import ConnectRefused, is_slowness
+from raftchaos.probes.results.probe_failures import SequenceFailed, SlowResponse
 from raftchaos.probes.spec.resolved import SourcePolicy
 
 _NOT_RECOVERED_CODE: Final = "notRecovered"
@@ -23,6 +37,19 @@ _RECOVERED_LATE_CODE: Final = "recoveredLate"
 _SURVIVED_CODE: Final = "faultsSurvived"
 _LAGGING_PROBES: Final = ("prometheus", "alert")
 """The types of probes that may show a fault only long after it has ended."""
+_RecoveryDiagnosis = ProcessExited | NoReconnect | SlowRecovery
+_OUTCOMES: Final = {
+    ServiceResult.SURVIVED: CellOutcome.SURVIVED,
+    ServiceResult.DEGRADED: CellOutcome.DEGRADED,
+    ServiceResult.RESUMED: CellOutcome.RESUMED,
+    ServiceResult.NOT_RECOVERED: CellOutcome.NOT_RECOVERED,
+    ServiceResult.UNKNOWN: CellOutcome.UNKNOWN,
+}
+_SIGNS_OF_STOPPED_WORK: Final = (
+    ServiceCause.WORK_NOT_SEEN,
+    ServiceCause.PRODUCER_MAY_HAVE_PAUSED,
+    ServiceCause.PROCESS_MISSING,
+)
 
 
 def build_matrix(positions: Mapping[str, CellPosition], reports: Iterable[TaskReport]) -> list[MatrixCell]:
@@ -39,15 +66,18 @@ def build_matrix(positions: Mapping[str, CellPosition], reports: Iterable[TaskRe
 def judge_cell(position: CellPosition, report: TaskReport) -> MatrixCell:
     """Return the cell of a finished experiment."""
     task = report.task
+    observed = _observed(report)
+    verdict = task.verdict
     finding: CellFinding | None
-    if task.verdict is Verdict.PASSED:
+    if verdict is Verdict.PASSED:
         outcome, finding = _judge_passed(position, report)
-    elif task.verdict is Verdict.FAILED and task.status is not TaskStatus.REVERT_FAILED:
-        outcome, finding = _judge_failed(report)
+        if outcome is CellOutcome.UNKNOWN:
+            verdict = Verdict.INCONCLUSIVE
+    elif verdict is Verdict.FAILED and task.status is not TaskStatus.REVERT_FAILED:
+        outcome, finding = _judge_failed(position, report)
     else:
-        outcome = CellOutcome.NOT_TESTED
-        was_unhealthy = task.reason_category is ReasonCategory.UNHEALTHY_BASELINE
-        finding = CellFinding.UNHEALTHY_BEFORE if was_unhealthy else CellFinding.INCONCLUSIVE
+        outcome = CellOutcome.UNKNOWN
+        finding = _why_unknown(report)
     # Beside a failure, the count of another probe's good checks would only confuse.
     main_reasons = (*task.reasons[:1], *(reason for reason in task.reasons[1:] if reason.code != _SURVIVED_CODE))
     return MatrixCell(
@@ -56,11 +86,84 @@ def judge_cell(position: CellPosition, report: TaskReport) -> MatrixCell:
         outcome=outcome,
         finding=finding,
         task=task.id,
-        verdict=task.verdict,
-        nodes=task.targets,
+        verdict=verdict,
+        nodes=_nodes_of_service(report),
         explanation=explain_verdict(replace(task, reasons=main_reasons)),
         has_redirect_errors=_has_switch_errors(report),
+        advice=_advice(report, outcome),
+        restarts=observed.restarts if observed else 0,
+        has_unchecked_work=_has_unchecked_work(report, outcome),
+        outage_seconds=_outage_seconds(position, report),
     )
+
+
+def _observed(report: TaskReport) -> ObservedService | None:
+    return report.task.service.observed if report.task.service else None
+
+
+def _nodes_of_service(report: TaskReport) -> tuple[str, ...]:
+    """Return where the service was observed. That is not where the fault was, if its dependency was restarted."""
+    definitions = report.experiment.steady_state if report.experiment else ()
+    sources = next((probe.source_nodes for probe in definitions if probe.type == "service"), SourcePolicy.TARGETS)
+    if isinstance(sources, SourcePolicy):
+        return report.task.targets if sources is SourcePolicy.TARGETS else ()
+    return sources.names
+
+
+def _advice(report: TaskReport, outcome: CellOutcome) -> str | None:
+    """Return the advice for what has decided the verdict. The `service` probe knows more about causes than a page."""
+    task = report.task
+    observed = _observed(report)
+    if task.verdict is Verdict.FAILED and not (observed and observed.is_failure):
+        diagnoses = report.diagnoses
+        if outcome is CellOutcome.NOT_RECOVERED:  # That matters more than the errors during the fault.
+            diagnoses = tuple(reported for reported in diagnoses if isinstance(reported.diagnosis, _RecoveryDiagnosis))
+        return diagnoses[0].advice if diagnoses else None
+    if observed is None:
+        return None
+    if task.verdict in (Verdict.PASSED, Verdict.FAILED):
+        return observed.advice
+    # A fault that could not be injected, or a confounder, is not cured by the advice for what was observed.
+    is_main_reason = bool(task.reasons) and observed.probe in task.reasons[0].probes
+    was_idle = task.reason_category is ReasonCategory.NO_EVIDENCE and observed.cause is ServiceCause.NO_TRAFFIC
+    return observed.advice if observed.result is ServiceResult.UNKNOWN and (is_main_reason or was_idle) else None
+
+
+def _has_unchecked_work(report: TaskReport, outcome: CellOutcome) -> bool:
+    observed = _observed(report)
+    if observed is None or outcome in (CellOutcome.NOT_RECOVERED, CellOutcome.UNKNOWN) or _audit_results(report):
+        return False
+    return observed.has_unchecked_work or observed.result is ServiceResult.RESUMED
+
+
+def _audit_results(report: TaskReport) -> set[bool]:
+    """Return whether each audit has passed, without those that were not decided."""
+    assertions = report.task.service.assertions if report.task.service else ()
+    return {audit.passed for audit in assertions if audit.kind == AssertionKind.AUDIT and audit.passed is not None}
+
+
+def _outage_seconds(position: CellPosition, report: TaskReport) -> float | None:
+    is_long_outage = position.fault is FaultKind.DOWN and position.dependency is not None
+    has_begun = any(run.active_ms for step in report.task.steps for run in step.runs)
+    if report.experiment is None or not (is_long_outage and has_begun):
+        return None
+    return report.experiment.steps[0].duration_seconds
+
+
+def _why_unknown(report: TaskReport) -> CellFinding:
+    if report.task.reason_category is ReasonCategory.UNHEALTHY_BASELINE:
+        return CellFinding.SLOW_BEFORE if _was_only_slow(report) else CellFinding.UNHEALTHY_BEFORE
+    observed = _observed(report)
+    if observed and (observed.cause in _SIGNS_OF_STOPPED_WORK or observed.result is ServiceResult.NOT_RECOVERED):
+        return CellFinding.MAY_HAVE_STOPPED
+    return CellFinding.INCONCLUSIVE
+
+
+def _was_only_slow(report: TaskReport) -> bool:
+    """Return whether checks failed, and all of them got the right response too late."""
+    failures = [reported.failure for probe in report.probes for reported in probe.failures]
+    causes = [failure.cause if isinstance(failure, SequenceFailed) else failure for failure in failures]
+    return bool(causes) and all(isinstance(cause, SlowResponse) for cause in causes)
 
 
 def _has_switch_errors(report: TaskReport) -> bool:
@@ -69,19 +172,27 @@ def _has_switch_errors(report: TaskReport) -> bool:
 
 def _judge_passed(position: CellPosition, report: TaskReport) -> tuple[CellOutcome, CellFinding | None]:
     """Tell a service that was unharmed from one that recovered. Probes also run while they need not pass."""
+    observed = _observed(report)
     definitions = report.experiment.steady_state if report.experiment else ()
-    instance_probes = {probe.name for probe in definitions if probe.source_nodes is SourcePolicy.TARGETS}
-    failed_probes = {probe.name for probe in report.probes if _has_failed(report, probe)}
+    instance_names = {probe.name for probe in definitions if probe.source_nodes is SourcePolicy.TARGETS}
+    checks = [probe for probe in report.probes if probe.type != "service"]
+    outside_checks = [probe for probe in checks if probe.name not in instance_names]
+    has_instance_failed = any(_has_failed(report, probe) for probe in checks if probe.name in instance_names)
     is_instance_cut_off = position.dependency is None
-    if failed_probes - instance_probes:
+    if observed and observed.restarts:
+        return CellOutcome.DEGRADED, CellFinding.RESTARTED
+    if any(_has_failed(report, probe) for probe in outside_checks):
         return CellOutcome.DEGRADED, CellFinding.SLOW_FAILOVER if is_instance_cut_off else None
-    if failed_probes and not is_instance_cut_off:
-        return CellOutcome.DEGRADED, CellFinding.ONLY_INSTANCE_DEGRADED
-    service_probes = [probe for probe in report.probes if probe.name not in instance_probes]
-    judging_probes = service_probes if is_instance_cut_off else report.probes
-    if service_probes and all(_was_watching(report, probe) for probe in judging_probes):
-        return CellOutcome.SURVIVED, None
-    return CellOutcome.NOT_TESTED, CellFinding.INCONCLUSIVE
+    if has_instance_failed:
+        if not is_instance_cut_off:
+            return CellOutcome.DEGRADED, CellFinding.ONLY_INSTANCE_DEGRADED
+        # The instance serves these pages and was really gone, so the other instances have taken over.
+        if outside_checks and all(_was_watching(report, probe) for probe in outside_checks):
+            return CellOutcome.SURVIVED, None
+    if observed is None:
+        return CellOutcome.UNKNOWN, CellFinding.NOT_OBSERVED
+    outcome = _OUTCOMES[observed.result]
+    return outcome, CellFinding.INCONCLUSIVE if outcome is CellOutcome.UNKNOWN else None
 
 
 def _has_failed(report: TaskReport, probe: ReportedProbe) -> bool:
@@ -114,8 +225,9 @@ def _first_fault_ms(report: TaskReport) -> int:
     return min(starts, default=report.task.started_ms)
 
 
-def _judge_failed(report: TaskReport) -> tuple[CellOutcome, CellFinding]:
+def _judge_failed(position: CellPosition, report: TaskReport) -> tuple[CellOutcome, CellFinding]:
     task = report.task
+    observed = _observed(report)
     # The time to recovery concerns only the faults, and the end of a redirect follows them.
     if switch := next((reason for reason in task.reasons if reason.original_code == _BROKEN_BY_SWITCH_CODE), None):
         is_abridged = switch.code != _BROKEN_BY_SWITCH_CODE
@@ -123,25 +235,15 @@ def _judge_failed(report: TaskReport) -> tuple[CellOutcome, CellFinding]:
             return CellOutcome.NOT_RECOVERED, CellFinding.STAYED_BROKEN
         return CellOutcome.DEGRADED, CellFinding.RECOVERED_LATE
     codes = {reason.original_code for reason in task.reasons}
-    if task.service is None or task.service.time_to_recovery_ms is None:
-        if _NOT_RECOVERED_CODE in codes:
-            return CellOutcome.NOT_RECOVERED, CellFinding.STAYED_BROKEN
-        if _RECOVERED_LATE_CODE not in codes:
-            return CellOutcome.NOT_TESTED, _finding_during_faults(report)  # Its recovery is unknown.
-    if codes & {_RECOVERED_LATE_CODE, _NOT_RECOVERED_CODE}:
+    is_healthy_again = task.service is not None and task.service.time_to_recovery_ms is not None
+    missed_deadline = _NOT_RECOVERED_CODE in codes or bool(observed and observed.result is ServiceResult.NOT_RECOVERED)
+    if missed_deadline and not is_healthy_again:
+        return CellOutcome.NOT_RECOVERED, CellFinding.STAYED_BROKEN
+    if missed_deadline and report.experiment and any(step.until_recovered for step in report.experiment.steps):
+        return CellOutcome.NOT_RECOVERED, CellFinding.STUCK_UNDER_FAULT
+    if missed_deadline or _RECOVERED_LATE_CODE in codes or (observed and observed.cause is ServiceCause.RECOVERED_LATE):
         return CellOutcome.DEGRADED, CellFinding.RECOVERED_LATE
-    return CellOutcome.DEGRADED, _finding_during_faults(report)
-
-
-def _finding_during_faults(report: TaskReport) -> CellFinding:
-    """Classify the most frequent failure of the probe that decided the verdict."""
-    deciding_probes = report.task.reasons[0].probes if report.task.reasons else ()
-    for client in report.clients:
-        totals = client.periods.get("faults")
-        if client.name in deciding_probes and totals and totals.most_frequent_failures:
-            failure = totals.most_frequent_failures[0].failure
-            if is_slowness(failure):
-                return CellFinding.WAITED_TOO_LONG
-            if isinstance(failure, ConnectRefused):
-                return CellFinding.STOPPED_LISTENING
-    return CellFinding.REQUESTS_FAILED
+    if False in _audit_results(report):
+        outcome, _ = _judge_passed(position, report)
+        return CellOutcome.DEGRADED if outcome is CellOutcome.SURVIVED else outcome, CellFinding.LOST_WRITES
+    return CellOutcome.DEGRADED if is_healthy_again else CellOutcome.UNKNOWN, CellFinding.REQUESTS_FAILED

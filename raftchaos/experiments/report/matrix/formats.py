@@ -43,10 +43,9 @@ def _matrix_suite(cells: Sequence[MatrixCell]) -> Suite:
     lines = []
     for cell in cells:
         subject = text.cell_subject(cell.position)
-        message = text.OUTCOME_LABELS[cell.outcome]
-        if remark := text.remark_on(cell):
-            message += f"; {remark.text} {remark.advice}"
+        remark = text.remark_on(cell)
+        message = text.describe_outcome(cell) if remark is None else f"{remark.text} {remark.advice}"
         status = Status.SKIPPED if cell.verdict is None else STATUS_BY_VERDICT[cell.verdict]
         cases.append(Case(subject, cell.position.service, Result(status, message)))
-        lines.append(f"{cell.position.service}, {subject}: {message}")
+        lines.append(f"{subject}: {message}")
     return Suite(name="dependencies", cases=cases, output_lines=[*lines, *text.matrix_table(cells).notes])

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple, assert_never
 
 from raftchaos.common.text import format_names
@@ -21,14 +21,32 @@ TITLE: Final = "Dependencies against faults"
 OUTCOME_LABELS: Final = {
     CellOutcome.SURVIVED: "survived",
     CellOutcome.DEGRADED: "degraded and recovered",
+    CellOutcome.RESUMED: "resumed",
     CellOutcome.NOT_RECOVERED: "did not recover",
-    CellOutcome.NOT_TESTED: "not tested",
+    CellOutcome.UNKNOWN: "could not tell",
+    CellOutcome.NOT_TESTED: "not run",
 }
+EVENT_LABELS: Final = {
+    FaultKind.SLOW: "slow",
+    FaultKind.ERRORS: "errors",
+    FaultKind.SHORT_OUTAGE: "short outage",
+    FaultKind.DOWN: "long outage",
+    FaultKind.RESTART: "restart",
+    FaultKind.FAILOVER: "failover",
+    FaultKind.NEW_ADDRESS: "new address",
+}
+NO_EXPERIMENT: Final = "-"
+"""The label of an event that does not apply to a dependency, or that the user has left out."""
 _INSTANCE_LABEL: Final = "one instance"
 _FAILOVER_ADVICE: Final = (
     "Give the load balancer a short timeout for connecting, and let it try another instance. In nginx, these are "
     "`proxy_connect_timeout` and `proxy_next_upstream`."
 )
+_EXPLANATIONS: Final[Mapping[CellFinding | None, str]] = {
+    CellFinding.SLOW_FAILOVER: "checks failed or were too slow, although other instances were running",
+    CellFinding.NOT_OBSERVED: "all checks passed, but nothing shows that their requests met the fault",
+}
+"""The explanations of the findings that the experiment's own verdict does not mention."""
 
 
 class Remark(NamedTuple):
@@ -40,30 +58,53 @@ class Remark(NamedTuple):
 
 
 def matrix_table(cells: Sequence[MatrixCell]) -> Table:
-    """Return a row for each dependency, and last for the service's own instance."""
+    """Return a row for each dependency and then for the service's own instance, and a column for each event."""
     subjects = {(cell.position.service, cell.position.dependency) for cell in cells}
     faults = [fault for fault in FaultKind if any(cell.position.fault is fault for cell in cells)]
     rows = []
     for service, dependency in sorted(subjects, key=lambda subject: (subject[0], subject[1] is None, subject[1])):
         labels = [_label_at(CellPosition(service, dependency, fault), cells) for fault in faults]
-        rows.append([f"{service}: {_INSTANCE_LABEL}" if dependency is None else f"{service} → {dependency}", *labels])
-    return Table(["dependency", *(fault.value for fault in faults)], rows, _notes(cells))
+        rows.append([_row_name(service, dependency), *labels])
+    return Table(["dependency", *(EVENT_LABELS[fault] for fault in faults)], rows, _notes(cells))
+
+
+def _row_name(service: str, dependency: str | None) -> str:
+    return f"{service}: {_INSTANCE_LABEL}" if dependency is None else f"{service} → {dependency}"
 
 
 def _label_at(position: CellPosition, cells: Sequence[MatrixCell]) -> str:
     labels = [cell_label(cell) for cell in cells if cell.position == position]
-    return "; ".join(labels) or "-"
+    return "; ".join(labels) or NO_EXPERIMENT
 
 
 def cell_label(cell: MatrixCell) -> str:
-    """Return the outcome of a cell, with a mark if its experiment failed."""
-    label = OUTCOME_LABELS[cell.outcome]
+    """Return what happened in a cell, with a mark if its experiment failed."""
+    label = describe_outcome(cell)
     return f"✗ {label}" if cell.verdict is Verdict.FAILED else label
 
 
+def describe_outcome(cell: MatrixCell) -> str:
+    """Return the outcome of a cell with what qualifies it, such as "resumed, restarted (65 s)"."""
+    label = OUTCOME_LABELS[cell.outcome]
+    if cell.outcome is CellOutcome.UNKNOWN and cell.finding is CellFinding.REQUESTS_FAILED:
+        label = "degraded, recovery unknown"
+    if cell.finding is CellFinding.LOST_WRITES:
+        label += ", failed audit"
+    if cell.restarts:
+        label += ", restarted"
+    if cell.outage_seconds is not None:
+        label += f" ({cell.outage_seconds:g} s)"
+    return label
+
+
 def cell_subject(position: CellPosition) -> str:
-    """Return the row and the column of a cell, such as "redis slow"."""
-    return f"{position.dependency or _INSTANCE_LABEL} {position.fault}"
+    """Return the row and the column of a cell, such as "shop → redis, short outage"."""
+    event = "cut off" if position.dependency is None else EVENT_LABELS[position.fault]
+    return f"{_row_name(position.service, position.dependency)}, {event}"
+
+
+def _list_cells(cells: Sequence[MatrixCell]) -> str:
+    return "; ".join(cell_subject(cell.position) for cell in cells)
 
 
 def _notes(cells: Sequence[MatrixCell]) -> list[str]:
@@ -71,16 +112,23 @@ def _notes(cells: Sequence[MatrixCell]) -> list[str]:
     counts = [
         f"{verdicts.count(verdict)} {verdict or 'not run'}" for verdict in (*Verdict, None) if verdict in verdicts
     ]
-    notes = [f"Experiments: {', '.join(counts)}. Only the requests and objectives that they probe were judged."]
+    notes = [f"Experiments: {', '.join(counts)}. Only the requests and the work that occurred meanwhile were judged."]
     broken = next((cell for cell in cells if cell.is_service_broken), None)
     if broken is not None and None in verdicts:
-        notes.append(f"The run stopped after {broken.experiment}, because {broken.position.service} was still broken.")
-    if hidden := [cell_subject(cell.position) for cell in cells if cell.finding is CellFinding.ONLY_INSTANCE_DEGRADED]:
-        notes.append(f"Only the instance with the fault degraded, not the service as a whole: {', '.join(hidden)}.")
-    if redirected := [cell_subject(cell.position) for cell in cells if cell.has_redirect_errors]:
+        notes.append(
+            f"The run stopped after {broken.experiment}, because {broken.position.service} may still be broken."
+        )
+    if workers := sorted({cell.position.service for cell in cells if cell.has_unchecked_work}):
+        notes.append(
+            f"Not checked: whether {format_names(workers)} lost jobs. Traffic shows only that the work went on. "
+            f"To check it, repeat `raftchaos init` with --force {fixes.AUDIT_EXAMPLE}."
+        )
+    if hidden := [cell for cell in cells if cell.finding is CellFinding.ONLY_INSTANCE_DEGRADED]:
+        notes.append(f"The instance with the fault degraded, but the service's pages did not: {_list_cells(hidden)}.")
+    if redirected := [cell for cell in cells if cell.has_redirect_errors]:
         notes.append(
             "Checks failed while connections were moved to or from the proxy, which did not count: "
-            f"{', '.join(redirected)}."
+            f"{_list_cells(redirected)}."
         )
     return notes
 
@@ -92,42 +140,46 @@ def remarks(cells: Sequence[MatrixCell]) -> list[Remark]:
 
 
 def remark_on(cell: MatrixCell) -> Remark | None:
-    """Return what happened in a cell and what to do, or None if it calls for no action."""
+    """Return what happened in a cell and what to do, or None if it calls for no action.
+
+    The text begins with the outcome. The table may wrap that, but here it shares a line with the cell's subject.
+    """
     advice = _advice(cell)
     if advice is None:
         return None
-    text = f"{cell.verdict}: {cell.explanation}."
-    if cell.finding is CellFinding.SLOW_FAILOVER:
-        text = "checks failed or were too slow, although other instances were running."
-    return Remark(cell_subject(cell.position), text, advice)
+    explanation = _EXPLANATIONS.get(cell.finding, cell.explanation)
+    return Remark(cell_subject(cell.position), f"{cell_label(cell)}: {explanation}.", advice)
 
 
-def _advice(cell: MatrixCell) -> str | None:
+def _advice(cell: MatrixCell) -> str | None:  # noqa: C901 - one flat case for each finding
     service = cell.position.service
     dependency = cell.position.dependency or "each dependency"
+    fix = cell.advice
     match cell.finding:
         case None | CellFinding.ONLY_INSTANCE_DEGRADED:
             return None
         case CellFinding.STAYED_BROKEN:
-            return f"Restart {service} on {format_names(cell.nodes)} now. {fixes.reconnect(dependency)}"
+            place = f" on {format_names(cell.nodes)}" if cell.nodes else ""
+            return f"Restart {service}{place} now. {fix or fixes.restore_state(dependency)}"
+        case CellFinding.STUCK_UNDER_FAULT:
+            return fix or fixes.leave_old_connections(dependency)
+        case CellFinding.RESTARTED:
+            return fix or fixes.keep_running(dependency)
         case CellFinding.RECOVERED_LATE:
-            return f"{fixes.reconnect(dependency)} If this time is acceptable, raise `recoveryTimeoutSeconds`."
+            return fix or f"{fixes.recover_sooner()} If this time is acceptable, raise `recoveryTimeoutSeconds`."
+        case CellFinding.LOST_WRITES:
+            return fixes.keep_jobs(dependency)
         case CellFinding.UNHEALTHY_BEFORE:
             return f"Repair or restart {service}. If it is healthy, correct the `steadyState` of {cell.experiment}."
-        case CellFinding.INCONCLUSIVE:
-            return f"`raftchaos report {cell.task}` shows the evidence, and what to change."
+        case CellFinding.SLOW_BEFORE:
+            return "Repeat the experiment when the service is less busy, or raise the `maxLatencyMs` of the request."
+        case CellFinding.NOT_OBSERVED:
+            return f"Add a `service` probe to {cell.experiment}, or repeat `raftchaos init` with --force."
+        case CellFinding.INCONCLUSIVE | CellFinding.MAY_HAVE_STOPPED:
+            return fix or f"`raftchaos report {cell.task}` shows the evidence, and what to change."
         case CellFinding.SLOW_FAILOVER:
             return _FAILOVER_ADVICE
-        case _ if cell.position.dependency is None:
-            return _FAILOVER_ADVICE
-        case CellFinding.WAITED_TOO_LONG:
-            return fixes.add_timeout(dependency)
-        case CellFinding.STOPPED_LISTENING:
-            return fixes.keep_running(dependency)
         case CellFinding.REQUESTS_FAILED:
-            return (
-                f"Catch {fixes.errors_from(dependency)}, and use a fallback. If {service} cannot work without it, "
-                f"respond with 503, which passes unless {dependency} is declared optional."
-            )
+            return fix or (_FAILOVER_ADVICE if cell.position.dependency is None else fixes.add_fallback(dependency))
         case _:
             assert_never(cell.finding)

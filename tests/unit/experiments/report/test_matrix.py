@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from typing import Any
+
 import pytest
 from msgspec.structs import replace
 
@@ -10,15 +13,19 @@ from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.reasons.explanation import AnyReason
 from raftchaos.experiments.reasons.observations import FailedChecks, OutageTooLong
 from raftchaos.experiments.reasons.redirect import NotRecoveredFromRedirect, RedirectErrorsIgnored
+from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, ServiceResult
 from raftchaos.experiments.report.junit import MissingReport
 from raftchaos.experiments.report.matrix import formats, text
 from raftchaos.experiments.report.matrix.cells import build_matrix, judge_cell
 from raftchaos.experiments.results.dependency_matrix import CellFinding, CellOutcome, CellPosition, FaultKind
 from raftchaos.experiments.results.report import ProbeState, TaskReport
+from raftchaos.experiments.results.tasks import AssertionOutcome, ObservedService
+from raftchaos.experiments.state.resolved import AssertionKind
 from raftchaos.experiments.state.statuses import ReasonCategory
-from raftchaos.peer.api.task_views import reason_view
-from raftchaos.probes.results.probe_failures import ProbeFailure, ResponseTimeout, UnexpectedStatus
+from raftchaos.peer.api.task_views import _observed_service, reason_view
+from raftchaos.probes.results.probe_failures import ProbeFailure, ResponseTimeout, SlowResponse, UnexpectedStatus
 from raftchaos.probes.spec.resolved import SourcePolicy
+from raftchaos.reports import fixes
 from tests.support.report.dependency_reports import Check, database_report
 
 DOWN = CellPosition("shop", "db", FaultKind.DOWN)
@@ -27,47 +34,151 @@ UNAVAILABLE = UnexpectedStatus(503, ("2xx",))
 BROKEN = database_report(Check(UNAVAILABLE), Check(UNAVAILABLE))
 
 
-def recovered(verdict: Verdict, failure: ProbeFailure | None) -> TaskReport:
-    report = database_report(Check(failure))
+def observation(result: ServiceResult, cause: ServiceCause, **facts: Any) -> ObservedService:
+    return _observed_service(ServiceFinding("service shop", result, cause, dependency="db", **facts))
+
+
+WELL = observation(ServiceResult.SURVIVED, ServiceCause.REQUESTS_WELL)
+RESUMED = observation(ServiceResult.RESUMED, ServiceCause.WORK_RESUMED, has_unchecked_work=True)
+
+
+def recovered(verdict: Verdict, failure: ProbeFailure | None, observed: ObservedService | None = WELL) -> TaskReport:
+    report = with_service(database_report(Check(failure)), time_to_recovery_ms=0, observed=observed)
+    return replace(report, task=replace(report.task, verdict=verdict))
+
+
+def with_service(report: TaskReport, **fields: Any) -> TaskReport:
     assert report.task.service is not None
-    service = replace(report.task.service, time_to_recovery_ms=0)
-    return replace(report, task=replace(report.task, verdict=verdict, service=service))
+    return replace(report, task=replace(report.task, service=replace(report.task.service, **fields)))
+
+
+def advice_on(report: TaskReport) -> str:
+    remark = text.remark_on(judge_cell(DOWN, report))
+    assert remark is not None
+    return remark.advice
 
 
 @pytest.mark.parametrize(
-    ("verdict", "failure", "outcome", "finding"),
+    ("verdict", "failure", "observed", "outcome", "finding"),
     [
-        (Verdict.PASSED, None, CellOutcome.SURVIVED, None),
-        (Verdict.PASSED, UNAVAILABLE, CellOutcome.DEGRADED, None),
-        (Verdict.FAILED, UNAVAILABLE, CellOutcome.DEGRADED, CellFinding.REQUESTS_FAILED),
-        (Verdict.FAILED, ResponseTimeout(10), CellOutcome.DEGRADED, CellFinding.WAITED_TOO_LONG),
-        (Verdict.INCONCLUSIVE, None, CellOutcome.NOT_TESTED, CellFinding.INCONCLUSIVE),
+        (Verdict.PASSED, None, WELL, CellOutcome.SURVIVED, None),
+        (Verdict.PASSED, None, RESUMED, CellOutcome.RESUMED, None),
+        (
+            Verdict.PASSED,
+            None,
+            observation(ServiceResult.DEGRADED, ServiceCause.ANSWERS_FAILED),
+            CellOutcome.DEGRADED,
+            None,
+        ),
+        (Verdict.PASSED, UNAVAILABLE, WELL, CellOutcome.DEGRADED, None),
+        (Verdict.PASSED, UNAVAILABLE, None, CellOutcome.DEGRADED, None),
+        (Verdict.FAILED, UNAVAILABLE, WELL, CellOutcome.DEGRADED, CellFinding.REQUESTS_FAILED),
+        (Verdict.INCONCLUSIVE, None, WELL, CellOutcome.UNKNOWN, CellFinding.INCONCLUSIVE),
     ],
 )
-def test_a_cell_follows_from_the_verdict_and_the_checks(
-    verdict: Verdict, failure: ProbeFailure | None, outcome: CellOutcome, finding: CellFinding | None
+def test_a_cell_follows_from_the_verdict_the_checks_and_the_observation(
+    verdict: Verdict,
+    failure: ProbeFailure | None,
+    observed: ObservedService | None,
+    outcome: CellOutcome,
+    finding: CellFinding | None,
 ) -> None:
-    cell = judge_cell(DOWN, recovered(verdict, failure))
-    assert (cell.outcome, cell.finding, cell.is_service_broken) == (outcome, finding, False)
+    cell = judge_cell(DOWN, recovered(verdict, failure, observed))
+    assert (cell.outcome, cell.finding, cell.verdict, cell.is_service_broken) == (outcome, finding, verdict, False)
     assert (text.remark_on(cell) is None) == (verdict is Verdict.PASSED)
 
 
-def test_a_service_is_broken_if_it_has_not_recovered_or_was_never_healthy() -> None:
-    assert judge_cell(DOWN, BROKEN).is_service_broken
-    task = replace(BROKEN.task, verdict=Verdict.INCONCLUSIVE, reason_category=ReasonCategory.UNHEALTHY_BASELINE)
-    cell = judge_cell(DOWN, replace(BROKEN, task=task))
-    assert (cell.outcome, cell.is_service_broken) == (CellOutcome.NOT_TESTED, True)
+@pytest.mark.parametrize(
+    ("failure", "finding", "is_broken"),
+    [
+        (UNAVAILABLE, CellFinding.UNHEALTHY_BEFORE, True),
+        (ResponseTimeout(10), CellFinding.UNHEALTHY_BEFORE, True),
+        (SlowResponse(1500, 1000), CellFinding.SLOW_BEFORE, False),
+    ],
+)
+def test_a_slow_baseline_is_not_a_broken_service(failure: ProbeFailure, finding: CellFinding, is_broken: bool) -> None:
+    report = recovered(Verdict.INCONCLUSIVE, failure)
+    task = replace(report.task, reason_category=ReasonCategory.UNHEALTHY_BASELINE)
+    cell = judge_cell(DOWN, replace(report, task=task))
+    assert (cell.outcome, cell.finding, cell.is_service_broken) == (CellOutcome.UNKNOWN, finding, is_broken)
 
 
 def test_neither_survival_nor_recovery_is_claimed_without_evidence() -> None:
-    report = recovered(Verdict.PASSED, None)
-    unwatched = replace(report, probes=(replace(report.probes[0], states=()),))
-    assert judge_cell(DOWN, unwatched).outcome is CellOutcome.NOT_TESTED
-    assert judge_cell(DOWN, database_report(Check(UNAVAILABLE))).outcome is CellOutcome.NOT_TESTED
+    unobserved = judge_cell(DOWN, recovered(Verdict.PASSED, None, observed=None))
+    assert (unobserved.outcome, unobserved.verdict) == (CellOutcome.UNKNOWN, Verdict.INCONCLUSIVE)
+    assert judge_cell(DOWN, database_report(Check(UNAVAILABLE))).outcome is CellOutcome.UNKNOWN
+
+
+@pytest.mark.parametrize(
+    ("cause", "stops_the_run"), [(ServiceCause.FAULT_NOT_MET, False), (ServiceCause.WORK_NOT_SEEN, True)]
+)
+def test_a_cell_that_could_not_tell_says_why(cause: ServiceCause, stops_the_run: bool) -> None:
+    observed = observation(ServiceResult.UNKNOWN, cause)
+    report = recovered(Verdict.INCONCLUSIVE, None, observed)
+    assert advice_on(report) != observed.advice  # Another reason has decided the verdict.
+    report = with_reason(report, ServiceFinding(observed.probe, observed.result, cause))
+    remark = text.remark_on(judge_cell(DOWN, report))
+    assert remark is not None
+    assert (observed.text in remark.text, remark.advice) == (True, observed.advice)
+    assert judge_cell(DOWN, report).is_service_broken == stops_the_run
+
+
+@pytest.mark.parametrize(
+    ("cause", "fix"),
+    [
+        (ServiceCause.EXITED, fixes.keep_running),
+        (ServiceCause.WORK_STOPPED, fixes.resume_work),
+        (ServiceCause.NOT_RECONNECTED, fixes.keep_reconnecting),
+    ],
+)
+def test_a_broken_service_gets_the_advice_for_its_cause(cause: ServiceCause, fix: Callable[[str], str]) -> None:
+    observed = observation(ServiceResult.NOT_RECOVERED, cause, is_failure=True)
+    report = with_service(recovered(Verdict.FAILED, None, observed), time_to_recovery_ms=None)
+    assert judge_cell(DOWN, report).is_service_broken
+    assert advice_on(report).endswith(fix("db"))
+
+
+@pytest.mark.parametrize("failure", [UNAVAILABLE, ResponseTimeout(10)])
+def test_a_failed_page_gets_the_advice_of_its_own_report(failure: ProbeFailure) -> None:
+    report = recovered(Verdict.FAILED, failure)
+    assert advice_on(report) == report.diagnoses[0].advice
+
+
+def test_a_service_that_only_the_revert_has_cured_did_not_recover_but_needs_no_restart() -> None:
+    observed = observation(ServiceResult.NOT_RECOVERED, ServiceCause.KEPT_DEAD_CONNECTIONS, is_failure=True)
+    report = recovered(Verdict.FAILED, None, observed)
+    assert report.experiment is not None
+    (step,) = report.experiment.steps
+    step = replace(step, faults=(replace(step.faults[0], until_recovered=True),))
+    report = replace(report, experiment=replace(report.experiment, steps=(step,)))
+    cell = judge_cell(replace(DOWN, fault=FaultKind.FAILOVER), report)
+    assert (text.cell_label(cell), cell.is_service_broken) == ("✗ did not recover", False)
+    assert advice_on(report) == fixes.leave_old_connections("db")
+
+
+@pytest.mark.parametrize("verdict", [Verdict.PASSED, Verdict.FAILED, Verdict.INCONCLUSIVE])
+def test_a_restart_is_always_shown(verdict: Verdict) -> None:
+    observed = observation(ServiceResult.DEGRADED, ServiceCause.RESTARTED, restarts=2)
+    cell = judge_cell(DOWN, recovered(verdict, None, observed))
+    assert "restarted" in text.cell_label(cell)
+    assert text.remark_on(cell) is not None
+
+
+@pytest.mark.parametrize(
+    ("audit_passed", "label", "is_unchecked"),
+    [(None, "resumed (30 s)", True), (True, "resumed (30 s)", False), (False, "✗ resumed, failed audit (30 s)", False)],
+)
+def test_only_an_audit_checks_the_jobs_of_a_worker(audit_passed: bool | None, label: str, is_unchecked: bool) -> None:
+    report = recovered(Verdict.FAILED if audit_passed is False else Verdict.PASSED, None, RESUMED)
+    audit = AssertionOutcome("audit", audit_passed, "", AssertionKind.AUDIT)
+    table = text.matrix_table([judge_cell(DOWN, with_service(report, assertions=(audit,)))])
+    assert table.rows == [["shop → db", label]]
+    assert any("whether shop lost jobs" in note for note in table.notes) == is_unchecked
 
 
 def test_an_instance_that_degrades_counts_unless_it_was_cut_off() -> None:
-    report = recovered(Verdict.PASSED, None)
+    report = recovered(Verdict.PASSED, None, RESUMED)
+    assert judge_cell(CUT_OFF, report).outcome is CellOutcome.RESUMED  # The page may not need the instance.
     assert report.experiment is not None
     definition = replace(report.experiment.steady_state[0], name="instance", source_nodes=SourcePolicy.TARGETS)
     results = replace(recovered(Verdict.PASSED, UNAVAILABLE).probes[0], name="instance")
@@ -75,8 +186,8 @@ def test_an_instance_that_degrades_counts_unless_it_was_cut_off() -> None:
     report = replace(report, experiment=experiment, probes=(*report.probes, results))
     assert judge_cell(DOWN, report).finding is CellFinding.ONLY_INSTANCE_DEGRADED
     assert judge_cell(CUT_OFF, report).outcome is CellOutcome.SURVIVED
-    unwatched = replace(report, probes=(report.probes[0], replace(results, states=())))
-    assert judge_cell(DOWN, unwatched).outcome is CellOutcome.NOT_TESTED
+    unwatched = replace(report, probes=(replace(report.probes[0], states=()), results))
+    assert judge_cell(CUT_OFF, unwatched).outcome is CellOutcome.RESUMED
 
 
 def with_reason(report: TaskReport, reason: AnyReason) -> TaskReport:
@@ -104,23 +215,21 @@ def test_the_table_mentions_the_errors_of_a_redirect() -> None:
     report = recovered(Verdict.PASSED, None)
     disturbed = with_reason(report, RedirectErrorsIgnored(at_start=4, at_end=5))
     cells = [judge_cell(DOWN, report), judge_cell(replace(DOWN, fault=FaultKind.ERRORS), disturbed)]
-    assert "did not count: db errors." in " ".join(text.matrix_table(cells).notes)
+    assert "did not count: shop → db, errors." in " ".join(text.matrix_table(cells).notes)
 
 
-def test_the_table_shows_what_was_not_tested() -> None:
-    table = text.matrix_table(build_matrix({"later": CUT_OFF, BROKEN.task.name: DOWN}, [BROKEN]))
-    assert table.rows == [
-        ["shop → db", "✗ did not recover"],
-        ["shop: one instance", "not tested"],
-    ]
-    assert "because shop was still broken" in " ".join(table.notes)
+def test_the_table_tells_an_experiment_that_has_not_run_from_an_event_that_does_not_apply() -> None:
+    positions = {"later": CUT_OFF, "next": replace(DOWN, fault=FaultKind.FAILOVER), BROKEN.task.name: DOWN}
+    table = text.matrix_table(build_matrix(positions, [BROKEN]))
+    assert table.headers == ["dependency", "long outage", "failover"]
+    assert table.rows == [["shop → db", "✗ did not recover (30 s)", "not run"], ["shop: one instance", "not run", "-"]]
 
 
 @pytest.mark.parametrize("form", ["html", "markdown", "junit"])
 def test_each_report_has_the_cells_and_the_advice(form: str) -> None:
     cells = build_matrix({BROKEN.task.name: replace(DOWN, dependency="<db>"), "later": CUT_OFF}, [BROKEN])
     document = formats.render(cells, [BROKEN, MissingReport("later")], form)
-    for expected in ("did not recover", "not tested", "Restart shop", "discard broken connections"):
+    for expected in ("did not recover", "not run", "long outage", "Restart shop", "Find what delays"):
         assert expected in document
     assert "<db>" not in document
 
