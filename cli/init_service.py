@@ -58,6 +58,7 @@ from raftchaos.peer.config import default_data_dir, sanitize_name
 from raftchaos.reports.fixes import AUDIT_EXAMPLE
 
 _EXPERIMENT_COMMENT: Final = """\
+# The `service` probe watches the instance with the fault: its answers, its processes and its work.
 # A probe with `during: [before, after]` may fail during the fault, but must recover.
 # The annotations give the experiment its place in the table of `raftchaos run`.
 """
@@ -94,15 +95,15 @@ def init_service(
     """Discover the dependencies of a service, and write the experiments that its cluster would accept.
 
     Raises:
-        UsageError: The options do not say when the service is healthy, or name an unknown dependency.
+        UsageError: The options do not fit together, or name an unknown dependency.
         NotFound: No node has the service, or there is nothing to test.
         Conflict: Files would be replaced without `force`, or the application belongs to another service.
         Refused: The service is not healthy, or the cluster would refuse all experiments.
     """
-    if not application.urls and (not options.objectives or any([*application, *criteria])):
+    if not application.urls and any([*application, *criteria]):
         raise UsageError(
-            f"found no request by which to judge {options.name}",
-            hint="add --url with a page that uses its dependencies, or give only --steady-state OBJECTIVE",
+            "a login, --header, --status and --max-latency-ms concern the requests of --url, but there are none",
+            hint="add --url with a page that uses the service's dependencies, or leave them out",
         )
     texts = {}
     draft = None
@@ -367,8 +368,6 @@ def _show_result(
     for dependency in plan.dependencies:
         faults = ", ".join(position.fault for position in positions if position.dependency == dependency.name)
         expectation = "keep working" if dependency.is_optional else "recover, and not hang"
-        if not (dependency.is_optional or plan.has_application):
-            expectation = "recover"
         rows.add_row(escape(dependency.name), escape(dependency.protocol), escape(faults), expectation)
     if any(position.dependency is None for position in positions):
         rows.add_row("one instance", "-", "cut off", "recover")
@@ -377,7 +376,9 @@ def _show_result(
         f"Wrote {len(experiments)} experiments to {folder}. Each affects one node. Nothing has been injected.",
         "If the service must work without a dependency, repeat this with --force --optional NAME.",
         f"If a dependency is missing, {_WATCH_HINT}.",
-        f"Next: `{command}`",
     ]
+    if not plan.has_application:
+        lines.append("The experiments judge the service by its own traffic. If it has little, add --force --url URL.")
+    lines.append(f"Next: `{command}`")
     data = {"files": list(map(str, files)), "experiments": positions, "commands": [command]}
     show(output, data, rows, *map(escape, lines))

@@ -119,7 +119,7 @@ class _CommandWithProgram(click.Command):
     "objectives",
     metavar="OBJECTIVE",
     multiple=True,
-    help="With --service: judge it by this objective of the cluster. Repeatable.",
+    help="With --service: also judge it by this objective of the cluster. Repeatable.",
 )
 @click.option(
     "--optional",
@@ -227,8 +227,9 @@ def command(
 ) -> int:
     """Write the first experiments for your service to DIR (default: chaos).
 
-    With --service, the cluster finds the dependencies of a running service. In the experiments, each is slow, is down
-    and answers with errors, and one instance of the service is cut off. `init` itself then injects nothing.
+    With --service, the cluster finds the dependencies of a running service. In the experiments, each is slow, answers
+    with errors, has outages and fails over, while raftchaos watches the service's answers, processes and work. Pages
+    and objectives are optional. `init` itself then injects nothing.
 
     With --compose, or the COMMAND that starts the service, `init` scans it, and saves one experiment per dependency.
     `raftchaos scan` then repeats the scan. In a terminal, `init` asks for what the options do not say.
@@ -238,6 +239,7 @@ def command(
 
     \b
     Examples:
+      raftchaos init --service shop
       raftchaos init --service shop --url http://shop.example/cart --optional redis
       raftchaos init --service shop --steady-state shop-errors --allow closeDatabaseConnections
       raftchaos init

@@ -1,11 +1,12 @@
 """Generation of the experiments for a running service, from the links that discovery has found.
 
-Each dependency is slow, is down, and answers with its protocol's errors. While a *required* dependency has a fault,
-requests may fail, but the service must recover, and must not hang while it is down. While an *optional* one has,
-the service must keep working.
+Each dependency gets the events of `dependency_events`. While a *required* dependency has a fault, requests may fail,
+but the service must recover, and must not hang while it is down. While an *optional* one has, the service must keep
+working.
 
-An experiment affects one node. A load balancer may hide that the instance there stays broken, so that instance is also
-probed directly if its address is known.
+An experiment affects one instance, which a `service` probe observes. That probe sends nothing, so the user's pages add
+what it cannot see: answers under TLS, hangs whose clients leave early, and an instance to which a load balancer no
+longer sends requests. For the last, the pages are also requested from the instance itself if its address is known.
 """
 
 from __future__ import annotations
@@ -29,6 +30,8 @@ from raftchaos.probes.spec.application import EVERY_REQUEST
 _HANG_SECONDS: Final = 10
 """The time after which a request without a response counts as hanging."""
 _HANG_PROBE: Final = "no hang"
+_RECOVERY_SECONDS: Final = 90
+"""The time that a service gets to recover. Sound clients wait for up to a minute between their attempts."""
 _DIGEST_LENGTH: Final = 6
 _FILE_NUMBERS: Final = {
     FaultKind.SLOW: 1,
@@ -99,7 +102,8 @@ def can_cut_off_instance(service: MappedService) -> bool:
 def _dependency_experiment(
     plan: ServicePlan, dependency: Dependency, fault: FaultKind, event: Event
 ) -> PlannedExperiment:
-    probes = _probes(plan, dependency.node, must_keep_working=dependency.is_optional)
+    observed = {"service": plan.service.name, "dependency": dependency.name}
+    probes = _probes(plan, dependency.node, observed, must_keep_working=dependency.is_optional)
     extra_fields: Json = {}
     if fault is FaultKind.DOWN and plan.has_application and not dependency.is_optional:
         probes.append(_hang_probe(plan, dependency.node))
@@ -122,11 +126,12 @@ def _instance_experiment(plan: ServicePlan) -> PlannedExperiment:
     node = plan.service.nodes[0]
     instance = next(instance for instance in plan.service.instances if instance.node == node)
     container = instance.container if plan.service.kind is ServiceKind.COMPOSE else None
+    selection = {"service": container or plan.service.name}
     spec = {
         "description": f"Does {plan.service.name} recover after one of its instances is cut off?",
         **_common_fields(plan, node),
-        "steadyState": _probes(plan, node, must_keep_working=False),
-        "steps": [fault_step("cut off", "partition", plan.step_seconds, {"service": container or plan.service.name})],
+        "steadyState": _probes(plan, node, selection, must_keep_working=False),
+        "steps": [fault_step("cut off", "partition", plan.step_seconds, selection)],
     }
     return _experiment(plan, CellPosition(plan.service.name, None, FaultKind.DOWN), spec)
 
@@ -144,11 +149,16 @@ def _common_fields(plan: ServicePlan, node: str, server_nodes: Sequence[str] = (
         fields["application"] = f"../{APPLICATION_FILE_NAME}"
     if plan.audit_load is not None:
         fields["load"] = [plan.audit_load]
+    fields["recoveryTimeoutSeconds"] = _RECOVERY_SECONDS
     return fields
 
 
-def _probes(plan: ServicePlan, node: str, *, must_keep_working: bool) -> list[Json]:
-    probes: list[Json] = [{"objective": objective} for objective in plan.objectives]
+def _probes(plan: ServicePlan, node: str, observed: Json, *, must_keep_working: bool) -> list[Json]:
+    """Return the steady state, beginning with the `service` probe, whose parameters are `observed`."""
+    # The space keeps the name apart from those of the application's requests.
+    name = f"service {sanitize_name(plan.service.name)}"[: limits.MAX_NAME_LENGTH].strip()
+    probes: list[Json] = [{"name": name, "type": "service", "parameters": observed}]
+    probes += [{"objective": objective} for objective in plan.objectives]
     if plan.has_application:
         probes.append({"request": EVERY_REQUEST})
     if node in plan.instance_parameters:

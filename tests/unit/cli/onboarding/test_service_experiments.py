@@ -124,17 +124,30 @@ def test_only_the_given_consents_are_written_and_only_where_they_are_needed() ->
     assert "safety" not in planned(plan, FaultKind.SLOW).document["spec"]
 
 
-@pytest.mark.parametrize(("is_optional", "expected"), [(True, ["errors", "cart"]), (False, ["no hang: cart"])])
+@pytest.mark.parametrize("has_application", [False, True])
+def test_every_experiment_observes_the_service(has_application: bool) -> None:
+    plan = ServicePlan(service(), [DATABASE], has_application, consents=frozenset(Consent))
+    for name, experiment in resolved(plan).items():
+        probe, *pages = experiment.steady_state
+        assert (probe.type, probe.parameters["service"]) == ("service", "shop")
+        assert probe.parameters.get("dependency") == (None if name == "shop-instance-cut-off" else "db")
+        assert bool(pages) == has_application
+        assert experiment.recovery_timeout_seconds == 90
+
+
+@pytest.mark.parametrize(
+    ("is_optional", "expected"), [(True, ["service shop", "errors", "cart"]), (False, ["no hang: cart"])]
+)
 def test_requests_may_fail_only_without_a_required_dependency(is_optional: bool, expected: list[str]) -> None:
     plan = ServicePlan(service(), [DATABASE._replace(is_optional=is_optional)], True, objectives=["errors"])
     probes = resolved(plan)["shop-db-down"].steady_state
     assert [probe.name for probe in probes if ProbePhase.CHAOS in probe.during] == expected
-    assert [probe.name for probe in probes if ProbePhase.AFTER in probe.during] == ["errors", "cart"]
+    assert [probe.name for probe in probes if ProbePhase.AFTER in probe.during] == ["service shop", "errors", "cart"]
 
 
 def test_the_instance_with_the_fault_is_probed_from_its_node() -> None:
     plan = ServicePlan(service(), [DATABASE], True, instance_parameters={"b": {"url": "http://10.0.0.2:8000"}})
-    _, probe = resolved(plan)["shop-db-slow"].steady_state
+    *_, probe = resolved(plan)["shop-db-slow"].steady_state
     assert (probe.parameters["url"], probe.source_nodes) == ("http://10.0.0.2:8000/cart", SourcePolicy.TARGETS)
 
 
@@ -164,12 +177,12 @@ def test_each_other_server_that_listens_is_one_dependency() -> None:
 @pytest.mark.parametrize(
     ("arguments", "expected"),
     [
-        ("--service shop", "add --url"),
+        ("--service shop --status 200", "add --url"),
         ("--service shop --flow ./buy", "--flow applies only to a scan"),
         ("--service shop -- true", "already running"),
-        ("--service shop --steady-state up --audit http://shop/orders /orders", "has no {record}"),
-        ("--service shop --steady-state up --audit http://ann@shop/{record} /orders", "first value of --audit"),
-        ("--service shop --steady-state up --audit http://shop/{record} ftp://shop", "second value of --audit"),
+        ("--service shop --audit http://shop/orders /orders", "has no {record}"),
+        ("--service shop --audit http://ann@shop/{record} /orders", "first value of --audit"),
+        ("--service shop --audit http://shop/{record} ftp://shop", "second value of --audit"),
         ("--optional redis", "--optional applies only with --service"),
     ],
 )
