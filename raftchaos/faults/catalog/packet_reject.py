@@ -10,7 +10,13 @@ from raftchaos.faults.spec.network_parameters import Direction, NetworkParameter
 
 
 class PacketRejectParameters(NetworkParameters):
-    """Rejects packets. The sender gets an immediate error, as from a closed port or a firewall."""
+    """Rejects packets. The sender gets an immediate error, as from a closed port or a firewall.
+
+    With `tcpReset`, the selected connections that are open at the start are reset at both ends, idle ones too, as when
+    a server stops. This does not apply to `direction: incoming`, nor to connections that the node only forwards: those
+    end at their next packet. Without CAP_NET_RAW, idle connections are closed only if the fault names their remote
+    end, and their program then gets ECONNABORTED instead of ECONNRESET.
+    """
 
     # The fault also cuts pods off from the kubelet, which may then restart all of them.
     allows_default_pods = False
@@ -25,6 +31,11 @@ class PacketRejectParameters(NetworkParameters):
         Direction,
         "Which packets are rejected: both (the default), incoming (to this node), or outgoing (to the hosts).",
     ] = "both"
+
+    @property
+    def resets_open_connections(self) -> bool:
+        """Whether connections are reset without waiting for their next packet."""
+        return self.reject_with == "tcpReset" and self.direction != "incoming"
 
     def validate(self) -> Violation | None:
         if self.reject_with == "tcpReset" and self.protocol not in (None, "tcp"):

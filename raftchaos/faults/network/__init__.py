@@ -8,14 +8,15 @@ A node may keep faults active only until a deadline, the end of its *lease*. Eve
 set contains elements, and those elements expire at that deadline. The kernel therefore ends a fault even if all
 processes of the peer are killed.
 
-The faults are `partition`, `packet_loss`, `packet_reject`, `dns_failure`, `network_delay` and `network_bandwidth`.
-They build on these modules:
+The faults are `partition`, `packet_loss`, `packet_reject`, `dead_connections`, `dns_failure`, `network_delay` and
+`network_bandwidth`. They build on these modules:
 
 - `nft_fault` and `tc_fault` contain the base classes.
 - `target_resolver` turns parameters into namespaces and interfaces, and `host_resolver` resolves host names.
 - `self_isolation_check` refuses faults that would cut the peer off from its cluster.
 - `exemption_policy` decides which traffic a fault spares.
-- `ruleset`, `exemptions`, `payload_match` and `rule_names` generate the text of the rules.
+- `ruleset`, `exemptions`, `payload_match`, `connection_sets` and `rule_names` generate the text of the rules.
+- `open_connections` finds and resets the selected connections, and `stray_syn` makes idle ones send a packet.
 - `nftables`, `netlink`, `tc`, `sock_diag`, `conntrack` and `netns` talk to the kernel.
 - `tun`, `delay_worker` and `delay_process` delay packets where the kernel lacks netem.
 - `live_rules` reads the active rules back, and `undo` reverts the faults.

@@ -52,6 +52,7 @@ from raftchaos.faults.spec.network_parameters import NamespaceParameters, Networ
 from raftchaos.faults.spec.safeguards import SELF_HARM
 
 P = TypeVar("P", bound=NamespaceParameters)
+T = TypeVar("T")
 
 NetworkParametersT = TypeVar("NetworkParametersT", bound=NetworkParameters)
 
@@ -110,6 +111,8 @@ class NftFault(CatalogFault[P], Generic[P]):
 
     # The kernel deactivates the rules when the lease ends, so `renew` must be called.
     holds_deadline = True
+    follows_addresses = True
+    """Whether the rules are updated when the selected hosts or programs move. Their loss is noticed either way."""
 
     def __init__(self, catalog: FaultType, parameters: type[P], host: Host) -> None:
         super().__init__(catalog, parameters, host)
@@ -170,6 +173,25 @@ class NftFault(CatalogFault[P], Generic[P]):
 
     async def prepare(self, injection: NetworkInjection, parameters: P) -> None:
         """Set up anything that must exist before the rules are installed."""
+
+    async def install(
+        self, injection: NetworkInjection, parameters: P, rule_spec: ruleset.RuleSpec, lease_end: float
+    ) -> None:
+        """Install the rules, which expire at `lease_end`."""
+        rules_script = ruleset.render_rules(rule_spec, _remaining_lease_seconds(lease_end))
+        await self._translate_errors(self._install_batcher.submit((injection.location.namespace, rules_script)))
+        injection.expires_at = lease_end
+        injection.is_installed = True
+
+    @staticmethod
+    async def call_in_namespace(injection: NetworkInjection, function: Callable[[], T]) -> T:
+        """Run a blocking function in the injection's namespace. Raises `TargetNoLongerExists` or `InjectionFailed`."""
+        try:
+            return await run_blocking(netns.call_in, injection.location.namespace, function)
+        except NamespaceGoneError as error:
+            raise TargetNoLongerExists(str(error)) from None
+        except CommandError as error:
+            raise InjectionFailed(f"the network namespace cannot be inspected: {error}") from None
 
     # ---- The `Fault` protocol
 
@@ -283,11 +305,8 @@ class NftFault(CatalogFault[P], Generic[P]):
             rule_spec = ruleset.RuleSpec(
                 self._table, injection.name, comment, packet_match, self.packet_action(parameters)
             )
-            rules_script = ruleset.render_rules(rule_spec, _remaining_lease_seconds(lease_end))
-            await self._translate_errors(self._install_batcher.submit((injection.location.namespace, rules_script)))
-            injection.expires_at = lease_end
-            injection.is_installed = True
-        if host_names:
+            await self.install(injection, parameters, rule_spec, lease_end)
+        if host_names and self.follows_addresses:
 
             async def add_addresses(addresses: list[Network]) -> None:
                 """Repeat the safety and permission checks for newly resolved addresses, and update the rules."""
@@ -312,7 +331,7 @@ class NftFault(CatalogFault[P], Generic[P]):
         self._checked_match(parameters, injection.location, (), cluster, changed)
         await run_blocking(self.check_followed, parameters, original, changed)
         async with injection.install_lock:
-            if injection.is_installed:
+            if injection.is_installed and self.follows_addresses:
                 script = selection_rules.render_sets(self._table, injection.name, changed)
                 await self._translate_errors(run_blocking(refill_sets, injection.location.namespace, script))
 

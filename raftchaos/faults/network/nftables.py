@@ -33,6 +33,7 @@ from raftchaos.common.network.netlink_codec import (
     encode_attribute,
     filter_attributes,
     find_attribute,
+    parse_attribute_list,
     parse_attributes,
 )
 from raftchaos.faults.network import netlink, netns
@@ -161,6 +162,15 @@ def is_live(table: str, name: str) -> bool:
     return any(
         parse_attributes(body).get(_SET_ELEMENTS) for body in _query(_GET_ELEMENT, _live_set_attributes(table, name))
     )
+
+
+def read_set_keys(table: str, set_name: str) -> list[bytes]:
+    """Return the keys of a set's elements, or an empty list if the set does not exist."""
+    keys = []
+    for body in _query(_GET_ELEMENT, encode_attribute(_TABLE_NAME, table) + encode_attribute(_SET_NAME, set_name)):
+        elements = parse_attribute_list(find_attribute(body, _SET_ELEMENTS))
+        keys += [find_attribute(find_attribute(element, _ELEMENT_KEY), _DATA_VALUE) for element in elements]
+    return keys
 
 
 def read_table_counters(table: str) -> dict[str, dict[str, tuple[int, int]]]:

@@ -1,18 +1,48 @@
 """The `packet_reject` fault, which uses nftables to discard packets and return an error to their sender.
 
+With TCP resets it imitates a server that has stopped, so it also resets the connections that are open at its start.
 Its parameters are defined in `raftchaos.faults.catalog.packet_reject`.
 """
 
 from __future__ import annotations
 
+from dataclasses import replace
+from functools import partial
+
 from raftchaos.faults.base import Host
 from raftchaos.faults.catalog.packet_reject import FAULT, PacketRejectParameters
-from raftchaos.faults.network.nft_fault import PacketFilterFault
-from raftchaos.faults.network.ruleset import reject_action
+from raftchaos.faults.network import open_connections
+from raftchaos.faults.network.nft_fault import NetworkInjection, PacketFilterFault
+from raftchaos.faults.network.ruleset import PacketAction, RuleSpec, reject_action
+from raftchaos.faults.runtime import counters
+from raftchaos.proxy.results.coverage import MissCause
 
 
-def make(host: Host) -> PacketFilterFault[PacketRejectParameters]:
+class PacketRejectFault(PacketFilterFault[PacketRejectParameters]):
+    """Rejects packets, and resets the selected connections even if they send none."""
+
+    async def install(
+        self, injection: NetworkInjection, parameters: PacketRejectParameters, rule_spec: RuleSpec, lease_end: float
+    ) -> None:
+        """Install the rules, and then reset the open connections, so that their successors are refused."""
+        if not parameters.resets_open_connections:
+            await super().install(injection, parameters, rule_spec, lease_end)
+            return
+        packet_match = rule_spec.packet_match
+        found = await self.call_in_namespace(injection, partial(open_connections.find_selected, packet_match))
+        await super().install(injection, parameters, rule_spec, lease_end)
+        counts = await self.call_in_namespace(injection, partial(open_connections.reset, packet_match, found))
+        if closed_count := counts.rejected + counts.aborted:
+            # The rules have already counted a packet of each connection that they rejected.
+            counters.add(injection.effect, {"affected": counts.aborted, "closed": closed_count})
+        if counts.still_open:
+            injection.effect[MissCause.NOT_CLOSED.value] = counts.still_open
+
+
+def _action(parameters: PacketRejectParameters) -> PacketAction:
+    return replace(reject_action(parameters.reject_with), passes_stray_syns=parameters.resets_open_connections)
+
+
+def make(host: Host) -> PacketRejectFault:
     """Create the fault."""
-    return PacketFilterFault(
-        FAULT, PacketRejectParameters, host, lambda parameters: reject_action(parameters.reject_with)
-    )
+    return PacketRejectFault(FAULT, PacketRejectParameters, host, _action)

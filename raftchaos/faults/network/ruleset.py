@@ -26,8 +26,10 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from raftchaos.faults.network import connection_sets, stray_syn
 from raftchaos.faults.network.exemptions import Endpoint, Exemptions, LeadingRules, add_exemptions
 from raftchaos.faults.network.rule_names import NftScriptBuilder, base_chain_spec
+from raftchaos.faults.network.sock_diag import Connection
 from raftchaos.faults.selection import rules as selection_rules
 from raftchaos.faults.selection.model import Traffic
 
@@ -103,6 +105,13 @@ class PacketMatch:
     """The packets that are spared although they meet the conditions."""
     probed_servers: tuple[Endpoint, ...] = ()
     """Servers that are matched on loopback too, so that a probe on this host sees what remote clients see."""
+    connections: tuple[Connection, ...] | None = None
+    """Single TCP connections of local programs. They take the place of all other conditions."""
+
+    @property
+    def includes_forwarded(self) -> bool:
+        """Whether forwarded packets can match, which belong to no local program."""
+        return self.traffic is None and self.connections is None
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,6 +124,8 @@ class PacketAction:
     """Whether outgoing packets are dropped without reporting an error to the local sender."""
     delay_classes: tuple[str, ...] = ()
     """The traffic classes in which the packets are delayed, if the action is a delay."""
+    passes_stray_syns: bool = False
+    """Whether the packets of `stray_syn` are spared."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -187,6 +198,17 @@ def reject_action(answer: str, percent: float = 100) -> PacketAction:
     return PacketAction(incoming, outgoing)
 
 
+def dead_connection_action() -> PacketAction:
+    """Return the action under which a connection's local end hears nothing, and its remote end gets a reset."""
+    count_incoming = f"counter name {INCOMING}"
+    return PacketAction(
+        incoming=(_RESET_STATEMENT.format(count_incoming), f"{count_incoming} drop"),
+        outgoing=("tcp flags & rst == rst accept", f"counter name {OUTGOING} drop"),
+        drops_silently=True,
+        passes_stray_syns=True,
+    )
+
+
 def _probability_condition(percent: float) -> str:
     return "" if percent >= 100 else f"numgen random mod 1000000 < {round(percent * 10_000)} "
 
@@ -243,6 +265,9 @@ def render_rules(spec: RuleSpec, timeout: float) -> str:
     if packet_match.traffic is not None:
         selection_rules.record_connections(builder, packet_match.traffic)
     spared = add_exemptions(builder, packet_match.exemptions)
+    if action.passes_stray_syns:
+        spared.output.extend(stray_syn.PASSING_RULES)
+        spared.input.extend(stray_syn.PASSING_RULES)
     if packet_match.outgoing and action.outgoing:
         _add_outgoing_chains(builder, packet_match, action, spared)
     if action.delay_classes:
@@ -251,7 +276,7 @@ def render_rules(spec: RuleSpec, timeout: float) -> str:
         statement = _action_statement(builder, "do_incoming", action.incoming)
         incoming_rules = _fault_rules(builder, packet_match, INCOMING, statement)
         builder.add_chain("input", spared.input + incoming_rules, base_chain_spec("filter", "input", LATE_PRIORITY))
-        if packet_match.traffic is None:
+        if packet_match.includes_forwarded:
             builder.add_chain(
                 "forward_in", spared.forward + incoming_rules, base_chain_spec("filter", "forward", LATE_PRIORITY)
             )
@@ -305,7 +330,7 @@ def _add_outgoing_chains(
         spared.output + _fault_rules(builder, packet_match, OUTGOING, output_statement),
         base_chain_spec(chain_type, "output", LATE_PRIORITY if is_loopback_delay else EARLY_PRIORITY),
     )
-    if packet_match.traffic is not None:  # A forwarded packet belongs to no local program.
+    if not packet_match.includes_forwarded:
         return
     builder.add_chain(
         "forward_out",
@@ -371,6 +396,8 @@ def _matching_rules(builder: NftScriptBuilder, packet_match: PacketMatch, direct
     If the match is restricted to certain hosts, there is one rule per address family. Otherwise there is a single rule.
     """
     is_outgoing = direction == OUTGOING
+    if packet_match.connections is not None:
+        return connection_sets.matching_rules(builder, packet_match.connections, statement, is_outgoing=is_outgoing)
     conditions = [f"meta nfproto @{builder.qualified_name('live')}"]
     interface_field = "oifname" if is_outgoing else "iifname"
     if packet_match.interface is not None:

@@ -32,12 +32,14 @@ _NLM_F_DUMP = 0x300
 _NLMSG_ERROR = 2
 _NLMSG_DONE = 3
 _MAX_DATAGRAM_BYTES: Final = 64 * 1024
-# The bit mask that selects the state TCP_ESTABLISHED.
+# The bit masks that select the states TCP_ESTABLISHED and TCP_FIN_WAIT1.
 _ESTABLISHED: Final = 1 << 1
+_FIN_WAIT_1: Final = 1 << 4
 # Attribute types from linux/inet_diag.h.
 _INET_DIAG_INFO = 2
 _INET_DIAG_MARK = 15
-_INET_DIAG_MSG: Final = struct.Struct("=B3x48s4xII4xI")  # family, socket ID, unread and unacknowledged bytes, inode
+_INET_DIAG_CGROUP_ID = 21
+_INET_DIAG_MSG: Final = struct.Struct("=B3x48s4xIIII")  # family, socket ID, unread and unacknowledged bytes, UID, inode
 _SOCKET_ID: Final = struct.Struct("=2s2s16s16s12x")  # local port, remote port, local address, remote address
 _TCP_INFO: Final = struct.Struct("=44xI4xI64xQ24xII")
 """The milliseconds since data was last sent and received, the acknowledged bytes, and the data segments in and out."""
@@ -48,6 +50,13 @@ class Endpoint(NamedTuple):
 
     address: IPv4Address | IPv6Address
     port: int
+
+
+class Connection(NamedTuple):
+    """The two ends of a TCP connection, as a socket of this namespace sees them."""
+
+    local: Endpoint
+    remote: Endpoint
 
 
 class TcpSocket(NamedTuple):
@@ -72,6 +81,15 @@ class TcpSocket(NamedTuple):
     unacknowledged_bytes: int = 0
     """The data that the program has written and that the other end has not acknowledged."""
     acknowledged_bytes: int = 0
+    uid: int = 0
+    """The user who opened the socket."""
+    cgroup_id: int = 0
+    """The inode of the cgroup v2 in which the socket was opened, or 0 before Linux 5.9."""
+
+    @property
+    def ends(self) -> Connection:
+        """The addresses and ports of both ends."""
+        return Connection(self.local, self.remote)
 
     @property
     def is_proxy_socket(self) -> bool:
@@ -81,11 +99,20 @@ class TcpSocket(NamedTuple):
 
 def list_established() -> list[TcpSocket]:
     """Return all established TCP connections."""
+    return _list_in_states(_ESTABLISHED)
+
+
+def list_sending() -> list[TcpSocket]:
+    """Return the established connections, and those that their program has closed but that may have unsent data."""
+    return _list_in_states(_ESTABLISHED | _FIN_WAIT_1)
+
+
+def _list_in_states(states: int) -> list[TcpSocket]:
     connections = []
     for family in (socket.AF_INET, socket.AF_INET6):
-        _, replies = _request(_SOCK_DIAG_BY_FAMILY, _NLM_F_DUMP, family, bytes(_SOCKET_ID.size))
+        _, replies = _request(_SOCK_DIAG_BY_FAMILY, _NLM_F_DUMP, family, bytes(_SOCKET_ID.size), states)
         for body in replies:
-            _, socket_id, unread_bytes, unacknowledged_bytes, inode = _INET_DIAG_MSG.unpack_from(body)
+            _, socket_id, unread_bytes, unacknowledged_bytes, uid, inode = _INET_DIAG_MSG.unpack_from(body)
             local_port, remote_port, local_address, remote_address = _SOCKET_ID.unpack(socket_id)
             attributes = parse_attributes(body[_INET_DIAG_MSG.size :])
             sent_ms_ago, received_ms_ago, acknowledged_bytes, received_count, sent_count = _TCP_INFO.unpack_from(
@@ -105,6 +132,8 @@ def list_established() -> list[TcpSocket]:
                     inode=inode,
                     unacknowledged_bytes=unacknowledged_bytes,
                     acknowledged_bytes=acknowledged_bytes,
+                    uid=uid,
+                    cgroup_id=int.from_bytes(attributes.get(_INET_DIAG_CGROUP_ID, b""), sys.byteorder),
                 )
             )
     return connections
@@ -141,9 +170,11 @@ def _parse_endpoint(family: int, address: bytes, port: bytes) -> Endpoint:
     return Endpoint(IPv6Address(address).ipv4_mapped or IPv6Address(address), int.from_bytes(port))
 
 
-def _request(message_type: int, flags: int, family: int, socket_id: bytes) -> tuple[int, list[bytes]]:
+def _request(
+    message_type: int, flags: int, family: int, socket_id: bytes, states: int = _ESTABLISHED
+) -> tuple[int, list[bytes]]:
     """Send a request about TCP connections, and return the kernel's error number and replies."""
-    body = struct.pack("=BBBxI", family, socket.IPPROTO_TCP, 1 << (_INET_DIAG_INFO - 1), _ESTABLISHED) + socket_id
+    body = struct.pack("=BBBxI", family, socket.IPPROTO_TCP, 1 << (_INET_DIAG_INFO - 1), states) + socket_id
     return _exchange(message_type, flags, body)
 
 

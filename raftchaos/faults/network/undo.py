@@ -15,7 +15,7 @@ from functools import partial
 from typing import Any, Final
 
 from raftchaos.common.errors import RevertFailed
-from raftchaos.faults.network import netns, nftables, ruleset, tc
+from raftchaos.faults.network import connection_sets, netns, nftables, ruleset, sock_diag, stray_syn, tc
 from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, NetNamespace
 from raftchaos.faults.stress import process_tree
 
@@ -26,7 +26,7 @@ def delete_rules(steps: Sequence[dict[str, Any]]) -> list[dict[str, int] | Rever
     """Delete the nftables rules of several injections, in one batch per table.
 
     Each step contains the injection's `name`, its nftables `table`, and the `inode` and `path` of its network
-    namespace.
+    namespace. If it has `closes_connections`, the connections in the injection's sets are closed first.
 
     Returns:
         For each step, the injection's effect or the error that prevented its deletion. A missing injection counts as
@@ -38,9 +38,10 @@ def delete_rules(steps: Sequence[dict[str, Any]]) -> list[dict[str, int] | Rever
     results: list[dict[str, int] | RevertFailed] = [{} for _ in steps]
     for (_, table), indexes in by_table.items():
         names = [str(steps[index]["name"]) for index in indexes]
+        closing_names = [str(steps[index]["name"]) for index in indexes if steps[index].get("closes_connections")]
         try:
             effects, failures = netns.call_in(
-                namespace_of_step(steps[indexes[0]]), partial(_read_and_delete, table, names)
+                namespace_of_step(steps[indexes[0]]), partial(_close_and_delete, table, names, closing_names)
             )
         except NamespaceGoneError:
             continue
@@ -56,6 +57,33 @@ def delete_rules(steps: Sequence[dict[str, Any]]) -> list[dict[str, int] | Rever
                 # If several steps name the same injection, only the first one gets its effect.
                 results[index] = effects.pop(name, {})
     return results
+
+
+def _close_and_delete(
+    table: str, names: list[str], closing_names: list[str]
+) -> tuple[dict[str, dict[str, int]], dict[str, str]]:
+    """Close the connections of the injections `closing_names`, and then do what `_read_and_delete` does.
+
+    In the other order, a request that its client has long given up on could still reach the server.
+    """
+    unclosed = []
+    for name in closing_names:
+        with contextlib.suppress(CommandError):  # Delete the rules even if the connections cannot be listed.
+            unclosed += _close_connections(table, name)
+    result = _read_and_delete(table, names)
+    # The kernel may be unable to close sockets. The server has forgotten these, and answers their ACK with a reset.
+    stray_syn.send_to_local_ends(unclosed)
+    return result
+
+
+def _close_connections(table: str, name: str) -> list[sock_diag.Connection]:
+    """Close the connections in an injection's sets, and return those that could not be closed."""
+    connections = set()
+    for version, set_name in connection_sets.SET_NAME_BY_IP_VERSION.items():
+        for key in nftables.read_set_keys(table, f"{name}.{set_name}"):
+            connections.add(connection_sets.decode_element(version, key))
+    sockets = [tcp_socket for tcp_socket in sock_diag.list_sending() if tcp_socket.ends in connections]
+    return [tcp_socket.ends for tcp_socket in sockets if not sock_diag.close([tcp_socket])]
 
 
 def _read_and_delete(table: str, names: list[str]) -> tuple[dict[str, dict[str, int]], dict[str, str]]:

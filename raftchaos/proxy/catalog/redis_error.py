@@ -6,7 +6,7 @@ from typing import Annotated, Literal
 
 from raftchaos.common.schema.base import Shorthand
 from raftchaos.common.schema.values import Globs, Probability
-from raftchaos.proxy.spec.fault_parameters import ConnectionFaultParameters, ConnectionMatch, ProxyFaultType
+from raftchaos.proxy.spec.fault_parameters import ConnectionMatch, ProxyFaultType, ServerErrorParameters
 
 RedisErrorName = Annotated[
     Literal[
@@ -37,7 +37,7 @@ class CommandMatch(ConnectionMatch):
     ] = None
 
 
-class RedisErrorParameters(ConnectionFaultParameters):
+class RedisErrorParameters(ServerErrorParameters):
     """Rejects commands as Redis would in the state that `error` names. They have no effect on the real server.
 
     The replies to INFO, ROLE, HELLO and CLUSTER INFO also report that state, unless `match` or `probability` selects

@@ -329,7 +329,7 @@ class TrafficFault(ABC):
     trial_id: str | None = None
     """The ID under which the trace of a scan lists this fault, or None if the fault is not part of a scan."""
     spares_new_connections = False
-    """Whether a scan has limited the fault to the connections that were open at its injection."""
+    """Whether the fault is limited to the connections that were open at its injection."""
 
     def __init_subclass__(cls) -> None:
         if "type" in vars(cls):

@@ -114,6 +114,7 @@ class RedisError(RefusingFault):
 
     def __init__(self, parameters: RedisErrorParameters, seed: int) -> None:
         super().__init__(parameters, seed)
+        self.spares_new_connections = parameters.only_open_connections
         self._state = _SERVER_STATES[parameters.error]
         self._forges_misses = parameters.error == "miss"
         self._forges_conflicts = parameters.error == "watch_conflict"

@@ -48,6 +48,7 @@ class MissCause(StrEnum):
     REDIS_SCRIPT = "unreadable_script"
     POSSIBLE_WRITE = "possible_write"
     ALREADY_CONNECTED = "already_open"
+    NOT_CLOSED = "not_closed"
     OUTBOUND_NOT_REDIRECTED = "not_redirected"
     NOT_HTTP_AS_STATED = "not_http_as_stated"
     PROXY_BYPASSED = "bypassed"

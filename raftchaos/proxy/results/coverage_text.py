@@ -53,6 +53,7 @@ _WORDING_BY_CAUSE: Final = {
     MissCause.ALREADY_CONNECTED: _Wording(
         "connection", "that clients had opened earlier and kept using (this fault acts only on new connections)"
     ),
+    MissCause.NOT_CLOSED: _Wording("connection", "that stayed open (closing an idle one needs CAP_NET_RAW)"),
     MissCause.OUTBOUND_NOT_REDIRECTED: _Wording(
         "connection", "that had been opened before the redirect and could not be closed"
     ),

@@ -235,6 +235,16 @@ class ConnectionFaultParameters(ProxyParameters):
     ] = None
 
 
+class ServerErrorParameters(ConnectionFaultParameters):
+    """The parameters of a fault that imitates the errors of a database with replicas."""
+
+    only_open_connections: Annotated[
+        bool,
+        "Whether only the connections that are open at the start are affected, as when a failover leaves them at the "
+        "old primary; default false.",
+    ] = False
+
+
 class ConnectionAttemptParameters(ConnectionFaultParameters):
     """The parameters of a fault that acts on the opening or closing of connections, and so cannot affect one call."""
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Annotated
 
 from raftchaos.common.schema.values import Globs, Probability
-from raftchaos.proxy.spec.fault_parameters import ConnectionFaultParameters, ConnectionMatch
+from raftchaos.proxy.spec.fault_parameters import ConnectionMatch, ServerErrorParameters
 
 
 class StatementMatch(ConnectionMatch):
@@ -18,7 +18,7 @@ class StatementMatch(ConnectionMatch):
     ] = None
 
 
-class StatementFaultParameters(ConnectionFaultParameters):
+class StatementFaultParameters(ServerErrorParameters):
     """The parameters of a fault that rejects SQL statements."""
 
     probability: Annotated[

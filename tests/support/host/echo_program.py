@@ -1,7 +1,8 @@
 """An echo server and its client, which tests install under the names of services. It needs only the standard library.
 
 `serve HOST PORT` echoes. `call HOST PORT` prints the start time and the duration of each exchange, or `inf` if it
-failed. It keeps its connection open until an exchange fails.
+failed. It keeps its connection open until an exchange fails. `idle HOST PORT` makes one exchange, and then only waits
+for the end of its connection, which it prints as a failure.
 """
 
 from __future__ import annotations
@@ -41,5 +42,14 @@ def _call(host: str, port: int) -> None:
         time.sleep(_PAUSE_SECONDS)
 
 
+def _idle(host: str, port: int) -> None:
+    with contextlib.suppress(OSError), socket.create_connection((host, port)) as connection:
+        connection.send(b"x")
+        while connection.recv(1):
+            print(time.time(), 0, flush=True)
+    print(time.time(), "inf", flush=True)
+    threading.Event().wait()
+
+
 if __name__ == "__main__":
-    {"serve": _serve, "call": _call}[sys.argv[1]](sys.argv[2], int(sys.argv[3]))
+    {"serve": _serve, "call": _call, "idle": _idle}[sys.argv[1]](sys.argv[2], int(sys.argv[3]))

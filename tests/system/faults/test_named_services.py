@@ -118,6 +118,50 @@ def test_only_the_calls_from_the_service_to_its_dependency_fail(
     assert [math.inf in program.durations(started_at) for program in spared] == [False, False]
 
 
+@pytest.mark.parametrize("fault", ["packet_reject", "dead_connections"])
+@pytest.mark.parametrize(
+    ("address", "identity"),
+    [(A, {"uid": 2001}), ("fd78::1", {"launcher": "in-unit shop"})],
+    ids=["user", "cgroup"],
+)
+def test_only_the_idle_connections_from_the_service_to_its_dependency_are_closed(
+    a: Host, b: Host, fault: str, address: str, identity: dict[str, Any]
+) -> None:
+    Program(a, "cache", "serve :: 7000")
+    shop = Program(b, "shop", f"idle {address} 7000", **identity)
+    spared = [Program(b, "billing", f"idle {address} 7000"), Program(b, "shop", f"idle {A} 7001", **identity)]
+    wait_until(lambda: all(program.durations() for program in (shop, *spared)), TIMEOUT, "all are connected")
+    with injected(b, fault, **SHOP_TO_CACHE):
+        wait_until(lambda: a.run("ss -Htn sport = :7000").count("ESTAB") == 1, TIMEOUT, "the server's end is closed")
+        if fault == "dead_connections":
+            assert shop.durations() == [0]
+    wait_until(lambda: shop.durations() == [0, math.inf], TIMEOUT, "the client's end is closed")
+    assert [program.durations() for program in spared] == [[0], [0]]
+
+
+@pytest.mark.parametrize("fault", ["packet_reject", "dead_connections"])
+def test_the_connections_of_a_container_are_closed_through_nat(a: Host, b: Host, fault: str) -> None:
+    (b.folder / "in-container").write_text(
+        "ip link add inner type veth peer bridged$1 netns 1; ip address add 10.80.$1.2/24 dev inner\n"
+        'nsenter -t 1 -n sh -c "ip address add 10.80.$1.1/24 dev bridged$1; ip link set bridged$1 up"\n'
+        'ip link set inner up; ip link set lo up; ip route add default via 10.80.$1.1; shift; exec "$@"'
+    )
+    b.run(
+        "echo 1 > /proc/sys/net/ipv4/ip_forward",
+        "nft 'add table ip engine { chain out { type nat hook postrouting priority 100; masquerade; }; "
+        "chain pass { type filter hook forward priority 0; ct state invalid drop; }; }'",
+    )
+    Program(a, "cache", f"serve {A} 7000")
+    shop = Program(b, "shop", f"idle {A} 7000", launcher=f"unshare --net sh in-container {len(fault)}")
+    wait_until(shop.durations, TIMEOUT, "it is connected")
+    with injected(b, fault, **SHOP_TO_CACHE):
+        try:
+            wait_until(lambda: "ESTAB" not in a.run("ss -Htn sport = :7000"), TIMEOUT, "the server's end is closed")
+        finally:
+            b.run("nft delete table ip engine")
+    wait_until(lambda: shop.durations() == [0, math.inf], TIMEOUT, "the client's end is closed")
+
+
 @pytest.mark.parametrize("address", [A, "127.0.0.1"])
 def test_a_delay_reaches_an_open_connection_without_closing_it(a: Host, b: Host, address: str) -> None:
     Program(a if address == A else b, "cache", "serve :: 7000")

@@ -9,6 +9,7 @@ import pytest
 
 from raftchaos.common import limits
 from tests.support.host.network_namespaces import PORT, TwoHosts, missing_namespace_requirement
+from tests.support.host.socket_pairs import SERVER_PORT, SocketPairs, is_silent, is_working, wait_for_error
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, wait_until
 from tests.support.processes.peer_failures import (
     HELPER_MODULES,
@@ -142,3 +143,38 @@ def test_whatever_is_killed_a_delay_leaves_nothing(
     wait_until(wire.is_clean, REVERT_BOUND_SECONDS * 3, "the host is as it was")
     assert min(wire.hosts.measure("round_trips", host=SERVER_IPV4, port=PORT, count=3)) < 0.3
     wait_until(lambda: not unreverted_runs(cluster["node-1"]), REVERT_BOUND_SECONDS, "no undo record is left open")
+
+
+@pytest.fixture
+def pairs(wire: Wire) -> Iterator[SocketPairs]:
+    """The connections of a test."""
+    socket_pairs = SocketPairs(wire.hosts)
+    yield socket_pairs
+    socket_pairs.close()
+
+
+@pytest.mark.parametrize("harm", PEER_FAILURES)
+def test_whatever_is_killed_no_connection_stays_dead(
+    harm: Callable[[PeerProcess], None], cluster: Cluster, wire: Wire, pairs: SocketPairs
+) -> None:
+    cluster.start(1)
+    idle = pairs.connect(SERVER_IPV6)
+    start_fault_task(cluster, "dead_connections", {"namespace": {"name": wire.hosts.here}, "ports": SERVER_PORT}, 120)
+    new = pairs.connect(SERVER_IPV6)
+    assert is_silent(idle.client)
+    harm(cluster["node-1"])
+    wait_until(wire.is_clean, REVERT_BOUND_SECONDS * 3, "the host is as it was")
+    assert wait_for_error(idle.client) is ConnectionAbortedError
+    assert is_working(new)
+
+
+def test_a_dead_connection_is_reset_at_its_next_use_if_all_processes_are_killed(
+    cluster: Cluster, wire: Wire, pairs: SocketPairs
+) -> None:
+    cluster.start(1)
+    old = pairs.connect(SERVER_IPV4)
+    start_fault_task(cluster, "dead_connections", {"namespace": {"name": wire.hosts.here}, "ports": SERVER_PORT}, 120)
+    end_all(cluster["node-1"])
+    old.client.send(b"x")
+    assert wait_for_error(old.client) is ConnectionResetError
+    assert is_working(pairs.connect(SERVER_IPV4))

@@ -61,6 +61,9 @@ CASES: Final = {
     "cpu_load": Case("cpu_load", {}, "ps -eo pcpu,comm | awk '$1 > 30 && $2 ~ /stress-ng/' | grep ."),
     "custom": maintenance_page("/run/maintenance"),
     "custom-in-etc": maintenance_page("/etc/maintenance"),
+    "dead_connections": Case(
+        "dead_connections", {"hosts": REMOTE_ADDRESS, "ports": 8000}, "nft list ruleset | grep dead_connections"
+    ),
     "disk_fill": full_disk("/srv"),
     **{f"disk_fill-in-{path.split('/')[1]}": full_disk(path) for path in OTHER_VOLUME_PATHS},
     "disk_io_load": Case(

@@ -20,7 +20,15 @@ from raftchaos.probes.catalog.base import find_hosts
 from raftchaos.proxy.catalog import PROXY_FAULTS
 
 _NETWORK_FAULTS: Final = frozenset(
-    {"dns_failure", "network_bandwidth", "network_delay", "packet_loss", "packet_reject", "partition"}
+    {
+        "dead_connections",
+        "dns_failure",
+        "network_bandwidth",
+        "network_delay",
+        "packet_loss",
+        "packet_reject",
+        "partition",
+    }
 )
 _PROCESS_FAULTS: Final = frozenset({"file_descriptors", "process_kill", "process_pause"})
 _WORKLOAD_FAULTS: Final = frozenset({"pod_failure", "pod_kill", "scale"})

@@ -30,6 +30,7 @@ class StatementFault(RefusingFault):
 
     def __init__(self, parameters: StatementFaultParameters, seed: int, *, is_read_only: bool) -> None:
         super().__init__(parameters, seed)
+        self.spares_new_connections = parameters.only_open_connections
         queries = parameters.match and parameters.match.query
         patterns = [" ".join(query.lower().split()) for query in queries or ()]
         self._query_globs = [Glob(pattern) for pattern in patterns]

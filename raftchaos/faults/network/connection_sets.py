@@ -1,0 +1,57 @@
+"""The nftables sets that hold single TCP connections, one set for each IP version.
+
+The reaper reads the sets back, so an undo record need not list the connections. The module performs no I/O, and must
+use no third-party libraries.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import struct
+from collections.abc import Collection
+from typing import Final
+
+from raftchaos.faults.network.rule_names import NftScriptBuilder
+from raftchaos.faults.network.sock_diag import Connection, Endpoint
+
+SET_NAME_BY_IP_VERSION: Final = {4: "open4", 6: "open6"}
+_KEYWORD_BY_IP_VERSION: Final = {4: "ip", 6: "ip6"}
+_KEY_BY_IP_VERSION: Final = {4: struct.Struct("!4sH2x4sH2x"), 6: struct.Struct("!16sH2x16sH2x")}
+"""The layout of an element in the kernel, which pads each part to four bytes."""
+
+
+def matching_rules(
+    builder: NftScriptBuilder, connections: Collection[Connection], statement: str, *, is_outgoing: bool
+) -> list[str]:
+    """Add the sets, and return the rules that apply `statement` to the packets of the connections in one direction."""
+    is_live = f"meta nfproto @{builder.qualified_name('live')}"
+    rules = []
+    for version, family in _KEYWORD_BY_IP_VERSION.items():
+        set_name = _add_set(builder, version, connections)
+        source = f"{family} saddr . tcp sport"
+        destination = f"{family} daddr . tcp dport"
+        key = f"{source} . {destination}" if is_outgoing else f"{destination} . {source}"
+        # A new connection may get the port of one that has ended.
+        rules.append(f"tcp flags & (syn | ack) == syn delete {set_name} {{ {key} }}")
+        rules.append(f"{is_live} {key} {set_name} {statement}")
+    return rules
+
+
+def decode_element(version: int, key: bytes) -> Connection:
+    """Return the connection that the key of an element stands for."""
+    local_address, local_port, remote_address, remote_port = _KEY_BY_IP_VERSION[version].unpack(key)
+    return Connection(
+        Endpoint(ipaddress.ip_address(local_address), local_port),
+        Endpoint(ipaddress.ip_address(remote_address), remote_port),
+    )
+
+
+def _add_set(builder: NftScriptBuilder, version: int, connections: Collection[Connection]) -> str:
+    elements = [
+        f"{local.address} . {local.port} . {remote.address} . {remote.port}"
+        for local, remote in connections
+        if local.address.version == version
+    ]
+    endpoint_type = f"ipv{version}_addr . inet_service"
+    definition = f"type {endpoint_type} . {endpoint_type}; flags dynamic; size {len(elements) + 1}"
+    return builder.add_set(SET_NAME_BY_IP_VERSION[version], definition, elements)

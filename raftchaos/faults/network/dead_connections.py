@@ -1,0 +1,52 @@
+"""The `dead_connections` fault, which drops the packets of the connections that are open at its start.
+
+Its parameters are defined in `raftchaos.faults.catalog.dead_connections`.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import partial
+
+from raftchaos.faults.base import Host
+from raftchaos.faults.catalog.dead_connections import FAULT, DeadConnectionsParameters
+from raftchaos.faults.journal.records import UndoStep
+from raftchaos.faults.network import open_connections, stray_syn
+from raftchaos.faults.network.nft_fault import NetworkInjection, NftFault, build_packet_match
+from raftchaos.faults.network.ruleset import PacketAction, PacketMatch, RuleSpec, dead_connection_action
+from raftchaos.faults.runtime import counters
+
+
+class DeadConnectionsFault(NftFault[DeadConnectionsParameters]):
+    """Keeps the clients of the open connections waiting, while their servers forget them."""
+
+    follows_addresses = False
+
+    def packet_match(self, parameters: DeadConnectionsParameters, interface: str | None) -> PacketMatch:
+        """Return the conditions by which the open connections are chosen."""
+        return build_packet_match(parameters, interface, "both")
+
+    def packet_action(self, parameters: DeadConnectionsParameters) -> PacketAction:
+        """Return the action for the packets of the chosen connections."""
+        return dead_connection_action()
+
+    def build_undo_steps(self, injection: NetworkInjection) -> list[UndoStep]:
+        """Return the step that closes the connections which are still open, and then deletes the rules."""
+        return [{**step, "closes_connections": True} for step in super().build_undo_steps(injection)]
+
+    async def install(
+        self, injection: NetworkInjection, parameters: DeadConnectionsParameters, rule_spec: RuleSpec, lease_end: float
+    ) -> None:
+        """Install rules for the connections that are open now, and reset them at their servers."""
+        find_selected = partial(open_connections.find_selected, rule_spec.packet_match)
+        connections = tuple(found.ends for found in await self.call_in_namespace(injection, find_selected))
+        rule_spec = replace(rule_spec, packet_match=PacketMatch(connections=connections))
+        await super().install(injection, parameters, rule_spec, lease_end)
+        if connections:
+            counters.add(injection.effect, {"affected": len(connections), "connections": len(connections)})
+            await self.call_in_namespace(injection, partial(stray_syn.send_to_remote_ends, connections))
+
+
+def make(host: Host) -> DeadConnectionsFault:
+    """Create the fault."""
+    return DeadConnectionsFault(FAULT, DeadConnectionsParameters, host)
