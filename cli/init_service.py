@@ -43,7 +43,7 @@ from raftchaos.cli.onboarding.service_experiments import (
     find_dependencies,
     plan_experiments,
 )
-from raftchaos.cli.onboarding.service_plan import Dependency, ServicePlan
+from raftchaos.cli.onboarding.service_plan import READ_ONLY_FAULTS, Dependency, ServicePlan
 from raftchaos.cli.views.output import as_yaml, escape, print_note, show, table
 from raftchaos.cluster.client import Client
 from raftchaos.common.errors import NotFound, Refused, UsageError
@@ -80,6 +80,7 @@ class ServiceOptions(NamedTuple):
     watch_seconds: int
     audit: tuple[str, str] | None = None
     """The request that queues a job, and the URL that shows its result."""
+    outage_seconds: int | None = None
 
 
 def init_service(
@@ -189,6 +190,7 @@ def _discover_plan(options: ServiceOptions, draft: ApplicationDraft | None, peer
         objectives=list(dict.fromkeys(options.objectives)),
         consents=frozenset(map(Consent, options.consents)),
         instance_parameters=instance_parameters,
+        outage_seconds=options.outage_seconds,
         environments={node.name: node.environment for node in nodes if node.environment},
     )
 
@@ -255,10 +257,16 @@ async def _accepted_experiments(
     accepted = []
     refusals = {}
     metric_notes = set()
+    # A step that needs a redirect may be refused, which must not cost the other steps of its experiment.
+    without_consents = {other.position: other for other in plan_experiments(plan._replace(consents=frozenset()))}
     for experiment in plan_experiments(plan):
         preview = await _preview(client, experiment, draft)
+        reduced = without_consents.get(experiment.position, experiment)
         if preview.accepted:
             accepted.append(experiment)
+        elif reduced != experiment and (await _preview(client, reduced, draft)).accepted:
+            accepted.append(reduced)
+            refusals[f"a step of {preview.name}"] = preview.refusals[0]
         else:
             refusals[preview.name] = preview.refusals[0]
         for probe in preview.metric_probes:
@@ -315,6 +323,8 @@ def _plan_notes(plan: ServicePlan) -> list[str]:
     notes = []
     for dependency in plan.dependencies:
         subject = f"{dependency.name} gets no errors"
+        if dependency.has_open_connections and dependency.protocol in READ_ONLY_FAULTS:
+            subject += " and no read-only step in its failover"
         http_advice = f"add --force --http {dependency.name}"
         consent_advice = f"To accept this, add --force --allow {Consent.CLOSE_DATABASE_CONNECTIONS}"
         lacks_consent = Consent.CLOSE_DATABASE_CONNECTIONS in plan.missing_consents(dependency)
@@ -335,6 +345,8 @@ def _plan_notes(plan: ServicePlan) -> list[str]:
             notes.append(
                 f"{subject}, because that closes its open connections, which can lose a transaction. {consent_advice}"
             )
+        if not dependency.has_open_connections:
+            notes.append(f"{dependency.name} gets no failover, because no connection to it was open")
     return notes
 
 

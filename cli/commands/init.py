@@ -40,7 +40,17 @@ if TYPE_CHECKING:
     from raftchaos.scan.results.scan_result import ReportWithResult
 
 _CONFIG_FILE_NAME: Final = "peer.yaml"
-_SERVICE_PARAMETERS: Final = ("objectives", "optional", "http", "consents", "audit", "seconds", "peers")
+_MAX_OUTAGE_SECONDS: Final = 3600
+_SERVICE_PARAMETERS: Final = (
+    "objectives",
+    "optional",
+    "http",
+    "consents",
+    "audit",
+    "seconds",
+    "outage_seconds",
+    "peers",
+)
 """The parameters that apply only with --service."""
 _SCAN_PARAMETERS: Final = (
     "flows",
@@ -154,6 +164,12 @@ class _CommandWithProgram(click.Command):
     help=f"With --service: watch its connections for this long; default: {DEFAULT_WATCH_SECONDS}.",
 )
 @click.option(
+    "--outage-seconds",
+    metavar="N",
+    type=click.IntRange(1, _MAX_OUTAGE_SECONDS),
+    help="With --service: refuse connections for this long in the long outage; default: 65.",
+)
+@click.option(
     "--flow", "flows", metavar="'SHELL COMMAND'", multiple=True, help="A script that sends requests. Repeatable."
 )
 @click.option("--openapi", metavar="FILE|URL", help="Make flows from this OpenAPI or Swagger document.")
@@ -210,6 +226,7 @@ def command(
     consents: tuple[str, ...],
     audit: tuple[str, str] | None,
     seconds: int,
+    outage_seconds: int | None,
     max_latency_ms: float | None,
     status: str | None,
     force: bool,
@@ -273,6 +290,7 @@ def command(
             consents=consents,
             watch_seconds=seconds,
             audit=audit,
+            outage_seconds=outage_seconds,
         )
         init_service(folder, service_options, options, criteria, peers=peers, output=output, force=force)
         return 0

@@ -10,7 +10,13 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from raftchaos.cli.onboarding.http_request import Json
-from raftchaos.cli.onboarding.service_plan import ERROR_FAULTS, Dependency, ServicePlan
+from raftchaos.cli.onboarding.service_plan import (
+    ERROR_FAULTS,
+    OUTAGE_SECONDS,
+    READ_ONLY_FAULTS,
+    Dependency,
+    ServicePlan,
+)
 from raftchaos.common.schema.fault_type import SPEAKS_HTTP_PARAMETER
 from raftchaos.experiments.results.dependency_matrix import FaultKind
 from raftchaos.faults.spec.traffic_access import Consent
@@ -19,6 +25,11 @@ _DELAY_MS: Final = 2000
 """Well above the usual latency limit. Below it, a cell would depend on whether a check had to open a connection."""
 _SILENCE_SECONDS: Final = 20
 """The time for which a dependency is silent: twice the time after which a request counts as hanging."""
+_SHORT_OUTAGE_SECONDS: Final = 3
+_SHORT_OUTAGE_COUNT: Final = 3
+"""Some defects show only if a connection is lost at a certain moment, or for the second time."""
+_FAILOVER_SECONDS: Final = 240
+"""The upper limit of a step that ends once the service has recovered. It leaves room for a slow TCP keep-alive."""
 
 
 class Event(NamedTuple):
@@ -58,15 +69,20 @@ def _errors(plan: ServicePlan, dependency: Dependency) -> Event | None:
     return Event("answers with errors", [step], consents)
 
 
-def _short_outage(plan: ServicePlan, dependency: Dependency) -> Event | None:
-    return None
+def _short_outage(plan: ServicePlan, dependency: Dependency) -> Event:
+    steps = [
+        fault_step(f"outage {number}", "packet_reject", _SHORT_OUTAGE_SECONDS, _calls(plan, dependency))
+        for number in range(1, _SHORT_OUTAGE_COUNT + 1)
+    ]
+    return Event("is briefly down", steps)
 
 
 def _long_outage(plan: ServicePlan, dependency: Dependency) -> Event:
     # Only resets show whether a pool reconnects, and only silence shows whether calls have a timeout.
     calls = _calls(plan, dependency)
+    outage_seconds = plan.outage_seconds or max(plan.step_seconds, OUTAGE_SECONDS)
     steps = [
-        fault_step("refuses connections", "packet_reject", plan.step_seconds, calls),
+        fault_step("refuses connections", "packet_reject", outage_seconds, calls),
         fault_step("does not answer", "partition", max(plan.step_seconds, _SILENCE_SECONDS), calls),
     ]
     return Event("is down", steps)
@@ -77,7 +93,18 @@ def _restart(plan: ServicePlan, dependency: Dependency) -> Event | None:
 
 
 def _failover(plan: ServicePlan, dependency: Dependency) -> Event | None:
-    return None
+    """Return a failover that leaves the open connections silent, and with a consent one that leaves them read-only."""
+    if not dependency.has_open_connections:
+        return None
+    calls = _calls(plan, dependency)
+    steps = [fault_step("old connections are silent", "dead_connections", _FAILOVER_SECONDS, calls)]
+    consents = []
+    if dependency.protocol in READ_ONLY_FAULTS and Consent.CLOSE_DATABASE_CONNECTIONS in plan.consents:
+        fault_type, error = READ_ONLY_FAULTS[dependency.protocol]
+        parameters = {**calls, "error": error, "onlyOpenConnections": True}
+        steps.append(fault_step("old connections are read-only", fault_type, _FAILOVER_SECONDS, parameters))
+        consents = [consent for consent in dependency.relevant_consents if consent in plan.consents]
+    return Event("fails over", [{**step, "until": "recovered"} for step in steps], consents)
 
 
 def _new_address(plan: ServicePlan, dependency: Dependency) -> Event | None:

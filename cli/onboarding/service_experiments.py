@@ -78,6 +78,7 @@ def find_dependencies(service_map: ServiceMap, service: MappedService) -> list[D
                 node=min(main_link.nodes),
                 speaks_http=speaks_http,
                 server_nodes=main_link.dependency_nodes,
+                has_open_connections=any(link.open_connections for link in links),
             )
         )
     return dependencies

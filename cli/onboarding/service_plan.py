@@ -11,6 +11,8 @@ from raftchaos.faults.spec.traffic_access import Consent
 
 STEP_SECONDS: Final = 15
 """The usual length of a fault: three times the outage that a probe tolerates, so that a longer one is certain."""
+OUTAGE_SECONDS: Final = 65
+"""The usual length of the long outage. Many clients give up reconnecting after a minute or less."""
 ERROR_FAULTS: Final[Mapping[str | None, tuple[str, Json]]] = {
     "http": ("http_error", {"statusCode": 503}),
     "redis": ("redis_error", {"error": "loading"}),
@@ -21,6 +23,12 @@ ERROR_FAULTS: Final[Mapping[str | None, tuple[str, Json]]] = {
     "kafka": ("kafka_error", {"error": "not_leader_or_follower"}),
 }
 """The fault and its parameters for each protocol. These errors reach reads too, and discard no data unnoticed."""
+READ_ONLY_FAULTS: Final[Mapping[str | None, tuple[str, str]]] = {
+    "redis": ("redis_error", "readonly"),
+    "postgresql": ("postgresql_error", "read_only_sql_transaction"),
+    "mysql": ("mysql_error", "read_only"),
+}
+"""The fault and the error of a demoted primary, for each protocol whose clients do not discover the new one."""
 _PROTOCOLS_WITH_OPTIONAL_TLS: Final = ("postgresql", "mysql")
 
 
@@ -38,6 +46,8 @@ class Dependency(NamedTuple):
     """Whether all calls to it were observed to be HTTP, or the user has said so."""
     server_nodes: tuple[str, ...] = ()
     """The nodes on which the dependency itself runs."""
+    has_open_connections: bool = True
+    """Whether the service had a connection to it open when the discovery ended."""
 
     @property
     def has_error_fault(self) -> bool:
@@ -68,6 +78,8 @@ class ServicePlan(NamedTuple):
     step_seconds: int = STEP_SECONDS
     audit_load: Json | None = None
     """The load that queues jobs and looks for lost ones, if the user has described one."""
+    outage_seconds: int | None = None
+    """The length of the long outage, if the user has chosen one."""
 
     def missing_consents(self, dependency: Dependency) -> list[Consent]:
         """Return the consents that a dependency's errors may need, and that the user has not given."""

@@ -38,6 +38,7 @@ from raftchaos.experiments.reasons.execution import (
     MissingEvidence,
     NoConditionHeld,
     NoNodeMatched,
+    NoOpenConnection,
     RequestsNotReached,
     StepCutShort,
     StepFailed,
@@ -310,7 +311,9 @@ def missing_evidence(progress: Progress) -> MissingEvidence | TargetLost | None:
     return None
 
 
-def _first_weak_fault(task: Task, step: ResolvedStep, runs: list[Run]) -> FaultFellShort | FaultAffectedNothing | None:
+def _first_weak_fault(
+    task: Task, step: ResolvedStep, runs: list[Run]
+) -> FaultFellShort | FaultAffectedNothing | NoOpenConnection | None:
     """Return the first fault of a step that had no effect, was too weak, or missed a part of its target, or None."""
     for fault_index, fault in enumerate(step.faults):
         for run in runs:
@@ -326,6 +329,8 @@ def _first_weak_fault(task: Task, step: ResolvedStep, runs: list[Run]) -> FaultF
                 )
         needs_effect = not _had_no_connection_to_end(step, runs, fault_index)
         if needs_effect and effect_count(runs, fault_index) <= 0:
+            if fault.type == "dead_connections":  # It counts every connection that it finds.
+                return NoOpenConnection(fault.type, step.name)
             run_reason = next((run.reason for run in runs if run.status in _SELF_ENDED_STATUSES and run.reason), "")
             return FaultAffectedNothing(
                 fault.type, step.name, "" if run_reason == run_reasons.STAGE_BROKE_SERVICE else run_reason

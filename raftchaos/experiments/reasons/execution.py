@@ -136,6 +136,13 @@ class FaultAffectedNothing(BaseReason, frozen=True):
     run_reason: str = ""
 
 
+class NoOpenConnection(BaseReason, frozen=True):
+    """A fault for the connections that are open at its start found none, so it does not apply to the service."""
+
+    fault: str
+    step: str
+
+
 class DependencyNotUsed(BaseReason, frozen=True):
     """None of the requests by which the service is judged calls the dependency that got a fault."""
 
@@ -174,6 +181,7 @@ MissingEvidence = (
     | StepCutShort
     | FaultFellShort
     | FaultAffectedNothing
+    | NoOpenConnection
     | RequestsNotReached
 )
 """Any reason why an experiment did not test what it was meant to test."""

@@ -655,6 +655,8 @@ def _missing_evidence(reason: execution.MissingEvidence, plain: bool) -> str:
             detail = f": {sources}" if sources else ""
             place = _pods(pods) if pods else node
             return f"{fault} of the step {_quoted(step)} {_shortfall(shortfall)} on {place}{detail}"
+        case execution.NoOpenConnection(fault, step):
+            return f"{fault} of the step {_quoted(step)} does not apply, because no connection was open at its start"
         case execution.FaultAffectedNothing(fault, step, run_reason):
             cause = f": {_run_reason(run_reason, plain)}" if run_reason else ""
             return f"{fault} of the step {_quoted(step)} affected nothing{cause}"

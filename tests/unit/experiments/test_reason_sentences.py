@@ -381,6 +381,10 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         "node_drain of the step 'one' could not affect 1 pod that a disruption budget kept in place on n1: "
         "blocked by the disruption budget shop/web",
     ),
+    (
+        execution.NoOpenConnection("dead_connections", "one"),
+        "dead_connections of the step 'one' does not apply, because no connection was open at its start",
+    ),
     (execution.FaultAffectedNothing("latency", "one", "idle"), "latency of the step 'one' affected nothing: idle"),
     (
         execution.DependencyNotUsed("latency", "one", DB, NameSample(("GET /",), 1)),

@@ -41,6 +41,19 @@ def test_latency_delays_each_call_once(conversation: Conversation) -> None:
     assert (effect["affected"], effect["delayedMs"]) == (3, 3000)
 
 
+def test_a_failover_leaves_only_the_open_connections_read_only() -> None:
+    demotion = fault("redis_error", error="readonly", onlyOpenConnections=True)
+    write = redis_command(b"SET", b"a", b"1")
+    old = REDIS.connect(demotion)
+    old.client(write)
+    assert not old.sent[UPSTREAM].endswith(write)
+    new = EngineDriver([demotion])
+    new.client(redis_command(b"PING"))
+    new.set_faults(demotion, fault("latency", probability=0))
+    new.client(write)
+    assert new.sent[UPSTREAM].endswith(write)
+
+
 def test_after_names_the_previous_call_even_from_before_the_fault() -> None:
     driver = REDIS.connect(fault("redis_error", error="readonly", call={"name": "get", "after": "PING"}))
     driver.client(redis_command(b"GET", b"a") + redis_command(b"GET", b"b"))

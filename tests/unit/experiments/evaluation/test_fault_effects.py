@@ -1,4 +1,4 @@
-"""Tests of the one case in which a fault without an effect leaves no gap in the evidence."""
+"""Tests of the gap that a fault without an effect leaves in the evidence, and of the one case without a gap."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import pytest
 
 from raftchaos.common.runs import RunId, RunStatus
 from raftchaos.experiments.evaluation.verdict import missing_evidence
-from raftchaos.experiments.reasons.execution import FaultAffectedNothing
+from raftchaos.experiments.reasons.execution import FaultAffectedNothing, NoOpenConnection
 from raftchaos.experiments.state.progress import Progress
 from raftchaos.experiments.state.runs import Run
 from raftchaos.experiments.state.tasks import Task
@@ -52,3 +52,9 @@ def test_a_refusal_excuses_nothing_else(
     fault: ResolvedFault, effect: dict[str, int], refusal_effect: dict[str, int]
 ) -> None:
     assert evidence_gap(fault, effect, refusal_effect) == FaultAffectedNothing(fault.type, "gone")
+
+
+def test_a_failover_without_an_open_connection_does_not_apply() -> None:
+    failover = ResolvedFault("dead_connections", {"dependency": "db"})
+    assert evidence_gap(failover, NO_TRAFFIC, ONE_CONNECTION) == NoOpenConnection("dead_connections", "gone")
+    assert evidence_gap(failover, ONE_CONNECTION, ONE_CONNECTION) is None
