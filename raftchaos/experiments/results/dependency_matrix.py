@@ -70,6 +70,8 @@ class CellOutcome(StrEnum):
     NOT_RECOVERED = "didNotRecover"
     UNKNOWN = "couldNotTell"
     """The experiment has run, but its evidence is incomplete."""
+    NOT_APPLICABLE = "doesNotApply"
+    """The experiment has run, but the service lacked what its event acts on."""
     NOT_TESTED = "notTested"
     """The experiment has not run."""
 
@@ -98,6 +100,8 @@ class CellFinding(StrEnum):
     """Some work or a process has not come back, which may or may not be due to the fault."""
     NOT_OBSERVED = "notObserved"
     """All checks passed, but no `service` probe shows that any of them met the fault."""
+    NO_OPEN_CONNECTION = "noOpenConnection"
+    """A failover found no connection that it could leave behind."""
     INCONCLUSIVE = "inconclusive"
 
 

@@ -162,6 +162,27 @@ def test_the_connections_of_a_container_are_closed_through_nat(a: Host, b: Host,
     wait_until(lambda: shop.durations() == [0, math.inf], TIMEOUT, "the client's end is closed")
 
 
+def test_a_redirected_connection_goes_silent_in_a_failover(a: Host, b: Host) -> None:
+    Program(a, "cache", f"serve {A} 7000")
+    caller = Program(b, "shop", f"call {A} 7000", uid=2001)
+    caller.wait_until_calls(is_fast)
+    with injected(b, "latency", "--allow closeDatabaseConnections", **SHOP_TO_CACHE, latencyMs=300):
+        caller.wait_until_calls(is_slow)
+        shop = Program(b, "shop", f"idle {A} 7000", uid=2001)
+        wait_until(shop.durations, TIMEOUT, "it is connected")
+        started_at = time.time()
+        failover = inject_command("dead_connections", **SHOP_TO_CACHE)
+        task = json.loads(b.run(f"{failover} --duration 300 -o json"))["id"]
+        try:
+            wait_until(lambda: math.inf in caller.durations(started_at), TIMEOUT, "a call times out")
+            caller.wait_until_calls(is_slow)
+            assert a.run("ss -Htn sport = :7000").count("ESTAB") == 1, "only the new connection is left"
+            assert shop.durations() == [0]
+        finally:
+            b.run(f"raftchaos fault revert {task}")
+        wait_until(lambda: shop.durations() == [0, math.inf], TIMEOUT, "the client's end is closed")
+
+
 @pytest.mark.parametrize("address", [A, "127.0.0.1"])
 def test_a_delay_reaches_an_open_connection_without_closing_it(a: Host, b: Host, address: str) -> None:
     Program(a if address == A else b, "cache", "serve :: 7000")

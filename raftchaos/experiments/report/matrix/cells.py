@@ -35,6 +35,7 @@ _BROKEN_BY_SWITCH_CODE: Final = "notRecoveredFromRedirect"
 _SWITCH_ERRORS_CODE: Final = "redirectErrorsIgnored"
 _RECOVERED_LATE_CODE: Final = "recoveredLate"
 _SURVIVED_CODE: Final = "faultsSurvived"
+_NO_OPEN_CONNECTION_CODE: Final = "noOpenConnection"
 _LAGGING_PROBES: Final = ("prometheus", "alert")
 """The types of probes that may show a fault only long after it has ended."""
 _RecoveryDiagnosis = ProcessExited | NoReconnect | SlowRecovery
@@ -76,8 +77,8 @@ def judge_cell(position: CellPosition, report: TaskReport) -> MatrixCell:
     elif verdict is Verdict.FAILED and task.status is not TaskStatus.REVERT_FAILED:
         outcome, finding = _judge_failed(position, report)
     else:
-        outcome = CellOutcome.UNKNOWN
         finding = _why_unknown(report)
+        outcome = CellOutcome.NOT_APPLICABLE if finding is CellFinding.NO_OPEN_CONNECTION else CellOutcome.UNKNOWN
     # Beside a failure, the count of another probe's good checks would only confuse.
     main_reasons = (*task.reasons[:1], *(reason for reason in task.reasons[1:] if reason.code != _SURVIVED_CODE))
     return MatrixCell(
@@ -131,7 +132,8 @@ def _advice(report: TaskReport, outcome: CellOutcome) -> str | None:
 
 def _has_unchecked_work(report: TaskReport, outcome: CellOutcome) -> bool:
     observed = _observed(report)
-    if observed is None or outcome in (CellOutcome.NOT_RECOVERED, CellOutcome.UNKNOWN) or _audit_results(report):
+    claims_no_work = outcome in (CellOutcome.NOT_RECOVERED, CellOutcome.UNKNOWN, CellOutcome.NOT_APPLICABLE)
+    if observed is None or claims_no_work or _audit_results(report):
         return False
     return observed.has_unchecked_work or observed.result is ServiceResult.RESUMED
 
@@ -156,6 +158,8 @@ def _why_unknown(report: TaskReport) -> CellFinding:
     observed = _observed(report)
     if observed and (observed.cause in _SIGNS_OF_STOPPED_WORK or observed.result is ServiceResult.NOT_RECOVERED):
         return CellFinding.MAY_HAVE_STOPPED
+    if any(reason.original_code == _NO_OPEN_CONNECTION_CODE for reason in report.task.reasons):
+        return CellFinding.NO_OPEN_CONNECTION
     return CellFinding.INCONCLUSIVE
 
 

@@ -24,6 +24,7 @@ OUTCOME_LABELS: Final = {
     CellOutcome.RESUMED: "resumed",
     CellOutcome.NOT_RECOVERED: "did not recover",
     CellOutcome.UNKNOWN: "could not tell",
+    CellOutcome.NOT_APPLICABLE: "does not apply",
     CellOutcome.NOT_TESTED: "not run",
 }
 EVENT_LABELS: Final = {
@@ -44,6 +45,7 @@ _FAILOVER_ADVICE: Final = (
 )
 _EXPLANATIONS: Final[Mapping[CellFinding | None, str]] = {
     CellFinding.SLOW_FAILOVER: "checks failed or were too slow, although other instances were running",
+    CellFinding.NO_OPEN_CONNECTION: "no connection was open when the failover began",
     CellFinding.NOT_OBSERVED: "all checks passed, but nothing shows that their requests met the fault",
 }
 """The explanations of the findings that the experiment's own verdict does not mention."""
@@ -175,6 +177,8 @@ def _advice(cell: MatrixCell) -> str | None:  # noqa: C901 - one flat case for e
             return "Repeat the experiment when the service is less busy, or raise the `maxLatencyMs` of the request."
         case CellFinding.NOT_OBSERVED:
             return f"Add a `service` probe to {cell.experiment}, or repeat `raftchaos init` with --force."
+        case CellFinding.NO_OPEN_CONNECTION:
+            return f"If {service} connects for each call, delete {cell.experiment}. Otherwise repeat it under load."
         case CellFinding.INCONCLUSIVE | CellFinding.MAY_HAVE_STOPPED:
             return fix or f"`raftchaos report {cell.task}` shows the evidence, and what to change."
         case CellFinding.SLOW_FAILOVER:

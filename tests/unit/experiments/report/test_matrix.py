@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from raftchaos.common.errors import UsageError
 from raftchaos.common.verdict import Verdict
+from raftchaos.experiments.reasons.execution import NoOpenConnection
 from raftchaos.experiments.reasons.explanation import AnyReason
 from raftchaos.experiments.reasons.observations import FailedChecks, OutageTooLong
 from raftchaos.experiments.reasons.redirect import NotRecoveredFromRedirect, RedirectErrorsIgnored
@@ -101,6 +102,14 @@ def test_a_slow_baseline_is_not_a_broken_service(failure: ProbeFailure, finding:
     task = replace(report.task, reason_category=ReasonCategory.UNHEALTHY_BASELINE)
     cell = judge_cell(DOWN, replace(report, task=task))
     assert (cell.outcome, cell.finding, cell.is_service_broken) == (CellOutcome.UNKNOWN, finding, is_broken)
+
+
+def test_a_failover_without_an_open_connection_is_neither_survived_nor_failed() -> None:
+    report = recovered(Verdict.INCONCLUSIVE, None)
+    task = replace(report.task, reasons=(reason_view(NoOpenConnection("dead_connections", "silent")),))
+    cell = judge_cell(CellPosition("shop", "db", FaultKind.FAILOVER), replace(report, task=task))
+    assert (cell.outcome, cell.is_service_broken) == (CellOutcome.NOT_APPLICABLE, False)
+    assert text.remark_on(cell) is not None
 
 
 def test_neither_survival_nor_recovery_is_claimed_without_evidence() -> None:
