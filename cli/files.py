@@ -11,7 +11,7 @@ import contextlib
 import os
 import shlex
 import sys
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO
 
@@ -26,7 +26,7 @@ from raftchaos.reports.formats import format_for_path
 
 if TYPE_CHECKING:
     from raftchaos.experiments.report.junit import MissingReport
-    from raftchaos.experiments.results.dependency_matrix import CellPosition
+    from raftchaos.experiments.results.dependency_matrix import CellPosition, MatrixCell
     from raftchaos.experiments.results.report import TaskReport
     from raftchaos.experiments.validation.loader import Document
 
@@ -303,17 +303,13 @@ def write_reports(reports: Sequence[TaskReport | MissingReport], file: Path, rep
     write_report_file(report_text(reports, report_format or format_for_path(file)), file)
 
 
-def write_run_report(
-    reports: Sequence[TaskReport | MissingReport], positions: Mapping[str, CellPosition], file: Path
-) -> None:
-    """Write the reports of one `raftchaos run`. With `positions`, the dependency matrix precedes them in any format."""
-    if not positions:
+def write_run_report(reports: Sequence[TaskReport | MissingReport], matrix: Sequence[MatrixCell], file: Path) -> None:
+    """Write the reports of one `raftchaos run`. A dependency matrix precedes them in any format."""
+    if not matrix:
         write_reports(reports, file)
         return
-    from raftchaos.experiments.report.matrix import cells, formats
-    from raftchaos.experiments.results.report import TaskReport
+    from raftchaos.experiments.report.matrix import formats
 
-    matrix = cells.build_matrix(positions, [report for report in reports if isinstance(report, TaskReport)])
     report_format = format_for_path(file)
     text = formats.render(matrix, reports, report_format)
     write_report_file(add_peer_option(text) if report_format == "markdown" else text, file)

@@ -45,6 +45,23 @@ def signed_files(folder: Path, service: str) -> list[Path]:
     return [file for file, text in _read_experiments(folder).items() if text.startswith(signature(service, file))]
 
 
+def read_acceptance(file: Path) -> str | None:
+    """Return the reason for which an experiment's file accepts a failure, or None if it has none or is unreadable."""
+    import yaml
+
+    from raftchaos.experiments.validation.cell import ACCEPTED_ANNOTATION
+
+    try:
+        document = next(yaml.safe_load_all(file.read_bytes()), None)
+    except yaml.YAMLError:
+        return None
+    match document:
+        case {"metadata": {"annotations": {**annotations}}}:
+            reason = annotations.get(ACCEPTED_ANNOTATION)
+            return reason if isinstance(reason, str) else None
+    return None
+
+
 def check_application_owner(application: Path, service: str | None) -> None:
     """Raise `Conflict` if only another service's experiments use this file: they would judge the wrong requests.
 

@@ -6,7 +6,7 @@ import asyncio
 import json
 import math
 import shlex
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -25,6 +25,7 @@ from raftchaos.cli.init_files import (
     check_overwrite,
     has_terminal,
     print_notes,
+    read_acceptance,
     set_aside,
     signature,
     signed_files,
@@ -51,6 +52,7 @@ from raftchaos.common.schema.errors import spelling_hint
 from raftchaos.common.text import format_names
 from raftchaos.experiments.evaluation.metric_resolution import MAX_WINDOW_PER_FAULT
 from raftchaos.experiments.results.tasks import PreviewResponse
+from raftchaos.experiments.validation.cell import ACCEPTED_ANNOTATION
 from raftchaos.experiments.validation.loader import ApplicationFiles, load_files
 from raftchaos.faults.results.service_map import DependencyKind, MappedService, ServiceMap
 from raftchaos.faults.spec.traffic_access import Consent
@@ -61,6 +63,7 @@ _EXPERIMENT_COMMENT: Final = """\
 # The `service` probe watches the instance with the fault: its answers, its processes and its work.
 # A probe with `during: [before, after]` may fail during the fault, but must recover.
 # The annotations give the experiment its place in the table of `raftchaos run`.
+# To accept that it fails, add the annotation `raftchaos.io/accepted: YOUR REASON`.
 """
 _SCRAPES_PER_STEP: Final = 2
 """With two scrapes in a step, one whole interval lies within it."""
@@ -116,16 +119,36 @@ def init_service(
     plan = _discover_plan(options, draft, peers)._replace(audit_load=load)
     if draft is not None:
         check_application_owner(folder / APPLICATION_FILE_NAME, plan.service.name)
-    experiment_folder = folder / "experiments"
-    earlier_files = signed_files(folder, plan.service.name)
-    check_overwrite(earlier_files, force)
+    check_overwrite(signed_files(folder, plan.service.name), force)
     if has_terminal() and not options.consents:
-        plan = plan._replace(consents=_ask_for_consents(plan.dependencies))
-    experiments = call_peer(peers, lambda client: _accepted_experiments(client, plan, draft))
+        plan = plan._replace(consents=ask_for_consents(plan.dependencies))
+    experiments = call_peer(peers, lambda client: accepted_experiments(client, plan, draft))
+    files = write_experiments(folder, plan, experiments, texts, force=force)
+    print_notes([*plan_notes(plan), _audit_note(plan), _store_secrets(draft, folder)])
+    _show_result(plan, experiments, files, folder / "experiments", output)
+
+
+def write_experiments(
+    folder: Path,
+    plan: ServicePlan,
+    experiments: Sequence[PlannedExperiment],
+    other_texts: Mapping[Path, str],
+    *,
+    force: bool,
+) -> list[Path]:
+    """Write a service's experiments and other files, and return all their paths. A replaced file keeps its acceptance.
+
+    Raises:
+        Conflict: Files would be replaced without `force`.
+    """
+    earlier_files = signed_files(folder, plan.service.name)
+    texts = dict(other_texts)
     for experiment in experiments:
         # The detour through JSON keeps YAML from writing anchors for shared values.
         document = json.loads(json.dumps(experiment.document))
-        file = experiment_folder / experiment.file_name
+        file = folder / "experiments" / experiment.file_name
+        if file in earlier_files and (acceptance := read_acceptance(file)):
+            document["metadata"]["annotations"][ACCEPTED_ANNOTATION] = acceptance
         texts[file] = signature(plan.service.name, file) + _EXPERIMENT_COMMENT + as_yaml([document])
     check_overwrite(texts, force)
     write_files(texts)
@@ -133,8 +156,7 @@ def init_service(
         # It may hold a consent that the user has withdrawn, or edits for a dependency that was idle this time.
         backup = set_aside(file)
         print_notes([f"{file.name} was not written again and no longer runs: it is now {backup}"])
-    print_notes([*_plan_notes(plan), _audit_note(plan), _store_secrets(draft, folder)])
-    _show_result(plan, experiments, list(texts), experiment_folder, output)
+    return list(texts)
 
 
 def _draft_healthy_application(name: str, options: ApplicationOptions, criteria: HealthCriteria) -> ApplicationDraft:
@@ -172,6 +194,13 @@ def _audit_load(options: ServiceOptions, draft: ApplicationDraft | None) -> Json
 def _discover_plan(options: ServiceOptions, draft: ApplicationDraft | None, peers: str) -> ServicePlan:
     print_note(f"Watching the connections of all nodes for {options.watch_seconds} s.")
     service_map = call_peer(peers, lambda client: _discover(client, options.watch_seconds, draft))
+    return plan_service(service_map, options, draft, peers)
+
+
+def plan_service(
+    service_map: ServiceMap, options: ServiceOptions, draft: ApplicationDraft | None, peers: str
+) -> ServicePlan:
+    """Return the plan for one service of a map. Raises `NotFound` if it is missing, or has nothing to test."""
     service = _find_service(service_map, options.name)
     print_notes(_discovery_notes(service_map, service))
     dependencies = _declare(find_dependencies(service_map, service), service_map, options)
@@ -237,7 +266,8 @@ def _declare(dependencies: Sequence[Dependency], service_map: ServiceMap, option
     return list(by_name.values())
 
 
-def _ask_for_consents(dependencies: Sequence[Dependency]) -> frozenset[Consent]:
+def ask_for_consents(dependencies: Sequence[Dependency]) -> frozenset[Consent]:
+    """Ask in the terminal for the consents that these dependencies need, and return those that the user gives."""
     given = set()
     for consent in (Consent.CLOSE_DATABASE_CONNECTIONS, Consent.DISABLE_TLS):
         names = [dependency.name for dependency in dependencies if consent in dependency.relevant_consents]
@@ -247,7 +277,7 @@ def _ask_for_consents(dependencies: Sequence[Dependency]) -> frozenset[Consent]:
     return frozenset(given)
 
 
-async def _accepted_experiments(
+async def accepted_experiments(
     client: Client, plan: ServicePlan, draft: ApplicationDraft | None
 ) -> list[PlannedExperiment]:
     """Return the experiments that pass a dry run, and say why the others do not. Raises `Refused` if none does."""
@@ -318,7 +348,7 @@ def _discovery_notes(service_map: ServiceMap, service: MappedService) -> list[st
     return notes
 
 
-def _plan_notes(plan: ServicePlan) -> list[str]:
+def plan_notes(plan: ServicePlan) -> list[str]:
     """Return what the experiments leave untested, and how to change that."""
     notes = []
     for dependency in plan.dependencies:

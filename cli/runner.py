@@ -12,22 +12,32 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import sys
-from collections.abc import AsyncIterator, Awaitable, Coroutine, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Coroutine, Iterable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 from raftchaos.cli.files import check_report, scenarios_of, write_run_report
 from raftchaos.cli.signals import CLEANUP_GRACE_SECONDS
-from raftchaos.cli.views.output import colorize, escape, print_note, quoted_command, table
-from raftchaos.common.errors import ErrorSpec, RaftchaosError, RevertFailed, Unreachable, UsageError
+from raftchaos.cli.views.output import colorize, escape, format_local, print_note, quoted_command, table
+from raftchaos.common.errors import (
+    ErrorSpec,
+    Halted,
+    NotFound,
+    RaftchaosError,
+    Refused,
+    RevertFailed,
+    Unreachable,
+    UsageError,
+)
 from raftchaos.common.hints import RunCommand
 from raftchaos.experiments.results.explanations import explain_verdict
 
 if TYPE_CHECKING:
+    from raftchaos.cli.matrix_run import MatrixRun
     from raftchaos.cli.views.output import TableContent
     from raftchaos.cluster.client import Client
     from raftchaos.experiments.report.junit import MissingReport
-    from raftchaos.experiments.results.dependency_matrix import CellPosition
+    from raftchaos.experiments.results.dependency_matrix import MatrixCell
     from raftchaos.experiments.results.report import TaskReport
     from raftchaos.experiments.results.tasks import TaskView
     from raftchaos.experiments.validation.loader import Document
@@ -249,8 +259,14 @@ class WaitOptions(NamedTuple):
     """Whether the experiments run at the same time instead of one after another."""
     reports: tuple[Path, ...]
     """The files to which the reports are written."""
-    positions: Mapping[str, CellPosition] = {}
-    """The position of each experiment in the dependency matrix, by name. Empty if the run has no matrix."""
+    matrix: MatrixRun
+    """The experiments that have a cell in the dependency matrix."""
+    resume: bool
+    """Whether the cells keep the results that the latest run has reached."""
+
+    def table_cells(self, reports: Iterable[TaskReport | MissingReport]) -> list[MatrixCell]:
+        """Return the cells of the run's table, or none if it has no table."""
+        return self.matrix.cells(reports) if self.matrix.has_table else []
 
 
 def check_reports(files: Sequence[Path], experiment_count: int, *, has_matrix: bool) -> None:
@@ -279,7 +295,7 @@ async def run_experiments(
     also lists the experiments that were refused or never submitted. The reports have no moved metrics yet, and are
     appended to `written_reports`.
 
-    The run stops after an experiment of the dependency matrix whose service is still broken.
+    A run with a dependency matrix skips the experiments that a broken service affects.
     """
     from raftchaos.experiments.report.junit import MissingReport
 
@@ -288,32 +304,78 @@ async def run_experiments(
     }
     ran_to_end = False
     try:
-        groups = [experiments] if options.parallel else [[experiment] for experiment in experiments]
-        for group in groups:
-            await _run_group(client, group, documents, options, finished, reports)
-            if _is_service_broken(options.positions, reports[group[-1].name]):
-                break
+        if options.parallel:
+            await _run_group(client, experiments, documents, options, finished, reports)
+        else:
+            if options.resume:
+                await _resume(client, options, finished, reports)
+            await _run_in_turn(client, experiments, documents, options, finished, reports)
         ran_to_end = True
     finally:
         written_reports += reports.values()
         has_all_reports = not any(isinstance(report, MissingReport) for report in reports.values())
         for file in options.reports:
             try:
-                if has_all_reports or options.positions or file.suffix == _JUNIT_SUFFIX:
-                    write_run_report(list(reports.values()), options.positions, file)
+                if has_all_reports or options.matrix.has_table or file.suffix == _JUNIT_SUFFIX:
+                    write_run_report(list(reports.values()), options.table_cells(reports.values()), file)
             except RaftchaosError as error:
                 if ran_to_end:  # After an interrupted wait, raising this error would hide the original one.
                     raise
                 print(f"there is no report: {error}", file=sys.stderr, flush=True)
 
 
-def _is_service_broken(positions: Mapping[str, CellPosition], report: TaskReport | MissingReport) -> bool:
-    from raftchaos.experiments.report.junit import MissingReport
-    from raftchaos.experiments.report.matrix.cells import judge_cell
+async def _resume(
+    client: Client, options: WaitOptions, finished: list[TaskView], reports: dict[str, TaskReport | MissingReport]
+) -> None:
+    """Add the results that the latest run has reached to `finished` and `reports`."""
+    matrix = options.matrix
+    await _wait_for_overlapping_tasks(client, list(matrix.positions), options)  # One may have outlived its command.
+    kept_reports = await matrix.resume(client, anomalies=bool(options.reports))
+    if kept_reports is None:
+        print_note("The cluster knows no earlier run of these experiments, so all of them run.")
+        return
+    print_note(
+        f"Resuming the run of {format_local(matrix.started_ms)}: {len(kept_reports)} of {len(reports)} experiments "
+        "keep their result."
+    )
+    for report in kept_reports:
+        reports[report.task.name] = report
+        finished.append(report.task)
 
-    if isinstance(report, MissingReport) or report.task.name not in positions:
-        return False
-    return judge_cell(positions[report.task.name], report).is_service_broken
+
+async def _run_in_turn(
+    client: Client,
+    experiments: Sequence[Document],
+    documents: Sequence[Document],
+    options: WaitOptions,
+    finished: list[TaskView],
+    reports: dict[str, TaskReport | MissingReport],
+) -> None:
+    """Run each experiment that has not finished yet. A refusal ends a run with a table only if nothing else runs."""
+    matrix = options.matrix
+    resumed_names = {task.name for task in finished}
+    refusals: list[RaftchaosError] = []
+    for experiment in matrix.ordered(experiments):
+        if experiment.name in resumed_names or matrix.is_blocked(experiment.name):
+            continue
+        await _wait_for_overlapping_tasks(client, [experiment.name], options)
+        try:
+            await _run_group(client, [matrix.stamped(experiment)], documents, options, finished, reports)
+        except (Refused, NotFound) as error:
+            # A service that no longer exists must not keep all others from being tested.
+            if isinstance(error, Halted) or not matrix.has_table or experiment.name not in matrix.positions:
+                raise
+            refusals.append(error)
+        matrix.note_report(reports[experiment.name])
+    if refusals and not finished:
+        raise refusals[0]
+
+
+async def _wait_for_overlapping_tasks(client: Client, experiments: Sequence[str], options: WaitOptions) -> None:
+    """Wait until no other cell that shares a service or a dependency with these experiments is running."""
+    while tasks := await options.matrix.refresh(client, experiments):
+        print_note(f"Waiting for the task {tasks[0]}, which tests the same service or dependency.")
+        await watch_task(client, tasks[0], options.timeout)
 
 
 async def _run_group(
@@ -357,7 +419,7 @@ async def _run_group(
     finally:
         for proxy_check in proxy_checks:
             proxy_check.cancel()
-        if options.reports or options.positions:
+        if options.reports or options.matrix.positions:
             for experiment, view in zip(group, submitted, strict=False):
                 try:
                     reports[experiment.name] = await client.report(

@@ -63,7 +63,7 @@ def add_moved_metrics(
         ]
         for file in options.reports:
             if file.is_file():  # A pipe cannot be written anew.
-                write_run_report(completed_reports, options.positions, file)
+                write_run_report(completed_reports, options.table_cells(completed_reports), file)
     if should_print and (moved := moved_by_task[tasks[0].id]):
         _print_moved_metrics(moved, tasks[0].id)
 

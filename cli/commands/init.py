@@ -52,6 +52,21 @@ _SERVICE_PARAMETERS: Final = (
     "peers",
 )
 """The parameters that apply only with --service."""
+_ONE_SERVICE_PARAMETERS: Final = (
+    "service_name",
+    "objectives",
+    "optional",
+    "http",
+    "audit",
+    "urls",
+    "headers",
+    "login_url",
+    "user",
+    "password_stdin",
+    "max_latency_ms",
+    "status",
+)
+"""The parameters that do not apply to --all."""
 _SCAN_PARAMETERS: Final = (
     "flows",
     "openapi",
@@ -124,6 +139,7 @@ class _CommandWithProgram(click.Command):
     help="A request, as for `scan`. Repeatable; further ones may be paths.",
 )
 @click.option("--service", "service_name", metavar="NAME", help="A running service, as `raftchaos discover` names it.")
+@click.option("--all", "all_services", is_flag=True, help="All running services but system programs, in DIR/NAME.")
 @click.option(
     "--steady-state",
     "objectives",
@@ -220,6 +236,7 @@ def command(
     included: tuple[str, ...],
     excluded: tuple[str, ...],
     service_name: str | None,
+    all_services: bool,
     objectives: tuple[str, ...],
     optional: tuple[str, ...],
     http: tuple[str, ...],
@@ -248,6 +265,8 @@ def command(
     with errors, has outages and fails over, while raftchaos watches the service's answers, processes and work. Pages
     and objectives are optional. `init` itself then injects nothing.
 
+    With --all, it does so for every service. Then only those options apply that name no page or dependency.
+
     With --compose, or the COMMAND that starts the service, `init` scans it, and saves one experiment per dependency.
     `raftchaos scan` then repeats the scan. In a terminal, `init` asks for what the options do not say.
 
@@ -259,6 +278,7 @@ def command(
       raftchaos init --service shop
       raftchaos init --service shop --url http://shop.example/cart --optional redis
       raftchaos init --service shop --steady-state shop-errors --allow closeDatabaseConnections
+      raftchaos init --all --seconds 60
       raftchaos init
       raftchaos init --url http://127.0.0.1:8080/cart --url /orders -- uvicorn shop:app --port 8080
       raftchaos init --openapi http://127.0.0.1:8000/openapi.json --user ann --allow-writes -- uvicorn shop:app
@@ -276,14 +296,15 @@ def command(
     criteria = HealthCriteria(
         parse_status(status) if status else None, None if max_latency_ms is None else round(max_latency_ms)
     )
-    if service_name is not None:
+    if service_name is not None or all_services:
+        from raftchaos.cli.init_all import init_all
         from raftchaos.cli.init_service import ServiceOptions, init_service
 
         if program:
-            raise UsageError("--service names a service that is already running", hint="leave out the command")
-        _reject_options(_SCAN_PARAMETERS, "applies only to a scan, and --service runs none")
+            raise UsageError("--service and --all test what is already running", hint="leave out the command")
+        _reject_options(_SCAN_PARAMETERS, "applies only to a scan, and --service and --all run none")
         service_options = ServiceOptions(
-            name=service_name,
+            name=service_name or "",
             objectives=objectives,
             optional=optional,
             http=http,
@@ -292,7 +313,11 @@ def command(
             audit=audit,
             outage_seconds=outage_seconds,
         )
-        init_service(folder, service_options, options, criteria, peers=peers, output=output, force=force)
+        if all_services:
+            _reject_options(_ONE_SERVICE_PARAMETERS, "applies only to one service, not with --all")
+            init_all(folder, service_options, peers=peers, output=output, force=force)
+        else:
+            init_service(folder, service_options, options, criteria, peers=peers, output=output, force=force)
         return 0
     _reject_options(_SERVICE_PARAMETERS, "applies only with --service NAME")
     flow_options = FlowOptions(

@@ -25,12 +25,13 @@ from raftchaos.cli.files import (
 from raftchaos.cli.local_peer import ensure_peer
 from raftchaos.cli.options import client_options, duration_seconds
 from raftchaos.cli.runner import WaitOptions, check_reports, run_experiments, submit_experiments, verdicts_table
-from raftchaos.cli.views.output import escape, print_note, quoted_command, show
+from raftchaos.cli.views.output import escape, print_note, quoted_command, sanitize, show
 from raftchaos.common.errors import RaftchaosError, Refused, UsageError
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
+    from raftchaos.cli.matrix_run import MatrixRun
     from raftchaos.cluster.client import Client
     from raftchaos.cluster.messages.schedules import ScheduleView
     from raftchaos.experiments.report.junit import MissingReport
@@ -63,6 +64,11 @@ With several tasks, the command returns the worst of their codes.
     "several times.",
 )
 @click.option("--parallel", is_flag=True, help="Start several experiments at once instead of one after another.")
+@click.option(
+    "--resume",
+    is_flag=True,
+    help="Continue the latest run of a table: skip the unchanged experiments that passed or failed in it.",
+)
 @click.option("--dry-run", is_flag=True, help="Only show which nodes and runs would be affected.")
 @client_options
 def command(
@@ -74,6 +80,7 @@ def command(
     keep_running: bool,
     reports: tuple[Path, ...],
     parallel: bool,
+    resume: bool,
     dry_run: bool,
     peers: str,
     output: str,
@@ -82,7 +89,8 @@ def command(
 
     A FILE may be a folder, which stands for all experiments in it. Several experiments run one after another, which
     implies --wait, and are summarized in one table; the exit code is that of the worst verdict. For those of
-    `init --service`, the table shows dependencies against faults, and the run stops if the service stays broken.
+    `init --service`, the table shows dependencies against faults, and marks what has changed since the last run. If a
+    service stays broken, its further experiments and those of its callers are skipped.
 
     With --wait, the experiments end when this command does. Ctrl-C, SIGTERM and --timeout cancel them, and the command
     waits for the nodes to confirm their reverts. If one does not, the exit code is 6.
@@ -94,17 +102,20 @@ def command(
       raftchaos run experiment.yaml scenarios.yaml --wait --timeout 600
       raftchaos run experiment.yaml --report report.html --report junit.xml
       raftchaos run chaos --report junit.xml
+      raftchaos run chaos --resume
       raftchaos template flapping | raftchaos run - --application chaos/application.yaml --wait
     """
+    from raftchaos.cli.matrix_run import MatrixRun
+
     documents = read_documents(files, settings, application=application)
     experiments = experiments_of(documents)
     if not experiments:
         raise UsageError("the files contain no ChaosOrchestration, so there is nothing to run")
     scheduled_experiments = [document for document in experiments if document.data["spec"].get("schedule") is not None]
     immediate_experiments = [document for document in experiments if document not in scheduled_experiments]
-    # A single experiment is shown in full instead.
-    positions = matrix_positions(immediate_experiments) if len(immediate_experiments) > 1 else {}
-    check_reports(reports, len(immediate_experiments), has_matrix=bool(positions))
+    matrix_run = MatrixRun(immediate_experiments, documents)
+    _check_matrix_options(matrix_run, parallel=parallel, resume=resume)
+    check_reports(reports, len(immediate_experiments), has_matrix=matrix_run.has_table)
     # The peer of the application's project holds the secrets that the application refers to.
     peers = _choose_peers(peers, files if application is None else [application], experiments, scheduled_experiments)
     from raftchaos.cli.signals import cancel_on_signal
@@ -136,13 +147,21 @@ def command(
         )
         show(output, {"tasks": views}, *(f"submitted {view.id}" for view in views))
         return 0
+    wait_options = WaitOptions(timeout, keep_running, parallel, reports, matrix_run, resume)
+    return _run_and_show(experiments, documents, wait_options, peers, output)
+
+
+def _run_and_show(
+    experiments: Sequence[Document], documents: Sequence[Document], wait_options: WaitOptions, peers: str, output: str
+) -> int:
+    """Run the experiments, wait for them, show their results, and return the exit code."""
     from raftchaos.cli.hints import collect_corrections
+    from raftchaos.cli.signals import cancel_on_signal
     from raftchaos.cli.task_reports import add_moved_metrics
-    from raftchaos.cli.views.task import task_exit_code
 
     finished_tasks: list[TaskView] = []
     written_reports: list[TaskReport | MissingReport] = []
-    wait_options = WaitOptions(timeout, keep_running, parallel, reports, positions)
+    matrix_run = wait_options.matrix
 
     async def run_all(client: Client) -> list[str]:
         """Run the experiments, and return hints on what the user should correct for each inconclusive task."""
@@ -156,15 +175,58 @@ def command(
         correction_hints = call_peer(peers, lambda client: cancel_on_signal(run_all(client)))
     except (RaftchaosError, KeyboardInterrupt, SystemExit):
         if finished_tasks and output == "table":
-            show(output, None, *_summary_parts(finished_tasks, _matrix(wait_options, written_reports)))
+            show(output, None, *_summary_parts(finished_tasks, wait_options.table_cells(written_reports)))
+            if matrix_run.has_table and not wait_options.resume:
+                print_note("hint: to keep these results and continue, repeat the command with --resume")
         raise
-    matrix = _matrix(wait_options, written_reports)
+    cells = matrix_run.cells(written_reports)
+    matrix = cells if matrix_run.has_table else []
     data = {"tasks": finished_tasks, "matrix": matrix} if matrix else {"tasks": finished_tasks}
     show(output, data, *_result_parts(peers, output, finished_tasks, matrix))
+    if not matrix:
+        _print_history(cells)
     add_moved_metrics(peers, output, finished_tasks, written_reports, wait_options)
     for correction in correction_hints:
         print_note(f"hint: {correction}, then run it again: {quoted_command()}")
-    return max((task_exit_code(view) for view in finished_tasks), key=EXIT_CODES_BY_SEVERITY.index)
+    return run_exit_code(finished_tasks, cells)
+
+
+def run_exit_code(tasks: Sequence[TaskView], cells: Sequence[MatrixCell]) -> int:
+    """Return the worst exit code. An accepted failure has 0, and a cell that did not run or could not tell has 4."""
+    from raftchaos.cli.views.task import task_exit_code
+    from raftchaos.common.verdict import EXIT_CODES, Verdict
+
+    accepted_tasks = {cell.task for cell in cells if cell.is_accepted_failure}
+    codes = [EXIT_CODES[Verdict.PASSED]]
+    for task in tasks:
+        code = task_exit_code(task)
+        if not (task.id in accepted_tasks and code == EXIT_CODES[Verdict.FAILED]):
+            codes.append(code)
+    if any(cell.verdict in (None, Verdict.INCONCLUSIVE) for cell in cells):
+        codes.append(EXIT_CODES[Verdict.INCONCLUSIVE])
+    return max(codes, key=EXIT_CODES_BY_SEVERITY.index)
+
+
+def _check_matrix_options(matrix_run: MatrixRun, *, parallel: bool, resume: bool) -> None:
+    if parallel and matrix_run.has_table:
+        raise UsageError(
+            "the experiments of a table cannot run in parallel, because the faults of one would spoil the others",
+            hint="leave out --parallel",
+        )
+    if resume and not matrix_run.has_table:
+        raise UsageError(
+            "--resume continues a table, which needs several experiments of `raftchaos init --service` or `--all`",
+            hint="name their folder, or leave out --resume",
+        )
+
+
+def _print_history(cells: Sequence[MatrixCell]) -> None:
+    """Say whether the cell of a single experiment has changed, or is accepted."""
+    from raftchaos.experiments.report.matrix.history_text import history_notes
+    from raftchaos.experiments.report.matrix.text import OUTCOME_LABELS
+
+    for note in history_notes(cells, OUTCOME_LABELS):
+        print_note(sanitize(note))
 
 
 def _choose_peers(
@@ -175,13 +237,6 @@ def _choose_peers(
         return peers  # They belong to the cluster that has discovered their service.
     no_start_reason = f"{scheduled[0].name} has a schedule, which needs a permanent peer" if scheduled else None
     return ensure_peer(peers, files, no_start_reason=no_start_reason)
-
-
-def _matrix(options: WaitOptions, reports: Sequence[TaskReport | MissingReport]) -> list[MatrixCell]:
-    from raftchaos.experiments.report.matrix.cells import build_matrix
-    from raftchaos.experiments.results.report import TaskReport
-
-    return build_matrix(options.positions, [report for report in reports if isinstance(report, TaskReport)])
 
 
 def _outside_matrix(tasks: Sequence[TaskView], matrix: Sequence[MatrixCell]) -> list[TaskView]:

@@ -53,8 +53,8 @@ def prepare_restored_state(data: bytes, wall_ms: int) -> RestoredState:
     """Return the initial state of a new cluster, given a snapshot of an old one.
 
     All nodes, access tokens and certificate authorities are dropped. An unfinished task ends as halted, unless it was
-    already ending with another status. The finished tasks, the halts in effect and the IDs of earlier tasks are kept.
-    The audit trail continues from the position that the backup records.
+    already ending with another status. The finished tasks, the results of cells, the halts in effect and the IDs of
+    earlier tasks are kept. The audit trail continues from the position that the backup records.
 
     Faults whose revert the backup does not show stay listed, as those of removed nodes. Schedules are suspended,
     because the new cluster would otherwise inject faults before anyone has looked at it. Objectives only read, so

@@ -343,7 +343,7 @@ It is below the 30 s that both systemd and Kubernetes allow.
 
 MIN_FREE_DISK_BYTES: Final = 64 * 1024 * 1024
 """A node with less free space is degraded."""
-FREE_DISK_BYTES_TO_RESUME: Final = 20 * 1024 * 1024
+FREE_DISK_BYTES_TO_RESUME: Final = 22 * 1024 * 1024
 """A peer whose disk was full takes part in Raft again with this much free space: two copies of the largest snapshot."""
 
 # ---- recording

@@ -19,6 +19,7 @@ Its folders and modules:
 - `objectives` fetches the readings of objectives from Prometheus.
 - `discovery` watches the node's services on request, and `service_lookup` finds the nodes that run those of a task.
 - `service_catalog` collects them at the leader while a fault names a dependency, which `dependency_lookup` finds there.
+- `cell_recorder` adds the results of finished tasks to the dependency matrix.
 - `health` checks the peer itself.
 - `kubernetes` looks up pods, authorizes requests, and cleans up after lost nodes.
 - `security` manages certificates and tokens, and `validator_process` parses untrusted documents in a sandbox.

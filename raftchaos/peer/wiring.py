@@ -52,8 +52,10 @@ from raftchaos.peer.agent.state_comparison import StateComparison
 from raftchaos.peer.api.auth import ListenerPolicy
 from raftchaos.peer.api.backend import PeerBackend
 from raftchaos.peer.api.events import EventFeed
+from raftchaos.peer.api.handlers.reports import collect_report
 from raftchaos.peer.api.server import ApiServer
 from raftchaos.peer.api.survey import own_warnings, survey_nodes
+from raftchaos.peer.cell_recorder import CellRecorder
 from raftchaos.peer.config import PeerSettings
 from raftchaos.peer.data_plane import DataPlane, ProxyLeaseListener
 from raftchaos.peer.dependency_lookup import DependencyLookup
@@ -402,6 +404,7 @@ class Peer:
                 self.leader.run(),
                 self.scheduler.run(),
                 self.pod_replacements.run(),
+                self._record_cells(),
                 self.membership.run(),
                 self.autopilot.run(),
                 self.state_comparison.run(),
@@ -422,6 +425,14 @@ class Peer:
             if self._certificate_manager is not None:
                 group.create_task(self._certificate_manager.run())
                 group.create_task(self._show_join_hint())
+
+    async def _record_cells(self) -> None:
+        recorder = CellRecorder(
+            self._context,
+            acting=lambda: self.leader.acting,
+            build_report=lambda summary: collect_report(self._api_backend, summary, int(1000 * self._clock.wall())),
+        )
+        await recorder.run()
 
     async def _join_and_register(self) -> None:
         await wait_for_membership(self._settings, self._directory, self.replica, self._tls_identity)

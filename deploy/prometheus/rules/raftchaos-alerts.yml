@@ -152,6 +152,16 @@ groups:
         annotations:
           summary: "The objective {{ $labels.objective }} is unknown: it may cross its limit without an alert."
           runbook_url: https://raftchaos.example/docs/guides/runbooks/objective-unknown.md
+      - alert: RaftchaosCellBeganToFail
+        # Only the leader exports cells, so the window bridges an election. The alert ends after eight days, which
+        # covers the next weekly run, because a cell that is never run again would keep it firing forever.
+        expr: >-
+          time() - max by (job, experiment, caller, dependency, event, target_environment)
+          (max_over_time(raftchaos_cell_failing_since_timestamp_seconds[5m])) < 8 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.caller }} has begun to fail the experiment {{ $labels.experiment }}."
+          runbook_url: https://raftchaos.example/docs/guides/runbooks/cell-began-to-fail.md
       - alert: RaftchaosAnalystStuck
         # The peer replaces an analyst as soon as it is stuck, so one that hangs again and again shows only in its restarts.
         expr: >-

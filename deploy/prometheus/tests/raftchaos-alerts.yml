@@ -500,6 +500,30 @@ tests:
     alert_rule_test:
       - {eval_time: 13m, alertname: RaftchaosAnalystStuck, exp_alerts: []}
 
+  - name: a cell fails through an election, and then passes
+    interval: 1m
+    input_series:
+      - series: 'raftchaos_cell_failing_since_timestamp_seconds{job="j", instance="a", experiment="shop-redis-down", caller="shop", dependency="redis", event="down"}'
+        values: "_ _ 120x8 stale"
+      - series: 'raftchaos_cell_failing_since_timestamp_seconds{job="j", instance="b", experiment="shop-redis-down", caller="shop", dependency="redis", event="down"}'
+        values: "_x13 120x7 stale"
+    alert_rule_test:
+      - {eval_time: 1m, alertname: RaftchaosCellBeganToFail, exp_alerts: []}
+      - eval_time: 12m
+        alertname: RaftchaosCellBeganToFail
+        exp_alerts:
+          - exp_labels: {severity: warning, job: j, experiment: shop-redis-down, caller: shop, dependency: redis, event: down}
+            exp_annotations:
+              summary: "shop has begun to fail the experiment shop-redis-down."
+              runbook_url: https://raftchaos.example/docs/guides/runbooks/cell-began-to-fail.md
+      - {eval_time: 27m, alertname: RaftchaosCellBeganToFail, exp_alerts: []}
+  - name: a cell began to fail nine days ago
+    interval: 1m
+    input_series:
+      - {series: 'raftchaos_cell_failing_since_timestamp_seconds{job="j", instance="a", experiment="e"}', values: "-777600x10"}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: RaftchaosCellBeganToFail, exp_alerts: []}
+
   - name: a receiver of notifications does not answer
     interval: 1m
     input_series:

@@ -7,6 +7,7 @@ from typing import Final
 from raftchaos.cluster.client.base import OWN_STATUS_QUERY, ClientBase
 from raftchaos.cluster.client.transport import PREFIX, ApiRequest
 from raftchaos.cluster.messages.cluster import ClusterStatus
+from raftchaos.cluster.messages.matrix import Matrix
 from raftchaos.faults.results.service_map import DEFAULT_WATCH_SECONDS, ServiceMap
 
 _RESPONSE_TIMEOUT_SECONDS: Final = 20.0
@@ -28,6 +29,10 @@ class DiscoveryCalls(ClientBase):
         timeout = seconds + _RESPONSE_TIMEOUT_SECONDS
         service_map: ServiceMap = await self._transport.call(request, timeout=timeout, attempt_timeout=timeout)
         return service_map
+
+    async def matrix(self) -> Matrix:
+        """Return the latest results of each service under each fault at each of its dependencies."""
+        return await self._get("/matrix", Matrix, fresh=True)
 
     async def raw_inventory(self, seconds: int, *, peer: str, max_bytes: int, timeout: float) -> bytes:
         """Return one peer's undecoded inventory, for callers that join several.

@@ -52,6 +52,7 @@ def pack_dry_run_state(state: ClusterState) -> bytes:
         lifted_halts={},
         outcome_counts={},
         notices={},
+        cells={},
         access=Access(),
     )
     return snapshot.pack(snapshot.Snapshot(0, state, ResultCache()))

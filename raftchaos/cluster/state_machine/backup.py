@@ -7,7 +7,7 @@ from typing import Final
 from raftchaos.common.records import formats
 from raftchaos.common.records.record import Count, Record, pack, unpack
 
-MAX_SNAPSHOT_BYTES: Final = 10 * 1024 * 1024
+MAX_SNAPSHOT_BYTES: Final = 11 * 1024 * 1024
 MAX_BACKUP_BYTES: Final = MAX_SNAPSHOT_BYTES + 4 * 1024
 """The maximum size of a backup: that of the largest snapshot, plus space for the other fields."""
 

@@ -37,6 +37,7 @@ from raftchaos.common.records.formats import EARLIER_BUILD_HINT, UPGRADE_HINT
 from raftchaos.common.records.record import Count, Finite, Integer, Record
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.steady_state import SteadyStateReason
+from raftchaos.experiments.state.cells import CellHistory
 from raftchaos.experiments.state.evaluation import BreachLocation, Evaluation
 from raftchaos.experiments.state.probe_counts import CountsDuringFaults
 from raftchaos.experiments.state.redirects import SwitchOutcome
@@ -356,6 +357,13 @@ class FinishTask(LeaderCommand, frozen=True):
     """The revision of the task from which the summary was computed. The command is refused if there is a later one."""
     summary: FinishedTask
     """The task's final status, verdict and details. Its `ended_ms` is replaced by the time of the log entry."""
+
+
+class RecordCellResult(LeaderCommand, frozen=True):
+    """Store the history of the cell of the dependency matrix that awaits the result of a finished task."""
+
+    task: str
+    history: CellHistory
 
 
 class StartRun(Command, frozen=True):

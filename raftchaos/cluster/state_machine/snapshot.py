@@ -29,6 +29,7 @@ from raftchaos.common.records.formats import EARLIER_BUILD_HINT, UPGRADE_HINT
 from raftchaos.common.records.record import Count, Record
 from raftchaos.common.records.record import pack as pack_record
 from raftchaos.common.records.record import unpack as unpack_record
+from raftchaos.experiments.state.cells import StoredCell
 from raftchaos.experiments.state.nodes import Node
 from raftchaos.experiments.state.runs import Run, UnrevertedRun
 from raftchaos.experiments.state.schedules import Freeze, Schedule
@@ -118,6 +119,7 @@ class _StoredSnapshot(Record, frozen=True, array_like=True):
     objectives: tuple[StoredObjective, ...] = ()
     task_revisions: _Counts = field(default_factory=dict)
     autopilot: AutopilotState = field(default_factory=AutopilotState)
+    cells: tuple[StoredCell, ...] = ()
 
 
 def pack(snapshot: Snapshot) -> bytes:
@@ -161,6 +163,7 @@ def pack(snapshot: Snapshot) -> bytes:
             objectives=_values_sorted_by_key(state.objectives),
             task_revisions=state.task_revisions,
             autopilot=state.autopilot,
+            cells=tuple(state.cells.values()),
         )
     )
 
@@ -248,6 +251,7 @@ def _from_stored(stored: _StoredSnapshot) -> Snapshot:
         objectives=_index_by("name", stored.objectives),
         task_revisions=stored.task_revisions,
         autopilot=stored.autopilot,
+        cells=_index_by("key", stored.cells),
     )
     requests = ResultCache(stored.older_results, stored.younger_results)
     return Snapshot(stored.applied_index, state, requests, stored.last_audited_index, stored.wall_ms)

@@ -15,6 +15,7 @@ from raftchaos.cluster.state_machine.autopilot import AutopilotState
 from raftchaos.cluster.state_machine.notices import Notice
 from raftchaos.cluster.state_machine.objectives import StoredObjective
 from raftchaos.common.records.record import Count, Record
+from raftchaos.experiments.state.cells import CellKey, StoredCell
 from raftchaos.experiments.state.execution import ExecutionState
 from raftchaos.experiments.state.schedules import Freeze, Schedule
 
@@ -61,6 +62,8 @@ class ClusterState(ExecutionState, frozen=True):
     notices_dropped: int = 0
     """The number of undelivered notices that were dropped because `notices` was full."""
     autopilot: AutopilotState = field(default_factory=AutopilotState)
+    cells: dict[CellKey, StoredCell] = field(default_factory=dict)
+    """The cells of the dependency matrix, beginning with the one that ran longest ago. Their size is limited."""
 
     @property
     def halted(self) -> bool:

@@ -14,9 +14,9 @@ from raftchaos.common.errors import UsageError
 from raftchaos.common.schema.api_body import ApiObject
 from raftchaos.common.verdict import Verdict
 
-_SERVICE_ANNOTATION: Final = "raftchaos.io/service"
-_DEPENDENCY_ANNOTATION: Final = "raftchaos.io/dependency"
-_FAULT_ANNOTATION: Final = "raftchaos.io/fault"
+SERVICE_ANNOTATION: Final = "raftchaos.io/service"
+DEPENDENCY_ANNOTATION: Final = "raftchaos.io/dependency"
+FAULT_ANNOTATION: Final = "raftchaos.io/fault"
 
 
 class FaultKind(StrEnum):
@@ -42,21 +42,21 @@ class CellPosition(ApiObject, frozen=True):
 
     def to_annotations(self) -> dict[str, str]:
         """Return the annotations that give an experiment this position."""
-        dependency = {} if self.dependency is None else {_DEPENDENCY_ANNOTATION: self.dependency}
-        return {_SERVICE_ANNOTATION: self.service, **dependency, _FAULT_ANNOTATION: self.fault.value}
+        dependency = {} if self.dependency is None else {DEPENDENCY_ANNOTATION: self.dependency}
+        return {SERVICE_ANNOTATION: self.service, **dependency, FAULT_ANNOTATION: self.fault.value}
 
     @classmethod
     def from_annotations(cls, annotations: Mapping[str, str]) -> Self | None:
         """Return the position that annotations state, if any. Raises `UsageError` for an unknown kind of fault."""
-        if _SERVICE_ANNOTATION not in annotations:
+        if SERVICE_ANNOTATION not in annotations:
             return None
-        fault = annotations.get(_FAULT_ANNOTATION, "")
+        fault = annotations.get(FAULT_ANNOTATION, "")
         if fault not in tuple(FaultKind):
             raise UsageError(
-                f"found {fault!r} in the annotation {_FAULT_ANNOTATION}, expected one of {', '.join(FaultKind)}",
-                hint=f"correct it, or remove the annotation {_SERVICE_ANNOTATION}",
+                f"found {fault!r} in the annotation {FAULT_ANNOTATION}, expected one of {', '.join(FaultKind)}",
+                hint=f"correct it, or remove the annotation {SERVICE_ANNOTATION}",
             )
-        return cls(annotations[_SERVICE_ANNOTATION], annotations.get(_DEPENDENCY_ANNOTATION), FaultKind(fault))
+        return cls(annotations[SERVICE_ANNOTATION], annotations.get(DEPENDENCY_ANNOTATION), FaultKind(fault))
 
 
 class CellOutcome(StrEnum):
@@ -105,6 +105,21 @@ class CellFinding(StrEnum):
     INCONCLUSIVE = "inconclusive"
 
 
+_FINDINGS_WITHOUT_RESULT: Final = frozenset(
+    {CellFinding.INCONCLUSIVE, CellFinding.MAY_HAVE_STOPPED, CellFinding.UNHEALTHY_BEFORE, CellFinding.SLOW_BEFORE}
+)
+"""With one of these, the verdict `failed` stems from a fault that was not reverted, and not from the service."""
+
+
+class PastResult(ApiObject, frozen=True):
+    """A result of a cell that the cluster has kept."""
+
+    task: str
+    ended_ms: int
+    verdict: Verdict
+    outcome: CellOutcome
+
+
 class MatrixCell(ApiObject, frozen=True, kw_only=True):
     """The result of one experiment. `task` and `verdict` are null if the experiment has no report."""
 
@@ -129,6 +144,15 @@ class MatrixCell(ApiObject, frozen=True, kw_only=True):
     """Whether the service uses the dependency outside of requests, and no audit has looked for lost jobs."""
     outage_seconds: float | None = None
     """For a long outage, the time for which the dependency was to refuse connections."""
+    ended_ms: int | None = None
+    acceptance: str | None = None
+    """The reason for which the experiment's file accepts a failure."""
+    earlier: PastResult | None = None
+    """The latest earlier result that showed the cell to pass or to fail."""
+    blocked_by: str | None = None
+    """The broken service because of which the experiment did not run."""
+    error: str | None = None
+    """Why the cluster refused the experiment, or had no report of it."""
 
     @property
     def is_service_broken(self) -> bool:
@@ -137,3 +161,20 @@ class MatrixCell(ApiObject, frozen=True, kw_only=True):
         The next one would take the silence of a stopped worker for its usual state.
         """
         return self.finding in (CellFinding.STAYED_BROKEN, CellFinding.MAY_HAVE_STOPPED, CellFinding.UNHEALTHY_BEFORE)
+
+    @property
+    def is_conclusive(self) -> bool:
+        """Whether the experiment has shown that the cell passes, or that it fails."""
+        return self.verdict in (Verdict.PASSED, Verdict.FAILED) and self.finding not in _FINDINGS_WITHOUT_RESULT
+
+    @property
+    def is_accepted_failure(self) -> bool:
+        """Whether the service has failed, and the experiment's file accepts that."""
+        return self.acceptance is not None and self.verdict is Verdict.FAILED and self.is_conclusive
+
+    @property
+    def has_changed(self) -> bool:
+        """Whether the experiment has run, and its verdict or its outcome differs from the earlier one."""
+        if self.earlier is None or self.verdict is None:
+            return False
+        return (self.verdict, self.outcome) != (self.earlier.verdict, self.earlier.outcome)

@@ -24,6 +24,7 @@ from raftchaos.common.identity.impersonation import Impersonation
 from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.records.record import Count, Integer, Record, is_plain, pack
 from raftchaos.common.runs import RunId
+from raftchaos.experiments.state.cells import CellDefinition
 from raftchaos.experiments.state.statuses import CoordinationMode
 from raftchaos.faults.spec.redirect_steps import redirect_steps
 from raftchaos.faults.spec.resolved import MAX_SEED, DelaySeconds, ResolvedStep
@@ -162,6 +163,8 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
     """The side effects that the experiment allows, as values of `Consent`."""
     service_nodes: Annotated[tuple[str, ...], Meta(max_length=limits.MAX_NODES)] | None = None
     """The nodes that ran all `services` at submission, among which the targets are chosen. None if it names none."""
+    cell: CellDefinition | None = None
+    """The cell of the dependency matrix that gets the result, if any."""
 
     def __post_init__(self) -> None:
         if not is_plain(self.variables, limits.MAX_DOCUMENT_DEPTH):

@@ -47,6 +47,7 @@ from raftchaos.experiments.spec.steps import UnconditionalStep, iter_spec_entrie
 from raftchaos.experiments.spec.variables import render_document
 from raftchaos.experiments.state.resolved import OnNoTargets, ResolvedOrchestration, seed_of_name
 from raftchaos.experiments.state.statuses import CoordinationMode
+from raftchaos.experiments.validation.cell import resolve_cell
 from raftchaos.experiments.validation.default_pods import (
     default_pod_rule,
     expand_step_with_default,
@@ -315,6 +316,9 @@ def _resolve_experiment(
     for index, assertion in enumerate(resolved.assertions[: len(document.model.spec.assertions)]):
         context = ValidationContext(document.origin, (*document.prefix, "spec", "assertions", index), problems)
         check_assertion(context, assertion, resolved, probe_names)
+    annotations_context = ValidationContext(document.origin, (*document.prefix, "metadata", "annotations"), problems)
+    if cell := resolve_cell(annotations_context, document.model.metadata.annotations):
+        resolved = replace(resolved, cell=cell)
     return None if len(problems.recorded) > initial_problem_count else resolved
 
 

@@ -88,6 +88,23 @@ def task_counter_families(counts: PeerCounters) -> Iterator[Family]:
     yield unlabeled("raftchaos_failed_steps_total", counts.failed_steps)
 
 
+def failing_cells_family(state: ClusterState, *, is_leader: bool) -> Family:
+    """Return a series for each cell that fails and is not accepted.
+
+    Only the leader has any, because cells and peers both grow with the system, and copies would multiply them.
+    """
+    since_by_labels: dict[tuple[str, ...], float] = {}
+    for cell in state.cells.values() if is_leader else ():
+        definition = cell.definition
+        since_ms = cell.history.failing_since_ms
+        if since_ms is not None and definition.acceptance is None:
+            dependency = definition.dependency or ""
+            labels = (cell.experiment, definition.service, dependency, definition.fault, cell.environment)
+            # Cells that differ only in their namespace share a series, which has the later time.
+            since_by_labels[labels] = max(since_by_labels.get(labels, 0.0), since_ms / 1000)
+    return family("raftchaos_cell_failing_since_timestamp_seconds", sorted(since_by_labels.items()))
+
+
 def _decode_stats(data: bytes) -> _FinishedTaskStats:
     summary = decode_summary(data)
     seconds = max(0, summary.ended_ms - summary.started_ms) / 1000 if summary.started_ms else 0.0

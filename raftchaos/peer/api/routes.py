@@ -20,6 +20,7 @@ from raftchaos.cluster.messages import objectives as objective_types
 from raftchaos.cluster.messages import scenarios as scenario_types
 from raftchaos.cluster.messages import schedules as schedule_types
 from raftchaos.cluster.messages.autopilot import AutopilotBody, AutopilotView, RejoinBody, RejoinResponse
+from raftchaos.cluster.messages.matrix import Matrix
 from raftchaos.cluster.messages.reverts import DismissalBody, DismissalResponse, RevertConfirmation
 from raftchaos.cluster.messages.temporary_proxies import OwnedProxies, RedirectBody, TemporaryProxyBody
 from raftchaos.common import limits
@@ -39,6 +40,7 @@ from raftchaos.peer.api.handlers import (
     console,
     discovery,
     documents,
+    matrix,
     mutations,
     objectives,
     queries,
@@ -211,6 +213,7 @@ ROUTES: Final[tuple[Route, ...]] = (
     # Discovery makes every node work, and shows programs that no experiment has named, so viewers may not start it.
     _api("GET", "/discovery", Role.OPERATOR, discovery.service_map, ServiceMap, query=_DISCOVERY_QUERY),
     _api("GET", "/discovery/node", Role.OPERATOR, discovery.node_inventory, NodeInventory, query=_DISCOVERY_QUERY),
+    _api("GET", "/matrix", Role.VIEWER, matrix.matrix, Matrix, query=_CONSISTENCY_QUERY),
     _api("GET", "/events", Role.VIEWER, events.events, query=_EVENTS_QUERY, media_type="text/event-stream"),
     _api("GET", "/audit", Role.ADMIN, queries.audit, access_types.AuditTrail, query=_AUDIT_QUERY),
     _api("POST", "/halt", Role.OPERATOR, mutations.halt, cluster.HaltResponse, body=cluster.HaltBody),

@@ -57,8 +57,13 @@ UNCHANGED: Final = {
     "raftchaos_audit_lines_lost_total": "the disk takes every line",
 }
 """The exported families that a short, successful experiment does not change, each with the reason."""
-EMPTY: Final = {"raftchaos_objective_series", "raftchaos_objective_status", *(metric.name for metric in SERIES_METRICS)}
-"""The families that have no series without an objective, or in the first minutes."""
+EMPTY: Final = {
+    "raftchaos_cell_failing_since_timestamp_seconds",
+    "raftchaos_objective_series",
+    "raftchaos_objective_status",
+    *(metric.name for metric in SERIES_METRICS),
+}
+"""The families that have no series without an objective or a failing cell, or in the first minutes."""
 
 
 def scrape(peer: PeerProcess) -> Samples:

@@ -9,8 +9,9 @@ from pathlib import Path
 
 import pytest
 
+from raftchaos.experiments.results.dependency_matrix import CellPosition, FaultKind
 from tests.support.processes.browser_driver import Browser
-from tests.support.processes.cluster_driver import Cluster
+from tests.support.processes.cluster_driver import Cluster, Shop, orchestration, outage
 
 pytestmark = [pytest.mark.release, pytest.mark.timing]
 
@@ -43,3 +44,23 @@ async def test_a_connection_is_drawn_and_listed_until_it_is_closed(
 
     await browser.click("Watch again")
     await browser.until(f"!{port_cell}", WATCH_TIMEOUT_SECONDS)
+
+
+async def test_a_failing_cell_is_listed_and_colors_its_call(
+    cluster: Cluster, shop: Shop, browser: Browser, link: Callable[[Cluster], str]
+) -> None:
+    await asyncio.to_thread(shop.start, 1)
+    await asyncio.to_thread(cluster.wait_ready)
+    with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()):
+        links = (await asyncio.to_thread(cluster.leader().get, "/api/v1/discovery?seconds=0", 30))["links"]
+        (call,) = (call for call in links if call["port"] == server.getsockname()[1])
+        probe = {"name": "page", "type": "http", "parameters": {"url": f"http://127.0.0.1:{shop.ports['node-1']}/"}}
+        document = orchestration("parallel", [outage("errors", 60)], steadyState=[probe])
+        position = CellPosition(call["service"], call["dependency"], FaultKind.ERRORS)
+        document["metadata"]["annotations"] = position.to_annotations()
+        await asyncio.to_thread(cluster.wait_task, cluster.submit(document), 120)
+        await browser.open(link(cluster))
+        await browser.click("Services")
+        await browser.sees("1 of 1 failing", WATCH_TIMEOUT_SECONDS)
+    await browser.sees("degraded and recovered")
+    assert await browser.value("document.querySelectorAll('.service-graph path.bad').length") == 1

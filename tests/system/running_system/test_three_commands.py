@@ -105,3 +105,15 @@ def test_an_objective_can_be_the_steady_state(tmp_path: Path) -> None:
         system.a.run("raftchaos init --service shop --steady-state shop-errors")
         cells = run_experiments(system, "raftchaos run chaos/experiments/{1-shop-redis,2-shop-postgres}*", exit_code=0)
         assert [cell["outcome"] for cell in cells.values()] == ["survived", "degradedAndRecovered"]
+
+
+def test_init_writes_the_experiments_of_all_services(tmp_path: Path) -> None:
+    with running_system(tmp_path) as system:
+        start_clients(system)
+        result = json.loads(system.a.run("raftchaos init --all -o json 2> /dev/null"))
+        links = {(position["service"], position["dependency"]) for position in result["experiments"]}
+        assert links >= {("nginx", "shop"), ("shop", "postgres"), ("shop", "redis-server"), ("shop", "rates")}
+        assert {service for service, _ in links} == {"nginx", "shop"}
+        assert result["leftOut"]["raftchaos"] == ["raftchaos"]
+        system.a.run("raftchaos run chaos --dry-run")
+        assert "Kept the experiments" in system.a.run("raftchaos init --all")

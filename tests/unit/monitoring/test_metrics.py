@@ -19,18 +19,21 @@ from raftchaos.cluster.leases.node_lease import NodeLease
 from raftchaos.cluster.messages.cluster import StateDifference
 from raftchaos.cluster.messages.faults import ActiveFault
 from raftchaos.cluster.state_machine import commands
-from raftchaos.cluster.state_machine.state import HaltRecord
+from raftchaos.cluster.state_machine.state import ClusterState, HaltRecord
 from raftchaos.common import limits
 from raftchaos.common.counters.histogram import LogHistogram
 from raftchaos.common.counters.interface import Meter
 from raftchaos.common.events import Event, EventType
 from raftchaos.common.runs import RunId
+from raftchaos.common.verdict import Verdict
+from raftchaos.experiments.state.cells import CellDefinition, CellHistory, CellResult, StoredCell
 from raftchaos.faults.results.observed_faults import ObservedFault
 from raftchaos.monitoring.live_events import LiveEvents
 from raftchaos.monitoring.metrics.catalog import METRICS, max_series
 from raftchaos.monitoring.metrics.catalog.metric import DynamicLabel
 from raftchaos.monitoring.metrics.counts import PeerCounters
 from raftchaos.monitoring.metrics.exposition import MetricsExporter
+from raftchaos.monitoring.metrics.task_series import failing_cells_family
 from raftchaos.monitoring.peer_health import DriftReport
 from raftchaos.probes.traffic.operations import Operation
 from raftchaos.probes.traffic.traffic_totals import TrafficTotals
@@ -247,6 +250,18 @@ def test_only_a_leader_reports_lagging_members(source: FakeMetricsSource, metric
     assert not [name for name, _ in scrape(metrics) if name == "raftchaos_raft_member_lag_entries"]
     source.members_behind = {"node-2": 3}
     assert scrape(metrics)[key("raftchaos_raft_member_lag_entries", node="node-2")] == 3
+
+
+def test_only_the_leader_reports_a_failing_cell_and_only_until_it_is_accepted() -> None:
+    failure = CellResult("t", 120_000, Verdict.FAILED, "didNotRecover")
+    history = CellHistory().after(failure, is_conclusive=True)
+    failing = StoredCell("shop-db-down", "", "", CellDefinition("shop", "db", "down"), "t", history)
+    accepted = replace(failing, experiment="accepted", definition=CellDefinition("shop", "db", "slow", "known"))
+    passing = replace(failing, experiment="passing", history=CellHistory())
+    state = ClusterState(cells={cell.key: cell for cell in (failing, accepted, passing)})
+    (sample,) = failing_cells_family(state, is_leader=True).samples
+    assert (sample.labels["experiment"], sample.labels["caller"], sample.value) == ("shop-db-down", "shop", 120)
+    assert failing_cells_family(state, is_leader=False).samples == []
 
 
 def test_a_peer_reports_only_whether_its_own_state_differs(source: FakeMetricsSource, metrics: MetricsExporter) -> None:

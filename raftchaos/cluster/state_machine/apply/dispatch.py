@@ -14,6 +14,7 @@ from raftchaos.cluster.state_machine import commands, results
 from raftchaos.cluster.state_machine.apply import (
     access,
     autopilot,
+    cells,
     halts,
     nodes,
     objectives,
@@ -63,6 +64,7 @@ HANDLERS: dict[type[Command], Handler] = {
     commands.RecordSwitch: redirects.record_switch,
     commands.WatchRecovery: tasks.watch_recovery,
     commands.FinishTask: tasks.finish_task,
+    commands.RecordCellResult: cells.record_cell_result,
     commands.PlanRuns: runs.plan_runs,
     commands.OmitRuns: runs.plan_runs,
     commands.SkipRun: runs.skip_run,

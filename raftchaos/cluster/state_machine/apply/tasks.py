@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from raftchaos.cluster.planning import admission
 from raftchaos.cluster.state_machine import commands, results, task_summary
-from raftchaos.cluster.state_machine.apply import transitions
+from raftchaos.cluster.state_machine.apply import cells, transitions
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
 from raftchaos.cluster.state_machine.results import CommandResult
 from raftchaos.cluster.state_machine.state import ClusterState
@@ -478,6 +478,7 @@ def finish(transaction: Transaction, summary: task_summary.FinishedTask) -> None
     outcome = str(summary.verdict) if summary.status is TaskStatus.COMPLETED else str(summary.status)
     outcome_key = f"{outcome}/{task.orchestration.mode}"
     transaction.outcome_counts.put(outcome_key, transaction.outcome_counts.get(outcome_key, 0) + 1)
+    cells.note_finished_task(transaction, task)
     _trim_history(transaction)
 
 

@@ -21,6 +21,7 @@ from raftchaos.common.events import Event, EventType
 from raftchaos.common.identity.callers import Caller
 from raftchaos.common.records.record import to_plain
 from raftchaos.common.runs import RunId, RunStatus
+from raftchaos.experiments.state.cells import CellKey, StoredCell
 from raftchaos.experiments.state.nodes import Node
 from raftchaos.experiments.state.runs import Run, UnrevertedRun
 from raftchaos.experiments.state.schedules import Freeze, Schedule
@@ -115,6 +116,7 @@ class Transaction:
     freezes: CopyOnWriteDict[str, Freeze]
     """The periods during which no task is accepted."""
     objectives: CopyOnWriteDict[str, StoredObjective]
+    cells: CopyOnWriteDict[CellKey, StoredCell]
 
     def __init__(self, base: ClusterState, context: EntryContext) -> None:
         self.base = base

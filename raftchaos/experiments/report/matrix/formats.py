@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 from raftchaos.experiments.report.document import experiment_section
 from raftchaos.experiments.report.junit import MissingReport, experiment_suite
 from raftchaos.experiments.report.matrix import text
@@ -21,7 +23,7 @@ def render(cells: Sequence[MatrixCell], reports: Sequence[TaskReport | MissingRe
         form,
         build_data=lambda: {"matrix": cells, "reports": task_reports},
         build_document=lambda: _document(cells, task_reports),
-        build_suites=lambda: [_matrix_suite(cells), *map(experiment_suite, reports)],
+        build_suites=lambda: [_matrix_suite(cells), *(_suite_of(report, cells) for report in reports)],
     )
 
 
@@ -38,6 +40,22 @@ def _document(cells: Sequence[MatrixCell], reports: Sequence[TaskReport]) -> Doc
     return Document(subject=text.TITLE, kind="Chaos experiments", sections=sections)
 
 
+def _suite_of(report: TaskReport | MissingReport, cells: Sequence[MatrixCell]) -> Suite:
+    """Return the suite of an experiment. Accepted failures count as skipped, so that they do not fail a build."""
+    suite = experiment_suite(report)
+    if isinstance(report, MissingReport) or not any(
+        cell.task == report.task.id and cell.is_accepted_failure for cell in cells
+    ):
+        return suite
+    cases = [
+        case
+        if case.result.status is Status.PASSED
+        else replace(case, result=Result(Status.SKIPPED, case.result.message))
+        for case in suite.cases
+    ]
+    return replace(suite, cases=cases)
+
+
 def _matrix_suite(cells: Sequence[MatrixCell]) -> Suite:
     cases = []
     lines = []
@@ -46,6 +64,9 @@ def _matrix_suite(cells: Sequence[MatrixCell]) -> Suite:
         remark = text.remark_on(cell)
         message = text.describe_outcome(cell) if remark is None else f"{remark.text} {remark.advice}"
         status = Status.SKIPPED if cell.verdict is None else STATUS_BY_VERDICT[cell.verdict]
+        if cell.is_accepted_failure:
+            status = Status.SKIPPED
+            message = f"accepted ({cell.acceptance}): {message}"
         cases.append(Case(subject, cell.position.service, Result(status, message)))
         lines.append(f"{subject}: {message}")
     return Suite(name="dependencies", cases=cases, output_lines=[*lines, *text.matrix_table(cells).notes])

@@ -7,6 +7,7 @@ from typing import Final, NamedTuple, assert_never
 
 from raftchaos.common.text import format_names
 from raftchaos.common.verdict import Verdict
+from raftchaos.experiments.report.matrix.history_text import ACCEPTED_MARK, CHANGED_MARK, history_notes
 from raftchaos.experiments.report.tables import Table
 from raftchaos.experiments.results.dependency_matrix import (
     CellFinding,
@@ -80,8 +81,12 @@ def _label_at(position: CellPosition, cells: Sequence[MatrixCell]) -> str:
 
 
 def cell_label(cell: MatrixCell) -> str:
-    """Return what happened in a cell, with a mark if its experiment failed."""
+    """Return what happened in a cell, with marks if it has failed or changed."""
     label = describe_outcome(cell)
+    if cell.has_changed:
+        label += CHANGED_MARK
+    if cell.is_accepted_failure:
+        return f"{ACCEPTED_MARK} {label}"
     return f"✗ {label}" if cell.verdict is Verdict.FAILED else label
 
 
@@ -115,11 +120,7 @@ def _notes(cells: Sequence[MatrixCell]) -> list[str]:
         f"{verdicts.count(verdict)} {verdict or 'not run'}" for verdict in (*Verdict, None) if verdict in verdicts
     ]
     notes = [f"Experiments: {', '.join(counts)}. Only the requests and the work that occurred meanwhile were judged."]
-    broken = next((cell for cell in cells if cell.is_service_broken), None)
-    if broken is not None and None in verdicts:
-        notes.append(
-            f"The run stopped after {broken.experiment}, because {broken.position.service} may still be broken."
-        )
+    notes += history_notes(cells, OUTCOME_LABELS)
     if workers := sorted({cell.position.service for cell in cells if cell.has_unchecked_work}):
         notes.append(
             f"Not checked: whether {format_names(workers)} lost jobs. Traffic shows only that the work went on. "

@@ -43,6 +43,11 @@ class DynamicLabel(Enum):
     SERIES_PROXY = "its proxy, if any"
     SERIES_OBJECTIVE = "its objective in PromQL, if any"
     SERIES_ALERT = "`true` if the objective asks for alerts on anomalies, else `false`"
+    CELLS = "names of the experiments whose cells fail"
+    CELL_SERVICE = "its service"
+    CELL_DEPENDENCY = "its dependency, if any"
+    CELL_FAULT = "its column in the table"
+    CELL_ENVIRONMENT = "its environment, if any"
     NAMESPACES = "namespaces of the experiments in Kubernetes that have not ended"
     RESOURCES = f"names of the experiments in Kubernetes that have not ended (the newest {limits.MAX_TASK_SERIES})"
     """The names of the ChaosOrchestration resources, each of which defines an experiment in Kubernetes."""
@@ -67,6 +72,7 @@ class DynamicLabel(Enum):
             # These do not depend on the size of the cluster, and are counted separately.
             DynamicLabel.OBJECTIVES: 0,
             DynamicLabel.SERIES: 0,
+            DynamicLabel.CELLS: 0,
         }.get(self, 1)
 
 

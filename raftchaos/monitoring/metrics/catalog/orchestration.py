@@ -127,6 +127,21 @@ METRICS: Final = (
         cluster_wide=True,
     ),
     Metric(
+        name="raftchaos_cell_failing_since_timestamp_seconds",
+        type="gauge",
+        unit="seconds",
+        description="When a cell of the dependency matrix began to fail, unless that is accepted; exported only by "
+        "the leader",
+        # Scrapers often attach the labels `service` and `environment` to a target, so these have other names.
+        labels={
+            "experiment": DynamicLabel.CELLS,
+            "caller": DynamicLabel.CELL_SERVICE,
+            "dependency": DynamicLabel.CELL_DEPENDENCY,
+            "event": DynamicLabel.CELL_FAULT,
+            "target_environment": DynamicLabel.CELL_ENVIRONMENT,
+        },
+    ),
+    Metric(
         "raftchaos_blast_radius_nodes",
         "gauge",
         "nodes",

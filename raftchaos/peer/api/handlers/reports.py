@@ -12,7 +12,7 @@ fetched from other nodes only if the local node has no record. Other nodes inclu
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 from typing import Final
 
@@ -51,7 +51,7 @@ from raftchaos.experiments.results.report import ReportedNode, TaskReport
 from raftchaos.experiments.results.tasks import TaskView
 from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES
 from raftchaos.peer.api.context import Context, compute_view, json_response, read_state
-from raftchaos.peer.api.interface import FanoutResult
+from raftchaos.peer.api.interface import FanoutResult, PeerServices
 from raftchaos.peer.api.moved_metrics import find_moved_metrics
 from raftchaos.peer.api.requests import int_parameter
 from raftchaos.peer.api.task_views import find_task, finished_task_view
@@ -115,30 +115,35 @@ def _not_ended_error(view: TaskView) -> Refused:
 
 async def _build_report(context: Context, request: web.Request) -> TaskReport:
     read = await read_state(context, request)
-    services = context.services
     task_id = request.match_info["id"]
     view = await compute_view(find_task, read.state, task_id, context.now_ms())
     if view.status not in FINAL_TASK_STATUSES:
         if request.query.get("soFar") == "true":
             return replace(await _build_interim_report(context, view), **read.envelope)
         raise _not_ended_error(view)
-    local_record = await services.records.read(task_id)
-    query = {"atLeast": str(services.applied_index), "includeTask": str(local_record is None).lower()}
-    peer_responses = await services.peers.query_all(f"report/{task_id}", query, _nodes_with_records(read.state, view))
     summary = decode_summary(read.state.finished_tasks[task_id])
-    merged_report = await WORKER_THREAD_BUDGET.run_in_thread(
-        caller_queue_class(), merge_report, services.name, local_record, peer_responses, summary, context.now_ms()
-    )
+    merged_report = await collect_report(context.services, summary, context.now_ms())
     anomalies = None if request.query.get("anomalies") == "false" else await _anomalies_during(context, view)
     moved = None if request.query.get("movedMetrics") == "false" else await _moved_during(context, view)
     task = replace(merged_report.task, unconfirmed_faults=view.unconfirmed_faults)
     return replace(merged_report, task=task, anomalies=anomalies, moved_metrics=moved, **read.envelope)
 
 
-def _nodes_with_records(state: ClusterState, view: TaskView) -> set[str]:
+async def collect_report(services: PeerServices, summary: FinishedTask, now_ms: int) -> TaskReport:
+    """Fetch the nodes' records of a finished task, and return its report without anomalies and moved metrics."""
+    local_record = await services.records.read(summary.id)
+    query = {"atLeast": str(services.applied_index), "includeTask": str(local_record is None).lower()}
+    nodes = _nodes_with_records(services.state, summary.submitted_ms, summary.nodes)
+    peer_responses = await services.peers.query_all(f"report/{summary.id}", query, nodes)
+    return await WORKER_THREAD_BUDGET.run_in_thread(
+        caller_queue_class(), merge_report, services.name, local_record, peer_responses, summary, now_ms
+    )
+
+
+def _nodes_with_records(state: ClusterState, submitted_ms: int, targets: Iterable[str]) -> set[str]:
     """Return the nodes that may have recorded a task. Waiting for one that was absent throughout is no use."""
-    present_nodes = {name for name, node in state.nodes.items() if not node.was_absent_since(view.submitted_ms)}
-    return present_nodes.union(view.targets)
+    present_nodes = {name for name, node in state.nodes.items() if not node.was_absent_since(submitted_ms)}
+    return present_nodes.union(targets)
 
 
 async def _build_interim_report(context: Context, view: TaskView) -> TaskReport:
@@ -149,9 +154,8 @@ async def _build_interim_report(context: Context, view: TaskView) -> TaskReport:
     services = context.services
     until_ms = context.now_ms() - int(SAMPLE_DELIVERY_SECONDS * 1000)
     local_record = await services.records.read_unfinished(view.id, until_ms)
-    peer_responses = await services.peers.query_all(
-        f"report/{view.id}", {"until": str(until_ms)}, _nodes_with_records(services.state, view)
-    )
+    nodes = _nodes_with_records(services.state, view.submitted_ms, view.targets)
+    peer_responses = await services.peers.query_all(f"report/{view.id}", {"until": str(until_ms)}, nodes)
     return await WORKER_THREAD_BUDGET.run_in_thread(
         caller_queue_class(), merge_interim_report, services.name, local_record, peer_responses, view, until_ms
     )

@@ -1,8 +1,9 @@
-// The services page: which service calls which, as a layered graph and as a table.
+// The services page: which service calls which, as a layered graph and as a table, and the results of experiments.
 import { useEffect, useState } from "preact/hooks";
 import { request } from "./api.js";
 import { ActionButton, Card, Loading, PageTitle, Table } from "./components.jsx";
-import { PEER } from "./live.js";
+import { PEER, useQuery } from "./live.js";
+import { MatrixResults, summarizeCall } from "./matrix.jsx";
 import { useHasRole } from "./session.js";
 
 // The sizes of the graph, in pixels.
@@ -83,7 +84,7 @@ function arrowPath(from, to) {
   return `M${startX},${startY} ${leave} H${to.x - inset} ${enterFrom(laneY)}`;
 }
 
-function ServiceGraph({ links }) {
+function ServiceGraph({ links, cells }) {
   const boxes = buildGraph(links);
   placeBoxes(boxes);
   const width = Math.max(...boxes.map((box) => box.x)) + BOX_WIDTH + COLUMN_GAP / 2;
@@ -98,7 +99,12 @@ function ServiceGraph({ links }) {
           <g key={box.name} class={box.isAddress ? "address" : ""}>
             <title>{box.name}</title>
             {[...box.callees].map((callee) => (
-              <path key={callee.name} d={arrowPath(box, callee)} marker-end="url(#arrowhead)" />
+              <path
+                key={callee.name}
+                d={arrowPath(box, callee)}
+                class={summarizeCall(cells, box.name, callee.name)?.tone}
+                marker-end="url(#arrowhead)"
+              />
             ))}
             <rect x={box.x} y={box.y} width={BOX_WIDTH} height={BOX_HEIGHT} rx="6" />
             <text x={box.x + BOX_WIDTH / 2} y={box.y + BOX_HEIGHT / 2} dy="-0.2em">
@@ -114,7 +120,11 @@ function ServiceGraph({ links }) {
   );
 }
 
-function ServiceMap({ map }) {
+function ServiceMap({ map, cells }) {
+  const renderSummary = (link) => {
+    const summary = summarizeCall(cells, link.service, link.dependency);
+    return summary ? <span class={`state ${summary.tone}`}>{summary.text}</span> : "–";
+  };
   const omissions = [
     ...map.missingNodes.map((node) => `Could not see the node ${node.name}: ${node.reason}.`),
     ...map.nodes.flatMap((node) =>
@@ -124,7 +134,8 @@ function ServiceMap({ map }) {
   return (
     <>
       <Card title="Map">
-        {map.links.length > 0 && <ServiceGraph links={map.links.slice(0, MAX_DRAWN_LINKS)} />}
+        {map.links.length > 0 && <ServiceGraph links={map.links.slice(0, MAX_DRAWN_LINKS)} cells={cells} />}
+        {cells.length > 0 && <p>A thick red arrow has a failing experiment, and a green one has passed all.</p>}
         {map.links.length > MAX_DRAWN_LINKS && <p>The map shows only the first {MAX_DRAWN_LINKS} calls.</p>}
         <p>
           Watched TCP for {map.watchedSeconds} s. To find rarer calls, run <code>raftchaos discover --seconds 60</code>.
@@ -144,6 +155,7 @@ function ServiceMap({ map }) {
             ["On", (link) => link.nodes.join(", ")],
             ["Calls", (link) => link.dependency],
             ["At", locationOf],
+            ["Experiments", renderSummary],
             ["Port", (link) => link.port],
             ["Likely protocol", (link) => link.protocol ?? "–"],
             ["Open connections", (link) => link.openConnections],
@@ -159,6 +171,7 @@ export function Services() {
   const isOperator = useHasRole("operator");
   const [map, setMap] = useState(null);
   const [problem, setProblem] = useState(null);
+  const cells = useQuery("/matrix").data?.cells ?? [];
   // Every node works for a map, so this page does not refresh itself.
   const watch = () => request("/discovery").then(setMap);
   useEffect(() => {
@@ -175,7 +188,8 @@ export function Services() {
         Services
       </PageTitle>
       {!isOperator && <p class="none">Discovering services requires the role operator.</p>}
-      {isOperator && (map ? <ServiceMap map={map} /> : <Loading problem={problem} />)}
+      {isOperator && (map ? <ServiceMap map={map} cells={cells} /> : <Loading problem={problem} />)}
+      {cells.length > 0 && <MatrixResults cells={cells} />}
     </>
   );
 }

@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.cli.init_service import ServiceOptions, _audit_note, _declare, _discovery_notes, _plan_notes
+from raftchaos.cli.init_service import ServiceOptions, _audit_note, _declare, _discovery_notes, plan_notes
 from raftchaos.cli.onboarding.audit_load import audit_load
 from raftchaos.cli.onboarding.http_request import HttpRequest
 from raftchaos.cli.onboarding.service_experiments import PlannedExperiment, find_dependencies, plan_experiments
@@ -98,12 +98,12 @@ def test_http_that_was_observed_or_named_is_recorded(protocols: list[str | None]
     errors = planned(plan, FaultKind.ERRORS)
     assert errors.document["spec"]["steps"][0]["parameters"]["speaksHttp"] is True
     assert resolved(plan)["shop-db-errors"].steps[0].faults[0].type == "http_error"
-    assert _plan_notes(plan) == []
+    assert plan_notes(plan) == []
 
 
 def test_http_on_only_some_ports_gets_errors_under_a_consent() -> None:
     plan = plan_for_ports(None, "http")
-    (note,) = _plan_notes(plan)
+    (note,) = plan_notes(plan)
     assert "only some of its ports" in note
     assert "--allow closeDatabaseConnections" in note
     errors = planned(plan._replace(consents=frozenset(Consent)), FaultKind.ERRORS)
@@ -114,7 +114,7 @@ def test_http_on_only_some_ports_gets_errors_under_a_consent() -> None:
 
 @pytest.mark.parametrize(("protocol", "option"), [("redis", "--allow closeDatabaseConnections"), (None, "--http db")])
 def test_advice_on_missing_errors_replaces_the_files_that_were_just_written(protocol: str | None, option: str) -> None:
-    (note,) = _plan_notes(ServicePlan(service("b"), [DATABASE._replace(protocol=protocol)], True))
+    (note,) = plan_notes(ServicePlan(service("b"), [DATABASE._replace(protocol=protocol)], True))
     assert f"add --force {option}" in note
 
 

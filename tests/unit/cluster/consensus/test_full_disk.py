@@ -160,7 +160,7 @@ def test_a_refusal_names_the_full_disks_and_no_reachable_peer_as_unreachable(clu
     assert not cluster["a"].node.append_command("x", b"")
     expected = "no quorum: 1 peer is missing for a majority of the 3 voters (the disk is full at b, c)"
     assert no_quorum_message(status_of(cluster["a"])) == expected
-    assert str(no_quorum_hint(status_of(cluster["a"]))).startswith("free at least 20 MiB")
+    assert str(no_quorum_hint(status_of(cluster["a"]))).startswith("free at least 22 MiB")
 
     stopped = status.replica_status(cluster["a"].node, stopped=True, removed=False)
     assert no_quorum_message(stopped) == "the peer a is stopping"

@@ -32,6 +32,7 @@ from raftchaos.common.records.record import pack, to_plain
 from raftchaos.common.runs import RunStatus
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.steady_state import SteadyStateReason
+from raftchaos.experiments.state.cells import CellHistory
 from raftchaos.experiments.state.evaluation import BreachLocation, Evaluation
 from raftchaos.experiments.state.nodes import NodeStatus
 from raftchaos.experiments.state.probe_counts import CountsDuringFaults
@@ -422,6 +423,7 @@ _BY_TYPE: dict[Any, st.SearchStrategy[Any]] = {
     HookAt: st.sampled_from(["start", "end", "never"]),
     Survival: st.sampled_from(["survived", "broke", "unclear", "maybe"]),
     FinishedTask: st.builds(_summary, st.sampled_from("abc"), st.sampled_from(TaskStatus), _TEXT | st.just("x" * 5000)),
+    CellHistory: st.tuples(st.none() | st.tuples(st.sampled_from("abc"), st.just(1), st.just("failed"), _TEXT)),
     Evaluation: st.fixed_dictionaries({"broken": _REASONS}),
     ProbeFailure | None: st.sampled_from([None, to_plain(STATUS_503)]),
     SteadyStateReason | None: st.none() | _REASONS,

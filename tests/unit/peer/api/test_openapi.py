@@ -77,6 +77,7 @@ def example_requests(document: dict[str, Any]) -> dict[tuple[str, str], tuple[st
         ("GET", "/templates"): ("", None),
         ("POST", "/freezes"): ("", {"fromMs": 0, "toMs": 4_000_000_000_000, "id": "sale"}),
         ("GET", "/freezes"): ("", None),
+        ("GET", "/matrix"): ("", None),
         ("DELETE", "/freezes/{id}"): ("sale", None),
         ("POST", "/objectives"): ("", {"objectives": [to_plain(objective("disks"))], "check": False}),
         ("GET", "/discovery"): ("?seconds=0", None),

@@ -1,0 +1,170 @@
+"""`raftchaos init --all`: write the experiments of every running service, each into its own folder."""
+
+from __future__ import annotations
+
+import shlex
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from enum import StrEnum
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from raftchaos.cli.connection import call_peer
+from raftchaos.cli.init_files import has_terminal, print_notes, signed_files
+from raftchaos.cli.init_service import (
+    ServiceOptions,
+    accepted_experiments,
+    ask_for_consents,
+    plan_notes,
+    plan_service,
+    write_experiments,
+)
+from raftchaos.cli.onboarding.experiments import APPLICATION_FILE_NAME
+from raftchaos.cli.onboarding.service_experiments import PlannedExperiment, can_cut_off_instance, find_dependencies
+from raftchaos.cli.onboarding.service_plan import ServicePlan
+from raftchaos.cli.onboarding.system_programs import is_raftchaos, is_system_program
+from raftchaos.cli.views.output import escape, print_note, show, table
+from raftchaos.common.errors import NotFound, Refused
+from raftchaos.faults.results.service_map import MappedService, ServiceMap
+from raftchaos.peer.config import sanitize_name
+
+
+class Omission(StrEnum):
+    """Why a service gets no new experiments."""
+
+    OWN = "raftchaos"
+    SYSTEM_PROGRAM = "systemProgram"
+    NOTHING_TO_TEST = "nothingToTest"
+    HAS_EXPERIMENTS = "hasExperiments"
+    HAS_OWN_EXPERIMENTS = "hasOwnExperiments"
+    NAME_TAKEN = "nameTaken"
+    REFUSED = "refused"
+
+
+_OMISSION_TEXTS: Final = {
+    Omission.OWN: "Left out raftchaos itself",
+    Omission.SYSTEM_PROGRAM: "Left out as system programs, which `init --service` accepts",
+    Omission.NOTHING_TO_TEST: "Left out, because they were not seen to call another server",
+    Omission.HAS_EXPERIMENTS: "Kept the experiments, which --force replaces, of",
+    Omission.HAS_OWN_EXPERIMENTS: "Kept the experiments, which only `init --service` replaces, of",
+    Omission.NAME_TAKEN: "Left out, because another service's folder or experiments have the same name",
+    Omission.REFUSED: "Left out, because the cluster would refuse their experiments",
+}
+
+
+def init_all(folder: Path, options: ServiceOptions, *, peers: str, output: str, force: bool) -> None:
+    """Discover all services, and write the experiments of each to a subfolder. The name in `options` is ignored.
+
+    Raises:
+        NotFound: No service has anything to test.
+        Conflict: A file that `init` has not written for its service would be replaced without `force`.
+    """
+    print_note(f"Watching the connections of all nodes for {options.watch_seconds} s.")
+    service_map = call_peer(peers, lambda client: client.discover(seconds=options.watch_seconds))
+    omitted: dict[Omission, list[str]] = defaultdict(list)
+    plans = []
+    for service in service_map.services:
+        if omission := find_omission(service, service_map, folder, force=force):
+            omitted[omission].append(service.name)
+        else:
+            plans.append(plan_service(service_map, options._replace(name=service.name), None, peers))
+    if has_terminal() and not options.consents:
+        consents = ask_for_consents(list({each.name: each for plan in plans for each in plan.dependencies}.values()))
+        plans = [plan._replace(consents=consents) for plan in plans]
+    written: dict[str, list[PlannedExperiment]] = {}
+    files: list[Path] = []
+    for plan in plans:
+        name = plan.service.name
+        experiments = _try_experiments(plan, peers)
+        if not experiments:
+            omitted[Omission.REFUSED].append(name)
+        elif _is_name_taken(name, experiments, written):
+            omitted[Omission.NAME_TAKEN].append(name)
+        else:
+            files += write_experiments(_folder_of(name, folder), plan, experiments, {}, force=force)
+            written[name] = experiments
+            print_notes(f"{name}: {note}" for note in plan_notes(plan))
+    if not (written or Omission.HAS_EXPERIMENTS in omitted or Omission.HAS_OWN_EXPERIMENTS in omitted):
+        print_notes(_omission_lines(omitted))
+        raise NotFound(
+            "found no service to test", hint="send your system some requests meanwhile, or watch longer with --seconds"
+        )
+    _show_result(folder, written, files, omitted, output)
+
+
+def find_omission(service: MappedService, service_map: ServiceMap, folder: Path, *, force: bool) -> Omission | None:
+    """Return why a service gets no new experiments below a folder, or None if it does get them."""
+    if is_raftchaos(service):
+        return Omission.OWN
+    own_folder = _folder_of(service.name, folder)
+    if signed_files(folder, service.name):  # `init --service` has written them without a subfolder.
+        return Omission.HAS_OWN_EXPERIMENTS
+    if signed_files(own_folder, service.name):
+        if (own_folder / APPLICATION_FILE_NAME).exists():
+            return Omission.HAS_OWN_EXPERIMENTS
+        if not force:
+            return Omission.HAS_EXPERIMENTS
+    if is_system_program(service):
+        return Omission.SYSTEM_PROGRAM
+    if not find_dependencies(service_map, service) and not can_cut_off_instance(service):
+        return Omission.NOTHING_TO_TEST
+    return None
+
+
+def _folder_of(service: str, folder: Path) -> Path:
+    return folder / (sanitize_name(service) or "service")
+
+
+def _try_experiments(plan: ServicePlan, peers: str) -> list[PlannedExperiment]:
+    """Return the experiments that the cluster would accept. If there are none, say why."""
+    try:
+        return call_peer(peers, partial(accepted_experiments, plan=plan, draft=None))
+    except (Refused, NotFound) as error:
+        print_notes([f"{plan.service.name}: {error.message}; {error.hint}"])
+        return []
+
+
+def _is_name_taken(
+    service: str, experiments: Sequence[PlannedExperiment], written: Mapping[str, Sequence[PlannedExperiment]]
+) -> bool:
+    """Return whether a service's folder or one of its experiments would have the name of another service's."""
+    if sanitize_name(service) in map(sanitize_name, written):
+        return True
+    taken_names = {other.document["metadata"]["name"] for others in written.values() for other in others}
+    return any(experiment.document["metadata"]["name"] in taken_names for experiment in experiments)
+
+
+def _omission_lines(omitted: Mapping[Omission, Sequence[str]]) -> list[str]:
+    return [f"{_OMISSION_TEXTS[reason]}: {', '.join(omitted[reason])}." for reason in Omission if reason in omitted]
+
+
+def _show_result(
+    folder: Path,
+    written: Mapping[str, Sequence[PlannedExperiment]],
+    files: Sequence[Path],
+    omitted: Mapping[Omission, Sequence[str]],
+    output: str,
+) -> None:
+    rows = table("service", "dependencies", "experiments", right=["experiments"])
+    positions = []
+    for service, experiments in written.items():
+        dependencies = {experiment.position.dependency for experiment in experiments}
+        rows.add_row(escape(service), escape(", ".join(sorted(filter(None, dependencies)))), str(len(experiments)))
+        positions += [experiment.position for experiment in experiments]
+    command = shlex.join(["raftchaos", "run", str(folder)])
+    lines = [
+        *_omission_lines(omitted),
+        f"Wrote {len(files)} experiments below {folder}. Each affects one node. Nothing has been injected.",
+        "Delete the folder of any service that must not get faults.",
+        f"To give one service further options: `raftchaos init {shlex.quote(str(folder / 'NAME'))} --service NAME "
+        "--force ...`",
+        f"Next: `{command}`",
+    ]
+    data = {
+        "files": list(map(str, files)),
+        "experiments": positions,
+        "leftOut": {reason.value: names for reason, names in omitted.items()},
+        "commands": [command],
+    }
+    show(output, data, *([rows] if written else []), *map(escape, lines))

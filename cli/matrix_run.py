@@ -1,0 +1,211 @@
+"""The part of `raftchaos run` that concerns the dependency matrix: what runs when, and what is skipped or resumed.
+
+The experiments run one at a time. Outside of Kubernetes, the cluster counts every overlapping task as a confounder, so
+even two experiments without a common dependency could turn each other's failures into inconclusive verdicts.
+
+A run stamps its experiments with its start time and their digests, which the cluster keeps with their results. That is
+all that `--resume` needs, so it also works on another machine.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import time
+from collections.abc import Collection, Iterable, Sequence
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from msgspec.structs import replace
+
+from raftchaos.cli.files import matrix_positions, scenarios_of
+from raftchaos.common.errors import NotFound
+from raftchaos.experiments.report.matrix.cells import build_matrix, judge_cell
+from raftchaos.experiments.results.dependency_matrix import CellPosition, FaultKind, MatrixCell, PastResult
+from raftchaos.experiments.results.report import TaskReport
+from raftchaos.experiments.validation.cell import DIGEST_ANNOTATION, RUN_ANNOTATION, acceptance_in
+
+if TYPE_CHECKING:
+    from raftchaos.cluster.client import Client
+    from raftchaos.cluster.messages.matrix import CellView
+    from raftchaos.experiments.report.junit import MissingReport
+    from raftchaos.experiments.validation.loader import Document
+
+_DIGEST_LENGTH: Final = 12
+
+
+class _CellIdentity(NamedTuple):
+    """The fields by which the cluster tells its cells apart."""
+
+    experiment: str
+    position: CellPosition
+    environment: str | None
+    namespace: str | None
+
+
+class _PlannedCell(NamedTuple):
+    """What the file of an experiment says about its cell."""
+
+    identity: _CellIdentity
+    acceptance: str | None
+    digest: str
+
+
+class MatrixRun:
+    """The cells of one `raftchaos run`, and what the run has learned about them. Other experiments are passed over."""
+
+    def __init__(self, experiments: Sequence[Document], documents: Sequence[Document]) -> None:
+        self.positions = matrix_positions(experiments)
+        self.has_table = bool(self.positions) and len(experiments) > 1
+        """Whether the results are shown as a table. A single experiment is shown in full instead."""
+        self.started_ms = int(1000 * time.time())
+        self._planned = {
+            experiment.name: _plan_cell(experiment, self.positions[experiment.name], documents)
+            for experiment in experiments
+            if experiment.name in self.positions
+        }
+        self._stored: dict[str, CellView] = {}
+        self._blockers: dict[str, str] = {}  # For each experiment that must not run, the service that is broken.
+
+    def ordered(self, experiments: Sequence[Document]) -> list[Document]:
+        """Return the experiments in the order in which they run. Those of one service keep the order of their files.
+
+        Callers come before the services that they call, so a service that stays broken blocks few experiments. Restarts
+        come last, because they reach all clients of a dependency.
+        """
+        services = {position.service for position in self.positions.values()}
+        if len(services) < 2:
+            return list(experiments)
+        caller_counts = {service: len(affected_services(service, self.positions.values())) for service in services}
+
+        def rank(experiment: Document) -> tuple[bool, int]:
+            position = self.positions.get(experiment.name)
+            if position is None:
+                return False, 0
+            return position.fault is FaultKind.RESTART, caller_counts[position.service]
+
+        return sorted(experiments, key=rank)
+
+    def stamped(self, experiment: Document) -> Document:
+        """Return an experiment with the annotations by which `--resume` recognizes its result."""
+        if experiment.name not in self._planned:
+            return experiment
+        metadata = experiment.source_data["metadata"]
+        annotations = {**metadata["annotations"], DIGEST_ANNOTATION: self._planned[experiment.name].digest}
+        if self.has_table:
+            annotations[RUN_ANNOTATION] = str(self.started_ms)
+        source_data = {**experiment.source_data, "metadata": {**metadata, "annotations": annotations}}
+        return replace(experiment, source_data=source_data)
+
+    async def refresh(self, client: Client, experiments: Iterable[str]) -> list[str]:
+        """Fetch the cluster's results. Return the running tasks that share a service or dependency with experiments."""
+        identities = [self._planned[name].identity for name in experiments if name in self._planned]
+        if not identities:
+            return []
+        matrix = await client.matrix()
+        for view in matrix.cells:
+            identity = _CellIdentity(view.experiment, view.position, view.environment, view.namespace)
+            if view.experiment in self._planned and self._planned[view.experiment].identity == identity:
+                self._stored[view.experiment] = view
+        return [
+            running.task
+            for running in matrix.running
+            if any(
+                identity.environment == running.environment and _overlap(identity.position, running.position)
+                for identity in identities
+            )
+        ]
+
+    async def resume(self, client: Client, *, anomalies: bool) -> list[TaskReport] | None:
+        """Adopt the latest run of these cells, and return the reports that still count. Without a run, return None.
+
+        A report counts if its cell has passed or failed, and its file has not changed. Call `refresh` first.
+        """
+        start_times_ms = [view.run_started_ms for view in self._stored.values() if view.run_started_ms is not None]
+        if not start_times_ms:
+            return None
+        self.started_ms = max(start_times_ms)
+        reports = []
+        for name, view in self._stored.items():
+            if view.run_started_ms != self.started_ms or view.source_digest != self._planned[name].digest:
+                continue
+            try:
+                report = await client.report(view.task, anomalies=anomalies, moved_metrics=False)
+            except NotFound:  # The task is no longer in the history.
+                continue
+            if judge_cell(view.position, report).is_conclusive:
+                reports.append(report)
+        return reports
+
+    def note_report(self, report: TaskReport | MissingReport) -> None:
+        """If an experiment has left its service broken, block the experiments of that service and of its callers."""
+        if not isinstance(report, TaskReport) or report.task.name not in self.positions:
+            return
+        position = self.positions[report.task.name]
+        if judge_cell(position, report).is_service_broken:
+            affected = affected_services(position.service, self.positions.values())
+            for name, other in self.positions.items():
+                if other.service in affected:
+                    self._blockers.setdefault(name, position.service)
+
+    def is_blocked(self, experiment: str) -> bool:
+        """Return whether an experiment must not run, because it needs a service that is broken."""
+        return experiment in self._blockers
+
+    def cells(self, reports: Iterable[TaskReport | MissingReport]) -> list[MatrixCell]:
+        """Return all cells with their acceptances, their earlier results, and the reasons why some did not run."""
+        task_reports = {}
+        errors = {}
+        for report in reports:
+            if isinstance(report, TaskReport):
+                task_reports[report.task.name] = report
+            elif report.error is not None:
+                errors[report.experiment] = report.error.message
+        cells = []
+        for cell in build_matrix(self.positions, task_reports.values()):
+            name = cell.experiment
+            ended_ms = task_reports[name].task.ended_ms if name in task_reports else None
+            cells.append(
+                replace(
+                    cell,
+                    ended_ms=ended_ms,
+                    acceptance=self._planned[name].acceptance,
+                    earlier=self._result_before(name, ended_ms),
+                    blocked_by=self._blockers.get(name) if ended_ms is None else None,
+                    error=errors.get(name),
+                )
+            )
+        return cells
+
+    def _result_before(self, experiment: str, ended_ms: int | None) -> PastResult | None:
+        """Return the latest conclusive result of an experiment, or with `ended_ms` the latest one before that time."""
+        view = self._stored.get(experiment)
+        for result in () if view is None else (view.conclusive, view.previous):
+            if result is not None and (ended_ms is None or result.ended_ms < ended_ms):
+                return result
+        return None
+
+
+def affected_services(broken_service: str, positions: Collection[CellPosition]) -> set[str]:
+    """Return a service together with all that call it, directly or through others."""
+    affected = {broken_service}
+    while callers := {position.service for position in positions if position.dependency in affected} - affected:
+        affected |= callers
+    return affected
+
+
+def _overlap(first: CellPosition, second: CellPosition) -> bool:
+    common_names = {first.service, first.dependency} & {second.service, second.dependency}
+    return bool(common_names - {None})
+
+
+def _plan_cell(experiment: Document, position: CellPosition, documents: Sequence[Document]) -> _PlannedCell:
+    metadata = experiment.data["metadata"]
+    identity = _CellIdentity(
+        experiment=experiment.name,
+        position=position,
+        environment=experiment.data["spec"].get("environment"),
+        namespace=metadata.get("namespace"),
+    )
+    sources = json.dumps([experiment.source_data, scenarios_of(experiment, documents)], default=str)
+    digest = hashlib.sha256(sources.encode()).hexdigest()[:_DIGEST_LENGTH]
+    return _PlannedCell(identity, acceptance_in(metadata["annotations"]), digest)

@@ -1,0 +1,59 @@
+"""Handlers that keep the results of the cells of the dependency matrix.
+
+A cell's outcome follows from the report of its task, which exists only once the task has finished. So the end of a task
+merely notes it in its cell. The leader then judges the report, and proposes the cell's new history.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from raftchaos.cluster.state_machine import commands, results
+from raftchaos.cluster.state_machine.apply.transaction import Transaction
+from raftchaos.cluster.state_machine.results import CommandResult
+from raftchaos.common.records.record import pack
+from raftchaos.experiments.state.cells import MAX_CELLS_BYTES, StoredCell
+from raftchaos.experiments.state.tasks import Task
+
+
+def note_finished_task(transaction: Transaction, task: Task) -> None:
+    """Make a task the latest of its cell, if its experiment has one."""
+    experiment = task.orchestration
+    definition = experiment.cell
+    if definition is None:
+        return
+    cell = StoredCell(
+        experiment=experiment.name,
+        environment=experiment.environment,
+        namespace=experiment.namespace,
+        definition=definition,
+        task=task.id,
+    )
+    if earlier := transaction.cells.get(cell.key):
+        # A task of a schedule or of a single file must not erase the only trace of a run that has stopped.
+        run_started_ms = definition.run_started_ms or earlier.definition.run_started_ms
+        cell = replace(cell, definition=replace(definition, run_started_ms=run_started_ms), history=earlier.history)
+        transaction.cells.drop(cell.key)  # This moves it to the end.
+    transaction.cells.put(cell.key, cell)
+    _drop_oldest(transaction)
+
+
+def record_cell_result(transaction: Transaction, command: commands.RecordCellResult) -> CommandResult:
+    """Store the history that the leader has computed for a cell, unless the cell has changed since."""
+    cell = next((cell for cell in transaction.cells.values() if cell.task == command.task), None)
+    if cell is None or not cell.awaits_result:
+        return results.refuse(results.CONFLICT, f"no cell awaits the result of the task {results.quoted(command.task)}")
+    updated = replace(cell, history=command.history)
+    if updated.awaits_result:
+        return results.refuse(results.USAGE, f"the history does not end with the task {cell.task}")
+    transaction.cells.put(cell.key, updated)
+    _drop_oldest(transaction)
+    return results.ok(task=cell.task)
+
+
+def _drop_oldest(transaction: Transaction) -> None:
+    total_bytes = sum(len(pack(cell)) for cell in transaction.cells.values())
+    while total_bytes > MAX_CELLS_BYTES:
+        oldest = next(iter(transaction.cells.values()))
+        transaction.cells.drop(oldest.key)
+        total_bytes -= len(pack(oldest))

@@ -1,0 +1,69 @@
+"""Validation of the annotations that give an experiment a cell in the dependency matrix."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Final
+
+from raftchaos.common.schema.errors import format_value
+from raftchaos.common.schema.violations import InvalidValue
+from raftchaos.experiments.results.dependency_matrix import (
+    DEPENDENCY_ANNOTATION,
+    FAULT_ANNOTATION,
+    SERVICE_ANNOTATION,
+    FaultKind,
+)
+from raftchaos.experiments.state.cells import MAX_CELL_TEXT_LENGTH, CellDefinition
+from raftchaos.experiments.validation.faults import ValidationContext
+
+ACCEPTED_ANNOTATION: Final = "raftchaos.io/accepted"
+"""The reason for which the user accepts that the cell fails."""
+RUN_ANNOTATION: Final = "raftchaos.io/run-started-ms"
+DIGEST_ANNOTATION: Final = "raftchaos.io/source-digest"
+"""`raftchaos run` adds this and the previous annotation to what it submits. See `CellDefinition`."""
+
+_TEXT_ANNOTATIONS: Final = (SERVICE_ANNOTATION, DEPENDENCY_ANNOTATION, ACCEPTED_ANNOTATION, DIGEST_ANNOTATION)
+_MILLISECONDS: Final = re.compile(r"[0-9]{1,14}")
+
+
+def resolve_cell(context: ValidationContext, annotations: Mapping[str, str]) -> CellDefinition | None:
+    """Return the cell that annotations define. It is None if they define none, or after a problem was added."""
+    if SERVICE_ANNOTATION not in annotations and ACCEPTED_ANNOTATION not in annotations:
+        return None
+    expected_by_name = _find_violations(annotations)
+    for name, expected in expected_by_name.items():
+        actual = format_value(annotations[name]) if name in annotations else "nothing"
+        context.problems.add(context.origin, (*context.path, name), actual, InvalidValue(expected))
+    if expected_by_name:
+        return None
+    return CellDefinition(
+        service=annotations[SERVICE_ANNOTATION],
+        dependency=annotations.get(DEPENDENCY_ANNOTATION),
+        fault=annotations[FAULT_ANNOTATION],
+        acceptance=acceptance_in(annotations),
+        run_started_ms=int(annotations[RUN_ANNOTATION]) if RUN_ANNOTATION in annotations else None,
+        source_digest=annotations.get(DIGEST_ANNOTATION),
+    )
+
+
+def acceptance_in(annotations: Mapping[str, str]) -> str | None:
+    """Return, on one line, the reason for which annotations accept a failure, or None if they do not."""
+    return " ".join(annotations.get(ACCEPTED_ANNOTATION, "").split()) or None
+
+
+def _find_violations(annotations: Mapping[str, str]) -> dict[str, str]:
+    """Return what was expected of each annotation that is invalid or missing."""
+    if SERVICE_ANNOTATION not in annotations:
+        return {SERVICE_ANNOTATION: "the name of a service, because only a cell of the table can be accepted"}
+    expected_by_name = {}
+    for name in _TEXT_ANNOTATIONS:
+        text = annotations.get(name)
+        if text is not None and (not text.strip() or len(text) > MAX_CELL_TEXT_LENGTH):
+            subject = "a reason" if name == ACCEPTED_ANNOTATION else "a text"
+            expected_by_name[name] = f"{subject} of 1 to {MAX_CELL_TEXT_LENGTH} characters"
+    if annotations.get(FAULT_ANNOTATION) not in tuple(FaultKind):
+        expected_by_name[FAULT_ANNOTATION] = f"one of {', '.join(FaultKind)}"
+    if not _MILLISECONDS.fullmatch(annotations.get(RUN_ANNOTATION, "0")):
+        expected_by_name[RUN_ANNOTATION] = "a time in milliseconds since 1970"
+    return expected_by_name

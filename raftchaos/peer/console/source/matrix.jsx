@@ -1,0 +1,64 @@
+// The latest results of the dependency matrix, which the services page shows beside its map.
+import { encodePath } from "./api.js";
+import { Card, RelativeTime, Table } from "./components.jsx";
+import { camelCaseToWords, compareNames } from "./format.js";
+
+// The states of a cell with their tones, worst first.
+const TONES = { failing: "bad", inconclusive: "doubt", accepted: "calm", passed: "good" };
+const STATES = Object.keys(TONES);
+
+/** Return the state of a cell. A failure stands until the cell passes, even if the latest run could not tell. */
+function stateOf(cell) {
+  if (cell.failingSinceMs) return cell.acceptance ? "accepted" : "failing";
+  return cell.latest?.task === cell.task && cell.conclusive?.task === cell.task ? "passed" : "inconclusive";
+}
+
+/** Return the tone and the text for the worst cells of one call, or null if it has none. */
+export function summarizeCall(cells, service, dependency) {
+  const states = cells
+    .filter(({ position }) => position.service === service && position.dependency === dependency)
+    .map(stateOf);
+  const worst = STATES.find((state) => states.includes(state));
+  if (!worst) return null;
+  const count = states.filter((state) => state === worst).length;
+  return { tone: TONES[worst], text: `${count} of ${states.length} ${worst}` };
+}
+
+const PastResult = ({ result }) => (
+  <>
+    <a href={encodePath`#/tasks/${result.task}`}>{camelCaseToWords(result.outcome)}</a> ({result.verdict},{" "}
+    <RelativeTime ms={result.endedMs} />)
+  </>
+);
+
+/** Show the conclusive result before the latest one, if the two differ. */
+function renderChange({ latest, conclusive, previous }) {
+  const earlier = latest?.task === conclusive?.task ? previous : conclusive;
+  const hasChanged = latest && earlier && (earlier.verdict !== latest.verdict || earlier.outcome !== latest.outcome);
+  return hasChanged ? <PastResult result={earlier} /> : "–";
+}
+
+export function MatrixResults({ cells }) {
+  const severityOf = (cell) => STATES.indexOf(stateOf(cell));
+  const rows = [...cells].sort((a, b) => severityOf(a) - severityOf(b) || compareNames(a.experiment, b.experiment));
+  return (
+    <Card title="Latest results">
+      <Table
+        label="Latest results of the experiments"
+        rows={rows}
+        rowKey={(cell) => cell.task}
+        columns={[
+          ["Service", (cell) => cell.position.service],
+          ["Dependency", (cell) => cell.position.dependency ?? "one instance"],
+          ["Event", (cell) => cell.position.fault.replaceAll("-", " ")],
+          ["Environment", (cell) => cell.environment ?? "–"],
+          ["State", (cell) => <span class={`state ${TONES[stateOf(cell)]}`}>{stateOf(cell)}</span>],
+          ["Latest result", (cell) => (cell.latest ? <PastResult result={cell.latest} /> : "–")],
+          ["Changed from", renderChange],
+          ["Failing since", (cell) => (cell.failingSinceMs ? <RelativeTime ms={cell.failingSinceMs} /> : "–")],
+          ["Accepted because", (cell) => cell.acceptance ?? "–"],
+        ]}
+      />
+    </Card>
+  );
+}

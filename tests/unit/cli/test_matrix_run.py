@@ -1,0 +1,122 @@
+"""Tests of a run of the whole system: its order, what a broken service blocks, acceptances, and changes."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from raftchaos.cli.commands.run import run_exit_code
+from raftchaos.cli.matrix_run import MatrixRun
+from raftchaos.common.errors import InvalidDocument
+from raftchaos.common.verdict import Verdict
+from raftchaos.experiments.report.junit import MissingReport
+from raftchaos.experiments.report.matrix import formats, text
+from raftchaos.experiments.results.dependency_matrix import CellOutcome, CellPosition, FaultKind, PastResult
+from raftchaos.experiments.results.report import TaskReport
+from raftchaos.experiments.state.statuses import TaskStatus
+from raftchaos.experiments.validation.cell import ACCEPTED_ANNOTATION
+from raftchaos.experiments.validation.loader import Document, load_files, resolve
+from raftchaos.probes.results.probe_failures import UnexpectedStatus
+from tests.support.report.dependency_reports import Check, database_report
+
+UNAVAILABLE = Check(UnexpectedStatus(503, ("2xx",)))
+
+
+def experiment(name: str, **annotations: Any) -> Document:
+    """Return an experiment whose name has the form SERVICE-DEPENDENCY-FAULT."""
+    service, dependency, fault = name.split("-")
+    position = CellPosition(service, dependency, FaultKind(fault))
+    document = {
+        "apiVersion": "raftchaos.io/v1",
+        "kind": "ChaosOrchestration",
+        "metadata": {"name": name, "annotations": {**position.to_annotations(), **annotations}},
+        "spec": {"steps": [{"name": "down", "scenario": "http_error", "durationSeconds": 1}]},
+    }
+    return load_files([(f"{name}.json", json.dumps(document))])[0]
+
+
+def matrix_run(*experiments: Document) -> MatrixRun:
+    return MatrixRun(experiments, experiments)
+
+
+def broken_report(name: str) -> TaskReport:
+    report = database_report(UNAVAILABLE, UNAVAILABLE)
+    return replace(report, task=replace(report.task, name=name))
+
+
+def test_callers_run_first_and_restarts_last() -> None:
+    names = ["api-db-slow", "api-db-restart", "api-db-failover", "web-api-down", "web-api-slow"]
+    experiments = [experiment(name) for name in names]
+    ordered = [document.name for document in matrix_run(*experiments).ordered(experiments)]
+    assert ordered == ["web-api-down", "web-api-slow", "api-db-slow", "api-db-failover", "api-db-restart"]
+    assert matrix_run(*experiments[:3]).ordered(experiments[:3]) == experiments[:3]
+
+
+def test_a_broken_service_blocks_itself_and_its_callers_but_no_other() -> None:
+    names = [
+        "api-db-down",
+        "api-db-slow",
+        "web-api-down",
+        "edge-web-down",
+        "api-web-down",
+        "mail-db-down",
+        "db-s3-down",
+    ]
+    run = matrix_run(*map(experiment, names))
+    report = broken_report("api-db-down")
+    run.note_report(report)
+    assert [name for name in names if not run.is_blocked(name)] == ["mail-db-down", "db-s3-down"]
+    assert [cell.blocked_by for cell in run.cells([report])] == [None, "api", "api", "api", "api", None, None]
+    assert "api may still be broken, so 4 of" in " ".join(text.matrix_table(run.cells([report])).notes)
+
+
+def test_an_accepted_failure_is_shown_and_does_not_fail_the_run() -> None:
+    report = broken_report("api-db-down")
+    assert run_exit_code([report.task], matrix_run(experiment("api-db-down")).cells([report])) == 1
+    accepted = experiment("api-db-down", **{ACCEPTED_ANNOTATION: "see\nticket 7"})
+    cells = matrix_run(accepted).cells([report])
+    assert run_exit_code([report.task], cells) == 0
+    assert text.cell_label(cells[0]).startswith("~ ")
+    assert "is accepted: see ticket 7" in " ".join(text.matrix_table(cells).notes)
+    assert "<failure" not in formats.render(cells, [report], "junit")
+
+
+def test_an_acceptance_covers_neither_a_failed_revert_nor_what_did_not_run() -> None:
+    accepted = experiment("api-db-down", **{ACCEPTED_ANNOTATION: "known"})
+    report = broken_report("api-db-down")
+    cells = matrix_run(accepted, experiment("api-db-slow")).cells([report, MissingReport("api-db-slow")])
+    assert run_exit_code([report.task], cells) == 4
+    report = replace(report, task=replace(report.task, status=TaskStatus.REVERT_FAILED))
+    assert run_exit_code([report.task], matrix_run(accepted).cells([report])) != 0
+
+
+def test_a_change_is_marked_and_an_untested_failure_is_recalled() -> None:
+    run = matrix_run(experiment("api-db-down"), experiment("api-db-slow"))
+    failing, untested = run.cells([broken_report("api-db-down")])
+    failure = PastResult("t", 0, Verdict.FAILED, CellOutcome.NOT_RECOVERED)
+    assert not replace(failing, earlier=failure).has_changed
+    changed = replace(failing, earlier=PastResult("t", 0, Verdict.PASSED, CellOutcome.SURVIVED))
+    assert text.cell_label(changed).endswith("*")
+    notes = text.matrix_table([changed, replace(untested, earlier=failure)]).notes
+    assert '* api-db-down has changed: on 1970-01-01 at 00:00 UTC, it passed with "survived".' in notes
+    assert any(note.startswith("api-db-slow was not tested again") for note in notes)
+
+
+def test_the_stamp_reaches_the_cluster_and_changes_with_the_file() -> None:
+    digests = set()
+    for document in (experiment("api-db-down"), experiment("api-db-down", **{ACCEPTED_ANNOTATION: "known"})):
+        run = matrix_run(document, experiment("api-db-slow"))
+        (resolved,) = resolve(load_files([("stamped.json", json.dumps(run.stamped(document).source_data))]))
+        assert resolved.cell is not None
+        assert resolved.cell.run_started_ms == run.started_ms
+        digests.add(resolved.cell.source_digest)
+    assert len(digests) == 2
+
+
+@pytest.mark.parametrize("reason", [" ", "x" * 1000, True])
+def test_an_acceptance_needs_a_reason(reason: object) -> None:
+    with pytest.raises(InvalidDocument, match="accepted"):
+        experiment("api-db-down", **{ACCEPTED_ANNOTATION: reason})
