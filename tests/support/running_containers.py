@@ -147,8 +147,10 @@ class RunningCart:
     def check_written_experiments(self, url: str) -> None:
         """Run `init` and its experiments, and check that the client saw each fault and no restart."""
         instances = self.wait_for(Answer.is_healthy)
-        print(self.shell(f"raftchaos init --service cart --url {url} --allow closeDatabaseConnections"))
-        print(self.shell("raftchaos run chaos/experiments --wait --report report.json"))
+        options = f"--url {url} --allow closeDatabaseConnections --outage-seconds 15"
+        print(self.shell(f"raftchaos init --service cart {options}"))
+        files = " ".join(f"chaos/experiments/*-{event}.yaml" for event in ("slow", "down", "errors", "cut-off"))
+        print(self.shell(f"raftchaos run {files} --report report.json"))
         report = json.loads(self.shell("cat report.json"))
         tasks = {entry["task"]["id"]: entry["task"] for entry in report["reports"]}
         symptoms = [Answer.is_delayed, Answer.is_error, Answer.is_error, Answer.is_missing]

@@ -8,13 +8,16 @@ from typing import Any, Final
 
 import pytest
 
+from raftchaos.reports import fixes
 from tests.support.doc_pages import read_page, shell_commands
-from tests.support.host.running_system import PROMETHEUS_URL, Request, RunningSystem, running_system
+from tests.support.host.running_system import PROMETHEUS_URL, SHOP_URL, Request, RunningSystem, running_system
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.servers, pytest.mark.timeout(1800)]
 
 DISCOVER, INIT, RUN = shell_commands(read_page("guides/running-system"))[:3]
 CONSENTS: Final = "--allow closeDatabaseConnections --allow disableTls"
+PAGE: Final = f"--url {SHOP_URL}"
+SHORTER_OUTAGE: Final = "--outage-seconds 15"
 HOST_STATE: Final = "nft list ruleset; ip rule; ip -4 route show table all; ip -brief link; ps -o lstart= $SHOP"
 SLOW_SECONDS: Final = 1.1
 """The latency limit that `init` gives a page that takes a few milliseconds."""
@@ -36,7 +39,7 @@ def run_experiments(system: RunningSystem, command: str, exit_code: int) -> Cell
     report = json.loads((system.a.folder / "report.json").read_text())
     tasks = {entry["task"]["id"]: entry["task"] for entry in report["reports"]}
     for cell in report["matrix"]:
-        if cell["outcome"] != "notTested":
+        if cell["outcome"] in ("survived", "degradedAndRecovered") or cell["finding"] == "stayedBroken":
             client = "b" if cell["position"]["dependency"] else "nginx"
             assert outcome_seen_by(system.requests_of(client), tasks[cell["task"]]) == cell["outcome"], cell
             assert outcome_seen_by(system.requests_of("c"), tasks[cell["task"]]) == "survived", cell
@@ -58,18 +61,23 @@ def outcome_seen_by(requests: list[Request], task: dict[str, Any]) -> str:
     return "degradedAndRecovered" if all(are_good[-5:]) else "didNotRecover"
 
 
-def test_a_weak_service_fails_although_nginx_hides_it(tmp_path: Path) -> None:
+def test_a_call_without_a_timeout_fails_although_nginx_hides_it(tmp_path: Path) -> None:
     with running_system(tmp_path, is_repaired=False) as system:
         start_clients(system)
-        system.a.run(f"{INIT} {CONSENTS}")
-        cells = run_experiments(system, "raftchaos run chaos/experiments/[12]-shop-redis-*", exit_code=1)
+        system.a.run(f"{INIT} {CONSENTS} {PAGE} {SHORTER_OUTAGE}")
+        cells = run_experiments(system, "raftchaos run chaos/experiments/*-redis-server-{slow,down}.yaml", exit_code=1)
         assert cells["redis-server", "slow"]["verdict"] == "passed"
         assert cells["redis-server", "down"]["verdict"] == "failed"
-        assert cells["redis-server", "down"]["finding"] == "waitedTooLong"
+        assert cells["redis-server", "down"]["advice"] == fixes.add_timeout("redis-server")
 
+
+def test_a_pool_that_never_reconnects_is_found_without_a_page(tmp_path: Path) -> None:
+    with running_system(tmp_path, is_repaired=False) as system:
+        start_clients(system)
+        system.a.run(INIT)
         cells = run_experiments(system, RUN, exit_code=1)
-        assert cells["postgres", "down"]["outcome"] == "didNotRecover"
-        assert [position for position, cell in cells.items() if cell["task"]][-1] == ("postgres", "down")
+        assert cells["postgres", "short-outage"]["outcome"] == "didNotRecover"
+        assert [position for position, cell in cells.items() if cell["task"]][-1] == ("postgres", "short-outage")
         assert {request.status for request in system.requests_of("nginx")[-20:]} == {200}
 
 
@@ -85,11 +93,12 @@ def test_the_repaired_service_passes(tmp_path: Path) -> None:
             ("shop", "redis-server"),
             ("shop", "rates"),
         }
-        system.a.run(f"{INIT} {CONSENTS} --optional redis-server")
+        system.a.run(f"{INIT} {CONSENTS} {PAGE} {SHORTER_OUTAGE} --optional redis-server")
         assert json.loads(system.a.run("raftchaos task list -o json"))["tasks"] == []
         cells = run_experiments(system, RUN, exit_code=0)
-        assert len(cells) == 10
-        assert "notTested" not in {cell["outcome"] for cell in cells.values()}
+        events = {fault for dependency, fault in cells if dependency == "postgres"}
+        assert events >= {"slow", "errors", "short-outage", "down", "failover"}
+        assert not {"notTested", "couldNotTell"} & {cell["outcome"] for cell in cells.values()}
         assert cells["postgres", "errors"]["outcome"] == "degradedAndRecovered"
         assert cells["redis-server", "down"]["outcome"] == "survived"
 
@@ -103,7 +112,9 @@ def test_an_objective_can_be_the_steady_state(tmp_path: Path) -> None:
         system.a.repeat_until(f"promtool query instant {PROMETHEUS_URL} '{query}'", "=> 0")
         system.a.run(f"raftchaos objective add shop-errors {options}")
         system.a.run("raftchaos init --service shop --steady-state shop-errors")
-        cells = run_experiments(system, "raftchaos run chaos/experiments/{1-shop-redis,2-shop-postgres}*", exit_code=0)
+        cells = run_experiments(
+            system, "raftchaos run chaos/experiments/*-{redis-server-slow,postgres-down}.yaml", exit_code=0
+        )
         assert [cell["outcome"] for cell in cells.values()] == ["survived", "degradedAndRecovered"]
 
 
