@@ -51,6 +51,7 @@ from raftchaos.common.errors import NotFound, Refused, UsageError
 from raftchaos.common.schema.errors import spelling_hint
 from raftchaos.common.text import format_names
 from raftchaos.experiments.evaluation.metric_resolution import MAX_WINDOW_PER_FAULT
+from raftchaos.experiments.report.matrix.text import EVENT_LABELS
 from raftchaos.experiments.results.tasks import PreviewResponse
 from raftchaos.experiments.validation.cell import ACCEPTED_ANNOTATION
 from raftchaos.experiments.validation.loader import ApplicationFiles, load_files
@@ -384,7 +385,7 @@ def _audit_note(plan: ServicePlan) -> str | None:
     """Return what the audit does or, for a worker that has none, how to get one."""
     if plan.audit_load is not None:
         return "every experiment queues a job each second for its audit, and nothing deletes their results"
-    if any(instance.addresses for instance in plan.service.instances):
+    if plan.service.listens:
         return None
     return (
         f"{plan.service.name} answers no requests. Its traffic shows whether its work resumes, but not whether it "
@@ -406,11 +407,11 @@ def _show_result(
     plan: ServicePlan, experiments: Sequence[PlannedExperiment], files: Sequence[Path], folder: Path, output: str
 ) -> None:
     positions = [experiment.position for experiment in experiments]
-    rows = table("dependency", "protocol", "faults", f"{escape(plan.service.name)} must")
+    rows = table("dependency", "protocol", "events", f"{escape(plan.service.name)} must")
     for dependency in plan.dependencies:
-        faults = ", ".join(position.fault for position in positions if position.dependency == dependency.name)
+        events = [EVENT_LABELS[position.fault] for position in positions if position.dependency == dependency.name]
         expectation = "keep working" if dependency.is_optional else "recover, and not hang"
-        rows.add_row(escape(dependency.name), escape(dependency.protocol), escape(faults), expectation)
+        rows.add_row(escape(dependency.name), escape(dependency.protocol), ", ".join(events), expectation)
     if any(position.dependency is None for position in positions):
         rows.add_row("one instance", "-", "cut off", "recover")
     command = shlex.join(["raftchaos", "run", str(folder), "--wait"])
@@ -419,7 +420,7 @@ def _show_result(
         "If the service must work without a dependency, repeat this with --force --optional NAME.",
         f"If a dependency is missing, {_WATCH_HINT}.",
     ]
-    if not plan.has_application:
+    if plan.service.listens and not plan.has_application:
         lines.append("The experiments judge the service by its own traffic. If it has little, add --force --url URL.")
     lines.append(f"Next: `{command}`")
     data = {"files": list(map(str, files)), "experiments": positions, "commands": [command]}

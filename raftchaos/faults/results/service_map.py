@@ -39,6 +39,11 @@ class MappedService(ApiObject, frozen=True, kw_only=True):
         """The sorted names of the nodes that have an instance."""
         return tuple(sorted({instance.node for instance in self.instances}))
 
+    @property
+    def listens(self) -> bool:
+        """Whether any instance accepts TCP connections."""
+        return any(instance.addresses for instance in self.instances)
+
 
 class DependencyKind(StrEnum):
     """What is known about the server of a link."""
