@@ -45,7 +45,6 @@ from raftchaos.experiments.state.runs import ANY_NODE, Run, Survival
 from raftchaos.experiments.state.statuses import CoordinationMode, ReasonCategory, TaskStatus
 from raftchaos.experiments.state.tasks import Task
 from raftchaos.faults.results import early_end_reasons
-from raftchaos.probes.spec.resolved import ProbePhase
 
 HALT_COMMIT_TIMEOUT: Final = 5.0
 """After a node has stopped a run because of a halt, it waits this long for the halt to reach the Raft log."""
@@ -158,11 +157,15 @@ def _plan_step_evaluations(round_: PlanningRound, progress: Progress) -> list[Co
     """
     task = progress.task
     term = round_.state.term
-    if not any(ProbePhase.CHAOS in probe.during for probe in task.orchestration.steady_state):
+    steps = task.orchestration.steps
+    judges_all_steps = any(probe.judges_fault_windows for probe in task.orchestration.steady_state)
+    if not (judges_all_steps or any(step.until_recovered for step in steps)):
         return None
     commands: list[Command] = []
     awaits_result = False
     for window in unevaluated_windows(progress):
+        if not (judges_all_steps or steps[window.step_scope.step_index].until_recovered):
+            continue
         outcome = round_.evaluator.window_outcome(task, window)
         awaits_result = awaits_result or (outcome is None and window.has_ended)
         if outcome is None:
@@ -171,7 +174,7 @@ def _plan_step_evaluations(round_: PlanningRound, progress: Progress) -> list[Co
         survival = outcome.survival
         # A step with a `stage` is part of a search for what breaks the service. A breach in such a step is expected and
         # does not end the task.
-        ends_task = survival is Survival.BROKE and task.orchestration.steps[scope.step_index].stage is None
+        ends_task = survival is Survival.BROKE and steps[scope.step_index].stage is None
         # "Confounded" means that something other than the faults may have broken the service.
         if survival is Survival.BROKE and outcome.is_confounded:
             survival = Survival.UNCLEAR

@@ -13,6 +13,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from msgspec.structs import replace
+
 from raftchaos.cluster.planning.ending import plan_ending
 from raftchaos.cluster.planning.planning_round import PlanningRound
 from raftchaos.cluster.state_machine.commands import (
@@ -31,8 +33,10 @@ from raftchaos.experiments.evaluation.redirects import (
     first_failed_redirect,
     redirect_failure,
 )
+from raftchaos.experiments.evaluation.service.series import worst_finding
 from raftchaos.experiments.reasons.execution import HaltRequested
 from raftchaos.experiments.reasons.explanation import Explanation
+from raftchaos.experiments.reasons.service import ServiceFinding
 from raftchaos.experiments.results.obstacle_text import run_reason_text
 from raftchaos.experiments.state import run_reasons
 from raftchaos.experiments.state.progress import Progress
@@ -141,7 +145,12 @@ def plan_end(round_: PlanningRound, progress: Progress, state: RedirectState) ->
     has_verdict = not task.awaits_verdict or round_.state.halted or task.evaluation.recovery_failure
     if state.end is None and not has_verdict:
         return _plan_switch_outcome(round_, progress, at_end=True)
-    return plan_ending(round_, progress, task.evaluation)
+    evaluation = task.evaluation
+    if state.end is not None and isinstance(state.end.evidence, ServiceFinding) and not state.broke_at_start:
+        # The evaluation was stored before the end of the redirects, from which the service has not recovered.
+        findings = [finding for finding in (evaluation.service_finding, state.end.evidence) if finding is not None]
+        evaluation = replace(evaluation, service_finding=worst_finding(findings))
+    return plan_ending(round_, progress, evaluation)
 
 
 def _plan_switch_outcome(round_: PlanningRound, progress: Progress, *, at_end: bool) -> list[Command]:

@@ -278,7 +278,7 @@ class RecordStepEvaluation(LeaderCommand, frozen=True):
     """Record whether the service survived a step.
 
     Some steps search for the fault strength at which the service breaks. If such a step broke the service, this command
-    also ends the step.
+    also ends the step. So it does for a step with `until: recovered`.
     """
 
     id: str

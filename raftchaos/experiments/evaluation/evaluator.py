@@ -29,6 +29,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from raftchaos.common.records.record import MAX_INT64
+from raftchaos.common.runs import RunStatus
 from raftchaos.experiments.evaluation.active_intervals import merge_intervals
 from raftchaos.experiments.evaluation.causes.confounders import (
     find_confounder,
@@ -51,7 +52,8 @@ from raftchaos.experiments.evaluation.redirects import Switch, current_switch, e
 from raftchaos.experiments.evaluation.response_times import response_times
 from raftchaos.experiments.evaluation.retry_analysis import FaultPeriod
 from raftchaos.experiments.evaluation.samples import ClientTrafficSource, TaskSample
-from raftchaos.experiments.evaluation.slo import Objective, SloStatus
+from raftchaos.experiments.evaluation.service.series import ServiceSeries, worst_finding
+from raftchaos.experiments.evaluation.slo import Objective, SloStatus, worst_status
 from raftchaos.experiments.evaluation.task_monitor import (
     SAMPLE_DELIVERY_SECONDS,
     TaskMonitor,
@@ -61,6 +63,7 @@ from raftchaos.experiments.evaluation.task_monitor import (
     current_phase,
 )
 from raftchaos.experiments.evaluation.traffic import ClientTraffic, summarize_clients
+from raftchaos.experiments.evaluation.until_recovered import UntilOutcome, evaluate_until_recovered, time_limit_ms
 from raftchaos.experiments.evaluation.window_stats import STABLE_STREAK_MS
 from raftchaos.experiments.evaluation.windows import (
     FaultWindow,
@@ -74,6 +77,7 @@ from raftchaos.experiments.evaluation.windows import (
 from raftchaos.experiments.reasons.assertions import SuccessRateUnknown
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.observations import Observation
+from raftchaos.experiments.reasons.service import ServiceFinding, ServiceResult
 from raftchaos.experiments.reasons.steady_state import (
     AfterOneShotFault,
     ClientRequestCount,
@@ -82,6 +86,7 @@ from raftchaos.experiments.reasons.steady_state import (
     Confounder,
     DuringFaults,
     FaultsStillActive,
+    NotRecoveredUnderFault,
     PeriodicOutage,
     PulseWindow,
     StepNeverActive,
@@ -237,6 +242,8 @@ class SteadyStateEvaluator(Evaluator):
                 monitor.phase_and_start = ProbePhase.AFTER, switch.completed_ms
                 if not task.baseline_since_ms:  # The service is compared with the time before the redirects.
                     monitor.first_fault_ms = min(run.granted_ms or MAX_INT64 for run in redirects)
+            for series in monitor.service_series.values():
+                series.set_runs(task, [*runs, *redirects])
             monitor.one_shot_window = window_since_one_shot(task, runs)
             monitor.parallel_windows = parallel_steps_windows(task, runs)
             monitor.update(now_ms, unevaluated_windows(Progress(task, runs)) if task.may_have_injected else [])
@@ -253,6 +260,8 @@ class SteadyStateEvaluator(Evaluator):
         if not (task.orchestration.steady_state or task.orchestration.assertions or needs_load_baseline):
             return HealthAssessment()
         phase, phase_start_ms = self._monitor_for(task).phase_and_start
+        if not task.recovering_since_ms and (failure := self._find_service_failure(task)):
+            return HealthAssessment(FaultsStillActive(), failure)
         if phase is ProbePhase.AFTER:
             return self._assess_recovery(task, phase_start_ms)
         if phase is ProbePhase.BEFORE:
@@ -260,6 +269,43 @@ class SteadyStateEvaluator(Evaluator):
         unobservable_reason = self._unobservable_reason(task, ProbePhase.CHAOS)
         breach = Explanation.of(ReasonCategory.UNKNOWN, unobservable_reason) if unobservable_reason else None
         return HealthAssessment(wait_reason=FaultsStillActive(), breach=breach)
+
+    def _find_service_failure(self, task: Task) -> Explanation | None:
+        """Return why a task must end because a `service` probe has seen a failure under its faults, or None."""
+        for series in self._monitor_for(task).service_series.values():
+            for judgment in series.judgments():
+                if judgment.failure is None:
+                    continue
+                if confounded := self._confound(task, judgment.failure, judgment.failed_at_ms):
+                    return Explanation.of(ReasonCategory.UNKNOWN, confounded)
+                return Explanation.of(ReasonCategory.STEADY_STATE, judgment.failure)
+        return None
+
+    def _confound(self, task: Task, failure: ServiceFinding, at_ms: int) -> Confounded | None:
+        """Return a failure with another possible cause since the start of the last fault before `at_ms`, or None."""
+        runs = [run for run in self._state.runs_of(task.id) if 0 < run.active_ms <= at_ms]
+        since_ms = max((run.active_ms for run in runs), default=task.started_ms)
+        confounder = self._find_confounder(task, [run for run in runs if run.active_ms == since_ms], since_ms, at_ms)
+        return None if confounder is None else Confounded(failure, confounder)
+
+    def _with_service_finding(self, task: Task, evaluation: Evaluation) -> Evaluation:
+        """Add the worst finding of the `service` probes. A failure that is stored already outlives its records."""
+        all_series = self._monitor_for(task).service_series.values()
+        judgments = {judgment.finding: judgment for series in all_series for judgment in series.judgments()}
+        if not judgments:
+            return evaluation
+        finding = worst_finding(list(judgments))
+        stored = task.evaluation.service_finding
+        if stored is not None and stored.is_failure and not finding.is_failure:
+            return replace(evaluation, service_finding=stored)
+        at_ms = judgments[finding].failed_at_ms or self._now_ms
+        if finding.is_failure and (confounded := self._confound(task, finding, at_ms)):
+            return replace(
+                evaluation,
+                inconclusive_reason=evaluation.inconclusive_reason or confounded,
+                service_finding=replace(finding, result=ServiceResult.UNKNOWN, is_failure=False),
+            )
+        return replace(evaluation, service_finding=finding)
 
     def _assess_baseline(self, task: Task, phase_start_ms: int) -> HealthAssessment:
         """Decide whether the first fault may begin. No fault is injected into a service that is not healthy."""
@@ -305,6 +351,8 @@ class SteadyStateEvaluator(Evaluator):
         evidence = WindowEvidence(monitor, window, self._now_ms)
         if breach_outcome := self._outcome_if_breached(task, window, evidence):
             return breach_outcome
+        if task.orchestration.steps[window.step_scope.step_index].until_recovered and window.intervals:
+            return self._outcome_until_recovered(task, window, evidence)
         if not window.has_ended:
             return None
         if not window.intervals:
@@ -317,6 +365,52 @@ class SteadyStateEvaluator(Evaluator):
         if evidence.awaits_responses(task, is_inconclusive=reason is not None):
             return None
         return evidence.outcome(Survival.UNCLEAR, reason) if reason else evidence.outcome(Survival.SURVIVED)
+
+    def _outcome_until_recovered(
+        self, task: Task, window: FaultWindow, evidence: WindowEvidence
+    ) -> WindowOutcome | None:
+        """Return the outcome of a step with `until: recovered`, which then ends, or None while it has to go on."""
+        is_active = any(run.status is RunStatus.ACTIVE for run in window.runs)
+        if not (window.has_ended or is_active) or not self._delivery_time_passed(self._first_update_ms):
+            return None
+        step_index = window.step_scope.step_index
+        step = task.orchestration.steps[step_index]
+        start_ms, _ = window.intervals[0]
+        until_ms = window.intervals[-1][1] if window.has_ended else self._now_ms
+        monitor = self._monitor_for(task)
+        keep_alive_times_ms = [series.keep_alive_ms(start_ms) or 0 for series in monitor.service_series.values()]
+        limit_ms = time_limit_ms(task, step, max(keep_alive_times_ms, default=None))
+        # A query with a window shows the start of the faults long after the service has recovered.
+        statuses = [
+            _status_under(series, window, until_ms)
+            for series in monitor.series_in_phase(ProbePhase.AFTER)
+            if not series.has_window
+        ]
+        outcome = evaluate_until_recovered(statuses, start_ms, until_ms, limit_ms, has_ended=window.has_ended)
+        if outcome is None:
+            return None
+        if outcome.survival is not Survival.SURVIVED:
+            return self._outcome_without_recovery(task, window, evidence, outcome, limit_ms)
+        runs = tuple(replace(run, ended_ms=run.ended_ms or until_ms) for run in window.runs)
+        ended_window = window._replace(runs=runs, has_ended=True)
+        reason = self._inconclusive_reason(task, ended_window, WindowEvidence(monitor, ended_window, until_ms))
+        return evidence.outcome(Survival.UNCLEAR, reason) if reason else evidence.outcome(Survival.SURVIVED)
+
+    def _outcome_without_recovery(
+        self, task: Task, window: FaultWindow, evidence: WindowEvidence, outcome: UntilOutcome, limit_ms: int
+    ) -> WindowOutcome:
+        assert outcome.observation is not None  # It is None only if the service has recovered.
+        if outcome.survival is Survival.UNCLEAR:
+            reason = DuringFaults(exposures(task, window.runs, self._now_ms), outcome.observation)
+            return evidence.outcome(Survival.UNCLEAR, first_unreplaced_target(task, window.runs) or reason)
+        step_index = window.step_scope.step_index
+        start_ms, _ = window.intervals[0]
+        finding = NotRecoveredUnderFault(
+            task.orchestration.steps[step_index].name, limit_ms / 1000, outcome.observation
+        )
+        confounder = self._find_confounder(task, window.runs, start_ms)
+        location = BreachLocation(step_index, start_ms + limit_ms, limit_ms)
+        return evidence.outcome(Survival.BROKE, Confounded(finding, confounder) if confounder else finding, location)
 
     def switch_outcome(self, task: Task, switch: Switch) -> SwitchOutcome | None:
         if not task.orchestration.steady_state:
@@ -406,6 +500,9 @@ class SteadyStateEvaluator(Evaluator):
         first write preserves the results measured during the faults, in case the node that measured them is lost during
         recovery.
         """
+        return self._with_service_finding(task, self._evaluate_probes(task))
+
+    def _evaluate_probes(self, task: Task) -> Evaluation:
         runs = self._state.runs_of(task.id)
         summaries = self._summarize_probes(task, runs)
         if not task.started_ms or (task.redirect and not runs):
@@ -542,6 +639,8 @@ class SteadyStateEvaluator(Evaluator):
             self._first_update_ms - STABLE_STREAK_MS,
         )
         was_stable_earlier = all(0 < objective.stats.stable_since_ms <= deadline_ms for objective in objectives)
+        # A `service` probe needs no such assumption, because its judgment does not depend on when it is made.
+        was_stable_earlier &= all(series.status(self._now_ms).holds for series in monitor.service_series.values())
         if monitor.last_healthy_ms <= faults_ended_ms and objectives and was_stable_earlier:
             monitor.last_healthy_ms = self._now_ms
 
@@ -687,6 +786,13 @@ class SteadyStateEvaluator(Evaluator):
         elif task.baseline_since_ms > monitor.baseline_since_ms:
             monitor.begin_baseline(task)
         return monitor
+
+
+def _status_under(series: ProbeSeries, window: FaultWindow, until_ms: int) -> SloStatus:
+    """Return a probe's status at a time, based only on its results under the faults of a window."""
+    if isinstance(series, ServiceSeries):
+        return series.status_under(window, until_ms)
+    return worst_status([objective.status(until_ms) for objective in series.objectives_in(window)])
 
 
 def _missed_baseline(task: Task, task_sample: TaskSample) -> bool:

@@ -34,7 +34,7 @@ from raftchaos.experiments.state.evaluation import StoredProbeSummary
 from raftchaos.experiments.state.runs import Run
 from raftchaos.experiments.state.tasks import Task
 from raftchaos.faults.spec.resolved import ResolvedStep
-from raftchaos.probes.spec.resolved import ProbePhase
+from raftchaos.probes.catalog import service
 from raftchaos.proxy.catalog import PROXY_FAULTS
 
 # Errors between and after the faults are reported only if including them makes a clear difference. Either the error
@@ -65,7 +65,8 @@ def summarize_faults(
 ) -> FaultSummary | None:
     """Summarize the faults and the results of the probe with the most errors during them.
 
-    Return None if no fault became active, if the task has no probes, or if only a write audit observed the faults.
+    Return None if no fault became active, if the task has no probes, or if only a write audit or a `service` probe
+    observed the faults.
     """
     step_indexes = dict.fromkeys(run.id.step for run in runs if run.active_ms)
     steps = [task.orchestration.steps[index] for index in step_indexes]
@@ -76,10 +77,11 @@ def summarize_faults(
     else:
         exposure = MultiStepExposure(len(steps), _duration_ms(steps, runs))
 
-    probes = {probe.name: probe for probe in task.orchestration.steady_state if ProbePhase.CHAOS in probe.during}
+    probes = {probe.name: probe for probe in task.orchestration.steady_state if probe.judges_fault_windows}
     if not probes:
         has_write_audit = any(load.parameters.audit is not None for load in task.orchestration.load)
-        return None if has_write_audit else NotCheckedDuringFaults(exposure)
+        has_service_probe = any(probe.type == service.PROBE.type for probe in task.orchestration.steady_state)
+        return None if has_write_audit or has_service_probe else NotCheckedDuringFaults(exposure)
     probes_with_results = [
         summary for summary in probe_summaries if summary.name in probes and summary.counts_during_faults.total
     ]

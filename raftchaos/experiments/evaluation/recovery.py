@@ -29,6 +29,7 @@ from raftchaos.experiments.reasons.steady_state import (
 )
 from raftchaos.experiments.state.runs import Run, Survival
 from raftchaos.experiments.state.tasks import Task
+from raftchaos.probes.catalog import service
 
 CONFIRMATION_SECONDS: Final = 10.0
 """The time for which a service is still observed after it has recovered.
@@ -36,6 +37,8 @@ CONFIRMATION_SECONDS: Final = 10.0
 Connection pools and load balancers often fail once more, when they retry a connection or a server that failed earlier.
 """
 
+_SERVICE_CONFIRMATION_SECONDS: Final = 4.0
+"""The same time if there are only `service` probes, which ask for more evidence themselves after a relapse."""
 _MAX_SAMPLING_SECONDS: Final = 180.0
 """The longest time to wait for further probe results that may still change the outcome."""
 _RUN_DURATION_TOLERANCE_MS: Final = 400
@@ -59,6 +62,12 @@ class RecoveryEvaluation(NamedTuple):
     """The evidence that the service also fails without faults."""
 
 
+def confirmation_seconds(task: Task) -> float:
+    """Return for how long the service of a task is still observed after it has recovered."""
+    has_only_service_probes = all(probe.type == service.PROBE.type for probe in task.orchestration.steady_state)
+    return _SERVICE_CONFIRMATION_SECONDS if has_only_service_probes else CONFIRMATION_SECONDS
+
+
 def evaluate_recovery(now_ms: int, task: Task, faults_ended_ms: int, statuses: list[SloStatus]) -> RecoveryEvaluation:
     """Return whether the service recovered in time and has stayed healthy for long enough.
 
@@ -80,7 +89,7 @@ def evaluate_recovery(now_ms: int, task: Task, faults_ended_ms: int, statuses: l
         extra_wait_seconds = (
             slowest_probe_seconds(task) if breached_statuses else decision_timeout_seconds(task, unmet_statuses)
         )
-        if now_ms - faults_ended_ms <= (limit_seconds + CONFIRMATION_SECONDS + extra_wait_seconds) * 1000:
+        if now_ms - faults_ended_ms <= (limit_seconds + confirmation_seconds(task) + extra_wait_seconds) * 1000:
             return RecoveryEvaluation(is_decided=False)
         assert worst_status.observation is not None  # `observation` is None only if the objectives are met.
         if breached_statuses:
@@ -94,7 +103,7 @@ def evaluate_recovery(now_ms: int, task: Task, faults_ended_ms: int, statuses: l
         )
 
     time_to_recovery_ms = max([faults_ended_ms, *(status.healthy_since_ms for status in statuses)]) - faults_ended_ms
-    if now_ms - faults_ended_ms - time_to_recovery_ms < CONFIRMATION_SECONDS * 1000:
+    if now_ms - faults_ended_ms - time_to_recovery_ms < confirmation_seconds(task) * 1000:
         return RecoveryEvaluation(is_decided=False)
     if late_statuses:
         finding = RecoveredLate(time_to_recovery_ms, limit_seconds)

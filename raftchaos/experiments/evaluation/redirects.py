@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from raftchaos.common import limits
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.evaluation.probe_series import ProbeSeries
-from raftchaos.experiments.evaluation.recovery import CONFIRMATION_SECONDS, evaluate_recovery
+from raftchaos.experiments.evaluation.recovery import confirmation_seconds, evaluate_recovery
 from raftchaos.experiments.evaluation.slo import worst_status
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.redirect import (
@@ -69,7 +69,7 @@ def evaluate_switch(
 
     The current health of each series must begin at `switch.completed_ms`.
     """
-    if now_ms - switch.completed_ms < 1000 * CONFIRMATION_SECONDS:
+    if now_ms - switch.completed_ms < 1000 * confirmation_seconds(task):
         return None
     judging_series = [series for series in probe_series if switch.judged_by in series.probe.during]
     if not judging_series:

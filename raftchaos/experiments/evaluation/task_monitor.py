@@ -20,6 +20,7 @@ from raftchaos.experiments.evaluation.reach import ReachAnalysis, ReachEvaluator
 from raftchaos.experiments.evaluation.recovery import CONFIRMATION_SECONDS, slowest_probe_seconds
 from raftchaos.experiments.evaluation.samples import ProbeSource, TaskSample
 from raftchaos.experiments.evaluation.sequential_test import ALPHA
+from raftchaos.experiments.evaluation.service.series import ServiceSeries
 from raftchaos.experiments.evaluation.slo import Objective, objectives_for
 from raftchaos.experiments.evaluation.windows import FaultWindow, last_fault_ms, window_since, window_since_one_shot
 from raftchaos.experiments.reasons.observations import Observation
@@ -29,7 +30,7 @@ from raftchaos.experiments.state.probe_counts import CountsDuringFaults
 from raftchaos.experiments.state.resolved import AssertionKind
 from raftchaos.experiments.state.runs import Run, Survival
 from raftchaos.experiments.state.tasks import Task
-from raftchaos.probes.catalog import alert, prometheus, traffic
+from raftchaos.probes.catalog import alert, prometheus, service, traffic
 from raftchaos.probes.spec.resolved import ProbePhase, ResolvedProbe
 
 _MIN_ONE_SHOT_MEASUREMENTS: Final = 5
@@ -86,6 +87,11 @@ class TaskMonitor:
         }
         # The traffic probes divide the significance level among them (Bonferroni correction).
         self._alpha = ALPHA / max(1, sum(probe.type == "traffic" for probe in orchestration.steady_state))
+        self.service_series = {
+            index: ServiceSeries(probe) for index, probe in enumerate(task.probes) if probe.type == service.PROBE.type
+        }
+        """The series of the `service` probes by index. They keep the baseline from before a redirect, since a new one
+        would make work that the redirect has stopped look normal."""
         self.begin_baseline(task)
         self.assertions = AssertionEvaluator(orchestration, task.approved_ms or task.submitted_ms)
         self.reach = ReachEvaluator(orchestration)
@@ -100,7 +106,8 @@ class TaskMonitor:
         """Begin the baseline, and forget any earlier results of the probes."""
         self.baseline_since_ms = task.baseline_since_ms
         self.probe_series: list[ProbeSeries] = [
-            _series_for(probe, self._objective_factory(probe)) for probe in task.probes
+            self.service_series.get(index) or _series_for(probe, self._objective_factory(probe))
+            for index, probe in enumerate(task.probes)
         ]
         self.baselines = BaselineCollector(task.orchestration)
         self.phase_and_start = current_phase(task, ())
@@ -120,10 +127,12 @@ class TaskMonitor:
         self.assertions.on_sample(node, task_sample)
         if (timings := task_sample.sample.call_timings) is not None:
             self.reach.on_timings(node, timings, now_ms - task_sample.sample.at_ms)
-        if task_sample.sample.at_ms < self.baseline_since_ms:
-            return  # A new leader receives the errors of a redirect's start again.
-        if isinstance(task_sample.source, ProbeSource) and task_sample.source.index < len(self.probe_series):
-            self.probe_series[task_sample.source.index].on_sample(now_ms, node, task_sample.sample)
+        source = task_sample.source
+        if not isinstance(source, ProbeSource) or source.index >= len(self.probe_series):
+            return
+        # A new leader receives the errors of a redirect's start again.
+        if task_sample.sample.at_ms >= self.baseline_since_ms or source.index in self.service_series:
+            self.probe_series[source.index].on_sample(now_ms, node, task_sample.sample)
 
     def series_in_phase(self, phase: ProbePhase) -> list[ProbeSeries]:
         """Return the series of the probes that apply in a phase."""
@@ -270,6 +279,8 @@ class WindowEvidence:
 def counts_in_window(series: ProbeSeries, window: FaultWindow, now_ms: int) -> CountsDuringFaults:
     """Return the counts of a probe in a window, taken from the objective and probing node with the most errors."""
     objectives = series.objectives_in(window)
+    if not objectives:
+        return CountsDuringFaults()
     worst = max(objectives, key=lambda objective: (objective.reported_stats.bad, objective.reported_stats.total))
     stats = worst.reported_stats
     return CountsDuringFaults(int(stats.total), int(stats.bad), worst.reported_outage_ms(now_ms))

@@ -12,6 +12,8 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
+from msgspec.structs import astuple
+
 from raftchaos.common.runs import RunStatus
 from raftchaos.common.schema.reason import NameSample
 from raftchaos.common.verdict import Verdict
@@ -47,6 +49,7 @@ from raftchaos.experiments.reasons.execution import (
     TargetPartlyMissed,
 )
 from raftchaos.experiments.reasons.explanation import AnyReason, Explanation
+from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, ServiceResult
 from raftchaos.experiments.reasons.steady_state import TargetLost
 from raftchaos.experiments.state import run_reasons
 from raftchaos.experiments.state.evaluation import Evaluation
@@ -69,7 +72,7 @@ If the faults of such a run had no effect, the run's `reason` says why.
 """
 _CUT_SHORT_REASONS: Final = (run_reasons.PAUSED, run_reasons.NODE_DRAINED)
 """The reasons for which a run of a one-shot fault ends without waiting until its target is serving again."""
-_EARLY_END_REASONS: Final = (*_CUT_SHORT_REASONS, run_reasons.STAGE_BROKE_SERVICE)
+_EARLY_END_REASONS: Final = (*_CUT_SHORT_REASONS, run_reasons.STAGE_BROKE_SERVICE, run_reasons.STEP_JUDGED)
 """The reasons with which the cluster ends a run early but successfully. They replace the node's own description."""
 _NODE_LOST_REASONS: Final = (run_reasons.NODE_FAILED, run_reasons.NODE_REMOVED, run_reasons.NOT_REQUESTED)
 """The reasons that a run records if its node was lost or never started the run."""
@@ -90,10 +93,38 @@ def conclude(progress: Progress, evaluation: Evaluation) -> Conclusion:
     *inconclusive*. Whatever the verdict is, its explanation mentions if a fault has lost its target.
     """
     conclusion = _with_redirects(progress, _conclude(progress, evaluation))
+    if evaluation.service_finding is not None:
+        conclusion = _with_service_finding(progress, conclusion, evaluation.service_finding)
     if any(isinstance(reason, TargetLost) for reason in conclusion.explanation.reasons):
         return conclusion
     lost_target = first_lost_target(progress.task, progress.runs)
     return conclusion._replace(explanation=conclusion.explanation.extended(lost_target))
+
+
+def _with_service_finding(progress: Progress, conclusion: Conclusion, finding: ServiceFinding) -> Conclusion:
+    """Add what the `service` probes found. Their proof of a failure stands, even if the faults then fell short."""
+    status, verdict, explanation = conclusion
+    others = tuple(reason for reason in explanation.reasons if reason != finding)
+    if verdict is Verdict.PASSED and finding.result is ServiceResult.UNKNOWN:
+        return Conclusion(status, Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.NO_EVIDENCE, finding, *others))
+    if verdict is Verdict.PASSED and not finding.is_failure:
+        return conclusion._replace(explanation=Explanation.of(explanation.category, finding, *others))
+    if not finding.is_failure or status is TaskStatus.REVERT_FAILED:
+        return conclusion
+    if verdict is Verdict.FAILED:
+        is_stated = any(_cause_in(reason) is finding.cause for reason in explanation.reasons)
+        return conclusion if is_stated else conclusion._replace(explanation=explanation.extended(finding))
+    # A redirect ends with the process of its client. Any other trouble with it may be what the service suffers from.
+    redirect = progress.task.redirect
+    has_bad_redirect = redirect is not None and (redirect.broke_at_start or first_failed_redirect(progress.redirects))
+    if has_bad_redirect and finding.cause not in (ServiceCause.EXITED, ServiceCause.CRASHED):
+        return conclusion
+    return Conclusion(status, Verdict.FAILED, Explanation.of(ReasonCategory.STEADY_STATE, finding))
+
+
+def _cause_in(reason: AnyReason) -> ServiceCause | None:
+    """Return the cause of a reason that is a finding of a `service` probe, or that has one as its evidence."""
+    return next((fact.cause for fact in (reason, *astuple(reason)) if isinstance(fact, ServiceFinding)), None)
 
 
 def _with_redirects(progress: Progress, conclusion: Conclusion) -> Conclusion:
@@ -332,9 +363,8 @@ def _first_weak_fault(
             if fault.type == "dead_connections":  # It counts every connection that it finds.
                 return NoOpenConnection(fault.type, step.name)
             run_reason = next((run.reason for run in runs if run.status in _SELF_ENDED_STATUSES and run.reason), "")
-            return FaultAffectedNothing(
-                fault.type, step.name, "" if run_reason == run_reasons.STAGE_BROKE_SERVICE else run_reason
-            )
+            is_from_node = run_reason not in (run_reasons.STAGE_BROKE_SERVICE, run_reasons.STEP_JUDGED)
+            return FaultAffectedNothing(fault.type, step.name, run_reason if is_from_node else "")
     return None
 
 

@@ -35,7 +35,6 @@ from raftchaos.experiments.state.runs import Run
 from raftchaos.experiments.state.statuses import CoordinationMode
 from raftchaos.experiments.state.tasks import Task
 from raftchaos.faults.results import early_end_reasons
-from raftchaos.probes.spec.resolved import ProbePhase
 
 _REVERT_MARGIN_MS: Final = 250
 """The margin before the recorded end of a fault, within which the fault may already have been reverted."""
@@ -214,7 +213,7 @@ def parallel_steps_windows(task: Task, runs: Iterable[Run]) -> list[FaultWindow]
     """
     experiment = task.orchestration
     steps_overlap = experiment.steps_in_parallel and any(step.runs_full_duration for step in experiment.steps)
-    evaluates_steps = any(ProbePhase.CHAOS in probe.during for probe in experiment.steady_state)
+    evaluates_steps = any(probe.judges_fault_windows for probe in experiment.steady_state)
     counts_requests = any(assertion.kind is AssertionKind.MIN_SUCCESS_RATE for assertion in experiment.assertions)
     if not steps_overlap and (evaluates_steps or not counts_requests):
         return []

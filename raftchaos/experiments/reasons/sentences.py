@@ -366,6 +366,10 @@ def _recovery(reason: steady_state.RecoveryFinding) -> str:
             return (
                 f"the service had not recovered {limit_seconds:g} s after the last fault: {_observation(observation)}"
             )
+        case steady_state.NotRecoveredUnderFault(step, limit_seconds, observation):
+            # A finding of a `service` probe names its step itself.
+            where = "the fault" if isinstance(observation, ServiceFinding) else f"the step {_quoted(step)}"
+            return f"the service had not recovered after {limit_seconds:g} s of {where}: {_observation(observation)}"
         case steady_state.RecoveryUnknown(limit_seconds, observation):
             return f"{limit_seconds:g} s after the last fault: {_observation(observation)}"
         case steady_state.RecoveredLate(after_ms, limit_seconds):

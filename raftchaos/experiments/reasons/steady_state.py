@@ -11,6 +11,7 @@ from enum import StrEnum
 
 from raftchaos.common.schema.reason import Abridged, BaseReason, NameSample
 from raftchaos.experiments.reasons.observations import Observation
+from raftchaos.experiments.reasons.service import ServiceFinding
 
 
 class PulseWindow(StrEnum):
@@ -209,6 +210,14 @@ class NotRecovered(BaseReason, frozen=True):
     observation: Observation
 
 
+class NotRecoveredUnderFault(BaseReason, frozen=True):
+    """The service was still unhealthy when the time ran out that it got under a step with `until: recovered`."""
+
+    step: str
+    limit_seconds: float
+    observation: Observation
+
+
 class RecoveryUnknown(BaseReason, frozen=True):
     """The health of the service was still unknown at the end of the recovery time limit."""
 
@@ -270,6 +279,7 @@ class ErrorsOutsideFaults(BaseReason, frozen=True):
 
 RecoveryFinding = (
     NotRecovered
+    | NotRecoveredUnderFault
     | RecoveryUnknown
     | RecoveredLate
     | FirstSeenHealthyLate
@@ -312,7 +322,7 @@ ClientSummary = ClientsUnanswered | ClientsAllFailed | ClientRequestCount
 class Confounded(BaseReason, frozen=True):
     """A result that may have been caused by a confounder rather than by the intended faults."""
 
-    finding: DuringFaults | RecoveryFinding | ClientSummary
+    finding: DuringFaults | RecoveryFinding | ClientSummary | ServiceFinding
     interference: Confounder
     """The confounder."""
 

@@ -15,6 +15,7 @@ from raftchaos.probes.spec.resolved import ProbePhase
 _NOT_RECOVERED_CODE: Final = "notRecovered"
 _BROKEN_BY_SWITCH_CODE: Final = "notRecoveredFromRedirect"
 _RECOVERY_CODES: Final = (_NOT_RECOVERED_CODE, "recoveredLate", _BROKEN_BY_SWITCH_CODE)
+_NOT_RECOVERED_UNDER_FAULT_CODE: Final = "notRecoveredUnderFault"
 _ONE_SHOT_CODE: Final = "afterOneShotFault"
 _BISECTION_CODE: Final = "breakingPoint"
 
@@ -28,6 +29,8 @@ class BrokenUnderFaults(NamedTuple):
     """Whether `minSuccessRate` was broken, and not the steady state."""
     is_one_shot: bool = False
     """Whether the fault was over at once, so that the failures may have followed it."""
+    recovery_limit_seconds: float | None = None
+    """The time that the service got, if it only had to recover under a step with `until: recovered`."""
 
 
 class BrokenRecovery(NamedTuple):
@@ -54,7 +57,10 @@ def broken_requirements(report: TaskReport) -> list[BrokenRequirement]:
     if recovery := _broken_recovery(report):
         broken.append(recovery)
     codes = [reason.original_code for reason in task.reasons]
-    if task.breach or _ONE_SHOT_CODE in codes or codes[:1] == [_BISECTION_CODE]:
+    if codes[:1] == [_NOT_RECOVERED_UNDER_FAULT_CODE]:
+        reason = task.reasons[0]
+        broken.insert(0, BrokenUnderFaults(reason.probes, recovery_limit_seconds=reason.facts.get("limitSeconds", 0)))
+    elif task.breach or _ONE_SHOT_CODE in codes or codes[:1] == [_BISECTION_CODE]:
         probes = next((reason.probes for reason in task.reasons if reason.original_code not in _RECOVERY_CODES), ())
         broken.append(BrokenUnderFaults(probes, is_one_shot=_ONE_SHOT_CODE in codes and not task.breach))
     for assertion in task.service.assertions if task.service else ():

@@ -94,6 +94,10 @@ def diagnose(report: TaskReport) -> tuple[Diagnosis, ...]:
     task = report.task
     if task.verdict is not Verdict.FAILED or task.status is TaskStatus.REVERT_FAILED:
         return ()
+    observed = task.service.observed if task.service else None
+    if observed is not None and observed.is_failure:
+        # The probe has seen the cause itself. What a page saw of it from outside would only add guesses.
+        return (diagnoses.ObservedFailure(observed.probe, _faulted_names(report), observed),)
     all_diagnoses = (
         diagnosis
         for requirement in broken_requirements(report)
@@ -113,6 +117,8 @@ def _failed_clients(report: TaskReport, requirement: BrokenRequirement) -> list[
     if requirement.is_assertion:
         return named
     period: TaskPeriod
+    if isinstance(requirement, BrokenUnderFaults) and requirement.recovery_limit_seconds is not None:
+        return named
     if isinstance(requirement, BrokenRecovery):
         period = "after"
         candidates = _clients_of(report, probes_judged_in(report, ProbePhase.AFTER))
@@ -225,6 +231,9 @@ def _diagnose_recovery(evidence: _Evidence, recovery: BrokenRecovery) -> Iterato
 
 
 def _diagnose_under_faults(evidence: _Evidence, requirement: BrokenUnderFaults) -> Iterator[Diagnosis]:
+    if requirement.recovery_limit_seconds is not None:
+        yield diagnoses.NoRecoveryUnderFault(*evidence.subject, requirement.recovery_limit_seconds)
+        return
     client = evidence.client
     under_faults = client.periods.get("faults", _NO_REQUESTS)
     afterward = client.periods.get("after", _NO_REQUESTS)

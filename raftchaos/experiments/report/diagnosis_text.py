@@ -22,12 +22,19 @@ def describe_diagnosis(diagnosis: Diagnosis) -> ReportedDiagnosis:
     return ReportedDiagnosis(diagnosis, text, advice)
 
 
-def _text_and_advice(diagnosis: Diagnosis) -> tuple[str, str]:
+def _text_and_advice(diagnosis: Diagnosis) -> tuple[str, str]:  # noqa: C901 - one flat case for each diagnosis
     request = diagnosis.request
     names = format_names(diagnosis.dependencies)
     during = f"During the fault at {names}" if names else "During the fault"
     cause = fixes.errors_from(names)
     match diagnosis:
+        case diagnoses.ObservedFailure(finding=finding):
+            return f"{finding.text[:1].upper()}{finding.text[1:]}.", finding.advice or ""
+        case diagnoses.NoRecoveryUnderFault(limit_seconds=limit_seconds):
+            return (
+                f"{during}, {request} still failed after {limit_seconds:g} s, in which the service had to recover.",
+                fixes.leave_old_connections(names or "each dependency"),
+            )
         case diagnoses.NoTimeout():
             return f"{during}, {request} {_wait(diagnosis.waited_ms, diagnosis.was_answered)}.", fixes.add_timeout(
                 names

@@ -8,6 +8,7 @@ proxy.
 from __future__ import annotations
 
 from raftchaos.common.schema.api_body import ApiObject
+from raftchaos.experiments.results.tasks import ObservedService
 from raftchaos.probes.results.probe_failures import ProbeFailure
 from raftchaos.probes.traffic.call_units import CallUnit
 
@@ -100,14 +101,27 @@ class SlowRecovery(_BaseDiagnosis, frozen=True, tag="slow_recovery"):
     """Whether the limit is the assertion `maxRecoverySeconds`, and not `recoveryTimeoutSeconds`."""
 
 
+class NoRecoveryUnderFault(_BaseDiagnosis, frozen=True, tag="no_recovery_under_fault"):
+    """The request kept failing under a fault that a client can get away from, such as a failover."""
+
+    limit_seconds: float
+
+
 class FaultInFront(_BaseDiagnosis, frozen=True, tag="fault_in_front"):
     """The request itself went through the proxy that had the fault, so its failure says little about the service."""
 
     proxy: str
 
 
+class ObservedFailure(_BaseDiagnosis, frozen=True, tag="observed_failure"):
+    """A `service` probe has seen the service fail. `request` is the name of that probe."""
+
+    finding: ObservedService
+
+
 Diagnosis = (
-    NoTimeout
+    ObservedFailure
+    | NoTimeout
     | LatencyAmplified
     | UnhandledError
     | NoFallback
@@ -116,6 +130,7 @@ Diagnosis = (
     | ProcessExited
     | NoReconnect
     | SlowRecovery
+    | NoRecoveryUnderFault
     | FaultInFront
 )
 """Any diagnosis."""

@@ -73,6 +73,7 @@ class SlotState(StrEnum):
 _STATE_BY_REASON: Final = {
     # In a search for the breaking point of a service, breaking the service counts as success.
     run_reasons.STAGE_BROKE_SERVICE: SlotState.SUCCEEDED,
+    run_reasons.STEP_JUDGED: SlotState.SUCCEEDED,
     run_reasons.CONDITION_FALSE: SlotState.OMITTED,
 }
 

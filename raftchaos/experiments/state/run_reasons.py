@@ -34,6 +34,8 @@ STEP_FAILED: Final = str(InterruptReason.STEP_FAILED)
 """A failed step ended the task."""
 STAGE_BROKE_SERVICE: Final = str(InterruptReason.BROKE)
 """The run was one stage of a search for the fault strength that breaks the service, and the service broke."""
+STEP_JUDGED: Final = "the wait for the service to recover was over"
+"""The run belongs to a step with `until: recovered` whose result is known, and has then succeeded."""
 STEADY_STATE_BREACHED: Final = str(InterruptReason.STEADY_STATE)
 """The service did not keep its steady state (the conditions that a healthy service meets)."""
 UNHEALTHY_BASELINE: Final = str(InterruptReason.UNHEALTHY_BASELINE)

@@ -90,6 +90,11 @@ class ResolvedProbe(Record, frozen=True, omit_defaults=True):
         return replace(self, parameters={}, expect=expect, preferred_nodes=())
 
     @property
+    def judges_fault_windows(self) -> bool:
+        """Whether its objectives must hold under each step. A `service` probe has rules of its own instead."""
+        return ProbePhase.CHAOS in self.during and self.type != "service"
+
+    @property
     def http_request_count(self) -> int:
         """The number of requests in one check of an `http` probe, not counting the login. It is 0 for other types."""
         if self.type != "http":

@@ -59,6 +59,10 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     ),
     (NO_ANSWER, NO_ANSWER_TEXT),
     (
+        steady_state.NotRecoveredUnderFault("failover", 130, NO_ANSWER),
+        f"the service had not recovered after 130 s of the step 'failover': {NO_ANSWER_TEXT}",
+    ),
+    (
         service.ServiceFinding(
             "shop", service.ServiceResult.NOT_RECOVERED, service.ServiceCause.EXITED, subject="node", exit_status=1
         ),

@@ -236,7 +236,8 @@ def _final_status(run: Run, status: RunStatus, reason: str) -> tuple[RunStatus, 
             status = RunStatus.INTERRUPTED
         if status in (RunStatus.INTERRUPTED, RunStatus.DONE):
             reason = run.reason
-    if status is RunStatus.INTERRUPTED and reason == run_reasons.REDIRECT_ENDED and run.active_ms:
+    is_planned_end = reason in (run_reasons.REDIRECT_ENDED, run_reasons.STEP_JUDGED)
+    if status is RunStatus.INTERRUPTED and is_planned_end and run.active_ms:
         status = RunStatus.SUCCEEDED
     return status, reason
 

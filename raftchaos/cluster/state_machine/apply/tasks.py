@@ -308,6 +308,8 @@ def record_step_evaluation(transaction: Transaction, command: commands.RecordSte
     )
     if should_stop_runs:
         stop_runs(transaction, task.id, command.kind, run_reasons.STAGE_BROKE_SERVICE)
+    elif steps[command.step].until_recovered and command.survival is not Survival.BROKE:
+        stop_runs(transaction, task.id, command.kind, run_reasons.STEP_JUDGED)
     return results.ok(task=task.id)
 
 

@@ -1,0 +1,7 @@
+"""Judges a service by its own answers, processes and traffic, as the `service` probe records them each second.
+
+- `judge` has the one pure function that gives the judgment. Start reading there.
+- `records` defines its inputs, and the results of the three parts.
+- `answers`, `processes` and `work` each hold the rules for one kind of evidence.
+- `series` collects the records of a task, and passes the judgment to the evaluator.
+"""

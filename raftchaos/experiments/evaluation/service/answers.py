@@ -1,0 +1,328 @@
+"""The rules for a service's answers to its HTTP clients. Each route is compared with its own baseline.
+
+A request is *bad* if it failed or was late. Only a route that worked before the faults can prove a failure, but bad
+requests of any route rule out that the service has survived.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from math import exp
+from typing import Final, NamedTuple
+
+from raftchaos.experiments.evaluation.sequential_test import binomial_tail_bound
+from raftchaos.experiments.evaluation.service.records import SECOND_MS, Evidence, Recovery, Second, between, is_observed
+from raftchaos.experiments.reasons.service import ServiceCause
+from raftchaos.probes.results.service_activity import LinkRole, RouteActivity
+
+HANG_MS: Final = 15_000
+"""How long a request may wait for a silent dependency."""
+_LATE_MARGIN_MS: Final = 1500
+_LATE_FACTOR: Final = 3
+"""An answer is late after this multiple of the usual time plus the margin, which is below the delay of "slow"."""
+_OPEN_ENDED_MS: Final = 5000
+"""A route that usually takes this long, such as a long poll, is never late, and its clients may leave."""
+_FREQUENT_SECONDS: Final = 4
+"""In how many seconds of the baseline a route needs requests for more of them to be expected."""
+_ALLOWED_BAD_SHARE: Final = 0.05
+"""The share of bad requests that proves nothing, since a short baseline may not show a service's usual errors."""
+_NOISE_SHARE: Final = 0.02
+"""The share of one second's requests that may be bad without interrupting a recovery."""
+_MIN_BAD_REQUESTS: Final = 3
+_FAILURE_P_VALUE: Final = 0.001
+_DEGRADED_P_VALUE: Final = 0.2
+"""This is generous, because "survived" is the claim that needs proof."""
+_MIN_CALLING_REQUESTS: Final = 3
+_CALLING_P_VALUE: Final = 0.001
+_ALWAYS_CALLING_SHARE: Final = 0.95
+_RECOVERY_STREAK: Final = 3
+_STREAK_PER_RELAPSE: Final = 4
+"""A pool with some broken connections gives good answers in between, so each relapse calls for a longer streak."""
+_MAX_RECOVERY_STREAK: Final = 20
+_ROUTE_WAIT_MS: Final = 15_000
+"""How long to wait for the next request of a route that is not known to be broken."""
+_RECENT_MS: Final = 30_000
+"""The time at the end of a recovery whose requests show whether a route still fails."""
+
+
+class RouteBaseline(NamedTuple):
+    """The requests for one route before the first fault."""
+
+    total: int = 0
+    failed: int = 0
+    with_calls: int = 0
+    usual_ms: int = 0
+    """The upper quartile of the longest times in each second."""
+    is_frequent: bool = False
+
+    @property
+    def worked(self) -> bool:
+        """Whether most requests succeeded."""
+        return 2 * self.failed < self.total
+
+    @property
+    def failed_share(self) -> float:
+        """The share of failed requests, or 0 if there were no requests."""
+        return self.failed / max(self.total, 1)
+
+
+Baselines = Mapping[str, RouteBaseline]
+_NEW_ROUTE: Final = RouteBaseline()
+
+
+class _Tally(NamedTuple):
+    """The requests for one route in one second, compared with the route's baseline."""
+
+    end_ms: int
+    total: int
+    failed: int
+    late: int
+    slowest_ms: int
+    overdue_ms: int
+    """The age of the oldest unanswered request if that is late already, and otherwise 0."""
+
+    @property
+    def bad(self) -> int:
+        return min(self.total, self.failed + self.late)
+
+
+def learn_routes(baseline: Sequence[Second]) -> dict[str, RouteBaseline]:
+    """Return how each route behaved in these seconds."""
+    activities: dict[str, list[RouteActivity]] = {}
+    for second in baseline:
+        for route in second.activity.routes:
+            activities.setdefault(route.route, []).append(route)
+        for port in _connections_as_routes(second):
+            activities.setdefault(port.route, []).append(port)
+    http_routes = {route.route for second in baseline for route in second.activity.routes}
+    baselines = {}
+    for name, routes in activities.items():
+        longest_ms = sorted(max(route.slowest_ms, route.oldest_pending_ms) for route in routes)
+        usual_ms = longest_ms[3 * (len(longest_ms) - 1) // 4]
+        baselines[name] = RouteBaseline(
+            total=sum(route.ended for route in routes),
+            failed=sum(_failed(route, usual_ms) for route in routes),
+            with_calls=sum(route.with_calls for route in routes),
+            usual_ms=usual_ms,
+            is_frequent=name in http_routes and sum(route.ended > 0 for route in routes) >= _FREQUENT_SECONDS,
+        )
+    return baselines
+
+
+def _connections_as_routes(second: Second) -> Iterator[RouteActivity]:
+    """Yield the new connections of each port as if they were requests. A refused client never names a route."""
+    for link in second.activity.links:
+        if link.role is LinkRole.CLIENTS and (link.attempts or link.refused):
+            accepted = max(0, link.attempts - link.refused)
+            yield RouteActivity(f"a connection to port {link.port}", good=accepted, cut_off=link.refused)
+
+
+def _failed(route: RouteActivity, usual_ms: int) -> int:
+    return route.server_errors + route.cut_off + (route.abandoned if usual_ms < _OPEN_ENDED_MS else 0)
+
+
+def _tally_routes(seconds: Sequence[Second], baselines: Baselines) -> dict[str, list[_Tally]]:
+    """Return the tallies of each route, except those that failed even without faults."""
+    tallies: dict[str, list[_Tally]] = {}
+    for second in seconds:
+        for route in (*second.activity.routes, *_connections_as_routes(second)):
+            usual = baselines.get(route.route, _NEW_ROUTE)
+            if usual.worked or not usual.total:
+                tallies.setdefault(route.route, []).append(_tally(second, route, usual.usual_ms))
+    return tallies
+
+
+def _tally(second: Second, route: RouteActivity, usual_ms: int) -> _Tally:
+    late = 0
+    overdue_ms = 0
+    if usual_ms < _OPEN_ENDED_MS:
+        limit_ms = _LATE_MARGIN_MS + _LATE_FACTOR * usual_ms
+        if route.slowest_ms > limit_ms:
+            late = route.ended if route.total_ms > limit_ms * route.ended else 1
+        # If packets are missing, the answer may be among them.
+        if route.oldest_pending_ms > limit_ms and not second.activity.is_incomplete:
+            overdue_ms = route.oldest_pending_ms
+    return _Tally(second.end_ms, route.ended, _failed(route, usual_ms), late, route.slowest_ms, overdue_ms)
+
+
+def _proves_failure(tallies: Sequence[_Tally], usual: RouteBaseline) -> bool:
+    """Return whether a route that worked has more bad requests than its usual errors and chance explain."""
+    bad = sum(tally.bad for tally in tallies)
+    total = sum(tally.total for tally in tallies)
+    allowed_share = min(2 * usual.failed_share + _ALLOWED_BAD_SHARE, 1 - _ALLOWED_BAD_SHARE)
+    is_significant = binomial_tail_bound(allowed_share, total, bad) < _FAILURE_P_VALUE
+    return usual.worked and bad >= _MIN_BAD_REQUESTS and is_significant
+
+
+# ---- Before the faults
+
+
+def find_failing_baseline(baseline: Sequence[Second]) -> Evidence | None:
+    """Return the evidence that no route works without faults, or None. Slow answers are no such evidence."""
+    routes = [route for second in baseline for route in second.activity.routes]
+    failed = sum(route.server_errors + route.cut_off for route in routes)
+    total = sum(route.ended for route in routes)
+    baselines = learn_routes(baseline)
+    if failed < max(_MIN_BAD_REQUESTS, total / 2) or any(baselines[route.route].worked for route in routes):
+        return None
+    return Evidence(ServiceCause.FAILING_BEFORE, count=failed, total=total)
+
+
+def find_calling_routes(seconds: Sequence[Second]) -> set[str]:
+    """Return the routes whose requests call the dependency.
+
+    A request may merely overlap with a call of a background thread. The rate of calls between the requests gives the
+    chance of that, and a route has to exceed it.
+    """
+    sums: dict[str, tuple[int, int, int]] = {}
+    for second in seconds:
+        for route in second.activity.routes:
+            total, with_calls, total_ms = sums.get(route.route, (0, 0, 0))
+            sums[route.route] = (total + route.ended, with_calls + route.with_calls, total_ms + route.total_ms)
+    span_ms = SECOND_MS * len(seconds)
+    # Concurrent requests add up to more than the time that they occupy, so a tenth of it is taken to be idle.
+    idle_ms = max(span_ms - sum(total_ms for _, _, total_ms in sums.values()), span_ms / 10, 1)
+    calls_per_ms = sum(second.activity.background_calls for second in seconds) / idle_ms
+    calling_routes = set()
+    for name, (total, with_calls, total_ms) in sums.items():
+        if min(total, with_calls) < _MIN_CALLING_REQUESTS:
+            continue
+        # Durations are rounded down, and a thread that shares a lock with the requests overlaps more often.
+        chance = 1 - exp(-2 * calls_per_ms * (total_ms / total + 1))
+        if binomial_tail_bound(chance, total, min(total, with_calls)) < _CALLING_P_VALUE:
+            calling_routes.add(name)
+    return calling_routes
+
+
+# ---- Under the faults
+
+
+def find_bad_answers(seconds: Sequence[Second], baselines: Baselines) -> Evidence | None:
+    """Return the route with the most bad requests among those that were worse than before, or None."""
+    candidates = []
+    for name, tallies in _tally_routes(seconds, baselines).items():
+        evidence = _summarize(name, tallies)
+        usual_share = baselines.get(name, _NEW_ROUTE).failed_share
+        if evidence and binomial_tail_bound(usual_share, evidence.total, evidence.count) < _DEGRADED_P_VALUE:
+            candidates.append(evidence)
+    return max(candidates, key=lambda evidence: evidence.count, default=None)
+
+
+def find_outage(seconds: Sequence[Second], baselines: Baselines, tolerated_ms: int) -> Evidence | None:
+    """Return the evidence that a route was bad for longer than tolerated, or None."""
+    for name, tallies in _tally_routes(seconds, baselines).items():
+        bad_times_ms = [tally.end_ms for tally in tallies if tally.bad]
+        is_long = bool(bad_times_ms) and bad_times_ms[-1] - bad_times_ms[0] > tolerated_ms
+        if is_long and _proves_failure(tallies, baselines.get(name, _NEW_ROUTE)):
+            return _summarize(name, tallies)
+    return None
+
+
+def _summarize(route: str, tallies: Sequence[_Tally]) -> Evidence | None:
+    """Return the bad requests of a route, named after the more frequent kind, or None if it had none."""
+    first_ms = next((tally.end_ms for tally in tallies if tally.bad or tally.overdue_ms), None)
+    if first_ms is None:
+        return None
+    failed = sum(tally.failed for tally in tallies)
+    bad = max(1, sum(tally.bad for tally in tallies))  # The only one may still be unanswered.
+    return Evidence(
+        cause=ServiceCause.ANSWERS_FAILED if 2 * failed >= bad else ServiceCause.ANSWERS_LATE,
+        subject=route,
+        count=bad,
+        total=max(bad, sum(tally.total for tally in tallies)),
+        duration_ms=max(max(tally.slowest_ms, tally.overdue_ms) for tally in tallies),
+        at_ms=first_ms,
+    )
+
+
+def find_hang(seconds: Sequence[Second], baselines: Baselines) -> Evidence | None:
+    """Return the first request that waited for `HANG_MS` within these seconds, while the dependency sent nothing.
+
+    A request that makes many slow calls is late, but it does not lack a timeout.
+    """
+    silent_seconds = 0
+    for second in seconds:
+        has_received = any(not messages.is_sent for messages in second.link().messages)
+        silent_seconds = 0 if has_received else silent_seconds + 1
+        if (silent_seconds + 1) * SECOND_MS < HANG_MS:
+            continue
+        for route in second.activity.routes:
+            usual = baselines.get(route.route, _NEW_ROUTE)
+            if route.oldest_pending_ms < HANG_MS or not usual.worked or usual.usual_ms >= _OPEN_ENDED_MS:
+                continue
+            began_ms = second.end_ms - route.oldest_pending_ms
+            if is_observed(seconds, began_ms, second.end_ms, completely=True):
+                return Evidence(
+                    ServiceCause.REQUESTS_HUNG, route.route, duration_ms=route.oldest_pending_ms, at_ms=second.end_ms
+                )
+    return None
+
+
+# ---- After the faults
+
+
+def judge_recovery(seconds: Sequence[Second], baselines: Baselines, start_ms: int, since_ms: int) -> Recovery:
+    """Return whether each route is well again.
+
+    Args:
+        seconds: The records up to the time of the judgment.
+        baselines: The routes before the first fault.
+        start_ms: The start of the fault.
+        since_ms: The time from which the service could recover.
+    """
+    now_ms = seconds[-1].end_ms
+    tallies_by_route = _tally_routes(between(seconds, start_ms), baselines)
+    frequent_routes = [name for name, usual in baselines.items() if usual.is_frequent and usual.worked]
+    recoveries = [
+        _route_recovery(name, tallies_by_route.get(name, []), baselines.get(name, _NEW_ROUTE), since_ms, now_ms)
+        for name in dict.fromkeys([*frequent_routes, *tallies_by_route])
+    ]
+    objections = [recovery.objection for recovery in recoveries if recovery.objection]
+    objection = max(objections, key=lambda evidence: evidence.cause is ServiceCause.STILL_FAILING, default=None)
+    return Recovery(objection, max((recovery.well_since_ms for recovery in recoveries), default=0))
+
+
+def _route_recovery(name: str, tallies: Sequence[_Tally], usual: RouteBaseline, since_ms: int, now_ms: int) -> Recovery:
+    was_hit = False
+    bad_seconds_ms: list[int] = []
+    streak = 0
+    relapses = 0
+    for tally in tallies:
+        is_bad = tally.overdue_ms > 0 or tally.bad > (2 * usual.failed_share + _NOISE_SHARE) * tally.total
+        was_hit = was_hit or is_bad
+        if tally.end_ms - SECOND_MS < since_ms:
+            continue
+        if is_bad:
+            bad_seconds_ms.append(tally.end_ms)
+            relapses += streak > 0
+            streak = 0
+        else:
+            streak += tally.total - tally.bad
+    last_bad_ms = max(bad_seconds_ms, default=0)
+
+    if usual.is_frequent:
+        needed_streak = min(_RECOVERY_STREAK + _STREAK_PER_RELAPSE * relapses, _MAX_RECOVERY_STREAK)
+        is_well = streak >= needed_streak or (not was_hit and now_ms - since_ms > _ROUTE_WAIT_MS)
+    else:
+        is_well = streak > 0 or (len(bad_seconds_ms) <= 1 and now_ms - last_bad_ms > _ROUTE_WAIT_MS)
+    if is_well:
+        return Recovery(well_since_ms=last_bad_ms)
+
+    recent = [tally for tally in tallies if tally.end_ms > max(since_ms, now_ms - _RECENT_MS)]
+    is_stuck = usual.worked and bool(recent) and recent[-1].overdue_ms > _RECENT_MS and not streak
+    if is_stuck or ((relapses or not streak) and _proves_failure(recent, usual)):
+        bad = sum(tally.bad for tally in recent) + is_stuck
+        total = sum(tally.total for tally in recent) + is_stuck
+        return Recovery(Evidence(ServiceCause.STILL_FAILING, name, bad, total))
+    return Recovery(Evidence(ServiceCause.TOO_FEW_REQUESTS, name))
+
+
+def may_need_no_calls(seconds: Sequence[Second], baselines: Baselines) -> bool:
+    """Return whether the requests explain a lack of calls: a route has lost its clients, or is behind a cache."""
+    recent = between(seconds, seconds[-1].end_ms - _RECENT_MS)
+    requested_routes = {route.route for second in recent for route in second.activity.routes}
+    for name, usual in baselines.items():
+        is_cached = _MIN_CALLING_REQUESTS < usual.with_calls < _ALWAYS_CALLING_SHARE * usual.total
+        if is_cached or (usual.is_frequent and name not in requested_routes):
+            return True
+    return False

@@ -1,0 +1,392 @@
+"""The judgment of one instance of a service, as a pure function of its records and the periods of the faults.
+
+The judgment has three steps:
+
+1. The *baseline*, the records before the first fault, shows the usual routes, processes and kinds of message.
+2. The service must *recover* from the latest fault in all three respects. A task does not go on to its next fault
+   before that, so earlier recoveries need no second look.
+3. What happened *under the faults* decides between survived, degraded and resumed. A crash that cuts off clients, a
+   hang, and bad answers that had to stay good are failures at once.
+
+The function reads no clock: the present is the end of the last record. So a new leader, or a test with a recording,
+reaches the same judgment.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final, NamedTuple
+
+from raftchaos.common.records.record import MAX_INT64
+from raftchaos.common.text import clip
+from raftchaos.experiments.evaluation.service import answers, processes, work
+from raftchaos.experiments.evaluation.service.records import (
+    SECOND_MS,
+    Evidence,
+    Expectations,
+    FaultPeriod,
+    PeriodKind,
+    Recovery,
+    Second,
+    between,
+    is_observed,
+)
+from raftchaos.experiments.reasons.service import MAX_NAME_BYTES, ServiceCause, ServiceFinding, ServiceResult
+from raftchaos.probes.results.service_activity import LinkRole
+
+MAX_BASELINE_SECONDS: Final = 50
+_MIN_BASELINE_SECONDS: Final = 8
+_BRIEF_FAULT_BASELINE_SECONDS: Final = 25
+"""With this baseline, a fault of up to 4 s is short enough for a silent subscriber to be blamed."""
+_SMALL_MESSAGES_BASELINE_SECONDS: Final = 30
+"""The time in which rare jobs may show up among steady messages that could be heartbeats."""
+_UNHEALTHY_BASELINE_SECONDS: Final = 20
+"""The time that a service which does not work gets before the task gives up. It may just be starting."""
+_BASELINE_REQUESTS: Final = 8
+_MIN_RECOVERY_MS: Final = 3000
+"""The time after a fault in which even a service without traffic may still exit."""
+GRACE_MS: Final = 3000
+"""The time after a limit in which the evidence of a recovery just before the limit arrives."""
+_BRIEF_FAULT_MS: Final = 5000
+"""Sparse requests may miss a fault this short, so it is enough that they meet one of its repetitions."""
+
+_PROOFS_OF_NO_RECOVERY: Final = (
+    ServiceCause.EXITED,
+    ServiceCause.KEPT_DEAD_CONNECTIONS,
+    ServiceCause.NOT_RECONNECTED,
+    ServiceCause.STILL_FAILING,
+    ServiceCause.WORK_STOPPED,
+)
+"""The most specific cause comes first."""
+_RESULTS: Final = {
+    ServiceCause.REQUESTS_WELL: ServiceResult.SURVIVED,
+    ServiceCause.WORK_RESUMED: ServiceResult.RESUMED,
+    ServiceCause.ANSWERS_FAILED: ServiceResult.DEGRADED,
+    ServiceCause.ANSWERS_LATE: ServiceResult.DEGRADED,
+    ServiceCause.REQUESTS_HUNG: ServiceResult.DEGRADED,
+    ServiceCause.RESTARTED: ServiceResult.DEGRADED,
+    ServiceCause.CRASHED: ServiceResult.DEGRADED,
+    ServiceCause.RECOVERED_LATE: ServiceResult.DEGRADED,
+    **dict.fromkeys(_PROOFS_OF_NO_RECOVERY, ServiceResult.NOT_RECOVERED),
+}
+"""All other causes leave the result unknown."""
+
+
+class Judgment(NamedTuple):
+    """The state of a service at the end of its records."""
+
+    finding: ServiceFinding
+    """What there is to say if the observation ends now."""
+    objection: ServiceFinding | None
+    """Why no further fault may begin, or None if the baseline is complete or the service has recovered."""
+    well_since_ms: int = 0
+    """The time from which the service was well again after the latest fault, or 0 if it was not seen to be unwell."""
+    failure: ServiceFinding | None = None
+    """A failure under the faults, which no recovery can undo."""
+    failed_at_ms: int = 0
+
+
+class _Baseline(NamedTuple):
+    seconds: Sequence[Second]
+    routes: answers.Baselines
+    calling_routes: set[str]
+    processes: processes.ProcessBaseline
+    work: work.WorkBaseline
+
+
+def judge_service(seconds: Sequence[Second], faults: Sequence[FaultPeriod], expectations: Expectations) -> Judgment:
+    """Return what has happened to an instance of a service so far.
+
+    Args:
+        seconds: The instance's records in order. Some may be missing.
+        faults: The periods of the faults that have begun, in order.
+        expectations: What the experiment asks of the service.
+    """
+    first_fault_ms = faults[0].start_ms if faults else MAX_INT64
+    # The log learns of a fault's start with a delay, so the second before it may already show its effects.
+    baseline_seconds = between(seconds, 0, first_fault_ms - SECOND_MS // 2)[-MAX_BASELINE_SECONDS:]
+    if not baseline_seconds:
+        finding = _finding(Evidence(ServiceCause.NOT_OBSERVED), expectations)
+        return Judgment(finding, finding)
+    baseline = _learn(baseline_seconds, expectations)
+    if not faults:
+        reason_to_wait = _object_to_baseline(baseline, expectations)
+        finding = _finding(reason_to_wait or Evidence(ServiceCause.STILL_OBSERVING), expectations)
+        return Judgment(finding, finding if reason_to_wait else None)
+
+    steps = [fault for fault in faults if fault.kind is not PeriodKind.SWITCH]
+    restarts = processes.count_restarts(between(seconds, first_fault_ms - SECOND_MS))
+    has_unchecked_work = baseline.work.has_work and any(
+        second.activity.background_calls or not baseline.calling_routes for second in baseline_seconds
+    )
+
+    def to_finding(evidence: Evidence, step: str | None, *, is_failure: bool = False) -> ServiceFinding:
+        return _finding(evidence, expectations, step, is_failure, restarts, has_unchecked_work)
+
+    latest = max(faults, key=lambda fault: fault.end_ms)
+    recovery = _judge_recovery(seconds, baseline, latest, expectations)
+    objection = None if recovery.objection is None else to_finding(recovery.objection, latest.step)
+    exposed = _exposed_seconds(seconds, faults)
+    failure_evidence = _find_failure(exposed, steps, baseline, expectations)
+    failure = None
+    if failure_evidence is not None:
+        failure = to_finding(failure_evidence, _step_at(steps, failure_evidence.at_ms), is_failure=True)
+
+    if proof := _find_missed_limit(seconds, baseline, faults, expectations, recovery):
+        evidence, fault = proof
+        finding = to_finding(evidence, fault.step, is_failure=True)
+        if objection is not None and fault is latest:
+            objection = finding
+    elif failure is not None:
+        finding = failure
+    elif objection is not None:
+        finding = objection
+    else:
+        finding = to_finding(_describe_exposure(seconds, exposed, steps, baseline, expectations), None)
+    failed_at_ms = 0 if failure_evidence is None else failure_evidence.at_ms
+    return Judgment(finding, objection, recovery.well_since_ms, failure, failed_at_ms)
+
+
+def _finding(
+    evidence: Evidence,
+    expectations: Expectations,
+    step: str | None = None,
+    is_failure: bool = False,
+    restarts: int = 0,
+    has_unchecked_work: bool = False,
+) -> ServiceFinding:
+    result = _RESULTS.get(evidence.cause, ServiceResult.UNKNOWN)
+    return ServiceFinding(
+        probe=expectations.probe,
+        result=result,
+        cause=evidence.cause,
+        is_failure=is_failure or result is ServiceResult.NOT_RECOVERED,
+        step=_clipped(step),
+        subject=_clipped(evidence.subject),
+        count=evidence.count,
+        total=evidence.total,
+        duration_ms=evidence.duration_ms,
+        exit_status=evidence.exit_status,
+        dependency=_clipped(expectations.dependency),
+        restarts=restarts,
+        has_unchecked_work=has_unchecked_work,
+    )
+
+
+def _clipped(name: str | None) -> str | None:
+    return None if name is None else clip(name, MAX_NAME_BYTES)
+
+
+# ---- The baseline
+
+
+def _learn(seconds: Sequence[Second], expectations: Expectations) -> _Baseline:
+    calling_routes = answers.find_calling_routes(seconds)
+    return _Baseline(
+        seconds=seconds,
+        routes=answers.learn_routes(seconds),
+        calling_routes=calling_routes,
+        processes=processes.learn_processes(seconds),
+        work=work.learn_work(seconds, expectations, serves_requests=bool(calling_routes)),
+    )
+
+
+def _object_to_baseline(baseline: _Baseline, expectations: Expectations) -> Evidence | None:
+    """Return why the first fault must wait, or None as soon as there is enough to compare the service with."""
+    latest_seconds = baseline.seconds[-_MIN_BASELINE_SECONDS:]
+    problem = answers.find_failing_baseline(latest_seconds)
+    if not any(second.activity.processes or second.activity.ended for second in latest_seconds):
+        problem = Evidence(ServiceCause.NOT_RUNNING)
+    if problem and len(baseline.seconds) >= _UNHEALTHY_BASELINE_SECONDS:
+        return problem
+
+    calling_requests = sum(baseline.routes[route].with_calls for route in baseline.calling_routes)
+    if calling_requests >= _BASELINE_REQUESTS or baseline.work.has_steady_work:
+        needed_seconds = _BRIEF_FAULT_BASELINE_SECONDS if expectations.has_brief_fault else _MIN_BASELINE_SECONDS
+    elif any(kind.is_steady for kind in baseline.work.faulted_kinds):
+        needed_seconds = _SMALL_MESSAGES_BASELINE_SECONDS
+    else:
+        needed_seconds = MAX_BASELINE_SECONDS
+    return Evidence(ServiceCause.STILL_OBSERVING) if problem or len(baseline.seconds) < needed_seconds else None
+
+
+# ---- The recovery
+
+
+def _judge_recovery(
+    seconds: Sequence[Second], baseline: _Baseline, fault: FaultPeriod, expectations: Expectations
+) -> Recovery:
+    """Return whether the service is well after a fault or, if the records end before that fault does, under it."""
+    now_ms = seconds[-1].end_ms
+    is_under_fault = fault.is_until_recovered and now_ms <= fault.end_ms
+    since_ms = fault.start_ms if is_under_fault else fault.end_ms
+    if now_ms - since_ms < _MIN_RECOVERY_MS:
+        return Recovery(Evidence(ServiceCause.STILL_OBSERVING))
+    limit_ms = expectations.until_recovered_ms if is_under_fault else expectations.recovery_ms
+    parts = (
+        processes.judge_recovery(seconds, baseline.processes, fault.start_ms - SECOND_MS),
+        answers.judge_recovery(seconds, baseline.routes, fault.start_ms, since_ms),
+        work.judge_recovery(
+            seconds,
+            baseline.work,
+            fault,
+            since_ms,
+            min(expectations.recovery_ms, limit_ms),
+            may_need_no_calls=answers.may_need_no_calls(seconds, baseline.routes),
+        ),
+    )
+    objections = [part.objection for part in parts if part.objection]
+    if not objections:
+        if is_under_fault and not _has_met_fault(between(seconds, since_ms + SECOND_MS), expectations):
+            return Recovery(Evidence(ServiceCause.NO_TRAFFIC))
+        return Recovery(well_since_ms=max(part.well_since_ms for part in parts))
+    # A step with `until` may end at its limit, so its last record comes before that.
+    if now_ms - since_ms < limit_ms + (-SECOND_MS - GRACE_MS if is_under_fault else GRACE_MS - SECOND_MS):
+        return Recovery(Evidence(ServiceCause.STILL_OBSERVING))
+
+    proofs = [evidence for evidence in objections if evidence.cause in _PROOFS_OF_NO_RECOVERY]
+    if not proofs:
+        return Recovery(objections[0])
+    if objections[0].cause is ServiceCause.PROCESS_MISSING:
+        return Recovery(replace(objections[0], cause=ServiceCause.EXITED))
+    proof = min(proofs, key=lambda evidence: _PROOFS_OF_NO_RECOVERY.index(evidence.cause))
+    if proof.cause is ServiceCause.STILL_FAILING and is_under_fault and work.holds_old_connections(seconds[-1], fault):
+        proof = Evidence(ServiceCause.KEPT_DEAD_CONNECTIONS, duration_ms=now_ms - since_ms)
+    return Recovery(proof)
+
+
+def _has_met_fault(seconds: Sequence[Second], expectations: Expectations) -> bool:
+    """Return whether the service has used the dependency at all. An idle pool of dead connections looks well."""
+    return expectations.dependency is None or any(second.link().messages for second in seconds)
+
+
+def _find_missed_limit(
+    seconds: Sequence[Second],
+    baseline: _Baseline,
+    faults: Sequence[FaultPeriod],
+    expectations: Expectations,
+    recovery: Recovery,
+) -> tuple[Evidence, FaultPeriod] | None:
+    """Return the proof that the service was broken when its time ran out, with the fault. Later records keep it."""
+    now_ms = seconds[-1].end_ms
+    steps = [fault for fault in faults if fault.kind is not PeriodKind.SWITCH]
+    if steps and steps[-1].is_until_recovered and steps[-1].end_ms < now_ms:
+        limit_ms = min(steps[-1].end_ms, steps[-1].start_ms + expectations.until_recovered_ms)
+        if proof := _proof_at(limit_ms, seconds, baseline, steps[-1], expectations):
+            return proof, steps[-1]
+
+    latest = max(faults, key=lambda fault: fault.end_ms)
+    if recovery.objection and recovery.objection.cause in _PROOFS_OF_NO_RECOVERY:
+        return recovery.objection, latest
+    limit_ms = latest.end_ms + expectations.recovery_ms + GRACE_MS
+    proof = _proof_at(limit_ms, seconds, baseline, latest, expectations) if limit_ms < now_ms else None
+    if proof is None:
+        return None
+    if recovery.objection is None:
+        recovered_ms = max(recovery.well_since_ms, limit_ms - GRACE_MS)
+        proof = Evidence(ServiceCause.RECOVERED_LATE, duration_ms=recovered_ms - latest.end_ms)
+    return proof, latest
+
+
+def _proof_at(
+    at_ms: int, seconds: Sequence[Second], baseline: _Baseline, fault: FaultPeriod, expectations: Expectations
+) -> Evidence | None:
+    objection = _judge_recovery(between(seconds, 0, at_ms), baseline, fault, expectations).objection
+    return objection if objection and objection.cause in _PROOFS_OF_NO_RECOVERY else None
+
+
+# ---- Under the faults
+
+
+def _exposed_seconds(seconds: Sequence[Second], faults: Sequence[FaultPeriod]) -> Sequence[Second]:
+    """Return the records from the first step's start on, without those of a switch after the steps."""
+    start_ms = next((fault.start_ms for fault in faults if fault.kind is not PeriodKind.SWITCH), MAX_INT64)
+    ends_with_switch = faults[-1].kind is PeriodKind.SWITCH
+    return between(seconds, start_ms - SECOND_MS // 2, faults[-1].start_ms if ends_with_switch else MAX_INT64)
+
+
+def _step_at(steps: Sequence[FaultPeriod], at_ms: int) -> str | None:
+    return next((fault.step for fault in reversed(steps) if fault.start_ms <= at_ms), steps[0].step)
+
+
+def _find_failure(
+    exposed: Sequence[Second], steps: Sequence[FaultPeriod], baseline: _Baseline, expectations: Expectations
+) -> Evidence | None:
+    """Return a failure that needs no time limit: a crash that cut off clients, a hang, or a forbidden outage."""
+    crash = processes.find_exit(exposed, baseline.processes)
+    if crash and crash.cause is ServiceCause.CRASHED:
+        return crash
+    next_starts_ms = [*(fault.start_ms for fault in steps[1:]), MAX_INT64]
+    for fault, next_start_ms in zip(steps, next_starts_ms, strict=False):
+        # Under `until`, a client has longer to notice. Without a dependency, the fault may hold the answers back.
+        may_wait = fault.is_until_recovered or expectations.dependency is None
+        step_seconds = between(exposed, fault.start_ms, next_start_ms)
+        if not may_wait and (hang := answers.find_hang(step_seconds, baseline.routes)):
+            return hang
+        if expectations.tolerated_outage_ms is not None:
+            until_ms = next_start_ms if fault.kind is PeriodKind.ONE_SHOT else fault.end_ms + SECOND_MS
+            under_fault = between(step_seconds, 0, until_ms)
+            if outage := answers.find_outage(under_fault, baseline.routes, expectations.tolerated_outage_ms):
+                return outage
+    return None
+
+
+def _describe_exposure(
+    seconds: Sequence[Second],
+    exposed: Sequence[Second],
+    steps: Sequence[FaultPeriod],
+    baseline: _Baseline,
+    expectations: Expectations,
+) -> Evidence:
+    """Return the strongest claim that the records support about a service that has recovered without a failure."""
+    if not (steps and exposed):
+        return Evidence(ServiceCause.STILL_OBSERVING)
+    if harm := processes.find_exit(exposed, baseline.processes) or answers.find_bad_answers(exposed, baseline.routes):
+        return harm
+    if not is_observed(seconds, steps[0].start_ms, exposed[-1].end_ms, completely=False):
+        return Evidence(ServiceCause.NOT_OBSERVED)
+    if requests := _requests_that_met_faults(exposed, steps, baseline, expectations):
+        route, _ = requests.most_common(1)[0]
+        return Evidence(ServiceCause.REQUESTS_WELL, route, requests.total())
+
+    must_keep_answering = expectations.tolerated_outage_ms is not None
+    requests = Counter()
+    for second in exposed:
+        requests.update({route.route: route.good for route in second.activity.routes if route.good})
+    has_clients = any(
+        link.role is LinkRole.CLIENTS and link.messages for each in exposed for link in each.activity.links
+    )
+    has_worked = baseline.work.has_work and not set(baseline.work.faulted_kinds).isdisjoint(
+        work.running_kinds(seconds, baseline.work, steps[-1].start_ms)
+    )
+    is_worker = has_worked and not baseline.calling_routes
+    if (is_worker and not (must_keep_answering and has_clients)) or (requests and expectations.dependency is None):
+        return Evidence(ServiceCause.WORK_RESUMED)
+    if requests:
+        route, _ = requests.most_common(1)[0]
+        return Evidence(ServiceCause.FAULT_NOT_MET, route, total=requests.total())
+    return Evidence(ServiceCause.ANSWERS_UNREADABLE if has_worked and has_clients else ServiceCause.NO_TRAFFIC)
+
+
+def _requests_that_met_faults(
+    exposed: Sequence[Second], steps: Sequence[FaultPeriod], baseline: _Baseline, expectations: Expectations
+) -> Counter[str]:
+    """Count by route the requests that called the dependency under a fault. It is empty if a step met none."""
+    calling_routes = baseline.calling_routes | answers.find_calling_routes([*baseline.seconds, *exposed])
+    requests: Counter[str] = Counter()
+    for fault in steps:
+        # Only whole seconds count, because a request just outside of the fault proves nothing.
+        until_ms = MAX_INT64 if fault.kind is PeriodKind.ONE_SHOT else fault.end_ms
+        step_requests: Counter[str] = Counter()
+        for second in between(exposed, fault.start_ms + SECOND_MS, until_ms):
+            for route in second.activity.routes:
+                if expectations.dependency is None:
+                    step_requests[route.route] += route.good
+                elif route.route in calling_routes:
+                    step_requests[route.route] += min(route.good, route.with_calls)
+        if not step_requests.total() and fault.end_ms - fault.start_ms > _BRIEF_FAULT_MS:
+            return Counter()
+        requests += step_requests
+    return requests

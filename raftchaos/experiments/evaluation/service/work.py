@@ -1,0 +1,388 @@
+"""The rules for a service's work, as far as the sizes of its messages show it. They also hold under TLS.
+
+A *stream* is one direction of a link. A *kind* is the messages of about one size in one stream, which tells jobs from
+heartbeats. Kinds are measured in *busy slots*, the half seconds in which they occur, so that a burst counts once.
+
+Only the total silence of a steady kind shows that work has stopped. A lower rate never counts, because no threshold
+separates it from the chance variation of real traffic.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from itertools import pairwise
+from typing import Final, NamedTuple
+
+from raftchaos.experiments.evaluation.service.records import (
+    SECOND_MS,
+    Evidence,
+    Expectations,
+    FaultPeriod,
+    PeriodKind,
+    Recovery,
+    Second,
+    between,
+    is_observed,
+)
+from raftchaos.experiments.reasons.service import ServiceCause
+from raftchaos.probes.results.service_activity import LinkRole, size_class, smallest_size
+
+_SLOT_MS: Final = 500
+_STEADY_SLOTS: Final = 8
+_GAPS_PER_BASELINE: Final = 3.5
+"""A steady kind has no gap longer than the baseline divided by this."""
+_MAX_CLASS_GAP: Final = 2
+"""Size classes that are at most this far apart belong to one kind."""
+_ALL_CLASSES: Final = frozenset(range(size_class(2**16) + 1))
+_PING_CLASS: Final = size_class(14)
+"""The size of a heartbeat, such as PING in Redis."""
+_ENCRYPTED_PING_CLASS: Final = size_class(37)
+"""The size of a heartbeat or an empty reply under TLS. Real work can be as small."""
+_MIN_IRREGULAR_SPAN_MS: Final = 3000
+"""Messages that lie closer together may be a single event, which need not recur."""
+_RUN_UP_GAPS: Final = 3
+"""A kind ran up to a fault if it was busy twice within this many of its longest gaps, plus as many seconds."""
+_RESUMED_SLOTS: Final = 3
+_REPLACEMENT_SLOTS: Final = 5
+_RECENT_MS: Final = 45_000
+_MAX_BACKOFF_MS: Final = 70_000
+"""A client that has not tried to connect for this long has given up. Backoffs commonly end at a minute."""
+_MAX_REPLIES_PER_REQUEST: Final = 1.2
+_MAX_FAULT_SHARE: Final = 0.15
+"""A pause of a producer begins at a random time, so this bounds the chance that it begins during the fault."""
+_UNACKNOWLEDGED_MS: Final = 1000
+"""A connection whose data has not been acknowledged for this long is dead."""
+
+
+class Link(NamedTuple):
+    """The identity of a link."""
+
+    role: LinkRole
+    port: int
+
+
+_DEPENDENCY: Final = Link(LinkRole.DEPENDENCY, 0)
+
+
+class Stream(NamedTuple):
+    """One direction of a link."""
+
+    link: Link
+    is_sent: bool
+
+
+class _Messages(NamedTuple):
+    """The messages of one size class in one slot."""
+
+    slot_ms: int
+    size_class: int
+    number: int
+    in_handshake: bool
+
+
+_Traffic = Mapping[Stream, Sequence[_Messages]]
+
+
+class Kind(NamedTuple):
+    """A kind of message, and how it behaved before the first fault."""
+
+    stream: Stream
+    size_classes: frozenset[int]
+    includes_handshakes: bool
+    """Whether the service connects for each call. Otherwise, a new connection's messages only look like work."""
+    typical_class: int
+    is_steady: bool
+    longest_gap_ms: int
+
+    def busy_slots(self, traffic: _Traffic) -> list[int]:
+        """Return the starts of the slots in which this kind occurs, in order."""
+        slots = {
+            messages.slot_ms
+            for messages in traffic.get(self.stream, ())
+            if messages.size_class in self.size_classes and (self.includes_handshakes or not messages.in_handshake)
+        }
+        return sorted(slots)
+
+
+class WorkBaseline(NamedTuple):
+    """The traffic of a service before the first fault."""
+
+    start_ms: int
+    kinds: tuple[Kind, ...]
+    """The steady kinds, and the irregular ones where they are all the work that the dependency's link shows."""
+    faulted_kinds: tuple[Kind, ...]
+    """Those on the links that get the faults."""
+    polled_links: frozenset[Link]
+    """The links on which the service receives only what it has asked for."""
+    connections: int
+    """The least number of open connections to the dependency."""
+
+    @property
+    def has_steady_work(self) -> bool:
+        """Whether a link that gets the faults has steady messages which are too large for heartbeats."""
+        return any(kind.is_steady and kind.typical_class > _ENCRYPTED_PING_CLASS for kind in self.faulted_kinds)
+
+    @property
+    def has_work(self) -> bool:
+        """Whether a link that gets the faults has any messages that need not be heartbeats."""
+        return any(kind.typical_class > _PING_CLASS for kind in self.faulted_kinds)
+
+
+def _traffic(seconds: Sequence[Second]) -> _Traffic:
+    """Return the messages of each stream. Plain HTTP with clients is left to the rules for answers."""
+    traffic: dict[Stream, list[_Messages]] = {}
+    http_links = set()
+    for second in seconds:
+        for activity in second.activity.links:
+            link = Link(activity.role, activity.port)
+            if activity.is_http:
+                http_links.add(link)
+                continue
+            streams = [traffic.setdefault(Stream(link, is_sent), []) for is_sent in (False, True)]
+            for counts in activity.messages:
+                for offset_ms, number in ((SECOND_MS, counts.first_half), (_SLOT_MS, counts.second_half)):
+                    if number:
+                        messages = _Messages(second.end_ms - offset_ms, counts.size_class, number, counts.in_handshake)
+                        streams[counts.is_sent].append(messages)
+    return {stream: messages for stream, messages in traffic.items() if messages and stream.link not in http_links}
+
+
+def _count(messages: Iterable[_Messages]) -> int:
+    return sum(each.number for each in messages)
+
+
+# ---- Before the faults
+
+
+def learn_work(baseline: Sequence[Second], expectations: Expectations, *, serves_requests: bool) -> WorkBaseline:
+    """Return the kinds of message in these seconds. `serves_requests` says that requests call the dependency."""
+    start_ms = baseline[0].end_ms - SECOND_MS
+    traffic = _traffic(baseline)
+    kinds: list[Kind] = []
+    faulted_kinds: list[Kind] = []
+    for stream, messages in traffic.items():
+        stream_kinds = _learn_kinds(stream, messages, start_ms, baseline[-1].end_ms, expectations.keeps_sizes)
+        is_faulted = stream.link == _DEPENDENCY or expectations.dependency is None
+        has_steady_work = any(kind.is_steady and kind.typical_class > _ENCRYPTED_PING_CLASS for kind in stream_kinds)
+        if has_steady_work or serves_requests or not is_faulted:
+            stream_kinds = [kind for kind in stream_kinds if kind.is_steady]
+        kinds += stream_kinds
+        if is_faulted:
+            faulted_kinds += stream_kinds
+    polled_links = frozenset(
+        stream.link
+        for stream, sent in traffic.items()
+        if stream.is_sent
+        and _count(traffic.get(Stream(stream.link, is_sent=False), ())) <= _MAX_REPLIES_PER_REQUEST * _count(sent) + 1
+    )
+    connections = min(second.link().open_connections for second in baseline[-3:])
+    return WorkBaseline(start_ms, tuple(kinds), tuple(faulted_kinds), polled_links, connections)
+
+
+def _learn_kinds(
+    stream: Stream, messages: Sequence[_Messages], start_ms: int, end_ms: int, keeps_sizes: bool
+) -> list[Kind]:
+    """Return a kind for each steady band of sizes, and one for all other sizes if those recur."""
+    includes_handshakes = 2 * _count(each for each in messages if each.in_handshake) > _count(messages)
+    by_class: dict[int, list[int]] = {}
+    for each in messages:
+        if includes_handshakes or not each.in_handshake:
+            by_class.setdefault(each.size_class, []).append(each.slot_ms)
+
+    def measure(size_classes: frozenset[int]) -> tuple[Kind, list[int]]:
+        seen_classes = sorted(size_classes & by_class.keys())
+        slots = sorted({slot_ms for number in seen_classes for slot_ms in by_class[number]})
+        longest_gap_ms = max(later - earlier for earlier, later in pairwise([start_ms, *slots, end_ms]))
+        kind = Kind(
+            stream=stream,
+            size_classes=size_classes,
+            includes_handshakes=includes_handshakes,
+            typical_class=seen_classes[len(seen_classes) // 2] if seen_classes else 0,
+            is_steady=len(slots) >= _STEADY_SLOTS and longest_gap_ms * _GAPS_PER_BASELINE <= end_ms - start_ms,
+            longest_gap_ms=longest_gap_ms,
+        )
+        return kind, slots
+
+    bands = _bands(by_class) if keeps_sizes else []
+    kinds = [kind for kind, _ in map(measure, bands) if kind.is_steady]
+    others, slots = measure(_ALL_CLASSES.difference(*(kind.size_classes for kind in kinds)))
+    if slots and slots[-1] - slots[0] >= _MIN_IRREGULAR_SPAN_MS:
+        kinds.append(others)
+    return kinds
+
+
+def _bands(size_classes: Iterable[int]) -> list[frozenset[int]]:
+    """Group neighboring classes, and widen each group by one class, since sizes drift."""
+    groups: list[list[int]] = []
+    for number in sorted(size_classes):
+        if groups and number - groups[-1][-1] <= _MAX_CLASS_GAP:
+            groups[-1].append(number)
+        else:
+            groups.append([number])
+    return [frozenset(range(group[0] - 1, group[-1] + 2)) for group in groups]
+
+
+# ---- After the faults
+
+
+def running_kinds(seconds: Sequence[Second], usual: WorkBaseline, start_ms: int) -> list[Kind]:
+    """Return the kinds that are expected after a fault. A steady one that had ended before the fault is not."""
+    longest_gap_ms = max((kind.longest_gap_ms for kind in usual.kinds if kind.is_steady), default=0)
+    traffic = _traffic(between(seconds, start_ms - _RUN_UP_GAPS * (longest_gap_ms + SECOND_MS), start_ms + SECOND_MS))
+    kinds = []
+    for kind in usual.kinds:
+        since_ms = start_ms - _RUN_UP_GAPS * (kind.longest_gap_ms + SECOND_MS)
+        if not kind.is_steady or sum(slot_ms >= since_ms for slot_ms in kind.busy_slots(traffic)) > 1:
+            kinds.append(kind)
+    return kinds
+
+
+def judge_recovery(
+    seconds: Sequence[Second],
+    usual: WorkBaseline,
+    fault: FaultPeriod,
+    since_ms: int,
+    silence_ms: int,
+    *,
+    may_need_no_calls: bool,
+) -> Recovery:
+    """Return whether each kind of message is back.
+
+    Args:
+        seconds: The records up to the time of the judgment.
+        usual: The traffic before the first fault.
+        fault: The fault from which the service has to recover.
+        since_ms: The time from which it could recover.
+        silence_ms: For how long a steady kind must be silent to count as stopped.
+        may_need_no_calls: Whether the service's requests explain a silence.
+    """
+    now_ms = seconds[-1].end_ms
+    is_under_fault = fault.is_until_recovered and since_ms < fault.end_ms
+    waiting_ms = seconds[-1].link().unacknowledged_ms if is_under_fault else 0
+    # A pool may find its dead connections one by one, so only a long wait on one of them proves anything.
+    if waiting_ms >= silence_ms:
+        return Recovery(Evidence(ServiceCause.KEPT_DEAD_CONNECTIONS, duration_ms=now_ms - since_ms))
+    dead_connection = Evidence(ServiceCause.STILL_OBSERVING) if waiting_ms >= _UNACKNOWLEDGED_MS else None
+
+    # The first second may still hold what was under way when the fault ended.
+    traffic = _traffic(between(seconds, since_ms + SECOND_MS))
+    kinds = running_kinds(seconds, usual, fault.start_ms)
+    slots = {kind: kind.busy_slots(traffic) for kind in kinds}
+    missing = [kind for kind in kinds if len(slots[kind]) < (_RESUMED_SLOTS if kind.is_steady else 1)]
+    if not missing:
+        paused = [kind for kind in kinds if kind.is_steady and slots[kind][0] - since_ms > 2 * kind.longest_gap_ms]
+        return Recovery(dead_connection, max((slots[kind][0] for kind in paused), default=0))
+
+    silent = [kind for kind in missing if not slots[kind] or slots[kind][-1] < now_ms - silence_ms]
+    state = _AfterFault(seconds, usual, fault, since_ms, kinds, [kind for kind in silent if kind.is_steady])
+    if not is_observed(seconds, max(since_ms, now_ms - silence_ms), now_ms, completely=True):
+        cause = ServiceCause.NOT_OBSERVED
+    elif state.has_stopped_listening(silent):
+        cause = state.failure_cause()
+    elif not state.stopped or may_need_no_calls or state.may_have_no_work():
+        cause = ServiceCause.WORK_NOT_SEEN
+    elif state.may_wait_for_producer():
+        cause = ServiceCause.PRODUCER_MAY_HAVE_PAUSED
+    else:
+        cause = state.failure_cause()
+    main_kind = max(state.stopped or missing, key=lambda kind: (kind.stream.link == _DEPENDENCY, kind.typical_class))
+    return Recovery(Evidence(cause, _label(main_kind), duration_ms=now_ms - since_ms))
+
+
+def holds_old_connections(second: Second, fault: FaultPeriod) -> bool:
+    """Return whether a connection to the dependency from before a fault is still open."""
+    link = second.link()
+    return link.open_connections > 0 and link.oldest_connection_ms > second.end_ms - fault.start_ms
+
+
+class _AfterFault(NamedTuple):
+    """The traffic of a service some of whose kinds have not come back."""
+
+    seconds: Sequence[Second]
+    usual: WorkBaseline
+    fault: FaultPeriod
+    since_ms: int
+    kinds: Sequence[Kind]
+    stopped: Collection[Kind]
+    """The steady kinds that are silent."""
+
+    @property
+    def _holds_dead_connections(self) -> bool:
+        is_under_fault = self.fault.kind is PeriodKind.OLD_CONNECTIONS_DEAD and self.since_ms < self.fault.end_ms
+        return is_under_fault and holds_old_connections(self.seconds[-1], self.fault)
+
+    def _connections(self, link: Link) -> int:
+        """Return the number of open connections, or 0 if they may all be dead."""
+        if link == _DEPENDENCY and self._holds_dead_connections:
+            return 0
+        return self.seconds[-1].link(*link).open_connections
+
+    def _tries_to_connect(self) -> bool:
+        recent = between(self.seconds, max(self.since_ms, self.seconds[-1].end_ms - _MAX_BACKOFF_MS))
+        return any(second.link().attempts for second in recent)
+
+    def _links_without_input(self) -> set[Link]:
+        """Return the links on which a received kind has stopped, but no sent one."""
+        receiving = {kind.stream.link for kind in self.stopped if not kind.stream.is_sent}
+        return receiving - {kind.stream.link for kind in self.stopped if kind.stream.is_sent}
+
+    def has_stopped_listening(self, silent: Collection[Kind]) -> bool:
+        """Return whether data used to arrive unasked and now cannot, which is a failure however rare that data is."""
+        streams = {kind.stream for kind in self.kinds if kind.stream.link == _DEPENDENCY}
+        only_listened = self.usual.connections > 0 and streams == {Stream(_DEPENDENCY, is_sent=False)}
+        is_silent = any(kind.stream in streams for kind in silent)
+        return only_listened and is_silent and not self._connections(_DEPENDENCY) and not self._tries_to_connect()
+
+    def may_have_no_work(self) -> bool:
+        """Return whether the service's clients have left, its polls find nothing, or its messages have new sizes."""
+        if any(kind.stream.link.role is LinkRole.CLIENTS and not kind.stream.is_sent for kind in self.stopped):
+            return True
+        recent = _traffic(between(self.seconds, max(self.since_ms, self.seconds[-1].end_ms - _RECENT_MS)))
+        polled_links = self._links_without_input() & self.usual.polled_links
+        for kind in self.stopped:
+            if kind.stream.link in polled_links and kind._replace(size_classes=_ALL_CLASSES).busy_slots(recent):
+                return True
+        return all(self._is_replaced(kind, recent) for kind in self.stopped)
+
+    def _is_replaced(self, kind: Kind, recent: _Traffic) -> bool:
+        known_kinds = (other for other in self.usual.kinds if other.stream == kind.stream and other.is_steady)
+        new_classes = _ALL_CLASSES.difference(
+            range(_ENCRYPTED_PING_CLASS + 1), *(other.size_classes for other in known_kinds)
+        )
+        return len(kind._replace(size_classes=new_classes).busy_slots(recent)) >= _REPLACEMENT_SLOTS
+
+    def may_wait_for_producer(self) -> bool:
+        """Return whether a producer that paused would look the same, and had much time to do so during the fault."""
+        # A consumer that acknowledges its messages, or that blocks in a read, falls silent in both directions.
+        has_all_connections = 0 < self.usual.connections <= self._connections(_DEPENDENCY)
+        is_subscribed = any(self._connections(link) for link in self._links_without_input())
+        is_other_link = not any(kind in self.usual.faulted_kinds for kind in self.stopped)
+        if not (has_all_connections or is_subscribed or is_other_link):
+            return False
+        end_ms = self.since_ms
+        if self.fault.is_until_recovered and self.since_ms < self.fault.end_ms:
+            under_fault = between(self.seconds, self.since_ms)
+            old_times_ms = (second.end_ms for second in under_fault if holds_old_connections(second, self.fault))
+            end_ms = max(old_times_ms, default=end_ms)
+        return end_ms - self.fault.start_ms >= _MAX_FAULT_SHARE * (end_ms - self.usual.start_ms)
+
+    def failure_cause(self) -> ServiceCause:
+        """Return why the work has stopped, as far as the connections to the dependency show it."""
+        if self._holds_dead_connections:
+            return ServiceCause.KEPT_DEAD_CONNECTIONS
+        had_calls = any(kind.stream.link == _DEPENDENCY for kind in self.kinds)
+        if had_calls and not (self._connections(_DEPENDENCY) or self._tries_to_connect()):
+            return ServiceCause.NOT_RECONNECTED
+        return ServiceCause.WORK_STOPPED
+
+
+def _label(kind: Kind) -> str:
+    """Return the name by which the user can recognize a kind, as that of a route or a process."""
+    role, port = kind.stream.link
+    counterparts = {
+        LinkRole.DEPENDENCY: "the dependency",
+        LinkRole.SERVER: f"port {port}",
+        LinkRole.CLIENTS: f"the clients of port {port}",
+    }
+    direction = "to" if kind.stream.is_sent else "from"
+    return f"messages of about {smallest_size(kind.typical_class)} bytes {direction} {counterparts[role]}"
