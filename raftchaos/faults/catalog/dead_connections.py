@@ -13,7 +13,8 @@ class DeadConnectionsParameters(NetworkParameters):
     TCP keep-alives are dropped too, so a client notices only through a timeout of its own. The server's end of each
     connection is reset at the start, because a new primary would not have the old sessions, locks and subscriptions.
     The client's end is closed when the fault ends, if it is still open. With no open connection, the fault does not
-    apply.
+    apply. If all processes of the peer are killed, the packets flow again within seconds, but a client that sends
+    nothing learns of its loss only when the peer starts again, or from `raftchaos fault revert --all`.
 
     Name the server with `dependency`, `externalHost` or `ports`. `interface` cannot be used.
     """

@@ -23,10 +23,15 @@ _TO_LOCAL_END_SEQUENCE: Final = 0x7261_6601
 _TO_REMOTE_END_SEQUENCE: Final = 0x7261_6602
 """Rules recognize the SYNs by these sequence numbers. A packet mark could mean something to the host's own rules."""
 
+_TO_LOCAL_END: Final = f"tcp flags == syn tcp sequence {_TO_LOCAL_END_SEQUENCE}"
+_TO_REMOTE_END: Final = f"tcp flags == syn tcp sequence {_TO_REMOTE_END_SEQUENCE}"
+
+CONDITIONS: Final = (_TO_LOCAL_END, _TO_REMOTE_END)
+"""The nftables conditions of which a stray SYN meets one."""
 PASSING_RULES: Final = (
     # This SYN has a remote source but crosses loopback, so it must not reach connection tracking and NAT.
-    f"tcp flags == syn tcp sequence {_TO_LOCAL_END_SEQUENCE} notrack accept",
-    f"tcp flags == syn tcp sequence {_TO_REMOTE_END_SEQUENCE} accept",
+    f"{_TO_LOCAL_END} notrack accept",
+    f"{_TO_REMOTE_END} accept",
 )
 """The nftables rules that let stray SYNs leave a fault's chain."""
 

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from raftchaos.common.network.redirect import PROXY_SOCKET_MARK
+from raftchaos.faults.network import stray_syn
 from raftchaos.faults.network.rule_names import NftScriptBuilder, base_chain_spec
 from raftchaos.faults.network.sock_diag import Endpoint
 from raftchaos.faults.selection import rules as selection_rules
@@ -47,8 +48,10 @@ def render_rules(table: str, sockets: WatchedSockets, log_group: int) -> str:
     called = builder.add_chain("called", [f"{_IS_EVENT} log group {log_group} snaplen {_HEADER_BYTES}"])
     # As for a fault, what crosses the loopback of a container or a pod stays within the service.
     leaves, enters = ('oifname != "lo" ', 'iifname != "lo" ') if sockets.owner is None else ("", "")
-    outgoing = ["meta l4proto != tcp accept"]
-    incoming = ["meta l4proto != tcp accept"]
+    # The stray SYNs of a fault would look like the instance's own attempts to connect.
+    ignored = [f"{condition} accept" for condition in ("meta l4proto != tcp", *stray_syn.CONDITIONS)]
+    outgoing = list(ignored)
+    incoming = list(ignored)
     for version, listeners in selection_rules.endpoint_sets(builder, "listeners", sockets.listeners).items():
         source = selection_rules.source_endpoint(version)
         destination = selection_rules.destination_endpoint(version)

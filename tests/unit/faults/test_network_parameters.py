@@ -57,6 +57,8 @@ def problems_of(fault: str, parameters: dict[str, Any]) -> list[tuple[str, str]]
         ("partition", {"direction": "up"}, "direction", "incoming"),
         ("packet_loss", {"percent": 150}, "percent", "100"),
         ("packet_loss", {"percent": 0}, "percent", "0"),
+        ("dead_connections", {"hosts": "10.0.0.1"}, "", "dependency, externalHost or ports"),
+        ("dead_connections", {"ports": 53, "protocol": "udp"}, "", "selects TCP connections"),
         ("packet_reject", {"rejectWith": "tcpReset", "protocol": "udp"}, "", "an ICMP message"),
         ("network_bandwidth", {"kilobytesPerSecond": -1}, "kilobytesPerSecond", "1"),
         ("network_delay", {"delayMs": -5}, "delayMs", "0"),
