@@ -91,7 +91,7 @@ format: $(READY)
 	$(BIN)/ruff check --fix .
 	$(BIN)/ruff format .
 
-# discovery.py, failover.py and halt.py need root to create network namespaces.
+# discovery.py, failover.py, halt.py and observer.py need root to create network namespaces.
 bench: $(READY)
 	$(BIN)/python benchmarks/analytics.py peer
 	$(BIN)/python benchmarks/capture.py
@@ -101,6 +101,7 @@ bench: $(READY)
 	$(BIN)/python benchmarks/failover.py
 	$(BIN)/python benchmarks/halt.py
 	$(BIN)/python benchmarks/large_cluster.py
+	$(BIN)/python benchmarks/observer.py
 	$(BIN)/python benchmarks/proxy.py
 	$(BIN)/python benchmarks/fairness.py
 	$(BIN)/python benchmarks/rest.py

@@ -48,6 +48,27 @@ English words, so for any other one, use `expect.body` to require something that
 ## Fields of a probe
 """
 
+NOTES: Final = {
+    "service": """\
+The probe sends nothing. It watches each instance on the target nodes, or each pod that gets a fault, and follows it
+through restarts. Once a second, it records:
+
+- **Answers** to plain HTTP/1 requests, by route: errors, delays and requests that hang. A route is the method and up
+  to four segments of the path. The query is dropped, and any segment but a plain word becomes `{id}`.
+- **Processes** that start and end. Exit statuses are known if the peer shares the machine's PID namespace.
+- **Messages and connections** of each link, by their sizes alone, so TLS makes no difference.
+
+The peer needs `nft`, `CAP_NET_ADMIN` and `CAP_SYS_ADMIN`. As for a fault, the service needs a network namespace, a
+cgroup or a user of its own, and a pod must allow faults. Otherwise the result is unknown, and says why.
+
+The probe sees only TCP, so neither Unix sockets nor UDP. It does not see the answers in HTTPS or HTTP/2, or those
+that a sidecar passes on over a pod's loopback. An answer that breaks off after its status line counts as good. Times
+are precise to about 30 ms. If counting needs more than a quarter of a core, or packets are lost, the second is marked
+as incomplete, and a silence in it proves nothing.\
+""",
+}
+"""What the reference says about a type of probe, besides its fields."""
+
 
 def probes_page() -> str:
     """Return the text of the page."""
@@ -69,6 +90,8 @@ def probes_page() -> str:
             "",
             f"    - {example}".rstrip(),
         ]
+        if name in NOTES:
+            lines += ["", NOTES[name]]
         if probe.found_description:
             lines += ["", f"In the condition of a step, `lastValue` is {probe.found_description}."]
         described: set[type[SpecModel]] = set()

@@ -100,7 +100,7 @@ class InstanceObserver:
         is_incomplete = traffic.is_incomplete or self._has_gap
         self._has_gap = not is_capturing and instance.namespace is not None
         return ServiceActivity(
-            processes=processes.count,
+            processes=processes.total_count,
             lasting_processes=processes.lasting_count,
             routes=traffic.routes,
             links=self._merge_links(traffic, open_links),

@@ -23,7 +23,8 @@ _MAX_PROCESSES: Final = 4_096
 _MAX_EVENTS_PER_READING: Final = 5_000
 """This bounds the work on a host that starts very many processes. Some statuses then stay unknown."""
 
-# From linux/netlink.h, linux/connector.h and linux/cn_proc.h.
+# From linux/proc_ns.h, linux/netlink.h, linux/connector.h and linux/cn_proc.h.
+_PROC_PID_INIT_INO: Final = 0xEFFF_FFFC
 _NETLINK_CONNECTOR: Final = 11
 _NLMSG_DONE: Final = 3
 _CN_IDX_PROC: Final = 1
@@ -46,6 +47,8 @@ class ExitStatuses:
     def __init__(self) -> None:
         self._socket: socket.socket | None = None
         with contextlib.suppress(OSError, CommandError, NamespaceGoneError), contextlib.ExitStack() as on_error:
+            if os.stat("/proc/self/ns/pid").st_ino != _PROC_PID_INIT_INO:
+                return  # The events that another subscriber causes would name other processes than /proc does.
             sock = on_error.enter_context(_open_connector())
             sock.setblocking(False)
             sock.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, _BUFFER_BYTES)
@@ -108,7 +111,7 @@ class _Process:
 class ProcessReport(NamedTuple):
     """The processes of an instance, and the changes since the previous report."""
 
-    count: int
+    total_count: int
     lasting_count: int
     started: tuple[ProcessEvent, ...]
     ended: tuple[ProcessEvent, ...]
@@ -157,7 +160,7 @@ class ProcessTracker:
         """Return the state at the last update, and the changes since the previous report."""
         now = _now()
         report = ProcessReport(
-            count=len(self._running),
+            total_count=len(self._running),
             lasting_count=sum(process.age_ms(now) >= LASTING_PROCESS_MS for process in self._running.values()),
             started=tuple(ProcessEvent(process.name, process.is_main) for process in self._started),
             ended=tuple(

@@ -15,7 +15,8 @@ _MAX_WORDS_BELOW_ROOT: Final = 24
 _MAX_WORDS_BELOW_OTHERS: Final = 8
 """A path with more different words below it is taken for a collection whose members have names, as users do."""
 _MAX_CACHED_PATHS: Final = 4096
-_DIGITS_TO_ZERO: Final = bytes.maketrans(b"123456789", b"0" * 9)
+_NUMBERED_SEGMENT: Final = re.compile(rb"/(?!v[0-9])[^/0-9]*[0-9][^/]*")
+"""A segment that is certainly no word. Paths that differ only in such segments share an entry of the cache."""
 
 
 class RouteNames:
@@ -28,9 +29,7 @@ class RouteNames:
 
     def name(self, method: bytes, path: bytes) -> str:
         """Return the route of a request, such as `GET /items/{id}`. The path must have no query."""
-        # Paths that differ only in their digits share an entry, unless those may be the version of an API.
-        version, separator, rest = path.rpartition(b"/v")
-        key = (method, version + separator + rest[:2] + rest[2:].translate(_DIGITS_TO_ZERO))
+        key = (method, _NUMBERED_SEGMENT.sub(b"/0", path))
         route = self._cache.get(key)
         if route is None:
             if len(self._cache) >= _MAX_CACHED_PATHS:

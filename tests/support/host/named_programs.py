@@ -18,16 +18,25 @@ _TIMEOUT: Final = 60
 
 
 class Program:
-    """A running copy of the echo program."""
+    """A running copy of the echo program, or of another script."""
 
-    def __init__(self, host: Host, name: str, arguments: str, *, uid: int = 0, launcher: str = "") -> None:
+    def __init__(
+        self,
+        host: Host,
+        name: str,
+        arguments: str,
+        *,
+        uid: int = 0,
+        launcher: str = "",
+        script: str = echo_program.__file__,
+    ) -> None:
         self._host = host
         self._log = host.folder / f"{name}-{secrets.token_hex(4)}.log"
         self._log.touch()
         # The user may read the interpreter even in root's home.
         rights = "--securebits=+no_setuid_fixup --inh-caps=+dac_override --ambient-caps=+dac_override"
         command = f"{launcher} setpriv --reuid={uid} {rights} {sys.executable} -S /run/{name}.py {arguments}"
-        host.run(f"cp -n {echo_program.__file__} /run/{name}.py")
+        host.run(f"cp -n {script} /run/{name}.py")
         self._pid = int(host.run(f'{command} > {self._log} 2>> errors & PROGRAMS="$PROGRAMS $!"; echo $!'))
 
     def stop(self) -> None:

@@ -1,0 +1,252 @@
+"""How the segments of a watched service become its messages, requests and routes."""
+
+from __future__ import annotations
+
+import struct
+from ipaddress import ip_address, ip_network
+
+import pytest
+from hypothesis import given, strategies
+
+from raftchaos.common.network.netlink_codec import encode_attribute, encode_message
+from raftchaos.probes.results.service_activity import (
+    MAX_ROUTES,
+    OTHER_ROUTES,
+    LinkActivity,
+    LinkRole,
+    MessageCount,
+    RouteActivity,
+    size_class,
+)
+from raftchaos.probes.service.ipc import ReportRequest, TrafficReport
+from raftchaos.probes.service.packets import ACK, FIN, PSH, RST, SYN, parse_segments
+from raftchaos.probes.service.routes import RouteNames
+from raftchaos.probes.service.traffic import TrafficCounter
+
+SHOP = ip_address("10.0.0.1").packed
+CACHE = ip_address("10.0.0.2").packed
+BROWSER = ip_address("10.0.0.3").packed
+SETTINGS = ReportRequest(frozenset({80}), frozenset({(CACHE, 6379)}))
+REQUEST = b"GET /items/17?key=secret HTTP/1.1\r\n"
+ROUTE = "GET /items/{id}"
+INPUT_HOOK = 1
+OUTPUT_HOOK = 3
+MOVED_NETWORKS = {4: ip_network("198.18.0.0/15"), 6: ip_network("2001:2::/48")}
+
+
+class Wire:
+    """A counter with a clock."""
+
+    def __init__(self) -> None:
+        self.now = 0.0
+        self.counter = TrafficCounter(SETTINGS, self.now)
+
+    def report(self, settings: ReportRequest = SETTINGS) -> TrafficReport:
+        return self.counter.report(settings, self.now)
+
+    def client(self) -> Connection:
+        connection = Connection(self, (SHOP, 80, BROWSER, 50_000))
+        connection.receive(flags=SYN)
+        connection.send(flags=SYN | ACK)
+        return connection
+
+    def older_call(self, address: bytes = CACHE) -> Connection:
+        return Connection(self, (SHOP, 40_000, address, 6379))
+
+
+class Connection:
+    """A connection whose sequence numbers are about to wrap around."""
+
+    def __init__(self, wire: Wire, key: tuple[bytes, int, bytes, int]) -> None:
+        self._wire = wire
+        self._key = key
+        self.sequences = dict.fromkeys((True, False), 2**32 - 5)
+
+    def send(self, data: bytes = b"", flags: int = PSH | ACK) -> None:
+        self._transmit(True, data, flags)
+
+    def receive(self, data: bytes = b"", flags: int = PSH | ACK) -> None:
+        self._transmit(False, data, flags)
+
+    def _transmit(self, is_sent: bool, data: bytes, flags: int) -> None:
+        segment = (self._key, is_sent, flags, self.sequences[is_sent] % 2**32, len(data), data)
+        self._wire.counter.add([segment], self._wire.now)
+        self.sequences[is_sent] += len(data) + bool(flags & SYN)
+
+
+@pytest.fixture
+def wire() -> Wire:
+    return Wire()
+
+
+def logged(packet: bytes, hook: int) -> bytes:
+    header = encode_attribute(1, struct.pack(">HBx", 0, hook))
+    return encode_message(4 << 8, 0, 0, header + encode_attribute(10, "") + encode_attribute(9, packet))
+
+
+def test_both_versions_of_ip_are_decoded_from_the_services_side() -> None:
+    tcp = struct.pack("!HHI4xBB6x", 80, 50_000, 7, 8 << 4, PSH) + bytes(12) + b"HTTP/"
+    near, far = ip_address("fd00::1").packed, ip_address("fd00::2").packed
+    ipv4 = struct.pack("!BxH5xB2x4s4s", 0x45, 20 + 32 + 900, 6, SHOP, BROWSER) + tcp
+    ipv6 = struct.pack("!B3xHBx16s16s", 0x60, 32 + 900, 6, far, near) + tcp
+    assert list(parse_segments(logged(ipv4, OUTPUT_HOOK) + logged(ipv6, INPUT_HOOK))) == [
+        ((SHOP, 80, BROWSER, 50_000), True, PSH, 7, 900, b"HTTP/"),
+        ((near, 50_000, far, 80), False, PSH, 7, 900, b"HTTP/"),
+    ]
+
+
+@given(strategies.sampled_from([b"", b"\x45", b"\x60"]), strategies.binary(max_size=100))
+def test_any_packet_can_be_counted(version: bytes, rest: bytes) -> None:
+    wire = Wire()
+    wire.counter.add(parse_segments(logged(version + rest, INPUT_HOOK)), 0.0)
+    wire.report()
+
+
+def test_a_message_is_counted_once_however_it_is_split_or_repeated(wire: Wire) -> None:
+    call = wire.older_call()
+    call.send(bytes(10))
+    call.sequences[True] -= 10
+    call.send(bytes(10))
+    call.sequences[True] -= 1
+    call.send(bytes(1))  # a keep-alive probe
+    wire.now = 0.6
+    call.receive(bytes(100), ACK)
+    call.sequences[False] += 4000  # segments that the rules do not copy
+    call.receive(bytes(900))
+    messages = (MessageCount(False, size_class(5000), second_half=1), MessageCount(True, size_class(10), first_half=1))
+    assert wire.report() == TrafficReport(links=(LinkActivity(LinkRole.DEPENDENCY, 0, messages),), background_calls=1)
+    assert wire.report() == TrafficReport()
+
+
+def test_the_handshake_of_a_connection_begins_when_it_is_accepted(wire: Wire) -> None:
+    call = wire.older_call()
+    call.send(flags=SYN)
+    call.sequences[True] -= 1
+    wire.now = 3.0
+    call.send(flags=SYN)
+    call.receive(flags=SYN | ACK)
+    call.send(bytes(10))
+    wire.now = 4.1
+    call.send(bytes(10))
+    (link,) = wire.report().links
+    assert link.attempts == 1
+    assert [message.in_handshake for message in link.messages] == [False, True]
+
+
+def test_refusals_are_counted_on_both_kinds_of_link(wire: Wire) -> None:
+    call = wire.older_call()
+    call.send(flags=SYN)
+    call.receive(flags=RST | ACK)
+    client = Connection(wire, (SHOP, 80, BROWSER, 50_000))
+    client.receive(flags=SYN)
+    client.send(flags=RST | ACK)
+    assert [(link.role, link.refused) for link in wire.report().links] == [
+        (LinkRole.DEPENDENCY, 1),
+        (LinkRole.CLIENTS, 1),
+    ]
+
+
+def test_a_request_is_pending_until_its_final_answer(wire: Wire) -> None:
+    client = wire.client()
+    client.receive(REQUEST)
+    client.send(b"HTTP/1.1 100 Continue\r\n\r\n")
+    wire.older_call().send(bytes(10))
+    wire.now = 1.0
+    report = wire.report()
+    assert (report.routes, report.background_calls) == ((RouteActivity(ROUTE, pending=1, oldest_pending_ms=1000),), 0)
+    client.send(b"HTTP/1.1 503 Unavailable\r\n\r\n")
+    client.receive(REQUEST)
+    client.send(b"HTTP/1.1 404 Not Found\r\n\r\n")
+    expected = RouteActivity(ROUTE, good=1, server_errors=1, with_calls=1, total_ms=1000, slowest_ms=1000)
+    assert wire.report().routes == (expected,)
+
+
+@pytest.mark.parametrize("flags", [FIN | ACK, RST])
+def test_whoever_closes_first_has_ended_the_request(wire: Wire, flags: int) -> None:
+    for close in (Connection.send, Connection.receive):
+        client = wire.client()
+        client.receive(REQUEST)
+        wire.now += 1
+        close(client, flags=flags)
+        client.send(flags=RST)
+    assert wire.report().routes == (RouteActivity(ROUTE, cut_off=1, abandoned=1, total_ms=2000, slowest_ms=1000),)
+
+
+def test_a_client_may_end_its_stream_with_its_request(wire: Wire) -> None:
+    client = wire.client()
+    client.receive(REQUEST, PSH | FIN | ACK)
+    client.send(b"HTTP/1.0 200 OK\r\n\r\n")
+    assert wire.report().routes == (RouteActivity(ROUTE, good=1),)
+
+
+def test_a_request_that_crosses_the_closing_of_an_idle_connection_is_not_cut_off(wire: Wire) -> None:
+    client = wire.client()
+    client.send(flags=FIN | ACK)
+    client.receive(REQUEST)
+    client.send(flags=RST)
+    assert not wire.report().routes
+
+
+def test_another_protocol_has_no_requests(wire: Wire) -> None:
+    client = wire.client()
+    client.receive(b"GET /config/key\r\n")
+    client.send(b"$-1\r\n")
+    assert not wire.report().routes
+
+
+def test_a_request_whose_answer_may_have_been_lost_does_not_hang(wire: Wire) -> None:
+    wire.client().receive(REQUEST)
+    wire.counter.note_loss()
+    report = wire.report()
+    assert (report.routes, report.is_incomplete) == ((), True)
+    assert not wire.report().is_incomplete
+
+
+def test_an_open_connection_moves_to_the_dependency_when_its_address_becomes_known(wire: Wire) -> None:
+    call = wire.older_call(BROWSER)
+    call.send(bytes(10))
+    settings = ReportRequest(dependency=frozenset({(BROWSER, 6379)}))
+    assert [(link.role, link.port) for link in wire.report(settings).links] == [(LinkRole.SERVER, 6379)]
+    call.send(bytes(10))
+    assert [link.role for link in wire.report(settings).links] == [LinkRole.DEPENDENCY]
+
+
+@pytest.mark.parametrize("version", MOVED_NETWORKS)
+def test_a_new_address_that_a_fault_gives_out_is_the_dependencys(version: int) -> None:
+    network = MOVED_NETWORKS[version]
+    addresses = (network[0] - 1, network[0], network[-1], network[-1] + 1)
+    assert [SETTINGS.is_dependency(address.packed, 6379) for address in addresses] == [False, True, True, False]
+    assert not SETTINGS.is_dependency(network[0].packed, 5432)
+
+
+@pytest.mark.parametrize(
+    ("path", "template"),
+    [
+        (b"/", "/"),
+        (b"/api/v2/sign_in/", "/api/v2/sign_in"),
+        (b"/users/alice@example.com/orders/17", "/users/{id}/orders/{id}"),
+        (b"/reset/kXwQpzRt", "/reset/{id}"),
+        (b"/reset/abcdefghijklmnopqrstuvwxyz", "/reset/{id}"),
+        (b"/a/b/c/d/e/f", "/a/b/c/d/..."),
+        (b"/\xff\x1b[2J", "/{id}"),
+    ],
+)
+def test_a_route_keeps_only_plain_words(path: bytes, template: str) -> None:
+    assert RouteNames().name(b"GET", path) == f"GET {template}"
+
+
+def test_versions_of_an_api_are_different_routes() -> None:
+    names = RouteNames()
+    paths = (b"/v1/videos/7", b"/v2/videos/7", b"/v2/videos/8")
+    assert [names.name(b"GET", path) for path in paths] == ["GET /v1/videos/{id}", *2 * ["GET /v2/videos/{id}"]]
+
+
+def test_routes_are_bounded_and_keep_their_names() -> None:
+    names = RouteNames()
+    words = [bytes([letter]) * 3 for letter in range(ord("a"), ord("z"))]
+    users = [names.name(b"GET", b"/users/" + word) for word in words]
+    assert users[-1] == "GET /users/{id}"
+    others = {names.name(b"GET", b"/%b/%b" % (first, second)) for first in words for second in words}
+    assert OTHER_ROUTES in others
+    assert len(others | set(users)) == MAX_ROUTES
+    assert [names.name(b"GET", b"/users/" + word) for word in words] == users
