@@ -202,7 +202,7 @@ def test_packets_are_read_in_the_sandbox_and_nothing_outlives_a_kill(host: Host)
         assert line in status
 
     host.run(f"kill -STOP {counter}")
-    wait_until(lambda: isinstance(observer.results()[-1], ServiceNotObservable), TIMEOUT, "the freeze is reported")
+    wait_until(lambda: len(observer.activities()) < len(observer.results()), TIMEOUT, "the freeze is reported")
     observer.wait_for(is_well)
 
     host.attempt(f"kill -KILL {observer.pid}; wait {observer.pid}")

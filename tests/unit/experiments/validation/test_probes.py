@@ -108,7 +108,7 @@ FILE: dict[str, Any] = {"type": "file", "parameters": {"path": "/a"}}
 TRAFFIC: dict[str, Any] = {"type": "traffic", "expect": {"maxErrorRate": 0.1}}
 
 REFUSED: list[tuple[dict[str, Any], str]] = [
-    ({"type": "htp"}, 'type: the text "htp", traffic, http, tcp'),
+    ({"type": "htp"}, 'type: the text "htp", service, traffic, http, tcp'),
     ({"type": "http"}, "parameters.url: nothing, this field"),
     ({**HTTP, "expct": {}}, "expct: an unknown field"),
     (
