@@ -21,7 +21,7 @@ from raftchaos.experiments.results.dependency_matrix import (
     FaultKind,
     MatrixCell,
 )
-from raftchaos.experiments.results.diagnosis import NoReconnect, ProcessExited, SlowRecovery
+from raftchaos.experiments.results.diagnosis import NoReconnect, NoRecoveryUnderFault, ProcessExited, SlowRecovery
 from raftchaos.experiments.results.explanations import explain_verdict
 from raftchaos.experiments.results.report import ProbeState, ReportedProbe, TaskReport
 from raftchaos.experiments.results.tasks import ObservedService
@@ -31,6 +31,7 @@ from raftchaos.probes.results.probe_failures import SequenceFailed, SlowResponse
 from raftchaos.probes.spec.resolved import SourcePolicy
 
 _NOT_RECOVERED_CODE: Final = "notRecovered"
+_STUCK_CODE: Final = "notRecoveredUnderFault"
 _BROKEN_BY_SWITCH_CODE: Final = "notRecoveredFromRedirect"
 _SWITCH_ERRORS_CODE: Final = "redirectErrorsIgnored"
 _RECOVERED_LATE_CODE: Final = "recoveredLate"
@@ -38,7 +39,7 @@ _SURVIVED_CODE: Final = "faultsSurvived"
 _NO_OPEN_CONNECTION_CODE: Final = "noOpenConnection"
 _LAGGING_PROBES: Final = ("prometheus", "alert")
 """The types of probes that may show a fault only long after it has ended."""
-_RecoveryDiagnosis = ProcessExited | NoReconnect | SlowRecovery
+_RecoveryDiagnosis = ProcessExited | NoReconnect | NoRecoveryUnderFault | SlowRecovery
 _OUTCOMES: Final = {
     ServiceResult.SURVIVED: CellOutcome.SURVIVED,
     ServiceResult.DEGRADED: CellOutcome.DEGRADED,
@@ -240,11 +241,14 @@ def _judge_failed(position: CellPosition, report: TaskReport) -> tuple[CellOutco
         return CellOutcome.DEGRADED, CellFinding.RECOVERED_LATE
     codes = {reason.original_code for reason in task.reasons}
     is_healthy_again = task.service is not None and task.service.time_to_recovery_ms is not None
+    if _STUCK_CODE in codes:
+        return (
+            CellOutcome.NOT_RECOVERED,
+            CellFinding.STUCK_UNDER_FAULT if is_healthy_again else CellFinding.STAYED_BROKEN,
+        )
     missed_deadline = _NOT_RECOVERED_CODE in codes or bool(observed and observed.result is ServiceResult.NOT_RECOVERED)
     if missed_deadline and not is_healthy_again:
         return CellOutcome.NOT_RECOVERED, CellFinding.STAYED_BROKEN
-    if missed_deadline and report.experiment and any(step.until_recovered for step in report.experiment.steps):
-        return CellOutcome.NOT_RECOVERED, CellFinding.STUCK_UNDER_FAULT
     if missed_deadline or _RECOVERED_LATE_CODE in codes or (observed and observed.cause is ServiceCause.RECOVERED_LATE):
         return CellOutcome.DEGRADED, CellFinding.RECOVERED_LATE
     if False in _audit_results(report):

@@ -124,7 +124,7 @@ def _notes(cells: Sequence[MatrixCell]) -> list[str]:
     if workers := sorted({cell.position.service for cell in cells if cell.has_unchecked_work}):
         notes.append(
             f"Not checked: whether {format_names(workers)} lost jobs. Traffic shows only that the work went on. "
-            f"To check it, repeat `raftchaos init` with --force {fixes.AUDIT_EXAMPLE}."
+            f"To check it, repeat init with --force {fixes.AUDIT_EXAMPLE}."
         )
     if hidden := [cell for cell in cells if cell.finding is CellFinding.ONLY_INSTANCE_DEGRADED]:
         notes.append(f"The instance with the fault degraded, but the service's pages did not: {_list_cells(hidden)}.")

@@ -15,6 +15,7 @@ from raftchaos.experiments.reasons.explanation import AnyReason
 from raftchaos.experiments.reasons.observations import FailedChecks, OutageTooLong
 from raftchaos.experiments.reasons.redirect import NotRecoveredFromRedirect, RedirectErrorsIgnored
 from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, ServiceResult
+from raftchaos.experiments.reasons.steady_state import NotRecoveredUnderFault
 from raftchaos.experiments.report.junit import MissingReport
 from raftchaos.experiments.report.matrix import formats, text
 from raftchaos.experiments.report.matrix.cells import build_matrix, judge_cell
@@ -154,15 +155,12 @@ def test_a_failed_page_gets_the_advice_of_its_own_report(failure: ProbeFailure) 
 
 
 def test_a_service_that_only_the_revert_has_cured_did_not_recover_but_needs_no_restart() -> None:
-    observed = observation(ServiceResult.NOT_RECOVERED, ServiceCause.KEPT_DEAD_CONNECTIONS, is_failure=True)
-    report = recovered(Verdict.FAILED, None, observed)
-    assert report.experiment is not None
-    (step,) = report.experiment.steps
-    step = replace(step, faults=(replace(step.faults[0], until_recovered=True),))
-    report = replace(report, experiment=replace(report.experiment, steps=(step,)))
+    outage = OutageTooLong(FailedChecks("issues", 6, 6, UNAVAILABLE), 6000)
+    report = with_reason(recovered(Verdict.FAILED, UNAVAILABLE), NotRecoveredUnderFault("failover", 130, outage))
     cell = judge_cell(replace(DOWN, fault=FaultKind.FAILOVER), report)
     assert (text.cell_label(cell), cell.is_service_broken) == ("✗ did not recover", False)
     assert advice_on(report) == fixes.leave_old_connections("db")
+    assert judge_cell(DOWN, with_service(report, time_to_recovery_ms=None)).is_service_broken
 
 
 @pytest.mark.parametrize("verdict", [Verdict.PASSED, Verdict.FAILED, Verdict.INCONCLUSIVE])
