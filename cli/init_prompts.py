@@ -30,6 +30,10 @@ _CONSENT_QUESTIONS: Final = {
         "If the connections to {names} use TLS, an experiment must turn it off to read them. They are then unencrypted "
         "until it has ended. Allow it?"
     ),
+    Consent.RESTART_DEPENDENCY: (
+        "An experiment can restart {names}. That interrupts all of its clients, and loses data that is not saved. "
+        "Allow it?"
+    ),
 }
 _SHELL_SYNTAX: Final = re.compile(r"^\w+=|[|&;<>()$`*?~]")
 """Matches a command that only a shell can run, such as `PORT=8000 npm start` or `cd shop && npm start`."""

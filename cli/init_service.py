@@ -49,6 +49,7 @@ from raftchaos.cli.views.output import as_yaml, escape, print_note, show, table
 from raftchaos.cluster.client import Client
 from raftchaos.common.errors import NotFound, Refused, UsageError
 from raftchaos.common.schema.errors import spelling_hint
+from raftchaos.common.schema.names import COMMAND_RULE, is_command
 from raftchaos.common.text import format_names
 from raftchaos.experiments.evaluation.metric_resolution import MAX_WINDOW_PER_FAULT
 from raftchaos.experiments.report.matrix.text import EVENT_LABELS
@@ -56,6 +57,7 @@ from raftchaos.experiments.results.tasks import PreviewResponse
 from raftchaos.experiments.validation.cell import ACCEPTED_ANNOTATION
 from raftchaos.experiments.validation.loader import ApplicationFiles, load_files
 from raftchaos.faults.results.service_map import DependencyKind, MappedService, ServiceMap
+from raftchaos.faults.spec.network_parameters import is_dns_name
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.peer.config import default_data_dir, sanitize_name
 from raftchaos.reports.fixes import AUDIT_EXAMPLE
@@ -85,6 +87,10 @@ class ServiceOptions(NamedTuple):
     audit: tuple[str, str] | None = None
     """The request that queues a job, and the URL that shows its result."""
     outage_seconds: int | None = None
+    restart_commands: Sequence[tuple[str, str]] = ()
+    """The dependencies for which the user has given a command that restarts them, each with that command."""
+    host_names: Sequence[tuple[str, str]] = ()
+    """The dependencies for which the user has given the name that the service looks up, each with that name."""
 
 
 def init_service(
@@ -264,7 +270,25 @@ def _declare(dependencies: Sequence[Dependency], service_map: ServiceMap, option
         by_name[dependency.name] = dependency._replace(is_optional=True)
     for dependency in map(find, options.http):
         by_name[dependency.name] = dependency._replace(protocol="http", speaks_http=True)
+    for name, command in options.restart_commands:
+        dependency = find(name)
+        by_name[dependency.name] = dependency._replace(restart_command=_parse_restart_command(command))
+    for name, host_name in options.host_names:
+        if not is_dns_name(host_name):
+            raise UsageError(f"found {host_name!r} in --dns-name, expected a host name such as db.example.com")
+        dependency = find(name)
+        by_name[dependency.name] = dependency._replace(host_name=host_name)
     return list(by_name.values())
+
+
+def _parse_restart_command(text: str) -> tuple[str, ...]:
+    try:
+        words = shlex.split(text)
+    except ValueError:
+        words = []
+    if not words or not is_command(words):
+        raise UsageError(f"found {text!r} in --restart-command, expected {COMMAND_RULE}")
+    return tuple(words)
 
 
 def ask_for_consents(dependencies: Sequence[Dependency]) -> frozenset[Consent]:
@@ -275,6 +299,9 @@ def ask_for_consents(dependencies: Sequence[Dependency]) -> frozenset[Consent]:
         if not names or not prompt_consent(consent, names):
             break  # The second consent is of no use without the first.
         given.add(consent)
+    restartable = [dependency.name for dependency in dependencies if dependency.can_be_restarted]
+    if restartable and prompt_consent(Consent.RESTART_DEPENDENCY, restartable):
+        given.add(Consent.RESTART_DEPENDENCY)
     return frozenset(given)
 
 
@@ -392,6 +419,32 @@ def _audit_note(plan: ServicePlan) -> str | None:
         "loses jobs. To check that, name a request that queues a job and a URL that shows the job's result, as in "
         f"--force {AUDIT_EXAMPLE}"
     )
+
+
+def _restart_and_address_notes(plan: ServicePlan) -> list[str]:
+    """Return why dependencies get no restart or no new address, with one note for each reason."""
+    restartable = [dependency.name for dependency in plan.dependencies if dependency.can_be_restarted]
+    unsupervised = [dependency.name for dependency in plan.dependencies if not dependency.can_be_restarted]
+    unnamed = [dependency.name for dependency in plan.dependencies if dependency.host_name is None]
+    allow = f"--allow {Consent.RESTART_DEPENDENCY}"
+    notes = []
+    if restartable and Consent.RESTART_DEPENDENCY not in plan.consents:
+        notes.append(
+            f"no restart of {', '.join(restartable)}, because that interrupts all clients and may lose data. "
+            f"To accept this, add --force {allow}"
+        )
+    if unsupervised:
+        notes.append(
+            f"no restart of {', '.join(unsupervised)}, because no peer sees a systemd unit, container or pod that would "
+            f"start again. With a command in the peer's --plugins folder, add --force {allow} "
+            f"--restart-command {unsupervised[0]} COMMAND"
+        )
+    if unnamed:
+        notes.append(
+            f"no new address for {', '.join(unnamed)}, because {plan.service.name} was not seen to look up a name. "
+            f"If it did so at its start, add --force --dns-name {unnamed[0]} NAME"
+        )
+    return notes
 
 
 def _store_secrets(draft: ApplicationDraft | None, folder: Path) -> str | None:

@@ -153,7 +153,7 @@ def list_(nodes: tuple[str, ...], peers: str, output: str) -> int:
     "consents",
     multiple=True,
     metavar="NAME",
-    help="A side effect that a redirect may have: closeDatabaseConnections or disableTls; repeatable.",
+    help="A side effect that is accepted: closeDatabaseConnections, disableTls or restartDependency; repeatable.",
 )
 @click.option(
     "--http",

@@ -46,6 +46,8 @@ _SERVICE_PARAMETERS: Final = (
     "optional",
     "http",
     "consents",
+    "restart_commands",
+    "host_names",
     "audit",
     "seconds",
     "outage_seconds",
@@ -164,7 +166,23 @@ class _CommandWithProgram(click.Command):
     "consents",
     type=click.Choice([consent.value for consent in Consent]),
     multiple=True,
-    help="With --service: accept this side effect of injecting a dependency's errors. Repeatable.",
+    help="With --service: accept this side effect of a dependency's errors or restart. Repeatable.",
+)
+@click.option(
+    "--restart-command",
+    "restart_commands",
+    metavar="DEPENDENCY COMMAND",
+    type=(str, str),
+    multiple=True,
+    help="With --service: restart a dependency with this command from the peer's --plugins folder. Repeatable.",
+)
+@click.option(
+    "--dns-name",
+    "host_names",
+    metavar="DEPENDENCY NAME",
+    type=(str, str),
+    multiple=True,
+    help="With --service: it finds a dependency by this name, which an experiment moves to a new address. Repeatable.",
 )
 @click.option(
     "--audit",
@@ -241,6 +259,8 @@ def command(
     optional: tuple[str, ...],
     http: tuple[str, ...],
     consents: tuple[str, ...],
+    restart_commands: tuple[tuple[str, str], ...],
+    host_names: tuple[tuple[str, str], ...],
     audit: tuple[str, str] | None,
     seconds: int,
     outage_seconds: int | None,
@@ -312,6 +332,8 @@ def command(
             watch_seconds=seconds,
             audit=audit,
             outage_seconds=outage_seconds,
+            restart_commands=restart_commands,
+            host_names=host_names,
         )
         if all_services:
             _reject_options(_ONE_SERVICE_PARAMETERS, "applies only to one service, not with --all")

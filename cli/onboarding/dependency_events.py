@@ -19,6 +19,8 @@ from raftchaos.cli.onboarding.service_plan import (
 )
 from raftchaos.common.schema.fault_type import SPEAKS_HTTP_PARAMETER
 from raftchaos.experiments.results.dependency_matrix import FaultKind
+from raftchaos.faults.catalog.address_change import DEFAULT_MAX_TTL_SECONDS
+from raftchaos.faults.results.inventory import ServiceKind
 from raftchaos.faults.spec.traffic_access import Consent
 
 _DELAY_MS: Final = 2000
@@ -30,6 +32,10 @@ _SHORT_OUTAGE_COUNT: Final = 3
 """Some defects show only if a connection is lost at a certain moment, or for the second time."""
 _FAILOVER_SECONDS: Final = 240
 """The upper limit of a step that ends once the service has recovered. It leaves room for a slow TCP keep-alive."""
+_RESTART_SECONDS: Final = 180
+"""The longest wait for a restarted dependency: twice the time after which systemd kills one that does not stop."""
+_NEW_ADDRESS_SECONDS: Final = 130 + DEFAULT_MAX_TTL_SECONDS
+"""A client may need as long as Linux' attempts to connect to notice a silent address, and may then still cache it."""
 
 
 class Event(NamedTuple):
@@ -40,6 +46,8 @@ class Event(NamedTuple):
     steps: Sequence[Json]
     consents: Sequence[Consent] = ()
     """The side effects that the steps have, and that the user has accepted."""
+    targets: Json | None = None
+    """The fields that select the nodes or pods with the fault, unless those are the service's own."""
 
 
 def fault_step(name: str, fault_type: str, seconds: int, parameters: Json) -> Json:
@@ -89,7 +97,20 @@ def _long_outage(plan: ServicePlan, dependency: Dependency) -> Event:
 
 
 def _restart(plan: ServicePlan, dependency: Dependency) -> Event | None:
-    return None
+    """Return a restart on the dependency's own node, or in one of its pods. Without a peer, the service's node asks."""
+    if Consent.RESTART_DEPENDENCY not in plan.consents or not dependency.can_be_restarted:
+        return None
+    fault_type = "process_restart"
+    parameters: Json = {"dependency": dependency.name}
+    targets: Json = {"targetNodes": {"names": [min(dependency.server_nodes, default=dependency.node)]}}
+    if dependency.restart_command:
+        parameters["command"] = list(dependency.restart_command)
+    elif dependency.kind is ServiceKind.WORKLOAD:
+        fault_type = "pod_kill"
+        namespace, _, _ = dependency.name.partition("/")
+        targets = {"targetPods": {"namespace": namespace, "count": 1}}
+    step = fault_step("restarts", fault_type, _RESTART_SECONDS, parameters)
+    return Event("restarts", [step], [Consent.RESTART_DEPENDENCY], targets=targets)
 
 
 def _failover(plan: ServicePlan, dependency: Dependency) -> Event | None:
@@ -108,7 +129,12 @@ def _failover(plan: ServicePlan, dependency: Dependency) -> Event | None:
 
 
 def _new_address(plan: ServicePlan, dependency: Dependency) -> Event | None:
-    return None
+    """Return a change of the dependency's address. Without a name, the service may rightly use a fixed one."""
+    if dependency.host_name is None:
+        return None
+    parameters = {**_calls(plan, dependency), "name": dependency.host_name}
+    step = fault_step("has a new address", "address_change", _NEW_ADDRESS_SECONDS, parameters)
+    return Event("moves to a new address", [{**step, "until": "recovered"}])
 
 
 EVENT_BUILDERS: Final[Mapping[FaultKind, Callable[[ServicePlan, Dependency], Event | None]]] = {

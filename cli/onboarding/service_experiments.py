@@ -71,6 +71,7 @@ def find_dependencies(service_map: ServiceMap, service: MappedService) -> list[D
         main_link = max(links, key=lambda link: (link.protocol in ERROR_FAULTS, link.open_connections))
         # A redirect covers all ports of a dependency.
         speaks_http = all(link.protocol == "http" for link in links)
+        kinds = [server.kind for server in service_map.services if server.name == name]
         dependencies.append(
             Dependency(
                 name=name,
@@ -79,6 +80,8 @@ def find_dependencies(service_map: ServiceMap, service: MappedService) -> list[D
                 speaks_http=speaks_http,
                 server_nodes=main_link.dependency_nodes,
                 has_open_connections=any(link.open_connections for link in links),
+                kind=next(iter(kinds), None),
+                host_name=min((host_name for link in links for host_name in link.host_names), default=None),
             )
         )
     return dependencies
@@ -120,7 +123,23 @@ def _dependency_experiment(
         "steps": list(event.steps),
         **extra_fields,
     }
+    if event.targets is not None:
+        spec = _with_other_targets(spec, event.targets, plan, dependency.node)
     return _experiment(plan, CellPosition(plan.service.name, dependency.name, fault), spec)
+
+
+def _with_other_targets(spec: Json, targets: Json, plan: ServicePlan, node: str) -> Json:
+    """Return a spec with other targets, whose probes still observe the service's instance on a node."""
+    probes = []
+    for probe in spec["steadyState"]:
+        if probe.get("type") == "service" and plan.service.kind is ServiceKind.WORKLOAD:
+            probes.append({**probe, "from": "one"})  # The name of a node would not outlast a rollout.
+        elif probe.get("type") == "service" or probe.get("from") == "targets":
+            probes.append({**probe, "from": {"names": [node]}})
+        else:
+            probes.append(probe)
+    other_fields = {key: value for key, value in spec.items() if key not in ("targetNodes", "targetPods")}
+    return {"description": spec["description"], **targets, **other_fields, "steadyState": probes}
 
 
 def _instance_experiment(plan: ServicePlan) -> PlannedExperiment:

@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
 from raftchaos.cli.onboarding.http_request import Json
+from raftchaos.faults.results.inventory import ServiceKind
 from raftchaos.faults.results.service_map import MappedService
 from raftchaos.faults.spec.traffic_access import Consent
 
@@ -48,6 +49,17 @@ class Dependency(NamedTuple):
     """The nodes on which the dependency itself runs."""
     has_open_connections: bool = True
     """Whether the service had a connection to it open when the discovery ended."""
+    kind: ServiceKind | None = None
+    """What runs the dependency, or None if no node does."""
+    restart_command: tuple[str, ...] = ()
+    """The command from the peer's plug-in folder that restarts it, if the user has given one."""
+    host_name: str | None = None
+    """The name by which the service finds it in DNS, if a lookup was seen or the user has given it."""
+
+    @property
+    def can_be_restarted(self) -> bool:
+        """Whether something is known to start it again."""
+        return bool(self.restart_command) or self.kind not in (None, ServiceKind.PROGRAM)
 
     @property
     def has_error_fault(self) -> bool:

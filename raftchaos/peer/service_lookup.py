@@ -26,6 +26,7 @@ from raftchaos.faults.selection.lookup import find_instances, omitted_name, unkn
 from raftchaos.peer.agent.context import PeerContext
 from raftchaos.peer.api.interface import raise_for_result
 from raftchaos.peer.kubernetes.workload_targets import target_workloads
+from raftchaos.probes.spec.resolved import ResolvedProbe, SourcePolicy
 
 TIMEOUT_SECONDS: Final = 4.0
 """The time for the nodes to list their services."""
@@ -85,6 +86,36 @@ def with_service_nodes(
     if not candidates and orchestration.on_no_targets is not OnNoTargets.SKIP:
         raise _no_target(orchestration, nodes, inventories)
     return replace(orchestration, service_nodes=tuple(sorted(candidates)))
+
+
+def with_probe_nodes(
+    orchestration: ResolvedOrchestration, inventories: Mapping[str, NodeInventory]
+) -> ResolvedOrchestration:
+    """Return the experiment with the nodes among which each `service` probe with `from: one` can find its service.
+
+    Raises:
+        Refused: No node that has answered runs the service.
+    """
+    probes = list(orchestration.steady_state)
+    for index, probe in enumerate(probes):
+        if _watches_any_instance(probe):
+            name = probe.parameters["service"]
+            running = [
+                node
+                for node, inventory in inventories.items()
+                if any(service.has_name(name) for service in inventory.services)
+            ]
+            if not running:
+                raise Refused(
+                    f"no node runs the service {name}, which the probe {probe.name!r} watches",
+                    hint=InspectWith("raftchaos discover", "the services and their dependencies"),
+                )
+            probes[index] = replace(probe, preferred_nodes=tuple(sorted(running)))
+    return replace(orchestration, steady_state=tuple(probes))
+
+
+def _watches_any_instance(probe: ResolvedProbe) -> bool:
+    return probe.type == "service" and probe.source_nodes is SourcePolicy.ONE
 
 
 def _eligible_nodes(orchestration: ResolvedOrchestration, nodes: Mapping[str, Node]) -> list[str]:
@@ -189,10 +220,12 @@ class ServiceLookup:
 
     async def resolve_nodes(self, orchestration: ResolvedOrchestration) -> ResolvedOrchestration:
         """Return the experiment with the nodes that run its services now. Raises `Refused`."""
-        if not orchestration.services or orchestration.targets_pods:
-            return orchestration
         nodes = self._peer.state.nodes
         asked = live_nodes(nodes, orchestration.environment)
+        if any(map(_watches_any_instance, orchestration.steady_state)):
+            orchestration = with_probe_nodes(orchestration, await self._collect(asked, awaited=asked))
+        if not orchestration.services or orchestration.targets_pods:
+            return orchestration
         inventories = await self._collect(asked, awaited=_eligible_nodes(orchestration, nodes))
         try:
             return with_service_nodes(orchestration, self._peer.state.nodes, inventories)

@@ -1256,9 +1256,11 @@ spec:
                       - selfHarm
                       - kubeletProbes
                   allow:
-                    description: 'Side effects that a proxy fault on pods, or with `dependency` or `externalHost`, may have.
-                      closeDatabaseConnections: closes connections that are not known to be HTTP, which can lose a transaction;
-                      disableTls: makes a database''s clients connect without TLS, so that their statements can be read.'
+                    description: 'Side effects that a proxy fault on pods, or a fault with `dependency` or `externalHost`,
+                      may have. closeDatabaseConnections: closes connections that are not known to be HTTP, which can lose
+                      a transaction; disableTls: makes a database''s clients connect without TLS, so that their statements
+                      can be read; restartDependency: restarts the dependency that a step names, which affects all of its
+                      clients and may lose data.'
                     type: array
                     x-kubernetes-list-type: set
                     items:
@@ -1266,6 +1268,7 @@ spec:
                       enum:
                       - closeDatabaseConnections
                       - disableTls
+                      - restartDependency
               schedule:
                 description: 'When the cluster runs the experiment automatically: a cron expression, or {cron, at, meanSecondsBetween,
                   …}.'

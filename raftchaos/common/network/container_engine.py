@@ -50,6 +50,18 @@ def list_engine_containers(socket_path: str, timeout: float = _ENGINE_TIMEOUT_SE
     return parse_container_list(json.loads(response.body))
 
 
+def is_removed_when_stopped(socket_path: str, container_id: str) -> bool:
+    """Return whether a container was started with `--rm`. Raises `OSError`, or `ValueError` if it is unknown."""
+    endpoint = HttpEndpoint("localhost", unix_socket=Path(socket_path))
+    path = f"/containers/{container_id}/json"
+    response = fetch(endpoint, "GET", path, timeout=_ENGINE_TIMEOUT_SECONDS, max_bytes=_MAX_RESPONSE_BYTES)
+    match json.loads(response.body):
+        case {"HostConfig": {"AutoRemove": bool(is_removed)}}:
+            return is_removed
+        case _:
+            raise ValueError(f"the container engine returned {response.status}, and no description of the container")
+
+
 def parse_container_list(entries: Sequence[Any]) -> list[RunningContainer]:
     """Parse Docker's list of containers. Raises `ValueError` for a malformed list."""
     try:

@@ -180,8 +180,13 @@ ServiceName = Annotated[
 ]
 """The name of a running service: its systemd unit, Compose service, Kubernetes workload or program."""
 
+DependencyName = Annotated[
+    ServiceName, Constraint(_is_dependency, "a name that `raftchaos discover` prints, or HOST:PORT")
+]
+"""The name of a running service that others call, or its address."""
+
 DependencyParameter = Annotated[
-    Annotated[ServiceName, Constraint(_is_dependency, "a name that `raftchaos discover` prints, or HOST:PORT")] | None,
+    DependencyName | None,
     "The service whose incoming calls from `service` are affected, as `raftchaos discover` names it, on any node. It "
     "is followed to new addresses.",
 ]

@@ -34,6 +34,7 @@ from raftchaos.experiments.evaluation.redirects import (
 from raftchaos.experiments.reasons.execution import (
     AmountNotReached,
     ContinuedWithoutNodes,
+    DependencyStayedDown,
     FaultAffectedNothing,
     FaultFellShort,
     FaultNotReverted,
@@ -62,7 +63,7 @@ from raftchaos.faults.spec.redirect_steps import selection_of
 from raftchaos.faults.spec.resolved import ResolvedStep
 from raftchaos.probes.spec.resolved import ProbePhase
 from raftchaos.proxy.results.coverage import CAUSES_WITH_SOURCES
-from raftchaos.proxy.results.effects import AFFECTED_COUNTER
+from raftchaos.proxy.results.effects import AFFECTED_COUNTER, STILL_DOWN_COUNTER
 
 _SUCCESS_STATUSES: Final = (RunStatus.SUCCEEDED, RunStatus.DONE)
 _SELF_ENDED_STATUSES: Final = (*_SUCCESS_STATUSES, RunStatus.FAILED)
@@ -93,7 +94,9 @@ def conclude(progress: Progress, evaluation: Evaluation) -> Conclusion:
     *inconclusive*. Whatever the verdict is, its explanation mentions if a fault has lost its target.
     """
     conclusion = _with_redirects(progress, _conclude(progress, evaluation))
-    if evaluation.service_finding is not None:
+    if stayed_down := _first_dependency_still_down(progress):
+        conclusion = _without_recovery(progress.task, conclusion, stayed_down)
+    elif evaluation.service_finding is not None:
         conclusion = _with_service_finding(progress, conclusion, evaluation.service_finding)
     if any(isinstance(reason, TargetLost) for reason in conclusion.explanation.reasons):
         return conclusion
@@ -125,6 +128,27 @@ def _with_service_finding(progress: Progress, conclusion: Conclusion, finding: S
 def _cause_in(reason: AnyReason) -> ServiceCause | None:
     """Return the cause of a reason that is a finding of a `service` probe, or that has one as its evidence."""
     return next((fact.cause for fact in (reason, *astuple(reason)) if isinstance(fact, ServiceFinding)), None)
+
+
+def _without_recovery(task: Task, conclusion: Conclusion, stayed_down: DependencyStayedDown) -> Conclusion:
+    """Withdraw what was concluded about a service's recovery, because a restarted dependency had not come back."""
+    status, verdict, _ = conclusion
+    has_own_reason = verdict is Verdict.INCONCLUSIVE and status is not TaskStatus.COMPLETED
+    if has_own_reason or status is TaskStatus.REVERT_FAILED:
+        return conclusion
+    if aborted_for_steady_state(task) and task.evaluation.breach is not None:
+        # The service had to keep working meanwhile, and its breach has ended the step before the dependency was back.
+        return conclusion._replace(explanation=task.explanation)
+    return Conclusion(status, Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.NO_EVIDENCE, stayed_down))
+
+
+def _first_dependency_still_down(progress: Progress) -> DependencyStayedDown | None:
+    for run in progress.runs:
+        step = progress.task.orchestration.steps[run.id.step]
+        for fault, effect in zip(step.faults, run.effects, strict=False):
+            if fault.restarted_dependency is not None and effect.get(STILL_DOWN_COUNTER):
+                return DependencyStayedDown(fault.restarted_dependency, step.name)
+    return None
 
 
 def _with_redirects(progress: Progress, conclusion: Conclusion) -> Conclusion:

@@ -85,6 +85,13 @@ class NoConditionHeld(BaseReason, frozen=True):
     """Every step was omitted because of its condition."""
 
 
+class DependencyStayedDown(BaseReason, frozen=True):
+    """A restarted dependency did not accept connections again within its step, so no service could have recovered."""
+
+    dependency: str
+    step: str
+
+
 class StepIncomplete(BaseReason, frozen=True):
     """A step failed or was skipped on one node, and the task continued."""
 
@@ -177,6 +184,7 @@ RequestsNotReached = DependencyNotUsed | DependencyUseNotShown | OnlyOtherCallsM
 MissingEvidence = (
     NoNodeMatched
     | NoConditionHeld
+    | DependencyStayedDown
     | StepIncomplete
     | StepCutShort
     | FaultFellShort

@@ -661,6 +661,11 @@ def _missing_evidence(reason: execution.MissingEvidence, plain: bool) -> str:
             return f"{fault} of the step {_quoted(step)} {_shortfall(shortfall)} on {place}{detail}"
         case execution.NoOpenConnection(fault, step):
             return f"{fault} of the step {_quoted(step)} does not apply, because no connection was open at its start"
+        case execution.DependencyStayedDown(dependency, step):
+            return (
+                f"{dependency} was not back when the step {_quoted(step)} ended, so the service's recovery was not "
+                "judged: check that it runs, and give the step more time if it starts slowly"
+            )
         case execution.FaultAffectedNothing(fault, step, run_reason):
             cause = f": {_run_reason(run_reason, plain)}" if run_reason else ""
             return f"{fault} of the step {_quoted(step)} affected nothing{cause}"

@@ -206,7 +206,7 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
     @property
     def services(self) -> list[str]:
         """The sorted names of the running services that the faults select."""
-        return sorted({fault.common.service for step in self.steps for fault in step.faults if fault.common.service})
+        return sorted({name for step in self.steps for name in step.services})
 
     @property
     def disabled_safeguards(self) -> list[str]:
@@ -224,7 +224,7 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
         written = self if self.service_nodes is None else replace(self, service_nodes=None)
         if self.targets_pods:
             written = replace(written, steps=tuple(step.as_written() for step in self.steps))
-        if self.names_objectives:
+        if self.names_objectives or any(probe.preferred_nodes for probe in self.steady_state):
             written = replace(written, steady_state=tuple(probe.as_written() for probe in self.steady_state))
         return hashlib.sha256(_with_stable_headers(written.packed)).hexdigest()
 

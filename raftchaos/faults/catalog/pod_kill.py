@@ -7,6 +7,8 @@ from typing import Annotated
 from msgspec import Meta
 
 from raftchaos.common.schema.fault_type import FaultType, OneShotParameters
+from raftchaos.common.schema.values import ServiceName
+from raftchaos.common.schema.violations import FieldConflict, Violation
 
 
 class PodKillParameters(OneShotParameters):
@@ -19,6 +21,17 @@ class PodKillParameters(OneShotParameters):
         Annotated[int, Meta(ge=0, le=3600)] | None,
         "Time that the pod's processes have to exit, in seconds, 0 to 3600; if omitted, the pod's own grace period.",
     ] = None
+    dependency: Annotated[
+        ServiceName | None,
+        "The workload to restart, as `raftchaos discover` names it. Only its pods are targeted, and only if they have "
+        "a controller. If they are not replaced in time, the task is inconclusive. Requires "
+        "`safety: {allow: [restartDependency]}`.",
+    ] = None
+
+    def validate(self) -> Violation | None:
+        if self.dependency is not None and self.every is not None:
+            return FieldConflict("dependency without every")
+        return super().validate()
 
 
 FAULT = FaultType(

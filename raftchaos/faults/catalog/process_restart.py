@@ -1,4 +1,4 @@
-"""The `process_restart` fault: a service is restarted by systemd or by a command.
+"""The `process_restart` fault: a service is restarted by systemd, by its container engine or by a command.
 
 The command must be allowed by the operator of the peer on the target machine.
 """
@@ -13,14 +13,20 @@ from msgspec import Meta
 from raftchaos.common.schema.base import Constraint
 from raftchaos.common.schema.fault_type import EveryParameter, FaultType
 from raftchaos.common.schema.plugin_command import Command
+from raftchaos.common.schema.values import DependencyName
 from raftchaos.common.schema.violations import FieldConflict, Violation
+from raftchaos.faults.spec.common_parameters import is_address
 from raftchaos.faults.spec.process_selector import SELECTION_RULE, ProcessSelection
 
 _UNIT_NAME: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9:_.\\@-]*\.(?:service|socket|target|scope)")
 
 
 class ProcessRestartParameters(ProcessSelection):
-    """Restarts a systemd unit, or runs a command that restarts the selected processes."""
+    """Restarts a systemd unit or a dependency, or runs a command that restarts the selected processes.
+
+    A dependency is restarted on its own node, which becomes the target, by systemd or by its container engine. Any
+    other needs `command`. The step lasts until the dependency listens again. If it does not, the task is inconclusive.
+    """
 
     supports_pods = False
 
@@ -36,14 +42,25 @@ class ProcessRestartParameters(ProcessSelection):
     command: Annotated[
         Command | None,
         "File name of an executable in the peer's --plugins folder, followed by its arguments. The command runs "
-        "without a shell. You must also select the processes that the command restarts, so that raftchaos can count "
-        "them.",
+        "without a shell. You must also give `dependency`, or select the processes that the command restarts, so that "
+        "raftchaos can count them.",
+    ] = None
+    dependency: Annotated[
+        DependencyName | None,
+        "The service to restart, as `raftchaos discover` names it, with all its instances on the node. With `command`, "
+        "it may be the HOST:PORT of a server without a peer. Requires `safety: {allow: [restartDependency]}`.",
     ] = None
     every: EveryParameter = None
 
     def validate(self) -> Violation | None:
+        if self.dependency is not None:
+            if self.unit is not None or self.has_selector or self.every is not None:
+                return FieldConflict("dependency without unit, every or a process selector")
+            if is_address(self.dependency) and self.command is None:
+                return FieldConflict("the command that restarts a dependency which is given as HOST:PORT")
+            return super().validate()
         if (self.unit is None) is (self.command is None):
-            return FieldConflict("either unit (a systemd unit) or command")
+            return FieldConflict("either unit (a systemd unit), dependency or command")
         if self.unit is not None and self.has_selector:
             return FieldConflict("unit without a process selector: the unit already determines the processes")
         if self.command is not None and not self.has_selector:
@@ -55,7 +72,7 @@ FAULT = FaultType(
     type="process_restart",
     kind="oneShot",
     parameters=ProcessRestartParameters,
-    summary="a service is restarted, by systemd or by an allowed command",
+    summary="a service is restarted, by systemd, Docker or an allowed command",
     symptom="down",
     revert_seconds=1.5,
     activity_phrase="when restarting it",

@@ -1,4 +1,4 @@
-"""Find the services of a node, and which of them calls which. Nothing here changes the machine or reads a payload.
+"""Find the services of a node, and which of them calls which. Nothing here changes the machine.
 
 A node's *inventory* lists its services with their processes and addresses. Faults select from the same inventory. The
 *service map* is the join of all nodes' inventories. The types of both are in `raftchaos.faults.results`.
@@ -9,6 +9,7 @@ A node's *inventory* lists its services with their processes and addresses. Faul
 - `watch` adds the connections of some seconds. It learns of short ones from `tracepoint`.
 - `http_observer` tells `watch` on which connections HTTP responses arrive.
 - `unix_sockets` tells `watch` which services have connections that it cannot see.
+- `lookup_observer` tells `watch` which names were looked up. DNS responses are the only payload that is read.
 - `truncation` limits the size of an inventory that is sent to another node.
 - `join` builds the map.
 """

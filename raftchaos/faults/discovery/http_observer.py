@@ -270,6 +270,19 @@ def _response_filter(
     return [*program, _Instruction(_Opcode.LOAD_SLOT, _KEPT_BYTES_SLOT), _Instruction(_Opcode.RETURN_A)]
 
 
+def attach_source_port_filter(raw: socket.socket, port: int, max_bytes: int) -> None:
+    """Make a raw socket for TCP or UDP receive only the first bytes of the packets from a port. Raises `OSError`."""
+    program = [
+        _Instruction(_Opcode.SET_X_TO_IPV4_HEADER_LENGTH if raw.family == socket.AF_INET else _Opcode.SET_X_TO_K),
+        _Instruction(_Opcode.LOAD_WORD_AT_X_PLUS_K, 0),
+        _Instruction(_Opcode.SHIFT_RIGHT_K, 16),
+        _Instruction(_Opcode.JUMP_IF_EQUAL_K, port, skip_if_true=1),
+        _DROP,
+        _Instruction(_Opcode.RETURN_K, max_bytes),
+    ]
+    _attach(raw, program)
+
+
 def _add_to_hash(*load_word: _Instruction) -> list[_Instruction]:
     return [
         _Instruction(_Opcode.MULTIPLY_K, _HASH_MULTIPLIER),

@@ -282,6 +282,7 @@ def _describe_link(client: str | None, resolved_calls: Sequence[_ResolvedCall]) 
         protocol="http" if speaks_http else likely_protocol(server.product, server.port),
         open_connections=sum(call.open_connections for _, call in calls),
         new_connections=sum(call.new_connections for _, call in calls),
+        host_names=tuple(sorted({call.host_name for _, call in calls if call.host_name})),
     )
 
 

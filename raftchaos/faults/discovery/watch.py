@@ -10,7 +10,7 @@ import contextlib
 import threading
 import time
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -20,6 +20,7 @@ from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.faults.discovery.containers import ContainerReader
 from raftchaos.faults.discovery.http_observer import CallConnections, HttpObserver, has_received_http
 from raftchaos.faults.discovery.inventory import NamespaceSnapshot, NodeReader, ServiceProcess, add_sockets
+from raftchaos.faults.discovery.lookup_observer import LookupObserver
 from raftchaos.faults.discovery.naming import ServiceName, program_name
 from raftchaos.faults.discovery.tracepoint import (
     Connected,
@@ -87,7 +88,8 @@ class _Watch:
         self._is_truncated = False
 
     def run(self) -> NodeInventory:
-        with contextlib.closing(HttpObserver(self._find_namespaces() if self._seconds else [])) as observer:
+        observed = self._find_namespaces() if self._seconds else []
+        with contextlib.closing(HttpObserver(observed)) as observer, LookupObserver(observed) as lookups:
             trace = self._start_trace() if self._seconds else None
             self._deadline = time.monotonic() + self._seconds
             if trace is None:
@@ -97,7 +99,7 @@ class _Watch:
                 with contextlib.closing(trace), observer.observing():
                     self._follow(trace)
                 namespaces = self._snapshot()
-        return self._to_inventory(namespaces, observer)
+        return self._to_inventory(namespaces, observer, lookups)
 
     def _find_namespaces(self) -> list[NetNamespace]:
         return [
@@ -167,7 +169,9 @@ class _Watch:
     def _pause(self, seconds: float) -> None:
         self._stop.wait(min(seconds, self._remaining_seconds()))
 
-    def _to_inventory(self, namespaces: Mapping[int, NamespaceSnapshot], observer: HttpObserver) -> NodeInventory:
+    def _to_inventory(
+        self, namespaces: Mapping[int, NamespaceSnapshot], observer: HttpObserver, lookups: LookupObserver
+    ) -> NodeInventory:
         inventory = self._reader.to_inventory(namespaces)
         open_connections = Counter[_Call]()
         open_ports: dict[_Call, set[int]] = defaultdict(set)
@@ -184,6 +188,7 @@ class _Watch:
         http_calls = _find_http_calls(
             {call: CallConnections(open_ports[call], self._new_connections[call]) for call in own_calls}, observer
         )
+        host_names = _find_host_names(own_calls, self._new_connections, lookups)
         services = {(service.namespace, service.name): service for service in inventory.services}
         calls = []
         for call in own_calls[:MAX_CALLS]:
@@ -199,6 +204,7 @@ class _Watch:
                     open_connections=open_connections[call],
                     new_connections=self._new_connections[call],
                     has_received_http=call in http_calls,
+                    host_name=host_names.get(call),
                 )
             )
         return replace(
@@ -281,6 +287,26 @@ def _with_unix_sockets(services: Iterable[LocalService], calls: Iterable[Outboun
             paths = paths_held_by(service.pids, paths_by_namespace[service.namespace])
         completed.append(replace(service, unix_sockets=paths))
     return tuple(completed)
+
+
+def _find_host_names(
+    calls: Sequence[_Call], new_connections: Mapping[_Call, int], lookups: LookupObserver
+) -> dict[_Call, str]:
+    """Return the names that the clients of calls have looked up.
+
+    A response shows only its namespace. It is attributed to a client if no other of that namespace has opened a
+    connection to the address during the watch.
+    """
+    clients_by_host = defaultdict(set)
+    new_calls = [call for call in calls if new_connections.get(call)]
+    for call in new_calls:
+        clients_by_host[call.namespace, call.destination.host].add(call.service)
+    host_names = {}
+    for call in new_calls:
+        name = lookups.name_of(call.namespace, call.destination.host)
+        if name is not None and len(clients_by_host[call.namespace, call.destination.host]) == 1:
+            host_names[call] = name
+    return host_names
 
 
 def _open_clients(namespace: NamespaceSnapshot) -> list[ClientSocket]:

@@ -14,7 +14,7 @@ import random
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-from raftchaos.common.errors import ApiServerFailed, InjectionFailed
+from raftchaos.common.errors import ApiServerFailed, InjectionFailed, Refused
 from raftchaos.common.network.kubernetes import (
     HTTP_NOT_FOUND,
     Json,
@@ -31,6 +31,7 @@ from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.kubernetes.patch_fault import NOT_ON_KUBERNETES_NODE, fetch_pod
 from raftchaos.faults.runtime.target_cache import TargetCache
 from raftchaos.faults.spec.resolved import Pod
+from raftchaos.faults.spec.traffic_access import TrafficAccess
 
 
 class _ResolvedPod(NamedTuple):
@@ -67,10 +68,19 @@ class PodKill(CatalogFault[PodKillParameters]):
         ready_pods = _list_ready_pods(server, node.pods)
         for pod in node.pods:
             metadata = fetch_pod(server, pod)["metadata"]
+            if parameters.dependency is not None and controller_of(metadata) is None:
+                raise Refused(
+                    f"the pod {pod} has no controller, so nothing would start it again",
+                    hint="run it in a Deployment or a StatefulSet",
+                )
             self._resolved[f"pod:{pod}"] = _ResolvedPod(
                 pod, metadata, sum(_is_same_or_sibling(ready_pod, metadata) for ready_pod in ready_pods)
             )
         return tuple(sorted(f"pod:{pod}" for pod in node.pods))
+
+    def traffic_access(self, parameters: PodKillParameters, target: str) -> TrafficAccess:
+        """Return that a dependency is restarted, if the parameters name one."""
+        return TrafficAccess(restarted_dependency=parameters.dependency)
 
     def undo_steps(self, key: str, target: str) -> list[UndoStep]:
         """Return no steps, because a deletion cannot be reverted."""

@@ -19,5 +19,6 @@ The faults are `partition`, `packet_loss`, `packet_reject`, `dead_connections`, 
 - `open_connections` finds and resets the selected connections, and `stray_syn` makes idle ones send a packet.
 - `nftables`, `netlink`, `tc`, `sock_diag`, `conntrack` and `netns` talk to the kernel.
 - `tun`, `delay_worker` and `delay_process` delay packets where the kernel lacks netem.
+- `address_rules`, `service_dns`, `dns_messages` and `temporary_routes` serve `address_change`, which moves a name.
 - `live_rules` reads the active rules back, and `undo` reverts the faults.
 """

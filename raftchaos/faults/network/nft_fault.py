@@ -168,6 +168,16 @@ class NftFault(CatalogFault[P], Generic[P]):
             packet_match, own=is_own_namespace, cluster=cluster, ephemeral=target_resolver.ephemeral_ports()
         )
 
+    def narrow_traffic(
+        self, parameters: P, node: NodeContext, target: str, selection: Selection, traffic: Traffic
+    ) -> tuple[Selection, Traffic]:
+        """Return what to follow, and the part of a target's resolved traffic to affect. The call may block."""
+        return selection, traffic
+
+    def extra_rules(self, rule_spec: ruleset.RuleSpec) -> str:
+        """Return a script of further rules, which are installed in the same transaction."""
+        return ""
+
     def check_followed(self, parameters: P, original: Traffic, changed: Traffic) -> None:
         """Raise `Refused` if what was prepared for `original` cannot affect `changed`. The call may block."""
 
@@ -179,6 +189,7 @@ class NftFault(CatalogFault[P], Generic[P]):
     ) -> None:
         """Install the rules, which expire at `lease_end`."""
         rules_script = ruleset.render_rules(rule_spec, _remaining_lease_seconds(lease_end))
+        rules_script += self.extra_rules(rule_spec)
         await self._translate_errors(self._install_batcher.submit((injection.location.namespace, rules_script)))
         injection.expires_at = lease_end
         injection.is_installed = True
@@ -208,8 +219,9 @@ class NftFault(CatalogFault[P], Generic[P]):
                 found = self.locate_targets(parameters, traffic.client.namespace, allows_self_harm, remote_networks)
                 locations |= found
                 for target in found:
-                    traffic_by_target[target] = traffic
-                    self._resolved_traffic[_traffic_key(target, selection)] = (selection, traffic)
+                    followed, narrowed = self.narrow_traffic(parameters, node, target, selection, traffic)
+                    traffic_by_target[target] = narrowed
+                    self._resolved_traffic[_traffic_key(target, selection)] = (followed, narrowed)
         else:
             for namespace in target_resolver.resolve_namespaces(parameters.namespace, node.pods):
                 locations |= self.locate_targets(parameters, namespace, allows_self_harm, networks)

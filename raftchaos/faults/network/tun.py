@@ -73,7 +73,7 @@ def attach(stack: contextlib.ExitStack, table: str, interface: str, next_classes
     for traffic_class, next_class in next_classes.items():
         device_fd = os.open(CONTROL_DEVICE, os.O_RDWR | os.O_NONBLOCK | os.O_CLOEXEC)
         stack.callback(os.close, device_fd)
-        device_index_by_class[traffic_class] = _create_device(device_fd)
+        device_index_by_class[traffic_class] = create_device(device_fd)
         sockets = _open_sockets(stack, interface)
         for sock in sockets:
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_PRIORITY, struct.pack("=I", next_class))
@@ -90,11 +90,11 @@ def attach(stack: contextlib.ExitStack, table: str, interface: str, next_classes
     return TunDescriptors(table_fds, socket_fds_by_device)
 
 
-def _create_device(device_fd: int) -> int:
+def create_device(device_fd: int, mtu: int = _DEVICE_MTU) -> int:
     """Create a TUN device, bring it up, and return its index."""
     name, _ = _FLAGS_REQUEST.unpack(fcntl.ioctl(device_fd, _TUNSETIFF, _FLAGS_REQUEST.pack(_NAME_TEMPLATE, _IFF_TUN)))
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
-        fcntl.ioctl(sock, _SIOCSIFMTU, _NUMBER_REQUEST.pack(name, _DEVICE_MTU))
+        fcntl.ioctl(sock, _SIOCSIFMTU, _NUMBER_REQUEST.pack(name, mtu))
         fcntl.ioctl(sock, _SIOCSIFTXQLEN, _NUMBER_REQUEST.pack(name, DEVICE_QUEUE_PACKETS))
         fcntl.ioctl(sock, _SIOCSIFFLAGS, _FLAGS_REQUEST.pack(name, _IFF_UP))
     return socket.if_nametoindex(decode_string(name))

@@ -32,6 +32,27 @@ def delete_rules(steps: Sequence[dict[str, Any]]) -> list[dict[str, int] | Rever
         For each step, the injection's effect or the error that prevented its deletion. A missing injection counts as
         deleted.
     """
+    _close_moved_connections(steps)  # The resets reach the servers only while their addresses are translated.
+    results = _delete_by_table(steps)
+    _close_moved_connections(steps)  # Clients may have connected again meanwhile.
+    return results
+
+
+def _close_moved_connections(steps: Sequence[dict[str, Any]]) -> None:
+    """Close the connections to the `closed_addresses` of the steps, which lead nowhere without their rules."""
+    for step in steps:
+        if addresses := set(step.get("closed_addresses", ())):
+            with contextlib.suppress(CommandError, NamespaceGoneError):
+                netns.call_in(namespace_of_step(step), partial(_close_connections_to, addresses))
+
+
+def _close_connections_to(addresses: set[str]) -> None:
+    sock_diag.close(
+        connection for connection in sock_diag.list_established() if str(connection.remote.address) in addresses
+    )
+
+
+def _delete_by_table(steps: Sequence[dict[str, Any]]) -> list[dict[str, int] | RevertFailed]:
     by_table: dict[tuple[int, str], list[int]] = {}
     for index, step in enumerate(steps):
         by_table.setdefault((int(step["inode"]), str(step["table"])), []).append(index)

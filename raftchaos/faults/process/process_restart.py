@@ -1,8 +1,8 @@
-"""The `process_restart` fault, which restarts a service through systemd or a plug-in command.
+"""The `process_restart` fault, which restarts a service through systemd, its container engine or a plug-in command.
 
 A successful command does not prove that the service was restarted. A process counts as restarted only once it has
 exited, and the counter `affected` is the number of such processes. An *injection* is one use of the fault, identified
-by a key and a target.
+by a key and a target. `dependency_restart` has what is peculiar to the parameter `dependency`.
 
 The fault's parameters are defined in `raftchaos.faults.catalog.process_restart`.
 """
@@ -11,8 +11,10 @@ from __future__ import annotations
 
 import asyncio
 import os
+import time
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from subprocess import DEVNULL
 from typing import Final
@@ -22,16 +24,23 @@ from raftchaos.common.hints import InspectWith
 from raftchaos.common.subprocesses import spawn
 from raftchaos.common.subprocesses.plugin_files import plugin_executable
 from raftchaos.common.system import syscalls
-from raftchaos.faults.base import CatalogFault, Host, NodeContext
+from raftchaos.faults.base import CatalogFault, EndedInjections, Host, NodeContext
 from raftchaos.faults.catalog.process_restart import FAULT, ProcessRestartParameters
 from raftchaos.faults.journal.records import UndoStep
-from raftchaos.faults.process import selector, systemd
+from raftchaos.faults.process import containers, dependency_restart, selector, systemd
+from raftchaos.faults.process.dependency_restart import ConnectionWatch, ProcessWatch, RestartWatch
 from raftchaos.faults.process.procfs import ProcessStatus
 from raftchaos.faults.process.replacement import ProcessSnapshot
 from raftchaos.faults.runtime import capabilities
+from raftchaos.faults.runtime.target_cache import TargetCache
+from raftchaos.faults.selection.model import Selection
+from raftchaos.faults.spec.traffic_access import TrafficAccess
 
 _COMMAND_TIMEOUT_SECONDS: Final = 60.0
-
+_DEPENDENCY_COMMAND_TIMEOUT_SECONDS: Final = 3600.0
+"""A database may take minutes to stop, and a command that is killed meanwhile would never start it again."""
+_STOP_WAIT_SECONDS: Final = 30.0
+"""How long a dependency may take to stop after a command that has only asked for the restart."""
 _RESTART_WAIT_SECONDS: Final = 1.2
 """How long to wait for the original processes to exit. Only those that have exited by then count as restarted."""
 _POLL_INTERVAL_SECONDS: Final = 0.05
@@ -41,34 +50,82 @@ _POLL_INTERVAL_SECONDS: Final = 0.05
 class _Restart:
     """The state of one injection: the original processes and the command that restarts them."""
 
-    parameters: ProcessRestartParameters
     snapshot: ProcessSnapshot
+    reselect: Callable[[], list[ProcessStatus]]
     command: spawn.Process | None = None
 
     def count_exited(self) -> int:
         """Return how many of the original processes have exited."""
         return sum(not proc.is_still_running() for proc in self.snapshot.processes)
 
+    def has_exited_fully(self) -> bool:
+        """Return whether all of the original processes have exited."""
+        return self.count_exited() == len(self.snapshot.processes)
+
+    def is_in_progress(self) -> bool:
+        """Return whether the command is still running, or an exited process has no replacement yet. This blocks."""
+        if self.command is not None and self.command.poll() is None:
+            return True
+        return self.snapshot.is_awaiting_replacement([proc.pid for proc in self.snapshot.processes], self.reselect)
+
+
+@dataclass(slots=True)
+class _DependencyRestart:
+    """The state of one injection with `dependency`. Its methods mean the same as those of `_Restart`."""
+
+    watch: RestartWatch
+    command: spawn.Process | None = None
+    command_seen_at: float = 0.0
+    """The last time at which the command was known to be running, in seconds of `time.monotonic`."""
+
+    def count_exited(self) -> int:
+        return self.watch.count_stopped()
+
+    def has_exited_fully(self) -> bool:
+        return self.count_exited() > 0
+
+    def is_in_progress(self) -> bool:
+        if self.watch.is_back():
+            return False
+        if self.command is not None and self.command.poll() is None:
+            self.command_seen_at = time.monotonic()
+        return self.count_exited() > 0 or time.monotonic() - self.command_seen_at < _STOP_WAIT_SECONDS
+
+
+@dataclass(frozen=True, slots=True)
+class _ResolvedDependency:
+    """The command that restarts a dependency, and the blocking function that begins to watch it."""
+
+    command: list[str]
+    start_watch: Callable[[], RestartWatch]
+
 
 class ProcessRestart(CatalogFault[ProcessRestartParameters]):
-    """A one-shot fault that restarts a service. Its targets are `unit:<name>` and `command:<file name>`."""
+    """A one-shot fault that restarts a service.
+
+    Its targets are `unit:<name>`, `command:<file name>` and `dependency:<name>`.
+    """
 
     def __init__(self, host: Host) -> None:
         super().__init__(FAULT, ProcessRestartParameters, host)
-        self._restarts: dict[tuple[str, str], _Restart] = {}
+        self._restarts: dict[tuple[str, str], _Restart | _DependencyRestart] = {}
+        self._dependencies: TargetCache[_ResolvedDependency] = TargetCache()
 
     def unsupported_reason(self) -> str | None:
-        """Return why the fault is unsupported, or None if systemd or a plug-in directory is available."""
+        """Return why the fault is unsupported, or None if there is systemd, a container engine or a plug-in folder."""
         systemd_problem = capabilities.unsupported_reason(["systemd"])
-        if systemd_problem is None or self._host.plugins is not None:
+        if systemd_problem is None or self._host.plugins is not None or containers.engine_sockets():
             return None
         return f"{systemd_problem}, and the peer has no plug-in folder for restart commands"
 
     def resolve(self, parameters: ProcessRestartParameters, node: NodeContext) -> tuple[str, ...]:
-        """Return the systemd unit or the command as the target.
+        """Return the dependency, the systemd unit or the command as the target.
 
         The unit or command must exist, and the processes to restart must not include raftchaos itself.
         """
+        if parameters.dependency is not None:
+            self._dependencies[_dependency_key(parameters)] = self._resolve_dependency(parameters)
+            return (selector.make_target_name("dependency", parameters.dependency),)
         running = self._select(parameters)
         if parameters.unit is not None:
             if not running:  # A restart would start a stopped unit, even one that powers off the machine.
@@ -78,6 +135,24 @@ class ProcessRestart(CatalogFault[ProcessRestartParameters]):
                 )
             return (selector.make_target_name("unit", parameters.unit),)
         return (selector.make_target_name("command", self._program(parameters).name),)
+
+    def _resolve_dependency(self, parameters: ProcessRestartParameters) -> _ResolvedDependency:
+        name = str(parameters.dependency)
+        if address := Selection(dependency=name).called_address:
+            return _ResolvedDependency(self._plugin_command(parameters), partial(ConnectionWatch, address))
+        find_instances = partial(self._host.services.find_local_servers, name)
+        instances = find_instances()
+        own_pids = self._host.own_pids()
+        processes = selector.check_selection(dependency_restart.listening_processes(instances), own_pids, name)
+        if parameters.command is None:
+            command = dependency_restart.supervisor_command(instances, own_pids)
+        else:
+            command = self._plugin_command(parameters)
+        return _ResolvedDependency(command, partial(ProcessWatch, processes, find_instances))
+
+    def traffic_access(self, parameters: ProcessRestartParameters, target: str) -> TrafficAccess:
+        """Return that a dependency is restarted, if the parameters name one."""
+        return TrafficAccess(restarted_dependency=parameters.dependency)
 
     def _select(self, parameters: ProcessRestartParameters) -> list[ProcessStatus]:
         """Return the processes to restart."""
@@ -92,6 +167,10 @@ class ProcessRestart(CatalogFault[ProcessRestartParameters]):
         assert parameters.command is not None
         return plugin_executable(self._host.plugins, parameters.command[0])
 
+    def _plugin_command(self, parameters: ProcessRestartParameters) -> list[str]:
+        assert parameters.command is not None
+        return [os.fspath(self._program(parameters)), *parameters.command[1:]]
+
     def undo_steps(self, key: str, target: str) -> list[UndoStep]:
         """Return no steps, because a restart cannot be undone."""
         return []
@@ -101,24 +180,35 @@ class ProcessRestart(CatalogFault[ProcessRestartParameters]):
     ) -> None:
         """Start the restart. The method may return before a slow service has stopped."""
         await self.forget(key, target)
-        snapshot = await asyncio.to_thread(lambda: ProcessSnapshot.capture(self._select(parameters)))
-        restart = self._restarts[key, target] = _Restart(parameters, snapshot)
-        if parameters.unit is not None:
-            command = ["systemctl", "try-restart", "--", parameters.unit]  # This never starts a stopped unit.
+        restart: _Restart | _DependencyRestart
+        if parameters.dependency is not None:
+            dependency = self._dependencies[_dependency_key(parameters)]
+            watch = await asyncio.to_thread(dependency.start_watch)
+            restart = _DependencyRestart(watch, command_seen_at=time.monotonic())
+            command = dependency.command
+            timeout = _DEPENDENCY_COMMAND_TIMEOUT_SECONDS
         else:
-            assert parameters.command is not None
-            command = [os.fspath(self._program(parameters)), *parameters.command[1:]]
-        restart.command = self._start_command(command)
+            select = partial(self._select, parameters)
+            restart = _Restart(await asyncio.to_thread(lambda: ProcessSnapshot.capture(select())), select)
+            unit = parameters.unit
+            command = self._plugin_command(parameters) if unit is None else systemd.restart_command([unit])
+            timeout = _COMMAND_TIMEOUT_SECONDS
+        self._restarts[key, target] = restart
+        # Only the program that restarts containers needs the variables of Python.
+        environment = spawn.minimal_environment() if parameters.command else spawn.sandbox_environment()
+        restart.command = self._start_command(command, environment, timeout)
+        if isinstance(restart, _DependencyRestart):
+            return  # It may take long to stop, so `ended_early` reports a command that fails.
         exit_code = await self._wait_until(restart, lambda exit_code: exit_code == 0 or restart.count_exited() > 0)
         if exit_code:
             raise InjectionFailed(f"the restart ended with exit code {exit_code}", hint="try the command by hand")
 
-    def _start_command(self, command: list[str]) -> spawn.Process:
+    def _start_command(self, command: list[str], environment: dict[str, str], timeout: float) -> spawn.Process:
         """Start the command in its own session, so that the restart completes even if raftchaos is killed."""
         try:
             return spawn.start(
-                ["timeout", "--kill-after=5", f"{_COMMAND_TIMEOUT_SECONDS:g}", *command],
-                spawn.minimal_environment(),
+                ["timeout", "--kill-after=5", f"{timeout:g}", *command],
+                environment,
                 stdout=DEVNULL,
                 stderr=DEVNULL,
                 start_new_session=True,
@@ -126,7 +216,9 @@ class ProcessRestart(CatalogFault[ProcessRestartParameters]):
         except OSError as error:
             raise InjectionFailed(f"cannot run {command[0]}: {error}") from None
 
-    async def _wait_until(self, restart: _Restart, is_done: Callable[[int | None], bool]) -> int | None:
+    async def _wait_until(
+        self, restart: _Restart | _DependencyRestart, is_done: Callable[[int | None], bool]
+    ) -> int | None:
         """Wait until `is_done` returns true or the command fails, for at most `_RESTART_WAIT_SECONDS`.
 
         `is_done` receives the command's exit code, or None while the command is running. This method returns the latest
@@ -142,23 +234,25 @@ class ProcessRestart(CatalogFault[ProcessRestartParameters]):
             await asyncio.sleep(_POLL_INTERVAL_SECONDS)
         return restart.command.poll()
 
+    async def ended_early(self) -> EndedInjections:
+        """Return the restarts of dependencies whose command has failed."""
+        ended = {}
+        for key_and_target, restart in self._restarts.items():
+            if isinstance(restart, _DependencyRestart) and restart.command and (exit_code := restart.command.poll()):
+                ended[key_and_target] = f"its command failed with exit code {exit_code}, so check the dependency"
+        return ended
+
     async def has_targets_down(self, key: str) -> bool:
         """Return whether the restart command is still running, or an exited process has no replacement yet."""
         restarts = [restart for (restart_key, _), restart in self._restarts.items() if restart_key == key]
-        return any([await asyncio.to_thread(self._is_restarting, restart) for restart in restarts])
-
-    def _is_restarting(self, restart: _Restart) -> bool:
-        if restart.command is not None and restart.command.poll() is None:
-            return True
-        affected_pids = [proc.pid for proc in restart.snapshot.processes]
-        return restart.snapshot.is_awaiting_replacement(affected_pids, lambda: self._select(restart.parameters))
+        return any([await asyncio.to_thread(restart.is_in_progress) for restart in restarts])
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
         """Wait briefly for the original processes to exit, and return how many have exited. Nothing is reverted."""
         restart = self._restarts.get((key, target))
         if restart is None or restart.command is None:
             return {"affected": 0}
-        await self._wait_until(restart, lambda _: restart.count_exited() == len(restart.snapshot.processes))
+        await self._wait_until(restart, lambda _: restart.has_exited_fully())
         count = restart.count_exited()
         return {"restarted": count, "affected": count}
 
@@ -171,8 +265,15 @@ class ProcessRestart(CatalogFault[ProcessRestartParameters]):
     async def forget(self, key: str, target: str) -> None:
         """Discard the state of an injection. A running command continues until it finishes or times out."""
         restart = self._restarts.pop((key, target), None)
+        if isinstance(restart, _DependencyRestart):
+            restart.watch.close()
         if restart is not None and restart.command is not None and restart.command.poll() is None:
             _reap_on_exit(restart.command)
+
+
+def _dependency_key(parameters: ProcessRestartParameters) -> str:
+    """Return the key of a resolved dependency. The target does not suffice, since tasks may differ in the command."""
+    return repr((parameters.dependency, parameters.command))
 
 
 def _reap_on_exit(process: spawn.Process) -> None:

@@ -1,9 +1,9 @@
-"""Find the processes of a systemd unit with `systemctl`."""
+"""Find the processes of a systemd unit, and restart it, with `systemctl`."""
 
 from __future__ import annotations
 
 import subprocess
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from typing import Final
 
 from raftchaos.common.errors import NotFound, Refused
@@ -41,6 +41,11 @@ def unit_processes(unit: str, own_pids: Collection[int]) -> list[ProcessStatus]:
     if any(proc.pid == 1 for proc in members):
         raise Refused(f"the machine's init process runs in {unit}", hint="raftchaos never targets the init process")
     return members
+
+
+def restart_command(units: Sequence[str]) -> list[str]:
+    """Return the command that restarts units. It never starts a stopped one, and systemd finishes it in any case."""
+    return ["systemctl", "try-restart", "--", *units]
 
 
 def is_in_cgroup(cgroup_text: str | None, cgroup: str) -> bool:

@@ -118,6 +118,8 @@ class OutboundCall(ApiObject, frozen=True, kw_only=True):
     """The attempts to connect that were seen during the watch."""
     has_received_http: bool = False
     """Whether an HTTP/1 response was seen to arrive during the watch."""
+    host_name: str | None = None
+    """The name that the client looked up in DNS during the watch, and that gave this address."""
 
 
 class DiscoveryGapKind(StrEnum):

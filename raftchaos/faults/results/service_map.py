@@ -79,6 +79,8 @@ class ServiceLink(ApiObject, frozen=True, kw_only=True):
     """The connections that were open when the watch ended."""
     new_connections: int
     """The attempts to connect that were seen during the watch."""
+    host_names: tuple[str, ...] = ()
+    """The names that the clients were seen to look up in DNS, and that gave these addresses."""
 
 
 class WatchedNode(ApiObject, frozen=True, kw_only=True):

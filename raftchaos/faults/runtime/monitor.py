@@ -35,7 +35,7 @@ from raftchaos.faults.results.target_loss import TargetLoss
 from raftchaos.faults.runtime.error_guard import wrap_unexpected_errors
 from raftchaos.faults.runtime.injection import Injection
 from raftchaos.faults.spec.resolved import Pod, ResolvedStep
-from raftchaos.proxy.results.effects import AWAY_MS_COUNTER
+from raftchaos.proxy.results.effects import AWAY_MS_COUNTER, STILL_DOWN_COUNTER
 
 log = logging.getLogger(__name__)
 
@@ -239,7 +239,7 @@ async def wait_for_recovery(injections: Sequence[Injection], clock: Clock) -> No
     """Wait until all targets of the injections, or their replacements, are serving as before.
 
     For each fault, the counter `away_ms` in `Injection.past_effect` is set to the longest downtime among its targets,
-    in milliseconds.
+    in milliseconds. The restart of a dependency also has the counter `still_down` for as long as it is down.
     """
     started_at = clock.boot()
     # One injection per fault is enough, because `_has_targets_down` checks all targets of that fault.
@@ -250,8 +250,13 @@ async def wait_for_recovery(injections: Sequence[Injection], clock: Clock) -> No
 
 
 async def _wait_for_fault_recovery(injection: Injection, clock: Clock, started_at: float) -> None:
+    restarts_dependency = getattr(injection.parameters, "dependency", None) is not None
     while True:
         is_down = await _has_targets_down(injection)
+        if is_down and restarts_dependency:
+            injection.past_effect[STILL_DOWN_COUNTER] = 1
+        else:
+            injection.past_effect.pop(STILL_DOWN_COUNTER, None)
         elapsed = clock.boot() - started_at
         was_ever_down = is_down or AWAY_MS_COUNTER in injection.past_effect
         if was_ever_down:

@@ -78,6 +78,19 @@ class ServiceResolver:
             selected.append(Traffic(client, endpoints))
         return selected
 
+    def find_local_servers(self, name: str) -> list[LocalService]:
+        """Return the instances of a service that listen on this node. The call blocks.
+
+        Raises:
+            NotFound: There is none.
+            Refused: The name is ambiguous.
+        """
+        inventory = self.read_local()
+        instances = find_instances(name, [inventory], only_servers=True)
+        if not instances:
+            raise unknown_name(f"the dependency {name} does not listen on this node", name, inventory.services)
+        return instances
+
     def follow(self, selection: Selection, traffic: Traffic, on_change: ChangeHandler) -> Follower:
         """Start to follow one result of `resolve`, and call `on_change` whenever its rules need other elements."""
         namespace = traffic.client.namespace

@@ -77,6 +77,15 @@ def record_connections(builder: NftScriptBuilder, traffic: Traffic) -> None:
     builder.add_chain("record", rules, base_chain_spec("filter", "output", _RECORDING_PRIORITY))
 
 
+def sender_conditions(builder: NftScriptBuilder, owner: SocketOwner | None) -> list[str]:
+    """Return the conditions for the packets of any protocol that an owner's open sockets send. None stands for all."""
+    if owner is None:
+        return [""]
+    if owner.cgroups:
+        return [f"socket cgroupv2 level {level} {_cgroup_set(builder, owner)}" for level in owner.levels]
+    return [f"meta skuid {_user_set(builder, owner)}"]
+
+
 def render_sets(table: str, name: str, traffic: Traffic) -> str:
     """Return the script with which `nftables.refill_sets` makes the rules of the injection `name` match `traffic`."""
     builder = NftScriptBuilder(table, name)

@@ -18,6 +18,12 @@ from raftchaos.common.schema.fault_type import Every, Pulse
 T = TypeVar("T")
 
 
+def is_address(dependency: str) -> bool:
+    """Return whether the value of `dependency` is HOST:PORT. No name of a service ends like that."""
+    _, colon, port = dependency.rpartition(":")
+    return bool(colon) and port.isdigit()
+
+
 class CommonParameters(Struct, frozen=True, kw_only=True):
     """The parameters that determine where and when a fault is active."""
 

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from raftchaos.common import limits
 from raftchaos.common.identity.impersonation import Impersonation
 from raftchaos.common.records.record import Count, Finite, Record, is_plain
-from raftchaos.faults.spec.common_parameters import CommonParameters
+from raftchaos.faults.spec.common_parameters import CommonParameters, is_address
 from raftchaos.faults.spec.verdict_traffic import VerdictTraffic
 from raftchaos.proxy.spec.kubelet_probes import KubeletProbe
 
@@ -24,6 +24,8 @@ MAX_SEED: Final = 2**53 - 1  # The largest integer that every JSON parser repres
 _Duration = Annotated[float, Meta(gt=0, le=limits.MAX_STEP_DURATION)]
 DelaySeconds = Annotated[float, Meta(ge=0, le=limits.MAX_DEADLINE)]
 _Retries = Annotated[int, Meta(ge=0, le=limits.MAX_STEP_RETRIES)]
+_RESTART_FAULTS: Final = ("pod_kill", "process_restart")
+"""The faults that act on their `dependency` itself, and not on the calls to it."""
 _UNEVEN_FAULTS: Final = ("connection_limit", "corrupt", "half_open", "rate_limit")
 """The faults that by their nature spare some calls or connections."""
 _UNEVEN_PARAMETERS: Final = ("sample", "jitterMs", "quantiles", "corruptRate", "corruptPercent", "reorderPercent")
@@ -110,6 +112,17 @@ class ResolvedFault(Record, frozen=True, omit_defaults=True, dict=True):
     def common(self) -> CommonParameters:
         """The parameters that are common to many fault types, and can be read without the fault catalog."""
         return CommonParameters.decode(self.parameters)
+
+    @property
+    def restarted_dependency(self) -> str | None:
+        """The name or address of the dependency that the fault restarts, if it does."""
+        return self.common.dependency if self.type in _RESTART_FAULTS else None
+
+    @property
+    def target_service(self) -> str | None:
+        """The running service on whose node or in whose pods the fault is injected, if it names one."""
+        restarted = self.restarted_dependency
+        return self.common.service if restarted is None or is_address(restarted) else restarted
 
 
 class StepStage(Record, frozen=True, omit_defaults=True):
@@ -222,8 +235,8 @@ class ResolvedStep(Record, frozen=True):
 
     @property
     def services(self) -> list[str]:
-        """The sorted names that the faults give as `service`. Of the pods that a rule selects, only theirs count."""
-        return sorted({fault.common.service for fault in self.faults if fault.common.service})
+        """The sorted names of the targeted services. Of the pods that a rule selects, only theirs count."""
+        return sorted({fault.target_service for fault in self.faults if fault.target_service})
 
     def as_written(self) -> ResolvedStep:
         """Return the step without its pods, and without the rule that follows from its `service`."""

@@ -22,11 +22,13 @@ class Consent(StrEnum):
 
     CLOSE_DATABASE_CONNECTIONS = "closeDatabaseConnections"
     DISABLE_TLS = "disableTls"
+    RESTART_DEPENDENCY = "restartDependency"
 
 
 _RISKS: Final = {
     Consent.CLOSE_DATABASE_CONNECTIONS: "losing an open transaction is acceptable",
     Consent.DISABLE_TLS: "unencrypted connections are acceptable during the task",
+    Consent.RESTART_DEPENDENCY: "an outage for all of its clients, and the loss of unsaved data, are acceptable",
 }
 NOT_HTTP_HINT: Final = (
     f"remove `{SPEAKS_HTTP_PARAMETER}` (`--http`), allow {Consent.CLOSE_DATABASE_CONNECTIONS}, "
@@ -54,6 +56,8 @@ class TrafficAccess:
     """Whether the fault can work on HTTP at all, unlike one for the protocol of a database."""
     disables_tls: bool = False
     """Whether the fault works only if clients are kept from using TLS, which their server offers."""
+    restarted_dependency: str | None = None
+    """The server that is restarted, which ends the connections of all its clients and may lose data."""
 
 
 def check_access(access: TrafficAccess, consents: Collection[str], *, allows_link_local: bool) -> None:
@@ -69,6 +73,11 @@ def check_access(access: TrafficAccess, consents: Collection[str], *, allows_lin
         raise Refused(
             f"the server offers TLS for {access.connections}, which hides statements from the proxy",
             hint=_consent_hint(Consent.DISABLE_TLS),
+        )
+    if access.restarted_dependency is not None and Consent.RESTART_DEPENDENCY not in consents:
+        raise Refused(
+            f"the experiment does not allow a restart of {access.restarted_dependency}",
+            hint=_consent_hint(Consent.RESTART_DEPENDENCY),
         )
 
 

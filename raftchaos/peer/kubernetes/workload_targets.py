@@ -50,5 +50,5 @@ def target_workloads(orchestration: ResolvedOrchestration, workloads: Mapping[st
 
 def _acts_only_on(step: ResolvedStep, workloads: Mapping[str, str]) -> bool:
     return all(
-        fault.common.service in workloads and FAULTS[fault.type].parameters.supports_pods for fault in step.faults
+        fault.target_service in workloads and FAULTS[fault.type].parameters.supports_pods for fault in step.faults
     )

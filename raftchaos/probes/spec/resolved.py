@@ -74,7 +74,7 @@ class ResolvedProbe(Record, frozen=True, omit_defaults=True):
     objective: BoundedName | None = None
     """The objective from which a `prometheus` probe gets its parameters and its limits when the task is submitted."""
     preferred_nodes: tuple[BoundedName, ...] = ()
-    """The nodes that could query that objective then."""
+    """The nodes that could query that objective then, or that ran the service of a `service` probe."""
 
     def __post_init__(self) -> None:
         if not (
@@ -83,9 +83,9 @@ class ResolvedProbe(Record, frozen=True, omit_defaults=True):
             raise ValueError("the parameters are not plain data, or are nested too deeply")
 
     def as_written(self) -> ResolvedProbe:
-        """Return the probe without what it has got from its objective."""
+        """Return the probe without what it has got from its objective, and without its preferred nodes."""
         if self.objective is None:
-            return self
+            return replace(self, preferred_nodes=())
         expect = {key: value for key, value in self.expect.items() if key not in ("above", "below")}
         return replace(self, parameters={}, expect=expect, preferred_nodes=())
 

@@ -20,7 +20,7 @@ from enum import StrEnum
 from typing import Final, Self
 
 from raftchaos.common.records.record import Integer, Record
-from raftchaos.proxy.results.effects import AFFECTED_COUNTER, RESTARTS_COUNTER, ROOM_LEFT_COUNTER
+from raftchaos.proxy.results.effects import AFFECTED_COUNTER, RESTARTS_COUNTER, ROOM_LEFT_COUNTER, STILL_DOWN_COUNTER
 
 
 class MissCause(StrEnum):
@@ -114,7 +114,9 @@ _CONNECTION_MEASUREMENTS: Final = frozenset(
     {"closed", "closed_before", "connections", "cut_at_end", "refused", "tls_ended", "tls_refused"}
 )
 _PACKET_MEASUREMENTS: Final = frozenset({"dropped", "delayed_packets", "packets_in", "packets_out"})
-_PROCESS_MEASUREMENTS: Final = frozenset({"requested", "limited", "processes", "reached", "restarted", "signalled"})
+_PROCESS_MEASUREMENTS: Final = frozenset(
+    {"requested", "limited", "processes", "reached", "restarted", "signalled", STILL_DOWN_COUNTER}
+)
 _KUBERNETES_MEASUREMENTS: Final = frozenset({"changed", "deleted", "evicted", RESTARTS_COUNTER})
 _MEASUREMENTS: Final = (
     _TRAFFIC_MEASUREMENTS

@@ -41,8 +41,8 @@ PROGRAM_FAULTS: dict[str, dict[str, Any]] = {
 """The faults that run an operator's program, with parameters for a program that does nothing."""
 STRESSOR_FAULTS = ("cpu_load", "disk_fill", "disk_io_load", "memory_pressure")
 """These faults always affect the host, and count how much they consumed."""
-TESTED_ELSEWHERE = ("disk_throttle",)
-"""These faults are tested with the stressors' helpers, because few machines let a test throttle a disk."""
+TESTED_ELSEWHERE = ("address_change", "disk_throttle")
+"""`address_change` needs a name server, and counts with the rules of `partition`. Few machines can throttle a disk."""
 
 
 def test_every_fault_type_is_covered() -> None:

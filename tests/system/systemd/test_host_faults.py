@@ -31,6 +31,7 @@ CURL: Final = "curl --silent --fail --output /dev/null --max-time 2"
 SHOP_IS_DOWN: Final = f"! {CURL} 127.0.0.1:8000"
 SHOP_WAS_RESTARTED: Final = '[ "$(systemctl show -P MainPID shop)" != "$shop_pid" ]'
 REMOTE_IS_UNREACHABLE: Final = f"! {CURL} {REMOTE_ADDRESS}:8000"
+CONSENT: Final = "--allow restartDependency"
 SECTORS_WRITTEN: Final = "awk '{print $7}' /sys/dev/block/$(mountpoint --fs-devno /srv)/stat"
 
 
@@ -53,6 +54,11 @@ def maintenance_page(file: str) -> Case:
 
 
 CASES: Final = {
+    "address_change": Case(
+        "address_change",
+        {"service": "caller", "dependency": f"{REMOTE_ADDRESS}:8000", "name": "provider.test"},
+        "grep ^198.18 /tmp/caller-lookup",
+    ),
     "clock_offset": Case(
         "clock_offset",
         {"command": ["write-clock"], "offsetSeconds": 3600},
@@ -92,6 +98,7 @@ CASES: Final = {
     "process_kill": Case("process_kill", SHOP, SHOP_WAS_RESTARTED),
     "process_pause": Case("process_pause", SHOP, SHOP_IS_DOWN),
     "process_restart": Case("process_restart", {"unit": "shop.service"}, SHOP_WAS_RESTARTED),
+    "process_restart-of-a-dependency": Case("process_restart", {"dependency": "shop"}, SHOP_WAS_RESTARTED),
 }
 """The cases by name. All proxy faults act inside the same process, so `latency` stands for them."""
 
@@ -102,6 +109,8 @@ def host(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SystemdHost]:
     with systemd_host(tmp_path_factory.mktemp("host")) as host:
         host.start_service("shop", "Uploads")
         host.start_remote_service("provider", "NameServer", "sound", REMOTE_ADDRESS)
+        lookups = "while :; do getent ahostsv4 provider.test > /tmp/caller-lookup; sleep 0.5; done"
+        host.start_unit("caller", f"/bin/sh -c '{lookups}'", "User=daemon")
         host.write(f"{PLUGINS}/write-clock", CLOCK_WRITER, 0o755)
         host.run(
             f"cp -r {REPOSITORY_ROOT}/examples/plugins/executables/maintenance-page {PLUGINS}",
@@ -130,7 +139,7 @@ def test_a_fault_works_under_the_unit(host: SystemdHost, name: str) -> None:
     host.run("shop_pid=$(systemctl show -P MainPID shop)")
     assert not has_symptom()
     settings = shlex.join(f"--set={key}={json.dumps(value)}" for key, value in parameters.items())
-    task = json.loads(host.run(f"raftchaos fault inject {fault} {settings} --duration 5m -o json"))["id"]
+    task = json.loads(host.run(f"raftchaos fault inject {fault} {settings} {CONSENT} --duration 5m -o json"))["id"]
     try:
         wait_until(has_symptom, 60, f"{fault} has its effect", 0.2)
     finally:

@@ -362,6 +362,11 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         execution.StepIncomplete("one", "n1", False, "nodeDrained"),
         "the step 'one' did not run on n1: nodeDrained",
     ),
+    (
+        execution.DependencyStayedDown("redis", "one"),
+        "redis was not back when the step 'one' ended, so the service's recovery was not judged: check that it runs, "
+        "and give the step more time if it starts slowly",
+    ),
     (execution.StepCutShort("one", "paused"), "the step 'one' was cut short: paused"),
     (
         execution.FaultFellShort("disk_fill", "one", "n1", execution.AmountNotReached("diskSpace", 0.004)),

@@ -21,6 +21,7 @@ from raftchaos.proxy.catalog import PROXY_FAULTS
 
 _NETWORK_FAULTS: Final = frozenset(
     {
+        "address_change",
         "dead_connections",
         "dns_failure",
         "network_bandwidth",

@@ -1,0 +1,190 @@
+"""The part of `process_restart` that concerns a dependency: who restarts it, and when it is back.
+
+A dependency is never stopped and started in two steps. Its supervisor, or the operator's command, gets one request for
+both, so it also starts if raftchaos is killed in between. All functions and methods block.
+"""
+
+from __future__ import annotations
+
+import socket
+import time
+from collections.abc import Callable, Sequence
+from typing import Final, Protocol
+
+from raftchaos.common.errors import InjectionFailed, Refused
+from raftchaos.common.network.container_engine import is_removed_when_stopped
+from raftchaos.common.subprocesses import spawn
+from raftchaos.faults.discovery.naming import parse_cgroups
+from raftchaos.faults.process import container_restart, containers, procfs, systemd
+from raftchaos.faults.process.procfs import ProcessStatus
+from raftchaos.faults.process.replacement import ProcessSnapshot
+from raftchaos.faults.results.inventory import LocalService, ServiceKind
+
+_COMMAND_HINT: Final = (
+    "put a command that restarts it into the peer's --plugins folder, and give its name as `command`, "
+    "or to `init --restart-command`"
+)
+_CONNECT_TIMEOUT_SECONDS: Final = 0.5
+_MAX_CONNECTION_AGE_SECONDS: Final = 4.0
+"""MySQL and RabbitMQ close a connection that has sent nothing after 10 s, which must not look like a restart."""
+_MIN_CONNECTION_AGE_SECONDS: Final = 0.2
+"""A relay accepts connections while its server is down, but closes them sooner than this."""
+_MAX_GREETING_BYTES: Final = 65_536
+
+
+def listening_processes(instances: Sequence[LocalService]) -> list[ProcessStatus]:
+    """Return the processes of a dependency that listen, without their workers, which may come and go at any time."""
+    processes = list(filter(None, (procfs.read_process(pid) for instance in instances for pid in instance.pids)))
+    listening_pids = {pid for pid, listeners in procfs.listeners_by_pid(processes).items() if listeners}
+    return [process for process in processes if process.pid in listening_pids and process.parent not in listening_pids]
+
+
+def supervisor_command(instances: Sequence[LocalService], own_pids: frozenset[int]) -> list[str]:
+    """Return the command with which systemd or the container engine restarts the instances of a dependency.
+
+    Raises:
+        Refused: Nothing is known to start the dependency again.
+    """
+    name = instances[0].name
+    kinds = {instance.kind for instance in instances}
+    if kinds == {ServiceKind.UNIT}:
+        return systemd.restart_command(_units_of(name, listening_processes(instances), own_pids))
+    if kinds <= {ServiceKind.COMPOSE, ServiceKind.CONTAINER}:
+        container_ids = sorted({container_id for instance in instances for container_id in instance.container_ids})
+        return spawn.python_command("-m", container_restart.__name__, _engine_of(name, container_ids), *container_ids)
+    raise Refused(
+        f"{name} is neither a systemd unit nor a container, so raftchaos could not start it again", hint=_COMMAND_HINT
+    )
+
+
+def _units_of(name: str, processes: Sequence[ProcessStatus], own_pids: frozenset[int]) -> list[str]:
+    units = set()
+    for process in processes:
+        membership = parse_cgroups(containers.read_cgroup_file(process.pid) or "")
+        unit = f"{membership.unit}.service"
+        # A user's own instance of systemd may have a unit with the same name as one of the system.
+        is_system_unit = membership.unit is not None and membership.manager is None
+        if not is_system_unit or process.pid not in {member.pid for member in systemd.unit_processes(unit, own_pids)}:
+            raise Refused(f"the process {process} of {name} belongs to no unit of the system", hint=_COMMAND_HINT)
+        units.add(unit)
+    return sorted(units)
+
+
+def _engine_of(name: str, container_ids: Sequence[str]) -> str:
+    """Return the socket of the engine that has the containers, and would keep them when they stop."""
+    for socket_path in containers.engine_sockets():
+        try:
+            is_temporary = any(is_removed_when_stopped(socket_path, container_id) for container_id in container_ids)
+        except (OSError, ValueError):
+            continue
+        if is_temporary:
+            # A systemd unit or a script usually waits for such a container, and cleans up as soon as it stops.
+            raise Refused(f"the container {name} was started with --rm, so it may not start again", hint=_COMMAND_HINT)
+        return socket_path
+    raise Refused(f"neither Docker nor Podman answered for the container {name}", hint=_COMMAND_HINT)
+
+
+class RestartWatch(Protocol):
+    """The evidence that a dependency has stopped, and that it is back. A successful command proves neither."""
+
+    def count_stopped(self) -> int:
+        """Return how many of its servers are known to have stopped."""
+        ...
+
+    def is_back(self) -> bool:
+        """Return whether it has stopped, and accepts connections again."""
+        ...
+
+    def close(self) -> None:
+        """Release the resources of the watch."""
+        ...
+
+
+class ProcessWatch:
+    """Watches a dependency on this node by its listening processes."""
+
+    def __init__(
+        self, processes: Sequence[ProcessStatus], find_instances: Callable[[], Sequence[LocalService]]
+    ) -> None:
+        self._snapshot = ProcessSnapshot.capture(processes)
+        self._find_instances = find_instances
+
+    def count_stopped(self) -> int:
+        """Return how many of the original processes have exited."""
+        return sum(not process.is_still_running() for process in self._snapshot.processes)
+
+    def is_back(self) -> bool:
+        """Return whether all original processes have exited, and others listen on their ports."""
+        pids = [process.pid for process in self._snapshot.processes]
+        return not self._snapshot.is_awaiting_replacement(
+            pids, lambda: listening_processes(self._find_instances()), terminating=True
+        )
+
+    def close(self) -> None:
+        """Do nothing, since the watch holds nothing open."""
+
+
+class ConnectionWatch:
+    """Watches a dependency on another host by an idle connection, which ends when the server does.
+
+    Connecting again and again could miss a quick restart, and MySQL blocks a host that does so a hundred times.
+    """
+
+    def __init__(self, address: tuple[str, int]) -> None:
+        """Connect to the dependency. Raises `InjectionFailed` if it does not keep the connection."""
+        self._address = address
+        self._connection: socket.socket | None = None
+        self._connected_at = 0.0
+        self._has_stopped = False
+        self._connect()
+        time.sleep(_MIN_CONNECTION_AGE_SECONDS)
+        if not self._is_connected():
+            self.close()
+            host, port = address
+            raise InjectionFailed(
+                f"{host} keeps no connection from this node to its port {port}, so a restart could not be seen",
+                hint="run the command on a node that can reach the dependency",
+            )
+
+    def count_stopped(self) -> int:
+        """Return 1 if the server has closed or refused a connection, and otherwise 0."""
+        return int(self._has_stopped)
+
+    def is_back(self) -> bool:
+        """Return whether the server has stopped, and has kept a later connection."""
+        age = time.monotonic() - self._connected_at
+        if not self._is_connected():
+            self._has_stopped = True
+            self._connect()
+            return False
+        if not self._has_stopped and age > _MAX_CONNECTION_AGE_SECONDS:
+            self._connect()
+        return self._has_stopped and age >= _MIN_CONNECTION_AGE_SECONDS
+
+    def close(self) -> None:
+        """Close the connection."""
+        if self._connection is not None:
+            self._connection.close()
+            self._connection = None
+
+    def _connect(self) -> None:
+        """Replace the connection. The old one is closed last, so that no moment is unobserved."""
+        try:
+            connection = socket.create_connection(self._address, _CONNECT_TIMEOUT_SECONDS)
+            connection.setblocking(False)
+        except OSError:
+            connection = None
+        self.close()
+        self._connection = connection
+        self._connected_at = time.monotonic()
+
+    def _is_connected(self) -> bool:
+        if self._connection is None:
+            return False
+        try:
+            # The first read may return a greeting or a farewell, which hides the end of the stream.
+            return all(self._connection.recv(_MAX_GREETING_BYTES) for _ in range(2))
+        except BlockingIOError:
+            return True
+        except OSError:
+            return False

@@ -1,0 +1,43 @@
+"""A name server that gives one address for every name in the domain `test`. It needs only the standard library.
+
+Usage: name_server.py LISTEN_ADDRESS ADDRESS TTL_SECONDS
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import socket
+import struct
+import sys
+
+_HEADER = struct.Struct("!2sHHHHH")
+_RESPONSE_FLAGS = 0x8180
+_NO_SUCH_NAME = 3
+_QUESTION_NAME_POINTER = 0xC00C
+_TYPE_BY_IP_VERSION = {4: 1, 6: 28}
+
+
+def respond(query: bytes, address: str, ttl_seconds: int) -> bytes:
+    """Return the response to a query."""
+    parsed = ipaddress.ip_address(address)
+    name_end = query.index(0, _HEADER.size)
+    question = query[_HEADER.size : name_end + 5]
+    record_type = _TYPE_BY_IP_VERSION[parsed.version]
+    if not query[:name_end].endswith(b"\4test"):
+        return _HEADER.pack(query[:2], _RESPONSE_FLAGS | _NO_SUCH_NAME, 1, 0, 0, 0) + question
+    if int.from_bytes(question[-4:-2]) != record_type:
+        return _HEADER.pack(query[:2], _RESPONSE_FLAGS, 1, 0, 0, 0) + question
+    record = struct.pack("!HHHIH", _QUESTION_NAME_POINTER, record_type, 1, ttl_seconds, len(parsed.packed))
+    return _HEADER.pack(query[:2], _RESPONSE_FLAGS, 1, 1, 0, 0) + question + record + parsed.packed
+
+
+def _serve(listen_address: str, address: str, ttl_seconds: int) -> None:
+    with socket.socket(socket.AF_INET6 if ":" in listen_address else socket.AF_INET, socket.SOCK_DGRAM) as server:
+        server.bind((listen_address, 53))
+        while True:
+            query, client = server.recvfrom(512)
+            server.sendto(respond(query, address, ttl_seconds), client)
+
+
+if __name__ == "__main__":
+    _serve(sys.argv[1], sys.argv[2], int(sys.argv[3]))
