@@ -435,8 +435,8 @@ def _restart_and_address_notes(plan: ServicePlan) -> list[str]:
         )
     if unsupervised:
         notes.append(
-            f"no restart of {', '.join(unsupervised)}, because no peer sees a systemd unit, container or pod that would "
-            f"start again. With a command in the peer's --plugins folder, add --force {allow} "
+            f"no restart of {', '.join(unsupervised)}, because no peer sees a systemd unit, container or pod that "
+            f"would start again. With a command in the peer's --plugins folder, add --force {allow} "
             f"--restart-command {unsupervised[0]} COMMAND"
         )
     if unnamed:

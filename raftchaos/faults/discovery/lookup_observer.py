@@ -10,6 +10,7 @@ import contextlib
 import selectors
 import socket
 import threading
+from collections import Counter, defaultdict
 from collections.abc import Sequence
 from functools import partial
 from typing import Final, Self
@@ -20,7 +21,8 @@ from raftchaos.faults.spec.network_parameters import is_dns_name
 
 _MAX_NAMESPACES: Final = 128
 """Each takes two file descriptors. Kubernetes runs at most 110 pods on a node by default."""
-_MAX_NAMES: Final = 16_384
+_MAX_RECORDS: Final = 65_536
+"""The number of records after which an observation ends, which bounds its memory."""
 _MAX_PACKET_BYTES: Final = 1500
 _MAX_PACKETS_PER_ROUND: Final = 64
 _PAUSE_SECONDS: Final = 0.1
@@ -33,7 +35,8 @@ class LookupObserver:
 
     def __init__(self, namespaces: Sequence[netns.NetNamespace]) -> None:
         self._namespaces = sorted(namespaces, key=lambda namespace: not namespace.is_own)[:_MAX_NAMESPACES]
-        self._names: dict[tuple[int, str], str] = {}
+        self._lookups: dict[tuple[int, str], Counter[str]] = defaultdict(Counter)
+        self._record_count = 0
         self._resources = contextlib.ExitStack()
 
     def __enter__(self) -> Self:
@@ -54,9 +57,9 @@ class LookupObserver:
     def __exit__(self, *_: object) -> None:
         self._resources.close()
 
-    def name_of(self, namespace: int, host: str) -> str | None:
-        """Return the name whose lookup last gave an IP address in the namespace with this inode, if one did."""
-        return self._names.get((namespace, host))
+    def lookups_of(self, namespace: int, host: str) -> Counter[str]:
+        """Return how often each name has given an IP address in the namespace with this inode."""
+        return self._lookups.get((namespace, host), Counter())
 
     def _read_until(self, selector: selectors.BaseSelector, stop: threading.Event) -> None:
         is_last_round = False
@@ -71,9 +74,10 @@ class LookupObserver:
 
     def _record(self, namespace: int, message: bytes) -> None:
         response = dns_messages.decode_response(message)
-        if response is not None and is_dns_name(response.name) and len(self._names) < _MAX_NAMES:
+        if response is not None and is_dns_name(response.name) and self._record_count < _MAX_RECORDS:
+            self._record_count += len(response.records)
             for record in response.records:
-                self._names[namespace, str(record.address)] = response.name
+                self._lookups[namespace, str(record.address)][response.name] += 1
 
 
 def _open_sockets(resources: contextlib.ExitStack, selector: selectors.BaseSelector, namespace: int) -> None:

@@ -33,7 +33,14 @@ from raftchaos.faults.discovery.tracepoint import (
 from raftchaos.faults.discovery.truncation import truncate_inventory
 from raftchaos.faults.discovery.unix_sockets import paths_held_by, read_socket_paths
 from raftchaos.faults.network.netns import NetNamespace
-from raftchaos.faults.results.inventory import DiscoveryGap, DiscoveryGapKind, LocalService, NodeInventory, OutboundCall
+from raftchaos.faults.results.inventory import (
+    OWN_SERVICE,
+    DiscoveryGap,
+    DiscoveryGapKind,
+    LocalService,
+    NodeInventory,
+    OutboundCall,
+)
 
 MAX_CALLS: Final = 4096
 """The maximum number of pairs of a client and a destination in an inventory."""
@@ -295,17 +302,22 @@ def _find_host_names(
     """Return the names that the clients of calls have looked up.
 
     A response shows only its namespace. It is attributed to a client if no other of that namespace has opened a
-    connection to the address during the watch.
+    connection to the address during the watch. raftchaos connects to its peers, but looks up a name only once for each.
     """
     clients_by_host = defaultdict(set)
+    own_connections = Counter[tuple[int, str]]()
     new_calls = [call for call in calls if new_connections.get(call)]
     for call in new_calls:
-        clients_by_host[call.namespace, call.destination.host].add(call.service)
+        if call.service is not None and call.service.name == OWN_SERVICE:
+            own_connections[call.namespace, call.destination.host] += new_connections[call]
+        else:
+            clients_by_host[call.namespace, call.destination.host].add(call.service)
     host_names = {}
     for call in new_calls:
-        name = lookups.name_of(call.namespace, call.destination.host)
-        if name is not None and len(clients_by_host[call.namespace, call.destination.host]) == 1:
-            host_names[call] = name
+        host = (call.namespace, call.destination.host)
+        for name, count in lookups.lookups_of(*host).most_common(1):
+            if clients_by_host[host] == {call.service} and count > own_connections[host]:
+                host_names[call] = name
     return host_names
 
 
