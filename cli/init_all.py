@@ -18,6 +18,7 @@ from raftchaos.cli.init_service import (
     ask_for_consents,
     plan_notes,
     plan_service,
+    restart_and_address_notes,
     write_experiments,
 )
 from raftchaos.cli.onboarding.experiments import APPLICATION_FILE_NAME
@@ -84,7 +85,7 @@ def init_all(folder: Path, options: ServiceOptions, *, peers: str, output: str, 
         else:
             files += write_experiments(_folder_of(name, folder), plan, experiments, {}, force=force)
             written[name] = experiments
-            print_notes(f"{name}: {note}" for note in plan_notes(plan))
+            print_notes(f"{name}: {note}" for note in (*plan_notes(plan), *restart_and_address_notes(plan)))
     if not (written or Omission.HAS_EXPERIMENTS in omitted or Omission.HAS_OWN_EXPERIMENTS in omitted):
         print_notes(_omission_lines(omitted))
         raise NotFound(

@@ -131,7 +131,7 @@ def init_service(
         plan = plan._replace(consents=ask_for_consents(plan.dependencies))
     experiments = call_peer(peers, lambda client: accepted_experiments(client, plan, draft))
     files = write_experiments(folder, plan, experiments, texts, force=force)
-    print_notes([*plan_notes(plan), _audit_note(plan), _store_secrets(draft, folder)])
+    print_notes([*plan_notes(plan), *restart_and_address_notes(plan), _audit_note(plan), _store_secrets(draft, folder)])
     _show_result(plan, experiments, files, folder / "experiments", output)
 
 
@@ -421,7 +421,7 @@ def _audit_note(plan: ServicePlan) -> str | None:
     )
 
 
-def _restart_and_address_notes(plan: ServicePlan) -> list[str]:
+def restart_and_address_notes(plan: ServicePlan) -> list[str]:
     """Return why dependencies get no restart or no new address, with one note for each reason."""
     restartable = [dependency.name for dependency in plan.dependencies if dependency.can_be_restarted]
     unsupervised = [dependency.name for dependency in plan.dependencies if not dependency.can_be_restarted]

@@ -55,6 +55,8 @@ _SERVICE_PARAMETERS: Final = (
 )
 """The parameters that apply only with --service."""
 _ONE_SERVICE_PARAMETERS: Final = (
+    "restart_commands",
+    "host_names",
     "service_name",
     "objectives",
     "optional",

@@ -238,7 +238,7 @@ def outcome(host: Host, task: str) -> dict[str, Any]:
 @pytest.mark.parametrize(("dependency", "spec"), [("cache", {}), (f"{B}:7002", {"targetNodes": {"names": ["b"]}})])
 def test_a_restart_lasts_until_the_dependency_is_back(a: Host, dependency: str, spec: dict[str, Any]) -> None:
     result = outcome(a, submit_restart(a, {"dependency": dependency, "command": ["restart"]}, **spec))
-    (run,) = result["runs"]
+    (run,) = result["steps"][0]["runs"]
     assert (result["verdict"], run["node"]) == ("passed", "b")
     assert run["effects"][0]["restarted"] == 1
     assert 3_000 < run["effects"][0]["away_ms"] < 30_000
