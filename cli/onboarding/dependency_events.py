@@ -19,7 +19,6 @@ from raftchaos.cli.onboarding.service_plan import (
 )
 from raftchaos.common.schema.fault_type import SPEAKS_HTTP_PARAMETER
 from raftchaos.experiments.results.dependency_matrix import FaultKind
-from raftchaos.faults.catalog.address_change import DEFAULT_MAX_TTL_SECONDS
 from raftchaos.faults.results.inventory import ServiceKind
 from raftchaos.faults.spec.traffic_access import Consent
 
@@ -34,8 +33,6 @@ _FAILOVER_SECONDS: Final = 240
 """The upper limit of a step that ends once the service has recovered. It leaves room for a slow TCP keep-alive."""
 _RESTART_SECONDS: Final = 180
 """The longest wait for a restarted dependency: twice the time after which systemd kills one that does not stop."""
-_NEW_ADDRESS_SECONDS: Final = 130 + DEFAULT_MAX_TTL_SECONDS
-"""A client may need as long as Linux' attempts to connect to notice a silent address, and may then still cache it."""
 
 
 class Event(NamedTuple):
@@ -133,7 +130,7 @@ def _new_address(plan: ServicePlan, dependency: Dependency) -> Event | None:
     if dependency.host_name is None:
         return None
     parameters = {**_calls(plan, dependency), "name": dependency.host_name}
-    step = fault_step("has a new address", "address_change", _NEW_ADDRESS_SECONDS, parameters)
+    step = fault_step("has a new address", "address_change", _FAILOVER_SECONDS, parameters)
     return Event("moves to a new address", [{**step, "until": "recovered"}])
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Final
+from typing import Annotated
 
 from msgspec import Meta
 
@@ -11,8 +11,6 @@ from raftchaos.common.schema.fault_type import FaultType
 from raftchaos.common.schema.values import DependencyName, ServiceName
 from raftchaos.common.schema.violations import FieldConflict, Violation
 from raftchaos.faults.spec.network_parameters import MAX_DNS_NAME_LENGTH, NamespaceParameters, is_dns_name
-
-DEFAULT_MAX_TTL_SECONDS: Final = 60
 
 
 class AddressChangeParameters(NamespaceParameters, kw_only=True):
@@ -38,7 +36,7 @@ class AddressChangeParameters(NamespaceParameters, kw_only=True):
         Meta(ge=0, le=86_400),
         "The fault is refused if DNS allows clients to keep the old address for longer, in seconds; default 60. The "
         "step should last this long, plus the time that a client needs to notice a silent server.",
-    ] = DEFAULT_MAX_TTL_SECONDS
+    ] = 60
 
     def validate(self) -> Violation | None:
         if self.namespace is not None or self.interface is not None:
