@@ -74,8 +74,10 @@ class Expectations(NamedTuple):
     """For how long answers may be bad under the faults, or None if they need not stay good."""
     has_brief_fault: bool = False
     """Whether the first fault is so short that a longer baseline lets a silent subscriber be blamed."""
-    keeps_sizes: bool = True
-    """False if raftchaos itself changes the sizes of messages, by turning off TLS."""
+    keeps_received_sizes: bool = True
+    """False if a redirect leads the calls through a proxy, which may join or split the dependency's messages."""
+    keeps_sent_sizes: bool = True
+    """False if that proxy may also turn off TLS."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -205,7 +205,8 @@ class ServiceSeries(ProbeSeries):
             recovery_ms=int(1000 * orchestration.recovery_timeout_seconds),
             tolerated_outage_ms=1000 * self.probe.max_outage_seconds if ProbePhase.CHAOS in self.probe.during else None,
             has_brief_fault=_is_brief(orchestration.steps[0]),
-            keeps_sizes=not (orchestration.redirects and Consent.DISABLE_TLS in orchestration.consents),
+            keeps_received_sizes=not orchestration.redirects,
+            keeps_sent_sizes=not (orchestration.redirects and Consent.DISABLE_TLS in orchestration.consents),
         )
         until_runs = [run for run in runs if orchestration.step_of(run.id).until_recovered]
         if until_runs:

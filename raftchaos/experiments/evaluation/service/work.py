@@ -161,8 +161,9 @@ def learn_work(baseline: Sequence[Second], expectations: Expectations, *, serves
     kinds: list[Kind] = []
     faulted_kinds: list[Kind] = []
     for stream, messages in traffic.items():
-        stream_kinds = _learn_kinds(stream, messages, start_ms, baseline[-1].end_ms, expectations.keeps_sizes)
         is_faulted = stream.link == _DEPENDENCY or expectations.dependency is None
+        keeps_sizes = expectations.keeps_sent_sizes if stream.is_sent else expectations.keeps_received_sizes
+        stream_kinds = _learn_kinds(stream, messages, start_ms, baseline[-1].end_ms, keeps_sizes or not is_faulted)
         has_steady_work = any(kind.is_steady and kind.typical_class > _ENCRYPTED_PING_CLASS for kind in stream_kinds)
         if has_steady_work or serves_requests or not is_faulted:
             stream_kinds = [kind for kind in stream_kinds if kind.is_steady]
