@@ -301,7 +301,8 @@ def _route_recovery(name: str, tallies: Sequence[_Tally], usual: RouteBaseline, 
     last_bad_ms = max(bad_seconds_ms, default=0)
 
     if usual.is_frequent:
-        needed_streak = min(_RECOVERY_STREAK + _STREAK_PER_RELAPSE * relapses, _MAX_RECOVERY_STREAK)
+        unusual_relapses = 0 if usual.failed else relapses
+        needed_streak = min(_RECOVERY_STREAK + _STREAK_PER_RELAPSE * unusual_relapses, _MAX_RECOVERY_STREAK)
         is_well = streak >= needed_streak or (not was_hit and now_ms - since_ms > _ROUTE_WAIT_MS)
     else:
         is_well = streak > 0 or (len(bad_seconds_ms) <= 1 and now_ms - last_bad_ms > _ROUTE_WAIT_MS)

@@ -104,11 +104,12 @@ def judge_service(seconds: Sequence[Second], faults: Sequence[FaultPeriod], expe
         faults: The periods of the faults that have begun, in order.
         expectations: What the experiment asks of the service.
     """
-    first_fault_ms = faults[0].start_ms if faults else MAX_INT64
-    # The log learns of a fault's start with a delay, so the second before it may already show its effects.
+    # The log learns of a fault's start with a delay, so the second before it may already show its effects. Until there
+    # is a fault, the baseline is what it would be if one began now.
+    first_fault_ms = faults[0].start_ms if faults else max((second.end_ms for second in seconds[-1:]), default=0)
     baseline_seconds = between(seconds, 0, first_fault_ms - SECOND_MS // 2)[-MAX_BASELINE_SECONDS:]
     if not baseline_seconds:
-        finding = _finding(Evidence(ServiceCause.NOT_OBSERVED), expectations)
+        finding = _finding(Evidence(ServiceCause.NOT_OBSERVED if faults else ServiceCause.STILL_OBSERVING), expectations)
         return Judgment(finding, finding)
     baseline = _learn(baseline_seconds, expectations)
     if not faults:
@@ -362,7 +363,7 @@ def _describe_exposure(
         work.running_kinds(seconds, baseline.work, steps[-1].start_ms)
     )
     is_worker = has_worked and not baseline.calling_routes
-    if (is_worker and not (must_keep_answering and has_clients)) or (requests and expectations.dependency is None):
+    if (is_worker and not (must_keep_answering and (requests or has_clients))) or (requests and expectations.dependency is None):
         return Evidence(ServiceCause.WORK_RESUMED)
     if requests:
         route, _ = requests.most_common(1)[0]

@@ -93,6 +93,7 @@ class Kind(NamedTuple):
     typical_class: int
     is_steady: bool
     longest_gap_ms: int
+    """The longest pause after which the kind came back."""
 
     def busy_slots(self, traffic: _Traffic) -> list[int]:
         """Return the starts of the slots in which this kind occurs, in order."""
@@ -193,14 +194,14 @@ def _learn_kinds(
     def measure(size_classes: frozenset[int]) -> tuple[Kind, list[int]]:
         seen_classes = sorted(size_classes & by_class.keys())
         slots = sorted({slot_ms for number in seen_classes for slot_ms in by_class[number]})
-        longest_gap_ms = max(later - earlier for earlier, later in pairwise([start_ms, *slots, end_ms]))
+        gaps_ms = [later - earlier for earlier, later in pairwise([start_ms, *slots, end_ms])]
         kind = Kind(
             stream=stream,
             size_classes=size_classes,
             includes_handshakes=includes_handshakes,
             typical_class=seen_classes[len(seen_classes) // 2] if seen_classes else 0,
-            is_steady=len(slots) >= _STEADY_SLOTS and longest_gap_ms * _GAPS_PER_BASELINE <= end_ms - start_ms,
-            longest_gap_ms=longest_gap_ms,
+            is_steady=len(slots) >= _STEADY_SLOTS and max(gaps_ms) * _GAPS_PER_BASELINE <= end_ms - start_ms,
+            longest_gap_ms=max(gaps_ms[:-1], default=0),
         )
         return kind, slots
 

@@ -1,0 +1,346 @@
+"""Tests of the judgment of an observed service. Each rule has a weak sample that it finds, and a sound one like it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import msgspec
+import pytest
+
+from raftchaos.common import limits
+from raftchaos.common.records.record import MAX_INT64, pack
+from raftchaos.experiments.evaluation.service.judge import Judgment, judge_service
+from raftchaos.experiments.evaluation.service.records import Expectations, FaultPeriod, PeriodKind, Second
+from raftchaos.experiments.reasons.service import MAX_NAME_BYTES, ServiceFinding, ServiceResult
+from raftchaos.experiments.reasons.service import ServiceCause as Cause
+from raftchaos.experiments.reasons.service_sentences import advise_on_finding, describe_finding
+from raftchaos.probes.results.service_activity import LinkRole, ProcessEvent, ServiceActivity
+from tests.support.service_records import (
+    CALLS,
+    FAILING_SHOP,
+    RECONNECTING,
+    SHOP,
+    WORKER,
+    activity,
+    exited,
+    link,
+    page,
+)
+
+BASELINE_SECONDS = 30
+RECORDINGS = Path(__file__).parents[3] / "data" / "service-recordings"
+
+Phase = ServiceActivity | Callable[[int], ServiceActivity]
+"""The record of every second of a phase, or a function of the seconds since the phase began."""
+
+
+class Sample(NamedTuple):
+    """The behavior of a service before, under and after one fault."""
+
+    before: Phase
+    during: Phase
+    after: Phase
+    fault_seconds: int = 3
+    kind: PeriodKind = PeriodKind.TEMPORARY
+    expectations: dict[str, Any] = {}  # noqa: RUF012 - it is never changed
+    after_seconds: int = 100
+
+
+def records(*phases: tuple[Phase, int]) -> list[Second]:
+    activities = [phase(age) if callable(phase) else phase for phase, seconds in phases for age in range(seconds)]
+    return [Second(1000 * (index + 1), each) for index, each in enumerate(activities)]
+
+
+def judge(sample: Sample) -> Judgment:
+    seconds = records(
+        (sample.before, BASELINE_SECONDS), (sample.during, sample.fault_seconds), (sample.after, sample.after_seconds)
+    )
+    fault = FaultPeriod("down", 1000 * BASELINE_SECONDS, 1000 * (BASELINE_SECONDS + sample.fault_seconds), sample.kind)
+    return judge_service(seconds, [fault], Expectations("shop", "redis", **sample.expectations))
+
+
+def switch(first: ServiceActivity, at_second: int, then: ServiceActivity) -> Phase:
+    return lambda age: first if age < at_second else then
+
+
+def every(interval: int, rare: ServiceActivity, usual: ServiceActivity) -> Phase:
+    return lambda age: rare if age % interval == interval - 1 else usual
+
+
+def waiting(*links: Any, **changes: Any) -> Phase:
+    """Return a phase in which a request stays unanswered."""
+    return lambda age: activity(
+        page(good=0, with_calls=0, pending=1, oldest_pending_ms=1000 * (age + 1)), *links, **changes
+    )
+
+
+def restart(*parts: Any, status: int | None = 1, is_main: bool = True) -> Phase:
+    event = activity(*parts, ended=exited(status, is_main=is_main), started=(ProcessEvent("shop", is_main),))
+    return lambda age: event if age == 1 else activity(*parts)
+
+
+OPTIONAL = {"tolerated_outage_ms": 5000}
+OLD = {"oldest_connection_ms": 3_600_000}
+DEAD = activity(processes=0)
+CACHED = activity(page(with_calls=0))
+SLOW_PAGE_BESIDE_A_THREAD = activity(page(total_ms=400, slowest_ms=200), CALLS, background_calls=30)
+LATE = activity(page(total_ms=4000, slowest_ms=2000), CALLS)
+LONG_POLL = activity(page(), page("GET /events", good=1, slowest_ms=30_000, pending=1, oldest_pending_ms=25_000), CALLS)
+FLAKY = every(4, activity(page(good=1, server_errors=1), CALLS), SHOP)
+REFUSED = link(role=LinkRole.CLIENTS, port=80, attempts=1, refused=1, is_http=True)
+ACCEPTED = activity(page(), CALLS, link(role=LinkRole.CLIENTS, port=80, attempts=1, is_http=True))
+HEARTBEATS = activity(link((6,), (7,)))
+TWO_THREADS = activity(link((6, 30), (7, 200), open_connections=2))
+SUBSCRIBER = activity(link(received=(80,)))
+CONNECTED = activity(link())
+STORE = {"role": LinkRole.SERVER, "port": 5432}
+TLS_CLIENTS = {"role": LinkRole.CLIENTS, "port": 443}
+TLS_SERVER = activity(CALLS, link((900,), (300,), **TLS_CLIENTS))
+POOL = activity(page(), CALLS, processes=3)
+SMALLER_POOL = activity(page(), CALLS, processes=2)
+FAILOVER = PeriodKind.OLD_CONNECTIONS_DEAD
+
+
+def worker_exit(status: int | None) -> Phase:
+    return switch(activity(page(), CALLS, processes=2, ended=exited(status, is_main=False)), 1, SMALLER_POOL)
+
+
+def stuck_call(age: int) -> ServiceActivity:
+    return activity(page(), link((40,), (60,), unacknowledged_ms=1000 * age, **OLD))
+
+
+FAILURES = {
+    # Answers
+    "the pages keep failing": (Sample(SHOP, FAILING_SHOP, FAILING_SHOP), Cause.STILL_FAILING),
+    "one connection of a pool stays broken": (
+        Sample(SHOP, FAILING_SHOP, every(3, activity(page(good=0, server_errors=2), CALLS), SHOP)),
+        Cause.STILL_FAILING,
+    ),
+    "a breaker opens for 95 s": (Sample(SHOP, FAILING_SHOP, switch(FAILING_SHOP, 95, SHOP)), Cause.RECOVERED_LATE),
+    "a call has no timeout": (Sample(SHOP, waiting(link()), SHOP, 20), Cause.REQUESTS_HUNG),
+    "an optional dependency is needed": (
+        Sample(SHOP, FAILING_SHOP, SHOP, 15, expectations=OPTIONAL),
+        Cause.ANSWERS_FAILED,
+    ),
+    "an optional dependency is waited for": (Sample(SHOP, LATE, SHOP, 15, expectations=OPTIONAL), Cause.ANSWERS_LATE),
+    # Processes
+    "it exits": (Sample(WORKER, switch(activity(processes=0, ended=exited()), 1, DEAD), DEAD), Cause.EXITED),
+    "a worker process crashes for good": (Sample(POOL, worker_exit(1), SMALLER_POOL), Cause.EXITED),
+    "a restart refuses clients": (Sample(ACCEPTED, restart(REFUSED), ACCEPTED), Cause.CRASHED),
+    "a crash of unknown status cuts off clients": (
+        Sample(SHOP, restart(page(good=0, cut_off=1), status=None), SHOP),
+        Cause.CRASHED,
+    ),
+    # Work
+    "a thread dies beside the heartbeats": (Sample(TWO_THREADS, RECONNECTING, HEARTBEATS, 65), Cause.WORK_STOPPED),
+    "only heartbeats replace the jobs": (Sample(WORKER, RECONNECTING, HEARTBEATS), Cause.WORK_STOPPED),
+    "it gives up": (Sample(WORKER, RECONNECTING, activity(), 65), Cause.NOT_RECONNECTED),
+    "a subscription is lost": (Sample(SUBSCRIBER, RECONNECTING, CONNECTED), Cause.WORK_STOPPED),
+    "it only shakes hands": (
+        Sample(WORKER, RECONNECTING, activity(link((30,), (200,), in_handshake=True, open_connections=0, attempts=1))),
+        Cause.WORK_STOPPED,
+    ),
+    "a listener for rare events never returns": (
+        Sample(every(12, SUBSCRIBER, CONNECTED), activity(), activity()),
+        Cause.NOT_RECONNECTED,
+    ),
+    "a page no longer stores anything": (Sample(SHOP, CACHED, CACHED), Cause.NOT_RECONNECTED),
+    # Under the fault. The revert repairs each of these.
+    "a subscriber has no keep-alive": (
+        Sample(SUBSCRIBER, activity(link(**OLD)), SUBSCRIBER, 130, FAILOVER),
+        Cause.KEPT_DEAD_CONNECTIONS,
+    ),
+    "one thread waits on a dead connection": (
+        Sample(SHOP, stuck_call, SHOP, 130, FAILOVER),
+        Cause.KEPT_DEAD_CONNECTIONS,
+    ),
+    "a pool keeps read-only connections": (
+        Sample(
+            SHOP,
+            activity(page(good=0, server_errors=2), link((40,), (60,), **OLD)),
+            SHOP,
+            130,
+            PeriodKind.OLD_CONNECTIONS_REFUSING,
+        ),
+        Cause.KEPT_DEAD_CONNECTIONS,
+    ),
+}
+
+SOUND = {
+    # Answers
+    "a fallback works": (Sample(SHOP, SHOP, SHOP, 15, expectations=OPTIONAL), Cause.REQUESTS_WELL),
+    "it fails only meanwhile": (Sample(SHOP, FAILING_SHOP, SHOP, 65), Cause.ANSWERS_FAILED),
+    "a breaker opens for 88 s": (Sample(SHOP, FAILING_SHOP, switch(FAILING_SHOP, 88, SHOP)), Cause.ANSWERS_FAILED),
+    "it always has some errors": (Sample(FLAKY, FLAKY, FLAKY, 16, expectations=OPTIONAL), Cause.REQUESTS_WELL),
+    "a brief outage is tolerated": (Sample(SHOP, FAILING_SHOP, SHOP, expectations=OPTIONAL), Cause.ANSWERS_FAILED),
+    "a request makes many slow calls": (Sample(SHOP, waiting(CALLS), SHOP, 20), Cause.ANSWERS_LATE),
+    "an answer may have been missed": (
+        Sample(SHOP, waiting(link(), is_incomplete=True), SHOP, 20),
+        Cause.FAULT_NOT_MET,
+    ),
+    "a long poll waits": (Sample(LONG_POLL, LONG_POLL, LONG_POLL, 20), Cause.REQUESTS_WELL),
+    "a route that was never seen fails": (
+        Sample(SHOP, SHOP, activity(page(), page("GET /new", good=0, server_errors=1), CALLS)),
+        Cause.TOO_FEW_REQUESTS,
+    ),
+    "the clients leave": (Sample(SHOP, FAILING_SHOP, activity()), Cause.TOO_FEW_REQUESTS),
+    # Evidence for "survived"
+    "the page is cached": (Sample(CACHED, CACHED, CACHED, 15), Cause.FAULT_NOT_MET),
+    "only a thread calls the optional dependency": (
+        Sample(
+            *[SLOW_PAGE_BESIDE_A_THREAD] * 3,
+            fault_seconds=15,
+            expectations=OPTIONAL,
+        ),
+        Cause.FAULT_NOT_MET,
+    ),
+    "no request comes during the fault": (Sample(SHOP, activity(), SHOP, 15), Cause.FAULT_NOT_MET),
+    "nothing happens": (Sample(CONNECTED, CONNECTED, CONNECTED), Cause.NO_TRAFFIC),
+    "there are only heartbeats": (Sample(HEARTBEATS, RECONNECTING, HEARTBEATS), Cause.NO_TRAFFIC),
+    "encrypted answers had to stay good": (
+        Sample(TLS_SERVER, TLS_SERVER, TLS_SERVER, 15, expectations=OPTIONAL),
+        Cause.ANSWERS_UNREADABLE,
+    ),
+    # Processes
+    "a supervisor restarts a worker": (Sample(WORKER, restart(), WORKER), Cause.RESTARTED),
+    "a worker process is recycled": (
+        Sample(SHOP, restart(page(good=0, cut_off=1), status=0, is_main=False), SHOP),
+        Cause.ANSWERS_FAILED,
+    ),
+    "it always restarts": (Sample(restart(CALLS), restart(), activity(CALLS)), Cause.WORK_RESUMED),
+    "a pool shrinks": (Sample(POOL, worker_exit(0), SMALLER_POOL), Cause.REQUESTS_WELL),
+    "a pool may have shrunk": (Sample(POOL, worker_exit(None), SMALLER_POOL), Cause.PROCESS_MISSING),
+    # Work
+    "a worker goes on": (Sample(WORKER, RECONNECTING, WORKER, 65), Cause.WORK_RESUMED),
+    "it backs off for a minute": (Sample(WORKER, activity(), switch(activity(), 60, WORKER), 65), Cause.WORK_RESUMED),
+    "its rate is much lower": (Sample(WORKER, RECONNECTING, every(25, WORKER, CONNECTED)), Cause.WORK_RESUMED),
+    "sizes drift": (Sample(WORKER, RECONNECTING, activity(link((32,), (210,)))), Cause.WORK_RESUMED),
+    "it connects for each call": (
+        Sample(*[activity(link((30,), (200,), in_handshake=True, open_connections=0))] * 3),
+        Cause.WORK_RESUMED,
+    ),
+    "one kind had ended before": (
+        Sample(switch(activity(link((30, 500), (200,))), 23, WORKER), WORKER, WORKER),
+        Cause.WORK_RESUMED,
+    ),
+    "its queue is empty": (
+        Sample(
+            activity(link((30,), (200,), **STORE), CALLS),
+            RECONNECTING,
+            activity(link((30,), (5,), **STORE)),
+        ),
+        Cause.WORK_NOT_SEEN,
+    ),
+    "its messages have other sizes": (Sample(WORKER, RECONNECTING, activity(link((90,), (900,)))), Cause.WORK_NOT_SEEN),
+    "its encrypted clients leave": (Sample(TLS_SERVER, RECONNECTING, activity()), Cause.WORK_NOT_SEEN),
+    "a cache has filled": (Sample(activity(page(with_calls=1), CALLS), CACHED, CACHED), Cause.WORK_NOT_SEEN),
+    "a rare event does not come": (
+        Sample(every(12, SUBSCRIBER, CONNECTED), activity(), CONNECTED),
+        Cause.WORK_NOT_SEEN,
+    ),
+    "a producer pauses": (Sample(SUBSCRIBER, RECONNECTING, CONNECTED, 65), Cause.PRODUCER_MAY_HAVE_PAUSED),
+    "there is nothing to acknowledge": (Sample(WORKER, RECONNECTING, CONNECTED, 65), Cause.PRODUCER_MAY_HAVE_PAUSED),
+    "an unrelated batch ends": (
+        Sample(activity(CALLS, link((500,), (9,), **STORE)), RECONNECTING, activity(CALLS), 65),
+        Cause.PRODUCER_MAY_HAVE_PAUSED,
+    ),
+    "packets were lost": (Sample(WORKER, RECONNECTING, activity(is_incomplete=True)), Cause.NOT_OBSERVED),
+    "its time is not over": (Sample(WORKER, RECONNECTING, activity(), after_seconds=80), Cause.STILL_OBSERVING),
+    # Under the fault
+    "a keep-alive notices": (
+        Sample(SUBSCRIBER, switch(activity(link(**OLD)), 89, SUBSCRIBER), SUBSCRIBER, 95, FAILOVER),
+        Cause.WORK_RESUMED,
+    ),
+    "a timeout of a minute notices": (
+        Sample(SHOP, lambda age: stuck_call(age) if age < 60 else SHOP, SHOP, 65, FAILOVER),
+        Cause.REQUESTS_WELL,
+    ),
+}
+
+
+@pytest.mark.parametrize("name", FAILURES)
+def test_a_weak_service_fails_for_its_own_cause(name: str) -> None:
+    sample, cause = FAILURES[name]
+    finding = judge(sample).finding
+    assert (finding.cause, finding.is_failure) == (cause, True)
+
+
+@pytest.mark.parametrize("name", SOUND)
+def test_a_sound_service_does_not_fail_and_gets_only_the_claim_that_was_seen(name: str) -> None:
+    sample, cause = SOUND[name]
+    finding = judge(sample).finding
+    assert (finding.cause, finding.is_failure) == (cause, False)
+
+
+def test_a_restart_is_counted_whatever_the_cause_is() -> None:
+    assert judge(SOUND["it always restarts"][0]).finding.restarts == 1
+
+
+def test_an_idle_pool_has_not_recovered_from_a_failover_that_it_has_not_met() -> None:
+    seconds = records((CONNECTED, BASELINE_SECONDS + 20))
+    fault = FaultPeriod("failover", 1000 * BASELINE_SECONDS, MAX_INT64, FAILOVER)
+    assert judge_service(seconds, [fault], Expectations("shop", "redis")).objection is not None
+
+
+def test_a_gap_in_the_records_rules_out_a_survival() -> None:
+    seconds = records((SHOP, 60))
+    fault = FaultPeriod("down", 30_000, 50_000)
+    finding = judge_service([*seconds[:33], *seconds[48:]], [fault], Expectations("shop", "redis")).finding
+    assert finding.cause is Cause.NOT_OBSERVED
+
+
+@pytest.mark.parametrize(
+    ("service", "has_brief_fault", "needed_seconds"),
+    [
+        (SHOP, False, 8),
+        (LATE, False, 8),
+        (WORKER, False, 8),
+        (WORKER, True, 25),
+        (HEARTBEATS, False, 30),
+        (CONNECTED, False, 50),
+    ],
+)
+def test_the_baseline_ends_when_its_evidence_is_in(
+    service: ServiceActivity, has_brief_fault: bool, needed_seconds: int
+) -> None:
+    expectations = Expectations("shop", "redis", has_brief_fault=has_brief_fault)
+    assert judge_service(records((service, needed_seconds)), [], expectations).objection is not None
+    assert judge_service(records((service, needed_seconds + 1)), [], expectations).objection is None
+
+
+@pytest.mark.parametrize(("service", "cause"), [(DEAD, Cause.NOT_RUNNING), (FAILING_SHOP, Cause.FAILING_BEFORE)])
+def test_a_broken_service_gets_no_fault(service: ServiceActivity, cause: Cause) -> None:
+    objection = judge_service(records((service, 50)), [], Expectations("shop", "redis")).objection
+    assert objection is not None
+    assert objection.cause is cause
+
+
+@pytest.mark.parametrize("cause", Cause)
+def test_every_finding_has_words_and_fits_into_the_log(cause: Cause) -> None:
+    name = "\n" * MAX_NAME_BYTES
+    numbers = {"count": MAX_INT64, "total": MAX_INT64, "duration_ms": MAX_INT64, "restarts": MAX_INT64}
+    finding = ServiceFinding(
+        name, ServiceResult.NOT_RECOVERED, cause, is_failure=True, step=name, subject=name, dependency=name, **numbers
+    )
+    assert describe_finding(finding).isprintable()
+    assert advise_on_finding(finding) or cause in (Cause.REQUESTS_WELL, Cause.WORK_RESUMED)
+    assert len(pack(finding)) <= limits.MAX_SERVICE_REASON_BYTES
+
+
+class Recording(msgspec.Struct):
+    """The inputs of the judge in a real run, and what was true of the service."""
+
+    description: str
+    cause: Cause
+    expectations: dict[str, Any]
+    faults: list[FaultPeriod]
+    seconds: list[Second]
+
+
+@pytest.mark.parametrize("path", sorted(RECORDINGS.glob("*.json")), ids=lambda path: path.stem)
+def test_a_real_run_gets_its_true_cause(path: Path) -> None:
+    recording = msgspec.json.decode(path.read_bytes(), type=Recording)
+    judgment = judge_service(recording.seconds, recording.faults, Expectations(**recording.expectations))
+    assert judgment.finding.cause is recording.cause

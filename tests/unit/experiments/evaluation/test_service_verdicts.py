@@ -1,0 +1,146 @@
+"""Tests of tasks with a `service` probe or a step with `until: recovered`, from their samples to their verdict."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import pytest
+from msgspec.structs import replace
+
+from raftchaos.cluster.state_machine.task_summary import FinishedTask
+from raftchaos.common.runs import RunStatus
+from raftchaos.experiments.evaluation.evaluator import SteadyStateEvaluator
+from raftchaos.experiments.evaluation.samples import ProbeSample, ProbeSource, TaskSample
+from raftchaos.experiments.reasons.service import ServiceCause
+from raftchaos.experiments.reasons.steady_state import NotRecoveredUnderFault
+from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
+from raftchaos.probes.results.service_activity import ServiceActivity
+from raftchaos.probes.spec.resolved import ProbePhase, ResolvedProbe, SourcePolicy
+from tests.support.core.state_machine_driver import (
+    PROBE_FAILED,
+    PROBE_PASSED,
+    START_MS,
+    StateMachineDriver,
+    orchestration,
+    probe,
+    step,
+)
+from tests.support.service_records import FAILING_SHOP, RECONNECTING, SHOP, WORKER, activity, exited, link, page
+
+AROUND_FAULTS = (ProbePhase.BEFORE, ProbePhase.AFTER)
+SERVICE_PROBE = ResolvedProbe("shop", "service", {"dependency": "redis"}, {}, AROUND_FAULTS, SourcePolicy.TARGETS)
+FAILOVER = step("failover", 240, faults=(ResolvedFault("latency", {}, until_recovered=True),))
+
+Behavior = Callable[["ObservedDriver"], ServiceActivity]
+
+
+class ObservedDriver(StateMachineDriver):
+    """A cluster of one node, which runs one task and observes a service that behaves as a function says."""
+
+    def __init__(self, behavior: Behavior, *steps: ResolvedStep) -> None:
+        super().__init__(nodes=1, check_all=False)
+        self.behavior = behavior
+        self.samples: list[TaskSample] = []
+        self.accept("t", orchestration("parallel", *steps, steady_state=(SERVICE_PROBE,), recovery_timeout_seconds=90))
+
+    def observe(self) -> None:
+        if self.now_ms % 1000 == 0:
+            sample = ProbeSample(self.now_ms, ((0, 0),), service_activity=self.behavior(self))
+            self.samples.append(TaskSample("t", ProbeSource(0), sample))
+            self.services.on_samples(self.now_ms, self.state, "n1", self.samples[-1:])
+
+
+def fault_seconds(driver: StateMachineDriver) -> float | None:
+    """Return for how long the current fault has been active, or None if there is none."""
+    runs = driver.state.runs_of("t")
+    return next(((driver.now_ms - run.active_ms) / 1000 for run in runs if run.status is RunStatus.ACTIVE), None)
+
+
+def behaves(before: ServiceActivity, during: ServiceActivity, after: ServiceActivity) -> Behavior:
+    return lambda driver: during if fault_seconds(driver) else after if driver.activated_runs else before
+
+
+def outcome(task: FinishedTask) -> tuple[str, ServiceCause | None]:
+    finding = task.evaluation.service_finding
+    return task.verdict, finding.cause if finding else None
+
+
+CACHED = activity(page(with_calls=0))
+CRASHING = activity(page(good=0, cut_off=2), ended=exited())
+CASES = [
+    (behaves(SHOP, SHOP, SHOP), "passed", ServiceCause.REQUESTS_WELL),
+    (behaves(SHOP, FAILING_SHOP, SHOP), "passed", ServiceCause.ANSWERS_FAILED),
+    (behaves(WORKER, RECONNECTING, WORKER), "passed", ServiceCause.WORK_RESUMED),
+    (behaves(CACHED, CACHED, CACHED), "inconclusive", ServiceCause.FAULT_NOT_MET),
+    (behaves(SHOP, CRASHING, SHOP), "failed", ServiceCause.CRASHED),
+    (behaves(SHOP, CRASHING, activity(processes=0)), "failed", ServiceCause.EXITED),
+    (behaves(WORKER, RECONNECTING, activity()), "failed", ServiceCause.NOT_RECONNECTED),
+]
+
+
+@pytest.mark.parametrize(("behavior", "verdict", "cause"), CASES)
+def test_the_finding_decides_the_verdict_under_any_leader(
+    behavior: Behavior, verdict: str, cause: ServiceCause
+) -> None:
+    assert outcome(ObservedDriver(behavior).finish("t")) == (verdict, cause)
+
+    driver = ObservedDriver(behavior)
+    driver.until(lambda: bool(driver.activated_runs) and fault_seconds(driver) is None)
+    driver.services = SteadyStateEvaluator()
+    driver.services.on_samples(driver.now_ms, driver.state, "n1", driver.samples)
+    assert outcome(driver.finish("t")) == (verdict, cause)
+
+
+def test_a_busy_service_needs_little_more_time_than_its_fault() -> None:
+    driver = ObservedDriver(behaves(SHOP, FAILING_SHOP, SHOP), step("down", 15))
+    driver.finish("t")
+    assert driver.now_ms - START_MS <= 1000 * (9 + 15 + 5)
+
+
+def test_the_next_fault_waits_for_the_work_to_resume() -> None:
+    driver = ObservedDriver(behaves(WORKER, RECONNECTING, activity(link())), step("one", 3), step("two", 3))
+    assert outcome(driver.finish("t")) == ("failed", ServiceCause.WORK_STOPPED)
+    assert len(driver.activated_runs) == 1
+
+
+def test_a_failure_stands_although_the_fault_reports_no_effect() -> None:
+    driver = ObservedDriver(behaves(SHOP, CRASHING, SHOP))
+    driver.nodes["n1"].affected = 0
+    assert driver.finish("t").verdict == "failed"
+
+
+@pytest.mark.parametrize(
+    ("keep_alive_seconds", "notices_after", "verdict", "step_seconds"),
+    [(None, 20, "passed", 25), (None, 999, "failed", 130), (150, 150, "passed", 155), (7875, 999, "failed", 130)],
+)
+def test_a_client_gets_130_seconds_or_its_keep_alive_time(
+    keep_alive_seconds: int | None, notices_after: int, verdict: str, step_seconds: int
+) -> None:
+    subscribed = link(received=(80,), keep_alive_ms=keep_alive_seconds and 1000 * keep_alive_seconds)
+    deaf = replace(subscribed, messages=(), oldest_connection_ms=3_600_000)
+    driver = ObservedDriver(
+        lambda driver: activity(deaf if 0 < (fault_seconds(driver) or 0) <= notices_after else subscribed), FAILOVER
+    )
+    driver.until(lambda: fault_seconds(driver) is not None)
+    began_ms = driver.now_ms
+    driver.until(lambda: fault_seconds(driver) is None, seconds=240)
+    assert driver.now_ms - began_ms == pytest.approx(1000 * step_seconds, abs=1000)
+    task = driver.finish("t")
+    assert task.verdict == verdict
+    assert task.evaluation.time_to_recovery_ms is not None, "the revert repairs the service"
+
+
+@pytest.mark.parametrize(("outage_seconds", "verdict"), [(20, "passed"), (999, "failed")])
+def test_pages_alone_can_end_a_step(outage_seconds: int, verdict: str) -> None:
+    driver = StateMachineDriver(nodes=1, check_all=False)
+    driver.accept("t", orchestration("parallel", FAILOVER, steady_state=(probe(during=AROUND_FAULTS),)))
+    longest_seconds = 0.0
+    while "t" in driver.state.tasks:
+        seconds = fault_seconds(driver)
+        longest_seconds = max(longest_seconds, seconds or 0)
+        driver.answers["answers"] = PROBE_FAILED if seconds is not None and seconds < outage_seconds else PROBE_PASSED
+        driver.pass_time(0.5)
+    task = driver.result("t")
+    assert task.verdict == verdict
+    assert longest_seconds < min(outage_seconds + 15, 131)
+    assert isinstance(task.explanation.reasons[0], NotRecoveredUnderFault) == (verdict == "failed")
