@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import json
 from collections.abc import Sequence
 from typing import Final, NamedTuple
@@ -75,6 +76,10 @@ def faults_page() -> str:
 def _fault_section(fault: FaultType, described_under: dict[type[SpecModel], str]) -> list[str]:
     """Return the lines for one fault. A parameter that equals that of its family is only named."""
     lines = ["", f"## {fault.type}", "", f"{fault.summary[:1].upper()}{fault.summary[1:]} ({fault.kind}).", ""]
+    # The first paragraph of the docstring says what the summary does.
+    _, *details = inspect.cleandoc(fault.parameters.__doc__ or "").split("\n\n")
+    for paragraph in details:
+        lines += [paragraph, ""]
     for need in fault.needs:
         requirement = REQUIREMENTS[need]
         lines.append(f"- needs {requirement.meaning}: {requirement.remedy}")
