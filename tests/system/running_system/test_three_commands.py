@@ -123,8 +123,9 @@ def test_init_writes_the_experiments_of_all_services(tmp_path: Path) -> None:
         start_clients(system)
         result = json.loads(system.a.run("raftchaos init --all -o json 2> /dev/null"))
         links = {(position["service"], position["dependency"]) for position in result["experiments"]}
-        assert links >= {("nginx", "shop"), ("shop", "postgres"), ("shop", "redis-server"), ("shop", "rates")}
-        assert {service for service, _ in links} == {"nginx", "shop"}
+        assert links >= {("shop", "postgres"), ("shop", "redis-server"), ("shop", "rates")}
+        assert {service for service, _ in links} == {"shop"}
+        assert result["leftOut"]["refused"] == ["nginx"]  # It shares its user and its cgroup with the peer.
         assert result["leftOut"]["raftchaos"] == ["raftchaos"]
-        system.a.run("raftchaos run chaos --dry-run")
+        system.a.run("raftchaos validate chaos")
         assert "Kept the experiments" in system.a.run("raftchaos init --all")
