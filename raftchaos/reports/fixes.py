@@ -80,6 +80,14 @@ def leave_old_connections(names: str) -> str:
     )
 
 
+def resolve_again(names: str) -> str:
+    """Return the fix for a client that keeps an address after the name has moved."""
+    return (
+        f"The address of {names} may be cached: in nginx, use `resolver` with a variable in `proxy_pass`, and in the "
+        "JVM, lower `networkaddress.cache.ttl`."
+    )
+
+
 def add_fallback(names: str) -> str:
     """Return the fix for requests that fail although their dependency is meant to be optional."""
     return (

@@ -150,6 +150,8 @@ def remark_on(cell: MatrixCell) -> Remark | None:
     advice = _advice(cell)
     if advice is None:
         return None
+    if cell.position.fault is FaultKind.NEW_ADDRESS and cell.outcome is CellOutcome.NOT_RECOVERED:
+        advice += f" {fixes.resolve_again(cell.position.dependency or 'the dependency')}"
     explanation = _EXPLANATIONS.get(cell.finding, cell.explanation)
     return Remark(cell_subject(cell.position), f"{cell_label(cell)}: {explanation}.", advice)
 

@@ -183,6 +183,12 @@ def test_only_an_audit_checks_the_jobs_of_a_worker(audit_passed: bool | None, la
     assert any("whether shop lost jobs" in note for note in table.notes) == is_unchecked
 
 
+def test_a_service_that_misses_a_new_address_is_told_where_addresses_are_cached() -> None:
+    remark = text.remark_on(judge_cell(replace(DOWN, fault=FaultKind.NEW_ADDRESS), BROKEN))
+    assert remark is not None
+    assert remark.advice.endswith(fixes.resolve_again("db"))
+
+
 def test_an_instance_that_degrades_counts_unless_it_was_cut_off() -> None:
     report = recovered(Verdict.PASSED, None, RESUMED)
     assert judge_cell(CUT_OFF, report).outcome is CellOutcome.RESUMED  # The page may not need the instance.
