@@ -204,6 +204,8 @@ class TrafficCounter:
             connection.is_established = True
         elif connection is not None and connection.first_sequence == sequence:
             return
+        elif not is_sent and not self._seems_accepted(key):
+            return  # No client connects to the port of one of the service's own calls.
         else:
             self._pending.pop(key, None)
             connection = self._open(key, is_accepted=not is_sent, handshake_ends_at=now)

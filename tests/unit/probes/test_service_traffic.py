@@ -146,6 +146,13 @@ def test_refusals_are_counted_on_both_kinds_of_link(wire: Wire) -> None:
     ]
 
 
+def test_a_syn_at_the_port_of_a_call_is_no_client(wire: Wire) -> None:
+    call = wire.older_call()
+    call.receive(flags=SYN)
+    call.send(flags=RST)
+    assert not wire.report().links
+
+
 def test_a_request_is_pending_until_its_final_answer(wire: Wire) -> None:
     client = wire.client()
     client.receive(REQUEST)
