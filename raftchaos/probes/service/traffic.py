@@ -1,7 +1,7 @@
 """Follows the TCP connections of one instance, and counts their messages and HTTP requests. It performs no I/O.
 
-A message ends with a segment that has the flag PSH, which TCP sets at the end of each write. Its size comes from the
-sequence numbers, so it depends neither on how the data was split into segments nor on retransmissions.
+A message ends with a segment that has the flag PSH, which TCP sets at the end of each write, and now and then within a
+very long one. Its size comes from the sequence numbers, so it includes the segments before, but no retransmission.
 """
 
 from __future__ import annotations

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import struct
-from ipaddress import ip_address, ip_network
+from ipaddress import ip_address
 
 import pytest
 from hypothesis import given, strategies
 
 from raftchaos.common.network.netlink_codec import encode_attribute, encode_message
+from raftchaos.faults.spec.moved_addresses import MOVED_NETWORKS
 from raftchaos.probes.results.service_activity import (
     MAX_ROUTES,
     OTHER_ROUTES,
@@ -31,7 +32,6 @@ REQUEST = b"GET /items/17?key=secret HTTP/1.1\r\n"
 ROUTE = "GET /items/{id}"
 INPUT_HOOK = 1
 OUTPUT_HOOK = 3
-MOVED_NETWORKS = {4: ip_network("198.18.0.0/15"), 6: ip_network("2001:2::/48")}
 
 
 class Wire:
