@@ -10,6 +10,7 @@ The fault's parameters are defined in `raftchaos.faults.catalog.process_restart`
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
 import time
 from collections.abc import Callable
@@ -24,7 +25,7 @@ from raftchaos.common.hints import InspectWith
 from raftchaos.common.subprocesses import spawn
 from raftchaos.common.subprocesses.plugin_files import plugin_executable
 from raftchaos.common.system import syscalls
-from raftchaos.faults.base import CatalogFault, EndedInjections, Host, NodeContext
+from raftchaos.faults.base import CatalogFault, Host, NodeContext
 from raftchaos.faults.catalog.process_restart import FAULT, ProcessRestartParameters
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.process import containers, dependency_restart, selector, systemd
@@ -41,9 +42,12 @@ _DEPENDENCY_COMMAND_TIMEOUT_SECONDS: Final = 3600.0
 """A database may take minutes to stop, and a command that is killed meanwhile would never start it again."""
 _STOP_WAIT_SECONDS: Final = 30.0
 """How long a dependency may take to stop after a command that has only asked for the restart."""
+_STOP_WAIT_AFTER_FAILURE_SECONDS: Final = 3.0
 _RESTART_WAIT_SECONDS: Final = 1.2
 """How long to wait for the original processes to exit. Only those that have exited by then count as restarted."""
 _POLL_INTERVAL_SECONDS: Final = 0.05
+
+log = logging.getLogger(__name__)
 
 
 @dataclass(slots=True)
@@ -87,9 +91,11 @@ class _DependencyRestart:
     def is_in_progress(self) -> bool:
         if self.watch.is_back():
             return False
-        if self.command is not None and self.command.poll() is None:
+        exit_code = None if self.command is None else self.command.poll()
+        if exit_code is None:
             self.command_seen_at = time.monotonic()
-        return self.count_exited() > 0 or time.monotonic() - self.command_seen_at < _STOP_WAIT_SECONDS
+        wait_seconds = _STOP_WAIT_AFTER_FAILURE_SECONDS if exit_code else _STOP_WAIT_SECONDS
+        return self.count_exited() > 0 or time.monotonic() - self.command_seen_at < wait_seconds
 
 
 @dataclass(frozen=True, slots=True)
@@ -198,7 +204,7 @@ class ProcessRestart(CatalogFault[ProcessRestartParameters]):
         environment = spawn.minimal_environment() if parameters.command else spawn.sandbox_environment()
         restart.command = self._start_command(command, environment, timeout)
         if isinstance(restart, _DependencyRestart):
-            return  # It may take long to stop, so `ended_early` reports a command that fails.
+            return  # Even a command that fails may have stopped it, so the run has to watch it.
         exit_code = await self._wait_until(restart, lambda exit_code: exit_code == 0 or restart.count_exited() > 0)
         if exit_code:
             raise InjectionFailed(f"the restart ended with exit code {exit_code}", hint="try the command by hand")
@@ -234,14 +240,6 @@ class ProcessRestart(CatalogFault[ProcessRestartParameters]):
             await asyncio.sleep(_POLL_INTERVAL_SECONDS)
         return restart.command.poll()
 
-    async def ended_early(self) -> EndedInjections:
-        """Return the restarts of dependencies whose command has failed."""
-        ended = {}
-        for key_and_target, restart in self._restarts.items():
-            if isinstance(restart, _DependencyRestart) and restart.command and (exit_code := restart.command.poll()):
-                ended[key_and_target] = f"its command failed with exit code {exit_code}, so check the dependency"
-        return ended
-
     async def has_targets_down(self, key: str) -> bool:
         """Return whether the restart command is still running, or an exited process has no replacement yet."""
         restarts = [restart for (restart_key, _), restart in self._restarts.items() if restart_key == key]
@@ -267,6 +265,8 @@ class ProcessRestart(CatalogFault[ProcessRestartParameters]):
         restart = self._restarts.pop((key, target), None)
         if isinstance(restart, _DependencyRestart):
             restart.watch.close()
+            if restart.command is not None and (exit_code := restart.command.poll()):
+                log.warning("the command that restarts %s ended with exit code %d", target, exit_code)
         if restart is not None and restart.command is not None and restart.command.poll() is None:
             _reap_on_exit(restart.command)
 

@@ -251,6 +251,8 @@ async def wait_for_recovery(injections: Sequence[Injection], clock: Clock) -> No
 
 async def _wait_for_fault_recovery(injection: Injection, clock: Clock, started_at: float) -> None:
     restarts_dependency = getattr(injection.parameters, "dependency", None) is not None
+    if restarts_dependency:  # The run may end before the first answer.
+        injection.past_effect[STILL_DOWN_COUNTER] = 1
     while True:
         is_down = await _has_targets_down(injection)
         if is_down and restarts_dependency:

@@ -1,0 +1,86 @@
+"""Tests of how a dependency's restart is requested from a container engine, and seen from another host."""
+
+from __future__ import annotations
+
+import json
+import socket
+import socketserver
+import threading
+import time
+from collections.abc import Iterator
+from http.server import BaseHTTPRequestHandler
+from pathlib import Path
+
+import pytest
+
+from raftchaos.common.errors import InjectionFailed
+from raftchaos.common.network.container_engine import is_removed_when_stopped
+from raftchaos.faults.process.container_restart import restart_containers
+from raftchaos.faults.process.dependency_restart import ConnectionWatch
+
+_TIMEOUT_SECONDS = 30
+
+
+@pytest.fixture
+def engine(tmp_path: Path) -> Iterator[tuple[str, list[str]]]:
+    """The socket of a stand-in for Docker with the containers `kept` and `temporary`, and the paths of its POSTs."""
+    posts: list[str] = []
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            is_known = self.path.split("/")[2] in ("kept", "temporary")
+            description = {"HostConfig": {"AutoRemove": "temporary" in self.path}} if is_known else {}
+            self._respond(200 if is_known else 404, json.dumps(description).encode())
+
+        def do_POST(self) -> None:
+            posts.append(self.path)
+            self._respond(204 if "kept" in self.path else 404, b"")
+
+        def _respond(self, status: int, body: bytes) -> None:
+            self.send_response_only(status)
+            self.send_header("Content-Length", str(len(body)))
+            self.end_headers()
+            self.wfile.write(body)
+
+    path = str(tmp_path / "engine")
+    with socketserver.UnixStreamServer(path, Handler) as server:
+        threading.Thread(target=server.serve_forever, args=[0.01]).start()
+        yield path, posts
+        server.shutdown()
+
+
+def test_a_failed_restart_spares_the_other_containers(engine: tuple[str, list[str]]) -> None:
+    path, posts = engine
+    assert restart_containers(path, ["kept"])
+    assert not restart_containers(path, ["unknown", "kept"])
+    assert posts == ["/containers/kept/restart", "/containers/unknown/restart"]
+
+
+def test_the_engine_says_which_containers_it_would_remove(engine: tuple[str, list[str]]) -> None:
+    path, _ = engine
+    assert is_removed_when_stopped(path, "temporary")
+    assert not is_removed_when_stopped(path, "kept")
+    with pytest.raises(ValueError, match="404"):
+        is_removed_when_stopped(path, "unknown")
+
+
+def test_a_restart_between_two_polls_is_seen() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        watch = ConnectionWatch(listener.getsockname())
+        connection, _ = listener.accept()
+        connection.sendall(b"a greeting")
+        assert (watch.is_back(), watch.count_stopped()) == (False, 0)
+        connection.close()
+        deadline = time.monotonic() + _TIMEOUT_SECONDS
+        while not watch.is_back():
+            assert time.monotonic() < deadline
+            time.sleep(0.02)
+        assert watch.count_stopped() == 1
+        watch.close()
+
+
+def test_a_server_that_cannot_be_watched_is_not_restarted() -> None:
+    with socket.socket() as unused:
+        unused.bind(("127.0.0.1", 0))
+        with pytest.raises(InjectionFailed, match="could not be seen"):
+            ConnectionWatch(unused.getsockname())
