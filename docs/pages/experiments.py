@@ -280,6 +280,31 @@ spec:
 """,
     ),
     _Section(
+        "steps: until",
+        "A sound service gets away from some faults while they last: after a failover, it leaves its old connections, "
+        "and after a move, it looks up the new address. With `until: recovered`, the step ends as soon as all probes "
+        "that apply `after` have held for five seconds under its faults. If the time runs out first, the service has "
+        "not recovered, even if the revert then repairs it.\n\n"
+        "The service gets 130 s, or `recoveryTimeoutSeconds` if that is longer. If a `service` probe sees that the "
+        "client's TCP keep-alive needs longer, the service gets that time and 20 s more. `durationSeconds` limits all "
+        "of these, so leave room in it. A query with a window is judged only after the revert.",
+        None,
+        """\
+apiVersion: raftchaos.io/v1
+kind: ChaosOrchestration
+metadata: {name: failover}
+spec:
+  steadyState:
+    - {name: shop, type: service, parameters: {service: shop, dependency: redis}, during: [before, after]}
+  steps:
+    - name: failover
+      scenario: dead_connections
+      parameters: {service: shop, dependency: redis}
+      durationSeconds: 240
+      until: recovered
+""",
+    ),
+    _Section(
         "steps: when and else",
         "`when` is a boolean expression, in the syntax that [variables](#variables) use between braces. It is "
         "evaluated when the step is due. With `waitSeconds` the step waits for it to become true, for example until a "

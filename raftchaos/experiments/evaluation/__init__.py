@@ -22,6 +22,8 @@ The main modules, in the order in which data flows:
 - `window_stats`: the observed time, errors, outages and error bursts in one window.
 - `slo`: the rules for a breach, a pass and the current health, using the tests in `sequential_test`.
 - `recovery`: whether the service recovered after the faults, and `redirects`: after a redirect began or ended.
+- `until_recovered`: whether it recovered under a fault that it can get away from, such as a failover.
+- `service`: the judgment of a `service` probe, which has rules of its own instead of objectives.
 - `causes`: explanations for a breach other than the faults.
 - `task_monitor`: holds the samples of one task, and shows them by fault window.
 - `evaluator`: combines all of these for the planner, which decides what a task does next. Start reading here.

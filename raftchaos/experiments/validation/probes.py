@@ -182,9 +182,13 @@ def check_thresholds(
 ) -> None:
     """Report timing settings with which a probe could never reach a result.
 
-    There are three cases: the latency threshold exceeds the timeout, a step is too short to be evaluated, or
-    `successThreshold` consecutive checks take longer than the time allowed for recovery.
+    There are four cases: a `service` probe lacks its baseline or its recovery, the latency threshold exceeds the
+    timeout, a step is too short to be evaluated, or `successThreshold` consecutive checks take longer than the time
+    allowed for recovery.
     """
+    if probe.type == "service" and not {ProbePhase.BEFORE, ProbePhase.AFTER}.issubset(probe.during):
+        expected = "before and after, because a service probe compares the two"
+        context.problems.add(context.origin, (*context.path, "during"), ", ".join(probe.during), FieldConflict(expected))
     max_latency_ms = probe.expect.get("maxLatencyMs")
     timeout = probe.timeout_seconds
     if max_latency_ms is not None and max_latency_ms > 1000 * timeout:
