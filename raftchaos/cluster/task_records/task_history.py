@@ -362,7 +362,7 @@ def _record_probe(
         if index is None:
             continue
         counts, unknown_count = totals_by_span.get(index, ((), 0))
-        has_no_result = sample.counts == ((0, 0),)
+        has_no_result = sample.counts == ((0, 0),) and sample.service_activity is None
         if not is_traffic_probe and has_no_result:
             unknown_count += 1
         totals_by_span[index] = _add_counts(counts, sample.counts), unknown_count

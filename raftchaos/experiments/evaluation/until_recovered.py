@@ -15,8 +15,6 @@ from raftchaos.experiments.state.runs import Survival
 from raftchaos.experiments.state.tasks import Task
 from raftchaos.faults.spec.resolved import ResolvedStep
 
-MAX_STEP_SECONDS: Final = 240
-"""A `durationSeconds` that leaves room for the keep-alive times of common clients, such as 150 s in Go."""
 _NOTICE_SECONDS: Final = 130
 """The time that any client gets to notice. Heartbeats commonly give up after two intervals of a minute."""
 _RECONNECT_MS: Final = 20_000

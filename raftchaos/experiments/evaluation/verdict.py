@@ -112,9 +112,9 @@ def _with_service_finding(progress: Progress, conclusion: Conclusion, finding: S
         return Conclusion(status, Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.NO_EVIDENCE, finding, *others))
     if verdict is Verdict.PASSED and not finding.is_failure:
         return conclusion._replace(explanation=Explanation.of(explanation.category, finding, *others))
-    if not finding.is_failure or status is TaskStatus.REVERT_FAILED:
+    if not (finding.is_failure or finding.restarts):
         return conclusion
-    if verdict is Verdict.FAILED:
+    if verdict is Verdict.FAILED or not finding.is_failure:
         is_stated = any(_cause_in(reason) is finding.cause for reason in explanation.reasons)
         return conclusion if is_stated else conclusion._replace(explanation=explanation.extended(finding))
     # A redirect ends with the process of its client. Any other trouble with it may be what the service suffers from.

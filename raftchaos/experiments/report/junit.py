@@ -80,7 +80,7 @@ def _verdict_result(report: TaskReport) -> Result:
 def _probe_result(report: TaskReport, probe: ReportedProbe) -> Result:
     if report_text.caused_verdict(report, probe):
         return _verdict_result(report)
-    has_run = probe.total or probe.not_run
+    has_run = probe.total or probe.not_run or probe.type == "service"  # That type makes no checks.
     return Result(Status.PASSED) if has_run else Result(Status.SKIPPED, "the probe did not run")
 
 

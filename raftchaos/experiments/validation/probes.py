@@ -188,7 +188,9 @@ def check_thresholds(
     """
     if probe.type == "service" and not {ProbePhase.BEFORE, ProbePhase.AFTER}.issubset(probe.during):
         expected = "before and after, because a service probe compares the two"
-        context.problems.add(context.origin, (*context.path, "during"), ", ".join(probe.during), FieldConflict(expected))
+        context.problems.add(
+            context.origin, (*context.path, "during"), ", ".join(probe.during), FieldConflict(expected)
+        )
     max_latency_ms = probe.expect.get("maxLatencyMs")
     timeout = probe.timeout_seconds
     if max_latency_ms is not None and max_latency_ms > 1000 * timeout:

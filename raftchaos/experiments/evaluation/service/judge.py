@@ -109,7 +109,9 @@ def judge_service(seconds: Sequence[Second], faults: Sequence[FaultPeriod], expe
     first_fault_ms = faults[0].start_ms if faults else max((second.end_ms for second in seconds[-1:]), default=0)
     baseline_seconds = between(seconds, 0, first_fault_ms - SECOND_MS // 2)[-MAX_BASELINE_SECONDS:]
     if not baseline_seconds:
-        finding = _finding(Evidence(ServiceCause.NOT_OBSERVED if faults else ServiceCause.STILL_OBSERVING), expectations)
+        finding = _finding(
+            Evidence(ServiceCause.NOT_OBSERVED if faults else ServiceCause.STILL_OBSERVING), expectations
+        )
         return Judgment(finding, finding)
     baseline = _learn(baseline_seconds, expectations)
     if not faults:
@@ -363,7 +365,9 @@ def _describe_exposure(
         work.running_kinds(seconds, baseline.work, steps[-1].start_ms)
     )
     is_worker = has_worked and not baseline.calling_routes
-    if (is_worker and not (must_keep_answering and (requests or has_clients))) or (requests and expectations.dependency is None):
+    if (is_worker and not (must_keep_answering and (requests or has_clients))) or (
+        requests and expectations.dependency is None
+    ):
         return Evidence(ServiceCause.WORK_RESUMED)
     if requests:
         route, _ = requests.most_common(1)[0]

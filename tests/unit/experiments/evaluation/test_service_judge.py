@@ -173,7 +173,10 @@ SOUND = {
     "a fallback works": (Sample(SHOP, SHOP, SHOP, 15, expectations=OPTIONAL), Cause.REQUESTS_WELL),
     "it fails only meanwhile": (Sample(SHOP, FAILING_SHOP, SHOP, 65), Cause.ANSWERS_FAILED),
     "a breaker opens for 88 s": (Sample(SHOP, FAILING_SHOP, switch(FAILING_SHOP, 88, SHOP)), Cause.ANSWERS_FAILED),
-    "it always has some errors": (Sample(FLAKY, FLAKY, FLAKY, 16, expectations=OPTIONAL, after_seconds=7), Cause.REQUESTS_WELL),
+    "it always has some errors": (
+        Sample(FLAKY, FLAKY, FLAKY, 16, expectations=OPTIONAL, after_seconds=7),
+        Cause.REQUESTS_WELL,
+    ),
     "a brief outage is tolerated": (Sample(SHOP, FAILING_SHOP, SHOP, expectations=OPTIONAL), Cause.ANSWERS_FAILED),
     "a request makes many slow calls": (Sample(SHOP, waiting(CALLS), SHOP, 20), Cause.ANSWERS_LATE),
     "an answer may have been missed": (

@@ -212,3 +212,16 @@ def test_extra_checks_are_allowed_only_where_more_requests_change_nothing(
     probe = {"name": "shop", "type": "http", "parameters": URL, **fields}
     (resolved_probe,) = resolve_probes(probe, assertions=assertions).steady_state
     assert resolved_probe.allows_extra_checks == allowed
+
+
+def test_a_service_probe_needs_its_baseline_and_its_recovery() -> None:
+    text = problem_text(type="service", parameters={"service": "shop"}, during=["chaos", "after"])
+    assert text.startswith("during: chaos, after, before and after")
+
+
+def test_until_needs_a_probe_that_applies_after_the_faults() -> None:
+    steps = [{"name": "slow", "scenario": "latency", "until": "recovered"}]
+    page = {"name": "shop", "type": "http", "parameters": URL}
+    assert resolve_probes(page, steps=steps).steps[0].until_recovered
+    with pytest.raises(InvalidDocument):
+        resolve_probes({**page, "during": ["before", "chaos"]}, steps=steps)
