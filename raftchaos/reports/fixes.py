@@ -59,8 +59,8 @@ def restore_state(names: str) -> str:
 def keep_reconnecting(names: str) -> str:
     """Return the fix for a client that has given up."""
     return (
-        f"Let the client for {names} reconnect without a limit on its attempts, and limit its backoff. Check that no "
-        "error ends the thread or task that uses it."
+        f"Let the client for {names} reconnect without a limit on its attempts, and limit its backoff and the "
+        "time for which a circuit breaker stays open. Check that no error ends the thread or task that uses it."
     )
 
 
