@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 from raftchaos.faults.discovery.naming import program_name
 from raftchaos.faults.network import netns
 from raftchaos.faults.network.netns import CommandError, NamespaceGoneError
+from raftchaos.faults.process.containers import read_cgroup_file
 from raftchaos.faults.process.procfs import ProcessStatus, read_command_line, read_process
 from raftchaos.faults.selection.follower import is_running
 from raftchaos.probes.results.service_activity import LASTING_PROCESS_MS, MAX_PROCESS_EVENTS, ProcessEvent
@@ -101,6 +102,8 @@ class _Process:
     is_main: bool
     started_at: float
     """The time of its start, in seconds since boot."""
+    is_visitor: bool = False
+    """Whether it belongs to a command that has entered the container from outside, such as a health check."""
     ended_at: float | None = None
     status: int | None = None
 
@@ -118,7 +121,10 @@ class ProcessReport(NamedTuple):
 
 
 class ProcessTracker:
-    """The processes of one instance: those that discovery gives its name, and their descendants."""
+    """The processes of one instance: those that discovery gives its name, and their descendants.
+
+    The start and the end of a visitor are not reported. A health check that a fault delays would look like a crash.
+    """
 
     def __init__(self) -> None:
         self._running: dict[int, _Process] = {}
@@ -146,6 +152,7 @@ class ProcessTracker:
         for process in ended:
             process.ended_at = now
             del self._running[process.pid]
+        ended = [process for process in ended if not process.is_visitor]
         self._ended = _most_important([*self._ended, *ended])
         for process in self._running.values():
             if process.age_ms(now) < LASTING_PROCESS_MS and (status := read_process(process.pid)):
@@ -181,9 +188,21 @@ class ProcessTracker:
                 continue
             started_at = status.start_ticks / os.sysconf("SC_CLK_TCK")
             process = _Process(status.pid, _name_of(status), is_main=not is_child, started_at=started_at)
-            self._running[status.pid] = process
             if self._examined:
-                self._started = _most_important([*self._started, process])
+                process.is_visitor = self._running[status.parent].is_visitor if is_child else self._has_entered(status)
+                if not process.is_visitor:
+                    self._started = _most_important([*self._started, process])
+            self._running[status.pid] = process
+
+    def _has_entered(self, status: ProcessStatus) -> bool:
+        """Return whether a process has joined a container that was running already, as with `docker exec`."""
+        try:
+            if os.path.samefile(f"/proc/{status.pid}/ns/pid", f"/proc/{status.parent}/ns/pid"):
+                return False
+        except OSError:
+            return False
+        cgroups = read_cgroup_file(status.pid)
+        return any(process.is_main and read_cgroup_file(pid) == cgroups for pid, process in self._running.items())
 
 
 def _most_important(processes: list[_Process]) -> list[_Process]:

@@ -244,3 +244,33 @@ def test_exit_statuses_and_main_processes_are_known() -> None:
         wait_until(lambda: count_processes() == 0, TIMEOUT, "the parent has exited")
     ended = [(event.is_main, event.status) for event in tracker.report().ended]
     assert ended == [(True, -signal.SIGKILL), (False, 3)]
+
+
+def test_a_health_check_that_enters_a_container_is_no_restart() -> None:
+    require_programs("unshare", "nsenter")
+    tracker = ProcessTracker()
+
+    def start(*launcher: str) -> tuple[subprocess.Popen[bytes], int]:
+        """Start a shell in a PID namespace, let the tracker see it, and return its launcher and its PID."""
+        command = [*launcher, "sh", "-c", "echo started; read line"]
+        process = stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE))
+        assert process.stdout is not None
+        process.stdout.readline()
+        (pid,) = map(int, Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text().split())
+        tracker.update({pid, *tracker.pids}, {})
+        return process, pid
+
+    def events_after_end_of(process: subprocess.Popen[bytes]) -> tuple[int, int]:
+        process.communicate(b"\n", TIMEOUT)
+        tracker.update(frozenset(), {})
+        report = tracker.report()
+        return len(report.started), len(report.ended)
+
+    with contextlib.ExitStack() as stack:
+        container, main_pid = start("unshare", "--pid", "--fork")
+        health_check, _ = start("nsenter", "--pid", f"--target={main_pid}")
+        assert len(tracker.pids) == 2
+        assert events_after_end_of(health_check) == (0, 0)
+        assert events_after_end_of(container) == (0, 1)
+        replacement, _ = start("unshare", "--pid", "--fork")
+        assert events_after_end_of(replacement) == (1, 1)
