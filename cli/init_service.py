@@ -424,7 +424,9 @@ def _audit_note(plan: ServicePlan) -> str | None:
 def restart_and_address_notes(plan: ServicePlan) -> list[str]:
     """Return why dependencies get no restart or no new address, with one note for each reason."""
     restartable = [dependency.name for dependency in plan.dependencies if dependency.can_be_restarted]
-    unsupervised = [dependency.name for dependency in plan.dependencies if not dependency.can_be_restarted]
+    left_out = [dependency for dependency in plan.dependencies if not dependency.can_be_restarted]
+    system_programs = [dependency.name for dependency in left_out if dependency.is_system_program]
+    unsupervised = [dependency.name for dependency in left_out if not dependency.is_system_program]
     unnamed = [dependency.name for dependency in plan.dependencies if dependency.host_name is None]
     allow = f"--allow {Consent.RESTART_DEPENDENCY}"
     notes = []
@@ -433,6 +435,8 @@ def restart_and_address_notes(plan: ServicePlan) -> list[str]:
             f"no restart of {', '.join(restartable)}, because that interrupts all clients and may lose data. "
             f"To accept this, add --force {allow}"
         )
+    if system_programs:
+        notes.append(f"no restart of {', '.join(system_programs)}, because much else may depend on a system program")
     if unsupervised:
         notes.append(
             f"no restart of {', '.join(unsupervised)}, because no peer sees a systemd unit, container or pod that "

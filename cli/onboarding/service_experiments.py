@@ -19,6 +19,7 @@ from raftchaos.cli.onboarding.dependency_events import EVENT_BUILDERS, Event, fa
 from raftchaos.cli.onboarding.experiments import APPLICATION_FILE_NAME
 from raftchaos.cli.onboarding.http_request import Json
 from raftchaos.cli.onboarding.service_plan import ERROR_FAULTS, Dependency, ServicePlan
+from raftchaos.cli.onboarding.system_programs import is_system_program
 from raftchaos.common import limits
 from raftchaos.experiments.results.dependency_matrix import CellPosition, FaultKind
 from raftchaos.experiments.spec.documents import API_VERSION
@@ -71,7 +72,7 @@ def find_dependencies(service_map: ServiceMap, service: MappedService) -> list[D
         main_link = max(links, key=lambda link: (link.protocol in ERROR_FAULTS, link.open_connections))
         # A redirect covers all ports of a dependency.
         speaks_http = all(link.protocol == "http" for link in links)
-        kinds = [server.kind for server in service_map.services if server.name == name]
+        servers = [server for server in service_map.services if server.name == name]
         dependencies.append(
             Dependency(
                 name=name,
@@ -80,7 +81,8 @@ def find_dependencies(service_map: ServiceMap, service: MappedService) -> list[D
                 speaks_http=speaks_http,
                 server_nodes=main_link.dependency_nodes,
                 has_open_connections=any(link.open_connections for link in links),
-                kind=next(iter(kinds), None),
+                kind=servers[0].kind if servers else None,
+                is_system_program=any(map(is_system_program, servers)),
                 host_name=min((host_name for link in links for host_name in link.host_names), default=None),
             )
         )

@@ -55,11 +55,14 @@ class Dependency(NamedTuple):
     """The command from the peer's plug-in folder that restarts it, if the user has given one."""
     host_name: str | None = None
     """The name by which the service finds it in DNS, if a lookup was seen or the user has given it."""
+    is_system_program: bool = False
+    """Whether it belongs to the platform. A restart of Docker, for one, would take down every container."""
 
     @property
     def can_be_restarted(self) -> bool:
-        """Whether something is known to start it again."""
-        return bool(self.restart_command) or self.kind not in (None, ServiceKind.PROGRAM)
+        """Whether something is known to start it again. A system program is restarted only by the user's command."""
+        has_supervisor = self.kind not in (None, ServiceKind.PROGRAM)
+        return bool(self.restart_command) or (has_supervisor and not self.is_system_program)
 
     @property
     def has_error_fault(self) -> bool:

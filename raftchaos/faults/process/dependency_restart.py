@@ -29,6 +29,8 @@ _MAX_CONNECTION_AGE_SECONDS: Final = 4.0
 """MySQL and RabbitMQ close a connection that has sent nothing after 10 s, which must not look like a restart."""
 _MIN_CONNECTION_AGE_SECONDS: Final = 0.2
 """A relay accepts connections while its server is down, but closes them sooner than this."""
+_MAX_FAILED_RENEWALS: Final = 3
+"""A host that vanishes closes no connection. But a single attempt may also fail because a packet was lost."""
 _MAX_GREETING_BYTES: Final = 65_536
 
 
@@ -136,6 +138,7 @@ class ConnectionWatch:
         self._connection: socket.socket | None = None
         self._connected_at = 0.0
         self._has_stopped = False
+        self._failed_renewals = 0
         self._connect()
         time.sleep(_MIN_CONNECTION_AGE_SECONDS)
         if not self._is_connected():
@@ -147,7 +150,7 @@ class ConnectionWatch:
             )
 
     def count_stopped(self) -> int:
-        """Return 1 if the server has closed or refused a connection, and otherwise 0."""
+        """Return 1 if the server has closed a connection, or accepts no new ones, and otherwise 0."""
         return int(self._has_stopped)
 
     def is_back(self) -> bool:
@@ -174,6 +177,9 @@ class ConnectionWatch:
             connection.setblocking(False)
         except OSError:
             connection = None
+        self._failed_renewals = self._failed_renewals + 1 if connection is None else 0
+        if 0 < self._failed_renewals < _MAX_FAILED_RENEWALS and self._is_connected():
+            return
         self.close()
         self._connection = connection
         self._connected_at = time.monotonic()

@@ -15,6 +15,7 @@ import pytest
 
 from raftchaos.common.errors import InjectionFailed
 from raftchaos.common.network.container_engine import is_removed_when_stopped
+from raftchaos.faults.process import dependency_restart
 from raftchaos.faults.process.container_restart import restart_containers
 from raftchaos.faults.process.dependency_restart import ConnectionWatch
 
@@ -77,6 +78,19 @@ def test_a_restart_between_two_polls_is_seen() -> None:
             time.sleep(0.02)
         assert watch.count_stopped() == 1
         watch.close()
+
+
+def test_one_failed_attempt_to_connect_is_no_restart(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(dependency_restart, "_MAX_CONNECTION_AGE_SECONDS", 0)
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        watch = ConnectionWatch(listener.getsockname())
+        connection, _ = listener.accept()
+    with connection:
+        counts = []
+        for _ in range(4):
+            assert not watch.is_back()
+            counts.append(watch.count_stopped())
+    assert counts == [0, 0, 0, 1]
 
 
 def test_a_server_that_cannot_be_watched_is_not_restarted() -> None:

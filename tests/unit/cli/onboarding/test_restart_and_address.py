@@ -62,6 +62,12 @@ def test_a_restart_needs_consent_and_a_way_to_start(kind: ServiceKind | None, ha
     assert written(DATABASE._replace(kind=kind), FaultKind.RESTART, has_consent=has_consent) is None
 
 
+def test_a_system_program_is_restarted_only_by_a_command_of_the_user() -> None:
+    docker = DATABASE._replace(name="docker", is_system_program=True)
+    assert written(docker, FaultKind.RESTART) is None
+    assert written(docker._replace(restart_command=("restart-docker",)), FaultKind.RESTART) is not None
+
+
 def test_a_new_address_needs_a_name() -> None:
     assert written(DATABASE, FaultKind.NEW_ADDRESS) is None
     experiment = written(DATABASE._replace(host_name="db.test"), FaultKind.NEW_ADDRESS)
