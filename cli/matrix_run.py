@@ -137,15 +137,14 @@ class MatrixRun:
         return reports
 
     def note_report(self, report: TaskReport | MissingReport) -> None:
-        """If an experiment has left its service broken, block the experiments of that service and of its callers."""
+        """If an experiment has left a service broken, block the experiments of that service and of its callers."""
         if not isinstance(report, TaskReport) or report.task.name not in self.positions:
             return
-        position = self.positions[report.task.name]
-        if judge_cell(position, report).is_service_broken:
-            affected = affected_services(position.service, self.positions.values())
+        if broken_service := judge_cell(self.positions[report.task.name], report).broken_service:
+            affected = affected_services(broken_service, self.positions.values())
             for name, other in self.positions.items():
                 if other.service in affected:
-                    self._blockers.setdefault(name, position.service)
+                    self._blockers.setdefault(name, broken_service)
 
     def is_blocked(self, experiment: str) -> bool:
         """Return whether an experiment must not run, because it needs a service that is broken."""

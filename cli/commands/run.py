@@ -184,7 +184,7 @@ def _run_and_show(
     data = {"tasks": finished_tasks, "matrix": matrix} if matrix else {"tasks": finished_tasks}
     show(output, data, *_result_parts(peers, output, finished_tasks, matrix))
     if not matrix:
-        _print_history(cells)
+        _print_cell_notes(cells)
     add_moved_metrics(peers, output, finished_tasks, written_reports, wait_options)
     for correction in correction_hints:
         print_note(f"hint: {correction}, then run it again: {quoted_command()}")
@@ -220,11 +220,14 @@ def _check_matrix_options(matrix_run: MatrixRun, *, parallel: bool, resume: bool
         )
 
 
-def _print_history(cells: Sequence[MatrixCell]) -> None:
-    """Say whether the cell of a single experiment has changed, or is accepted."""
+def _print_cell_notes(cells: Sequence[MatrixCell]) -> None:
+    """Say whether the cell of a single experiment has changed or is accepted, and why a pass does not count."""
     from raftchaos.experiments.report.matrix.history_text import history_notes
-    from raftchaos.experiments.report.matrix.text import OUTCOME_LABELS
+    from raftchaos.experiments.report.matrix.text import OUTCOME_LABELS, remarks
+    from raftchaos.experiments.results.dependency_matrix import CellFinding
 
+    for remark in remarks([cell for cell in cells if cell.finding is CellFinding.NOT_OBSERVED]):
+        print_note(sanitize(f"{remark.subject}: {remark.text} {remark.advice}"))
     for note in history_notes(cells, OUTCOME_LABELS):
         print_note(sanitize(note))
 

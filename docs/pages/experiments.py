@@ -287,7 +287,8 @@ spec:
         "not recovered, even if the revert then repairs it.\n\n"
         "The service gets 130 s, or `recoveryTimeoutSeconds` if that is longer. If a `service` probe sees that the "
         "client's TCP keep-alive needs longer, the service gets that time and 20 s more. `durationSeconds` limits all "
-        "of these, so leave room in it. A query with a window is judged only after the revert.",
+        "of these, so leave room in it. A query with a window is judged only after the revert, so metrics and "
+        "alerts alone do not suffice.",
         None,
         """\
 apiVersion: raftchaos.io/v1

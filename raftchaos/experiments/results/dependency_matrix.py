@@ -98,6 +98,8 @@ class CellFinding(StrEnum):
     """No fault was injected, because the service answered correctly, but too slowly."""
     MAY_HAVE_STOPPED = "mayHaveStopped"
     """Some work or a process has not come back, which may or may not be due to the fault."""
+    DEPENDENCY_STAYED_DOWN = "dependencyStayedDown"
+    """The dependency was restarted, and was not seen to come back."""
     NOT_OBSERVED = "notObserved"
     """All checks passed, but no `service` probe shows that any of them met the fault."""
     NO_OPEN_CONNECTION = "noOpenConnection"
@@ -106,7 +108,13 @@ class CellFinding(StrEnum):
 
 
 _FINDINGS_WITHOUT_RESULT: Final = frozenset(
-    {CellFinding.INCONCLUSIVE, CellFinding.MAY_HAVE_STOPPED, CellFinding.UNHEALTHY_BEFORE, CellFinding.SLOW_BEFORE}
+    {
+        CellFinding.INCONCLUSIVE,
+        CellFinding.MAY_HAVE_STOPPED,
+        CellFinding.DEPENDENCY_STAYED_DOWN,
+        CellFinding.UNHEALTHY_BEFORE,
+        CellFinding.SLOW_BEFORE,
+    }
 )
 """With one of these, the verdict `failed` stems from a fault that was not reverted, and not from the service."""
 
@@ -161,6 +169,13 @@ class MatrixCell(ApiObject, frozen=True, kw_only=True):
         The next one would take the silence of a stopped worker for its usual state.
         """
         return self.finding in (CellFinding.STAYED_BROKEN, CellFinding.MAY_HAVE_STOPPED, CellFinding.UNHEALTHY_BEFORE)
+
+    @property
+    def broken_service(self) -> str | None:
+        """The service or the dependency that may have been broken at the end, if any."""
+        if self.finding is CellFinding.DEPENDENCY_STAYED_DOWN:
+            return self.position.dependency or self.position.service
+        return self.position.service if self.is_service_broken else None
 
     @property
     def is_conclusive(self) -> bool:

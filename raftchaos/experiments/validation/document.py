@@ -78,6 +78,7 @@ from raftchaos.experiments.validation.steps import (
     check_pod_targets,
     check_step_count,
     check_until,
+    check_watched_dependencies,
     embed_nested_step,
     expand_nested_step,
     inherit_pod_targets,
@@ -302,6 +303,7 @@ def _resolve_experiment(
     _check_bisections(document, resolved, problems)
     _check_rollout(document, resolved, problems)
     check_until(spec_context, resolved)
+    check_watched_dependencies(spec_context, resolved)
     # All steps have the same value of `retarget`, which moves a fault to the replacement of a process or pod.
     if resolved.steps[0].retarget and resolved.mode is CoordinationMode.PEER_TO_PEER:
         actual = f"replacements together with the mode {resolved.mode}"

@@ -34,7 +34,7 @@ from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.experiments.validation.faults import ValidationContext
 from raftchaos.faults.spec.resolved import Condition, PodRule, ResolvedStep
 from raftchaos.probes.catalog import probe_type
-from raftchaos.probes.spec.resolved import ProbePhase
+from raftchaos.probes.spec.resolved import LAGGING_PROBE_TYPES, ProbePhase
 
 _NESTING_STEP_FIELDS: Final = frozenset({"name", "orchestration", "when", "else"})
 """The fields that a step may have if it refers to another experiment."""
@@ -98,11 +98,12 @@ def check_conditions(context: ValidationContext, spec: Mapping[str, Any], resolv
 
 def check_until(context: ValidationContext, resolved: ResolvedOrchestration) -> None:
     """Check that the service's recovery can be judged under each step that waits for it."""
+    types_after = {probe.type for probe in resolved.steady_state if ProbePhase.AFTER in probe.during}
     for step in resolved.steps:
         if not step.until_recovered:
             continue
-        if not any(ProbePhase.AFTER in probe.during for probe in resolved.steady_state):
-            expected = "a probe in steadyState that applies `after`"
+        if types_after.issubset(LAGGING_PROBE_TYPES):
+            expected = "a probe in steadyState that applies `after`, other than metrics and alerts, which come too late"
         elif resolved.steps_in_parallel:
             expected = "until only without stepsInParallel"
         elif not step.runs_full_duration:
@@ -111,6 +112,22 @@ def check_until(context: ValidationContext, resolved: ResolvedOrchestration) -> 
             continue
         actual = f"until: recovered in the step {step.name}"
         context.problems.add(context.origin, (*context.path, "steps"), actual, FieldConflict(expected))
+
+
+def check_watched_dependencies(context: ValidationContext, resolved: ResolvedOrchestration) -> None:
+    """Check that a watched service has a probe for each dependency with a fault, to tell which requests met it."""
+    watched = {
+        (probe.parameters["service"], probe.watched_dependency)
+        for probe in resolved.steady_state
+        if probe.type == "service"
+    }
+    services = {service for service, _ in watched}
+    faulted = [(fault.common.service, fault.common.called) for step in resolved.steps for fault in step.faults]
+    for service, called in dict.fromkeys(faulted):
+        if service in services and called is not None and (service, called) not in watched:
+            actual = f"no service probe of {service} that names {called}"
+            expected = "a service probe with the same dependency or externalHost as each fault on that service"
+            context.problems.add(context.origin, (*context.path, "steadyState"), actual, FieldConflict(expected))
 
 
 class NestedExperiment(NamedTuple):

@@ -16,7 +16,8 @@ class ServiceParameters(SpecModel):
     service: Annotated[ServiceName, "The service to watch on each target node, as `raftchaos discover` names it."]
     dependency: Annotated[
         ServiceName | None,
-        "The dependency that gets the faults, as `raftchaos discover` names it. It shows which requests met a fault.",
+        "The dependency that gets the faults, written as in them. It shows which requests met a fault, so each "
+        "dependency with a fault needs a probe.",
     ] = None
     external_host: Annotated[
         CalledHost | None, "Alternative to `dependency`: the called HOST or HOST:PORT (the port defaults to 443)."

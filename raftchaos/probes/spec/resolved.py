@@ -18,6 +18,9 @@ DEFAULT_MAX_OUTAGE_SECONDS: Final = 5
 """The default length of the longest burst of failures that a probe tolerates."""
 BoundedName = Annotated[str, Meta(max_length=limits.MAX_NAME_LENGTH)]
 
+LAGGING_PROBE_TYPES: Final = ("prometheus", "alert")
+"""The types of probes that may show a fault only long after it has begun or ended."""
+
 
 class ProbePhase(StrEnum):
     """A phase in which a probe must pass: before the first fault, while the steps run, or after the faults."""
@@ -88,6 +91,12 @@ class ResolvedProbe(Record, frozen=True, omit_defaults=True):
             return replace(self, preferred_nodes=())
         expect = {key: value for key, value in self.expect.items() if key not in ("above", "below")}
         return replace(self, parameters={}, expect=expect, preferred_nodes=())
+
+    @property
+    def watched_dependency(self) -> str | None:
+        """The dependency or external host that a `service` probe names, if any."""
+        dependency: str | None = self.parameters.get("dependency") or self.parameters.get("externalHost")
+        return dependency
 
     @property
     def judges_fault_windows(self) -> bool:

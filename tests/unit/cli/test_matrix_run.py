@@ -12,6 +12,7 @@ from raftchaos.cli.commands.run import run_exit_code
 from raftchaos.cli.matrix_run import MatrixRun
 from raftchaos.common.errors import InvalidDocument
 from raftchaos.common.verdict import Verdict
+from raftchaos.experiments.reasons.execution import DependencyStayedDown
 from raftchaos.experiments.report.junit import MissingReport
 from raftchaos.experiments.report.matrix import formats, text
 from raftchaos.experiments.results.dependency_matrix import CellOutcome, CellPosition, FaultKind, PastResult
@@ -19,6 +20,7 @@ from raftchaos.experiments.results.report import TaskReport
 from raftchaos.experiments.state.statuses import TaskStatus
 from raftchaos.experiments.validation.cell import ACCEPTED_ANNOTATION
 from raftchaos.experiments.validation.loader import Document, load_files, resolve
+from raftchaos.peer.api.task_views import reason_view
 from raftchaos.probes.results.probe_failures import UnexpectedStatus
 from tests.support.report.dependency_reports import Check, database_report
 
@@ -71,6 +73,18 @@ def test_a_broken_service_blocks_itself_and_its_callers_but_no_other() -> None:
     assert [name for name in names if not run.is_blocked(name)] == ["mail-db-down", "db-s3-down"]
     assert [cell.blocked_by for cell in run.cells([report])] == [None, "api", "api", "api", "api", None, None]
     assert "api may still be broken, so 4 of" in " ".join(text.matrix_table(run.cells([report])).notes)
+
+
+def test_a_dependency_that_stays_down_blocks_all_its_callers() -> None:
+    names = ["api-db-restart", "api-mq-restart", "mail-db-restart", "db-s3-restart", "cron-mq-restart"]
+    run = matrix_run(*map(experiment, names))
+    report = broken_report("api-db-restart")
+    reasons = (reason_view(DependencyStayedDown("db", "restarts")),)
+    report = replace(report, task=replace(report.task, verdict=Verdict.INCONCLUSIVE, reasons=reasons))
+    run.note_report(report)
+    cells = run.cells([report])
+    assert [cell.blocked_by for cell in cells] == [None, "db", "db", "db", None]
+    assert text.remarks(cells)[0].advice.startswith("Check now that db is running")
 
 
 def test_an_accepted_failure_is_shown_and_does_not_fail_the_run() -> None:

@@ -28,7 +28,7 @@ from raftchaos.experiments.results.tasks import ObservedService
 from raftchaos.experiments.state.resolved import AssertionKind
 from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus
 from raftchaos.probes.results.probe_failures import SequenceFailed, SlowResponse
-from raftchaos.probes.spec.resolved import SourcePolicy
+from raftchaos.probes.spec.resolved import LAGGING_PROBE_TYPES, SourcePolicy
 
 _NOT_RECOVERED_CODE: Final = "notRecovered"
 _STUCK_CODE: Final = "notRecoveredUnderFault"
@@ -37,8 +37,7 @@ _SWITCH_ERRORS_CODE: Final = "redirectErrorsIgnored"
 _RECOVERED_LATE_CODE: Final = "recoveredLate"
 _SURVIVED_CODE: Final = "faultsSurvived"
 _NO_OPEN_CONNECTION_CODE: Final = "noOpenConnection"
-_LAGGING_PROBES: Final = ("prometheus", "alert")
-"""The types of probes that may show a fault only long after it has ended."""
+_STAYED_DOWN_CODE: Final = "dependencyStayedDown"
 _RecoveryDiagnosis = ProcessExited | NoReconnect | NoRecoveryUnderFault | SlowRecovery
 _OUTCOMES: Final = {
     ServiceResult.SURVIVED: CellOutcome.SURVIVED,
@@ -154,6 +153,8 @@ def _outage_seconds(position: CellPosition, report: TaskReport) -> float | None:
 
 
 def _why_unknown(report: TaskReport) -> CellFinding:
+    if any(reason.original_code == _STAYED_DOWN_CODE for reason in report.task.reasons):
+        return CellFinding.DEPENDENCY_STAYED_DOWN
     if report.task.reason_category is ReasonCategory.UNHEALTHY_BASELINE:
         return CellFinding.SLOW_BEFORE if _was_only_slow(report) else CellFinding.UNHEALTHY_BEFORE
     observed = _observed(report)
@@ -205,7 +206,7 @@ def _has_failed(report: TaskReport, probe: ReportedProbe) -> bool:
     task = report.task
     recovery_ms = task.service.time_to_recovery_ms if task.service else None
     until_ms = None
-    if _has_switch_errors(report) and recovery_ms is not None and probe.type not in _LAGGING_PROBES:
+    if _has_switch_errors(report) and recovery_ms is not None and probe.type not in LAGGING_PROBE_TYPES:
         # A redirect lasts at least until the recovery is confirmed.
         until_ms = report.faults_ended_ms + recovery_ms + int(1000 * CONFIRMATION_SECONDS)
     return ProbeState.BAD in _states_since_fault(report, probe, until_ms)

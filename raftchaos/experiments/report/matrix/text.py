@@ -176,6 +176,8 @@ def _advice(cell: MatrixCell) -> str | None:  # noqa: C901 - one flat case for e
             return fixes.keep_jobs(dependency)
         case CellFinding.UNHEALTHY_BEFORE:
             return f"Repair or restart {service}. If it is healthy, correct the `steadyState` of {cell.experiment}."
+        case CellFinding.DEPENDENCY_STAYED_DOWN:
+            return f"Check now that {dependency} is running, and start it if it is not. Then check {service}."
         case CellFinding.SLOW_BEFORE:
             return "Repeat the experiment when the service is less busy, or raise the `maxLatencyMs` of the request."
         case CellFinding.NOT_OBSERVED:

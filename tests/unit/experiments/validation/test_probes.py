@@ -225,3 +225,15 @@ def test_until_needs_a_probe_that_applies_after_the_faults() -> None:
     assert resolve_probes(page, steps=steps).steps[0].until_recovered
     with pytest.raises(InvalidDocument):
         resolve_probes({**page, "during": ["before", "chaos"]}, steps=steps)
+    with pytest.raises(InvalidDocument, match="too late"):
+        resolve_probes({"name": "shop", "objective": "errors"}, steps=steps)
+
+
+def test_a_service_probe_names_the_dependency_that_gets_the_fault() -> None:
+    calls = {"service": "shop", "dependency": "redis"}
+    steps = [{"name": "down", "scenario": "partition", "parameters": calls}]
+    for parameters in (dict(calls), {"service": "gateway"}):
+        assert resolve_probes({"name": "shop", "type": "service", "parameters": parameters}, steps=steps)
+    for parameters in ({"service": "shop"}, {**calls, "dependency": "postgres"}):
+        with pytest.raises(InvalidDocument, match="no service probe of shop that names redis"):
+            resolve_probes({"name": "shop", "type": "service", "parameters": parameters}, steps=steps)
