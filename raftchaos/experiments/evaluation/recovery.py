@@ -64,7 +64,7 @@ class RecoveryEvaluation(NamedTuple):
 
 def confirmation_seconds(task: Task) -> float:
     """Return for how long the service of a task is still observed after it has recovered."""
-    has_only_service_probes = all(probe.type == service.PROBE.type for probe in task.orchestration.steady_state)
+    has_only_service_probes = {probe.type for probe in task.orchestration.steady_state} == {service.PROBE.type}
     return _SERVICE_CONFIRMATION_SECONDS if has_only_service_probes else CONFIRMATION_SECONDS
 
 

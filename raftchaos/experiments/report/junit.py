@@ -80,7 +80,11 @@ def _verdict_result(report: TaskReport) -> Result:
 def _probe_result(report: TaskReport, probe: ReportedProbe) -> Result:
     if report_text.caused_verdict(report, probe):
         return _verdict_result(report)
-    has_run = probe.total or probe.not_run or probe.type == "service"  # That type makes no checks.
+    if probe.type == "service":  # That type makes no checks that could be counted.
+        observed = report.task.service.observed if report.task.service else None
+        has_passed = observed is not None and observed.result is not ServiceResult.UNKNOWN and not observed.is_failure
+        return Result(Status.PASSED) if has_passed else Result(Status.SKIPPED, "the probe has no result of its own")
+    has_run = probe.total or probe.not_run
     return Result(Status.PASSED) if has_run else Result(Status.SKIPPED, "the probe did not run")
 
 

@@ -351,6 +351,9 @@ def _describe_exposure(
     if not is_observed(seconds, steps[0].start_ms, exposed[-1].end_ms, completely=False):
         return Evidence(ServiceCause.NOT_OBSERVED)
     if requests := _requests_that_met_faults(exposed, steps, baseline, expectations):
+        # After a loss of packets, the observer forgets the unanswered requests, which are the slow ones.
+        if not is_observed(seconds, steps[0].start_ms, exposed[-1].end_ms, completely=True):
+            return Evidence(ServiceCause.NOT_OBSERVED)
         route, _ = requests.most_common(1)[0]
         return Evidence(ServiceCause.REQUESTS_WELL, route, requests.total())
 

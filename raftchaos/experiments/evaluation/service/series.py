@@ -27,7 +27,7 @@ from raftchaos.experiments.state.statuses import CoordinationMode
 from raftchaos.experiments.state.tasks import Task
 from raftchaos.faults.spec.resolved import ResolvedStep
 from raftchaos.faults.spec.traffic_access import Consent
-from raftchaos.probes.results.probe_failures import ProbeFailure
+from raftchaos.probes.results.probe_failures import ProbeFailure, ServiceNotObservable
 from raftchaos.probes.spec.resolved import ProbePhase, ResolvedProbe
 
 _MAX_INSTANCES: Final = 64
@@ -69,6 +69,7 @@ class ServiceSeries(ProbeSeries):
         self._last_report_ms: dict[str, int] = {}
         self._last_assigned_ms = 0
         self._failure_streaks: dict[str, tuple[int, ProbeFailure | None]] = {}
+        self._node_beyond_limit: str | None = None
         self._task: Task | None = None
         self._runs: Sequence[Run] = ()
 
@@ -83,6 +84,7 @@ class ServiceSeries(ProbeSeries):
         self._failure_streaks.pop(node, None)
         key = (node, activity.instance)
         if key not in self._instances and len(self._instances) >= _MAX_INSTANCES:
+            self._node_beyond_limit = node
             return
         instance = self._instances.setdefault(key, _Instance())
         if instance.seconds and sample.at_ms <= instance.seconds[-1].end_ms:
@@ -106,14 +108,17 @@ class ServiceSeries(ProbeSeries):
                 instance.seconds = [*baseline, *between(instance.seconds, first_fault_ms)[-_MAX_SECONDS // 2 :]]
 
     def unobservable_reason(self, now_ms: int, nodes: Sequence[str]) -> Observation | None:
+        if self._node_beyond_limit is not None:
+            failure = ServiceNotObservable(f"one probe can watch at most {_MAX_INSTANCES} instances")
+            return ProbeCouldNotRun(self.probe.name, self._node_beyond_limit, 1, failure)
         if nodes or not self._last_assigned_ms:
             self._last_assigned_ms = now_ms
         if now_ms - self._last_assigned_ms > 1000 * _REPORT_TIMEOUT_SECONDS:
             return NoNodeCanProbe(self.probe.name)
         for node in nodes:
-            streak, failure = self._failure_streaks.get(node, (0, None))
+            streak, last_failure = self._failure_streaks.get(node, (0, None))
             if streak >= self.probe.failure_threshold:
-                return ProbeCouldNotRun(self.probe.name, node, streak, failure)
+                return ProbeCouldNotRun(self.probe.name, node, streak, last_failure)
             silent_seconds = (now_ms - self._last_report_ms.setdefault(node, now_ms)) / 1000
             if silent_seconds > _REPORT_TIMEOUT_SECONDS:
                 return ProbeNotReported(self.probe.name, node, silent_seconds)
@@ -181,12 +186,7 @@ class ServiceSeries(ProbeSeries):
                 instance.inputs = inputs
                 instance.new_seconds = 0
             judgments.append(instance.judgment)
-        return judgments or [judge_service((), (), Expectations(self.probe.name, self._dependency))]
-
-    @property
-    def _dependency(self) -> str | None:
-        dependency: str | None = self.probe.parameters.get("dependency") or self.probe.parameters.get("externalHost")
-        return dependency
+        return judgments or [judge_service((), (), Expectations(self.probe.name, self.probe.watched_dependency))]
 
     def _inputs(
         self, node: str, instance: _Instance, until_ms: int = MAX_INT64
@@ -194,14 +194,14 @@ class ServiceSeries(ProbeSeries):
         """Return the faults that an instance had got by `until_ms`, and what is expected of it."""
         task = self._task
         if task is None:
-            return (), Expectations(self.probe.name, self._dependency)
+            return (), Expectations(self.probe.name, self.probe.watched_dependency)
         orchestration = task.orchestration
         runs = [run for run in self._runs if 0 < run.active_ms <= until_ms]
         if orchestration.mode is CoordinationMode.SEQUENTIAL and any(run.node == node for run in runs):
             runs = [run for run in runs if run.node == node]
         expectations = Expectations(
             probe=self.probe.name,
-            dependency=self._dependency,
+            dependency=self.probe.watched_dependency,
             recovery_ms=int(1000 * orchestration.recovery_timeout_seconds),
             tolerated_outage_ms=1000 * self.probe.max_outage_seconds if ProbePhase.CHAOS in self.probe.during else None,
             has_brief_fault=_is_brief(orchestration.steps[0]),

@@ -72,6 +72,7 @@ CASES = [
     (behaves(SHOP, FAILING_SHOP, SHOP), "passed", ServiceCause.ANSWERS_FAILED),
     (behaves(WORKER, RECONNECTING, WORKER), "passed", ServiceCause.WORK_RESUMED),
     (behaves(CACHED, CACHED, CACHED), "inconclusive", ServiceCause.FAULT_NOT_MET),
+    (behaves(SHOP, replace(SHOP, is_incomplete=True), SHOP), "inconclusive", ServiceCause.NOT_OBSERVED),
     (behaves(SHOP, CRASHING, SHOP), "failed", ServiceCause.CRASHED),
     (behaves(SHOP, CRASHING, activity(processes=0)), "failed", ServiceCause.EXITED),
     (behaves(WORKER, RECONNECTING, activity()), "failed", ServiceCause.NOT_RECONNECTED),
@@ -89,6 +90,20 @@ def test_the_finding_decides_the_verdict_under_any_leader(
     driver.services = SteadyStateEvaluator()
     driver.services.on_samples(driver.now_ms, driver.state, "n1", driver.samples)
     assert outcome(driver.finish("t")) == (verdict, cause)
+
+
+def test_an_instance_beyond_the_limit_is_not_ignored() -> None:
+    driver = ObservedDriver(behaves(SHOP, SHOP, SHOP))
+    driver.pass_time(2)
+    samples = [
+        ProbeSample(driver.now_ms, ((0, 0),), service_activity=replace(SHOP, instance=str(number)))
+        for number in range(64)
+    ]
+    batch = [TaskSample("t", ProbeSource(0), sample) for sample in samples]
+    driver.services.on_samples(driver.now_ms, driver.state, "n1", batch)
+    task = driver.finish("t")
+    assert (task.verdict, len(driver.activated_runs)) == ("inconclusive", 0)
+    assert "at most 64 instances" in repr(task.explanation)
 
 
 def test_a_busy_service_needs_little_more_time_than_its_fault() -> None:
