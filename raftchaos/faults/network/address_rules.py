@@ -11,7 +11,7 @@ from typing import Final
 
 from raftchaos.faults.network import dns_messages
 from raftchaos.faults.network.dns_messages import DNS_PORT
-from raftchaos.faults.network.rule_names import NftScriptBuilder, base_chain_spec
+from raftchaos.faults.network.rule_names import KEYWORD_BY_IP_VERSION, NftScriptBuilder, base_chain_spec
 from raftchaos.faults.network.ruleset import EARLY_PRIORITY, INCOMING, LATE_PRIORITY
 from raftchaos.faults.selection import rules as selection_rules
 from raftchaos.faults.selection.model import SocketOwner
@@ -39,7 +39,6 @@ _NEW_TTL_SECONDS: Final = 1
 _NAT_PRIORITY: Final = -110
 """Before the host's own translations, since only the first applies."""
 _ASKING_PORTS: Final = "typeof udp sport; flags dynamic,timeout; timeout 30s; size 65536"
-_KEYWORDS_BY_IP_VERSION: Final = {4: "ip", 6: "ip6"}
 
 
 def render_moves(table: str, name: str, owner: SocketOwner | None, moves: Moves) -> str:
@@ -67,7 +66,7 @@ def render_moves(table: str, name: str, owner: SocketOwner | None, moves: Moves)
 
     translations = []
     for old, new in moves.items():
-        keyword = _KEYWORDS_BY_IP_VERSION[old.version]
+        keyword = KEYWORD_BY_IP_VERSION[old.version]
         translations.append(f"{is_live} {keyword} daddr {new} dnat {keyword} to {old}")
     builder.add_chain("translate", translations, base_chain_spec("nat", "output", _NAT_PRIORITY))
     return builder.render()

@@ -11,11 +11,10 @@ import struct
 from collections.abc import Collection
 from typing import Final
 
-from raftchaos.faults.network.rule_names import NftScriptBuilder
+from raftchaos.faults.network.rule_names import KEYWORD_BY_IP_VERSION, NftScriptBuilder
 from raftchaos.faults.network.sock_diag import Connection, Endpoint
 
 SET_NAME_BY_IP_VERSION: Final = {4: "open4", 6: "open6"}
-_KEYWORD_BY_IP_VERSION: Final = {4: "ip", 6: "ip6"}
 _KEY_BY_IP_VERSION: Final = {4: struct.Struct("!4sH2x4sH2x"), 6: struct.Struct("!16sH2x16sH2x")}
 """The layout of an element in the kernel, which pads each part to four bytes."""
 
@@ -26,7 +25,7 @@ def matching_rules(
     """Add the sets, and return the rules that apply `statement` to the packets of the connections in one direction."""
     is_live = f"meta nfproto @{builder.qualified_name('live')}"
     rules = []
-    for version, family in _KEYWORD_BY_IP_VERSION.items():
+    for version, family in KEYWORD_BY_IP_VERSION.items():
         set_name = _add_set(builder, version, connections)
         source = f"{family} saddr . tcp sport"
         destination = f"{family} daddr . tcp dport"

@@ -11,12 +11,11 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from raftchaos.faults.network import payload_match
-from raftchaos.faults.network.rule_names import NftScriptBuilder, base_chain_spec
+from raftchaos.faults.network.rule_names import KEYWORD_BY_IP_VERSION, NftScriptBuilder, base_chain_spec
 
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 Endpoint = tuple[Address, int]
 
-_KEYWORD_BY_IP_VERSION: Final = {4: "ip", 6: "ip6"}
 _LINK_CONDITIONS: Final = (
     "icmpv6 type 130-136",  # Multicast listener, router and neighbor discovery.
     "icmpv6 type packet-too-big",
@@ -75,8 +74,8 @@ def add_exemptions(builder: NftScriptBuilder, exemptions: Exemptions) -> Leading
     """Add the sets and chains that the exemptions need, and return the rules with which the base chains must begin."""
     common_rules = [f"{condition} accept" for condition in _conditions_for_all_hooks(builder, exemptions)]
     jump = [f"jump {builder.add_chain('spare', common_rules)}"] if common_rules else []
-    from_hosts = [f"{_KEYWORD_BY_IP_VERSION[host.version]} saddr {host} accept" for host in exemptions.hosts]
-    to_hosts = [f"{_KEYWORD_BY_IP_VERSION[host.version]} daddr {host} accept" for host in exemptions.hosts]
+    from_hosts = [f"{KEYWORD_BY_IP_VERSION[host.version]} saddr {host} accept" for host in exemptions.hosts]
+    to_hosts = [f"{KEYWORD_BY_IP_VERSION[host.version]} daddr {host} accept" for host in exemptions.hosts]
     to_local_ports = [f"tcp dport {port} accept" for port in exemptions.local_ports]
     from_local_ports = [f"tcp sport {port} accept" for port in exemptions.local_ports]
     return LeadingRules(
@@ -91,7 +90,7 @@ def _conditions_for_all_hooks(builder: NftScriptBuilder, exemptions: Exemptions)
     for first, last in exemptions.ports:
         ports = str(first) if first == last else f"{first}-{last}"
         conditions += [f"{field} {ports}" for field in ("tcp sport", "tcp dport", "udp sport", "udp dport")]
-    for version, family in _KEYWORD_BY_IP_VERSION.items():
+    for version, family in KEYWORD_BY_IP_VERSION.items():
         if elements := [f"{address} . {port}" for address, port in exemptions.servers if address.version == version]:
             servers = builder.add_set(f"spared_servers{version}", f"type ipv{version}_addr . inet_service", elements)
             conditions += _either_end(family, servers)
@@ -117,7 +116,7 @@ def _track_scrapes(builder: NftScriptBuilder, scrapes: Scrapes) -> list[str]:
     is_other_use = [*payload_match.tcp_has_payload(), "tcp flags & (syn | ack) == syn"]
     rules = []
     conditions = []
-    for version, family in _KEYWORD_BY_IP_VERSION.items():
+    for version, family in KEYWORD_BY_IP_VERSION.items():
         definition = f"type ipv{version}_addr . inet_service; {_SCRAPE_SET_OPTIONS}"
         clients = builder.add_set(f"scrapes{version}", definition, [])
         element = f"{clients} {{ {family} saddr . tcp sport }}"
@@ -135,7 +134,7 @@ def _handshake_conditions(scrapes: Scrapes) -> list[str]:
     from_open_port = "".join(f" tcp sport != {port}" for port in scrapes.closed_ports)
     conditions = []
     for address in scrapes.scrapers:
-        family = _KEYWORD_BY_IP_VERSION[address.version]
+        family = KEYWORD_BY_IP_VERSION[address.version]
         conditions.append(f"{family} saddr {address} tcp flags & (syn | ack) == syn{to_open_port}")
         conditions.append(f"{family} daddr {address} tcp flags & (syn | ack) == syn | ack{from_open_port}")
     return conditions

@@ -7,6 +7,10 @@ chains are named `<injection name>.<suffix>`. Objects without a dot in their nam
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Final
+
+KEYWORD_BY_IP_VERSION: Final = {4: "ip", 6: "ip6"}
+"""The name by which a rule refers to the header of each version of IP."""
 
 
 class NftScriptBuilder:

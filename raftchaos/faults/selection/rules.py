@@ -14,11 +14,10 @@ from collections.abc import Iterable
 from typing import Final
 
 from raftchaos.common.network.redirect import PROXY_SOCKET_MARK
-from raftchaos.faults.network.rule_names import NftScriptBuilder, base_chain_spec
+from raftchaos.faults.network.rule_names import KEYWORD_BY_IP_VERSION, NftScriptBuilder, base_chain_spec
 from raftchaos.faults.network.sock_diag import Endpoint
 from raftchaos.faults.selection.model import SocketOwner, Traffic
 
-_KEYWORDS_BY_IP_VERSION: Final = {4: "ip", 6: "ip6"}
 _NFT_CGROUP_ROOT: Final = "/sys/fs/cgroup"
 """The directory from which `nft` looks up a cgroup, wherever the hierarchy is mounted."""
 _RECORDING_PRIORITY: Final = -310
@@ -54,7 +53,7 @@ def sparing_rules(builder: NftScriptBuilder, traffic: Traffic, *, is_outgoing: b
         return []
     conditions = [
         condition
-        for version in _KEYWORDS_BY_IP_VERSION
+        for version in KEYWORD_BY_IP_VERSION
         for condition in _owner_conditions(builder, spared, version, is_outgoing)
     ]
     return [f"{condition} accept" for condition in dict.fromkeys(conditions)]
@@ -67,7 +66,7 @@ def record_connections(builder: NftScriptBuilder, traffic: Traffic) -> None:
         return
     is_live = f"meta nfproto @{builder.qualified_name('live')}"
     rules = []
-    for version in _KEYWORDS_BY_IP_VERSION:
+    for version in KEYWORD_BY_IP_VERSION:
         element = (
             f"{connection_set(builder, version)} {{ {source_endpoint(version)} . {destination_endpoint(version)} }}"
         )
@@ -154,12 +153,12 @@ def _user_condition(builder: NftScriptBuilder, owner: SocketOwner) -> str:
 
 def source_endpoint(version: int) -> str:
     """Return the expression for the source address and port of a TCP packet of an IP version."""
-    return f"{_KEYWORDS_BY_IP_VERSION[version]} saddr . tcp sport"
+    return f"{KEYWORD_BY_IP_VERSION[version]} saddr . tcp sport"
 
 
 def destination_endpoint(version: int) -> str:
     """Return the expression for the destination address and port of a TCP packet of an IP version."""
-    return f"{_KEYWORDS_BY_IP_VERSION[version]} daddr . tcp dport"
+    return f"{KEYWORD_BY_IP_VERSION[version]} daddr . tcp dport"
 
 
 def _endpoint_type(version: int) -> str:
@@ -169,7 +168,7 @@ def _endpoint_type(version: int) -> str:
 def endpoint_sets(builder: NftScriptBuilder, name: str, endpoints: Iterable[Endpoint]) -> dict[int, str]:
     """Add one set for each IP version, and return their names by version."""
     sets = {}
-    for version in _KEYWORDS_BY_IP_VERSION:
+    for version in KEYWORD_BY_IP_VERSION:
         elements = sorted(f"{address} . {port}" for address, port in endpoints if address.version == version)
         sets[version] = builder.add_set(f"{name}{version}", f"type {_endpoint_type(version)}", elements)
     return sets

@@ -6,7 +6,7 @@ They are reserved for benchmarks (RFC 2544, RFC 5180), so a client that keeps on
 from __future__ import annotations
 
 from collections.abc import Container
-from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 from typing import Final
 
 Address = IPv4Address | IPv6Address
@@ -19,12 +19,6 @@ MOVED_NETWORKS: Final[dict[int, IPv4Network | IPv6Network]] = {
 _WORD_VALUES: Final = 2**16
 _CHECKSUM_MODULUS: Final = _WORD_VALUES - 1
 """Two numbers have the same Internet checksum if they are congruent modulo this (RFC 1071)."""
-
-
-def is_moved_address(address: Address | str) -> bool:
-    """Return whether an address is one that `address_change` gives out."""
-    parsed = ip_address(address)
-    return parsed in MOVED_NETWORKS[parsed.version]
 
 
 def moved_address(old: Address, taken: Container[Address] = ()) -> Address | None:

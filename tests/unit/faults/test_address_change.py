@@ -11,7 +11,7 @@ from raftchaos.faults.catalog.address_change import AddressChangeParameters
 from raftchaos.faults.network.address_change import plan_moves
 from raftchaos.faults.network.dns_messages import AddressRecord, decode_response, encode_query
 from raftchaos.faults.network.service_dns import Answer, ResolverSettings, parse_resolver_settings
-from raftchaos.faults.spec.moved_addresses import is_moved_address, moved_address
+from raftchaos.faults.spec.moved_addresses import MOVED_NETWORKS, moved_address
 from tests.support.host.name_server import respond
 
 PARAMETERS = AddressChangeParameters(service="shop", dependency="db", name="db.test")
@@ -28,7 +28,7 @@ def test_a_new_address_is_reserved_and_leaves_the_checksum_as_it_is(text: str) -
     new = moved_address(old)
     assert new is not None
     assert new != old
-    assert is_moved_address(new)
+    assert new in MOVED_NETWORKS[new.version]
     assert int(new) % 0xFFFF == int(old) % 0xFFFF
 
 
