@@ -25,7 +25,7 @@ from raftchaos.faults.spec.traffic_access import Consent
 _DELAY_MS: Final = 2000
 """Well above the usual latency limit. Below it, a cell would depend on whether a check had to open a connection."""
 _SILENCE_SECONDS: Final = 20
-"""The time for which a dependency is silent: twice the time after which a request counts as hanging."""
+"""How long a dependency is silent. A request counts as hanging after 10 s, or 15 s for the `service` probe."""
 _SHORT_OUTAGE_SECONDS: Final = 3
 _SHORT_OUTAGE_COUNT: Final = 3
 """Some defects show only if a connection is lost at a certain moment, or for the second time."""
