@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.runs import RunStatus
 from raftchaos.common.verdict import Verdict
+from raftchaos.experiments.reasons.service import ServiceResult
 from raftchaos.experiments.report import moved_text, tables
 from raftchaos.experiments.report import text as report_text
 from raftchaos.experiments.results.explanations import explain_run_reason

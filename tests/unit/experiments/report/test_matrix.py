@@ -16,7 +16,7 @@ from raftchaos.experiments.reasons.observations import FailedChecks, OutageTooLo
 from raftchaos.experiments.reasons.redirect import NotRecoveredFromRedirect, RedirectErrorsIgnored
 from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, ServiceResult
 from raftchaos.experiments.reasons.steady_state import NotRecoveredUnderFault
-from raftchaos.experiments.report.junit import MissingReport
+from raftchaos.experiments.report.junit import MissingReport, experiment_suite
 from raftchaos.experiments.report.matrix import formats, text
 from raftchaos.experiments.report.matrix.cells import build_matrix, judge_cell
 from raftchaos.experiments.results.dependency_matrix import CellFinding, CellOutcome, CellPosition, FaultKind
@@ -28,6 +28,7 @@ from raftchaos.peer.api.task_views import _observed_service, reason_view
 from raftchaos.probes.results.probe_failures import ProbeFailure, ResponseTimeout, SlowResponse, UnexpectedStatus
 from raftchaos.probes.spec.resolved import SourcePolicy
 from raftchaos.reports import fixes
+from raftchaos.reports.junit import Status
 from tests.support.report.dependency_reports import Check, database_report
 
 DOWN = CellPosition("shop", "db", FaultKind.DOWN)
@@ -259,3 +260,12 @@ def test_annotations_give_the_position() -> None:
     assert CellPosition.from_annotations({"owner": "ann"}) is None
     with pytest.raises(UsageError, match="slow, errors, short-outage"):
         CellPosition.from_annotations({"raftchaos.io/service": "shop"})
+
+
+def test_junit_passes_a_service_probe_only_if_it_has_seen_something() -> None:
+    statuses = []
+    for observed in (WELL, observation(ServiceResult.UNKNOWN, ServiceCause.STILL_OBSERVING), None):
+        report = recovered(Verdict.PASSED, None, observed)
+        report = replace(report, probes=(replace(report.probes[0], name="watch", type="service"),))
+        statuses += [case.result.status for case in experiment_suite(report).cases if "watch" in case.name]
+    assert statuses == [Status.PASSED, Status.SKIPPED, Status.SKIPPED]
