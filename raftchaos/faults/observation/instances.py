@@ -75,6 +75,12 @@ class Instance:
     pids: frozenset[int]
     dependency: frozenset[Endpoint] = frozenset()
     """The addresses at which it reaches the dependency, including former ones."""
+    is_pod: bool = False
+
+    @property
+    def may_run_elsewhere(self) -> bool:
+        """Whether it is a pod that is gone. A pod outlives a crash of its program, so this one was deleted."""
+        return self.is_pod and self.namespace is None
 
 
 class InstanceFinder:
@@ -184,6 +190,7 @@ class InstanceFinder:
             sockets=WatchedSockets(client.owner, listeners),
             pids=client.pids or frozenset(),
             dependency=frozenset().union(*(instance.dependency for instance in known)),
+            is_pod=service.kind is ServiceKind.WORKLOAD,
         )
 
 

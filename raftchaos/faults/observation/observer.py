@@ -73,7 +73,10 @@ class InstanceObserver:
         return has_main_ended or not previous_pids or not self._processes.pids
 
     def report(self, instance: Instance) -> ObservationResult | None:
-        """Return what has happened since the previous report, or None if the observation is still starting."""
+        """Return what has happened since the previous report, or None if there is nothing to judge.
+
+        That is so while the observation starts, and from the deletion of a pod until this node gets its replacement.
+        """
         traffic = TrafficReport(is_incomplete=instance.namespace is not None)
         open_links: dict[LinkName, LinkActivity] = {}
         is_capturing = self._capture is not None and self._capture.sockets is not None
@@ -92,6 +95,9 @@ class InstanceObserver:
             self._problem = None
             self._has_gap = True
             return problem
+        if instance.may_run_elsewhere:
+            self._has_gap = True
+            return None
         if not self._has_reported:
             # The first second with rules is only a part of one.
             self._has_reported = is_capturing or not self._processes.pids

@@ -139,7 +139,8 @@ class ProcessEvent(Record, frozen=True, array_like=True, gc=False):
 class ServiceActivity(Record, frozen=True, array_like=True, gc=False):
     """One second of one instance. The sample that carries the record has the time at which the second ended.
 
-    There is a record for every second, even if nothing happened or the instance has no process.
+    There is a record for every second, even if nothing happened or the instance has no process. Only a pod that was
+    deleted has none, because its replacement may run on another node.
     """
 
     processes: Count = 0

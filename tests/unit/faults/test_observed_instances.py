@@ -14,6 +14,7 @@ from raftchaos.common.network.kubernetes import ACCESS_REVIEWS_PATH, CONSENT_ANN
 from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.faults.network.netns import NetNamespace
 from raftchaos.faults.observation.instances import Authorizer, InstanceFinder, Observation, kubernetes_authorizer
+from raftchaos.faults.observation.observer import InstanceObserver
 from raftchaos.faults.results.inventory import LocalNamespace, LocalService, NodeInventory, ServiceKind, ServiceListener
 from raftchaos.faults.selection import resolver
 from raftchaos.faults.selection.model import Selection, SocketOwner
@@ -131,3 +132,14 @@ def test_watching_a_pod_needs_its_consent_and_access_to_its_namespace(
     else:
         with pytest.raises(Refused, match=refusal):
             node.namespaces(replace(WEB, step=step))
+
+
+@pytest.mark.parametrize(("service", "is_reported"), [(container(7, "web-1"), True), (pod(7), False)])
+def test_a_deleted_pod_is_not_reported_as_dead(service: LocalService, is_reported: bool) -> None:
+    node = Node(service, authorize=lambda *_: None)
+    node.finder.find(WEB)
+    node.services = ()
+    (instance,) = node.finder.find(WEB).values()
+    observer = InstanceObserver("web")
+    results = [observer.report(instance) for _ in range(2)]
+    assert (results[-1] is not None) == is_reported
