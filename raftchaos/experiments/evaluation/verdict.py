@@ -43,6 +43,7 @@ from raftchaos.experiments.reasons.execution import (
     NoNodeMatched,
     NoOpenConnection,
     RequestsNotReached,
+    RestartFailed,
     StepCutShort,
     StepFailed,
     StepIncomplete,
@@ -63,7 +64,7 @@ from raftchaos.faults.spec.redirect_steps import selection_of
 from raftchaos.faults.spec.resolved import ResolvedStep
 from raftchaos.probes.spec.resolved import ProbePhase
 from raftchaos.proxy.results.coverage import CAUSES_WITH_SOURCES
-from raftchaos.proxy.results.effects import AFFECTED_COUNTER, STILL_DOWN_COUNTER
+from raftchaos.proxy.results.effects import AFFECTED_COUNTER, EXIT_CODE_COUNTER, STILL_DOWN_COUNTER
 
 _SUCCESS_STATUSES: Final = (RunStatus.SUCCEEDED, RunStatus.DONE)
 _SELF_ENDED_STATUSES: Final = (*_SUCCESS_STATUSES, RunStatus.FAILED)
@@ -98,6 +99,8 @@ def conclude(progress: Progress, evaluation: Evaluation) -> Conclusion:
         conclusion = _without_recovery(progress.task, conclusion, stayed_down)
     elif evaluation.service_finding is not None:
         conclusion = _with_service_finding(progress, conclusion, evaluation.service_finding)
+    if failed_restart := _first_failed_restart(progress):
+        conclusion = conclusion._replace(explanation=conclusion.explanation.extended(failed_restart))
     if any(isinstance(reason, TargetLost) for reason in conclusion.explanation.reasons):
         return conclusion
     lost_target = first_lost_target(progress.task, progress.runs)
@@ -148,6 +151,15 @@ def _first_dependency_still_down(progress: Progress) -> DependencyStayedDown | N
         for fault, effect in zip(step.faults, run.effects, strict=False):
             if fault.restarted_dependency is not None and effect.get(STILL_DOWN_COUNTER):
                 return DependencyStayedDown(fault.restarted_dependency, step.name)
+    return None
+
+
+def _first_failed_restart(progress: Progress) -> RestartFailed | None:
+    for run in progress.runs:
+        step = progress.task.orchestration.steps[run.id.step]
+        for fault, effect in zip(step.faults, run.effects, strict=False):
+            if fault.restarted_dependency is not None and effect.get(EXIT_CODE_COUNTER):
+                return RestartFailed(fault.restarted_dependency, step.name, effect[EXIT_CODE_COUNTER])
     return None
 
 

@@ -92,6 +92,14 @@ class DependencyStayedDown(BaseReason, frozen=True):
     step: str
 
 
+class RestartFailed(BaseReason, frozen=True):
+    """The command that was to restart a dependency ended with an error."""
+
+    dependency: str
+    step: str
+    exit_code: int
+
+
 class StepIncomplete(BaseReason, frozen=True):
     """A step failed or was skipped on one node, and the task continued."""
 
@@ -185,6 +193,7 @@ MissingEvidence = (
     NoNodeMatched
     | NoConditionHeld
     | DependencyStayedDown
+    | RestartFailed
     | StepIncomplete
     | StepCutShort
     | FaultFellShort

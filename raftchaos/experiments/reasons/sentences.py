@@ -636,7 +636,7 @@ def _execution_failure(reason: execution.ExecutionFailure, plain: bool) -> str:
             assert_never(reason)
 
 
-def _missing_evidence(reason: execution.MissingEvidence, plain: bool) -> str:
+def _missing_evidence(reason: execution.MissingEvidence, plain: bool) -> str:  # noqa: C901 - one flat case for each reason
     match reason:
         case execution.NoNodeMatched():
             return "no node matched"
@@ -665,6 +665,11 @@ def _missing_evidence(reason: execution.MissingEvidence, plain: bool) -> str:
             return (
                 f"{dependency} was not back when the step {_quoted(step)} ended, so the service's recovery was not "
                 "judged: check that it runs, and give the step more time if it starts slowly"
+            )
+        case execution.RestartFailed(dependency, step, exit_code):
+            return (
+                f"the command that restarts {dependency} in the step {_quoted(step)} ended with exit code {exit_code}: "
+                "try it by hand"
             )
         case execution.FaultAffectedNothing(fault, step, run_reason):
             cause = f": {_run_reason(run_reason, plain)}" if run_reason else ""

@@ -10,7 +10,6 @@ The fault's parameters are defined in `raftchaos.faults.catalog.process_restart`
 from __future__ import annotations
 
 import asyncio
-import logging
 import os
 import time
 from collections.abc import Callable
@@ -36,6 +35,7 @@ from raftchaos.faults.runtime import capabilities
 from raftchaos.faults.runtime.target_cache import TargetCache
 from raftchaos.faults.selection.model import Selection
 from raftchaos.faults.spec.traffic_access import TrafficAccess
+from raftchaos.proxy.results.effects import EXIT_CODE_COUNTER
 
 _COMMAND_TIMEOUT_SECONDS: Final = 60.0
 _DEPENDENCY_COMMAND_TIMEOUT_SECONDS: Final = 3600.0
@@ -46,8 +46,8 @@ _STOP_WAIT_AFTER_FAILURE_SECONDS: Final = 3.0
 _RESTART_WAIT_SECONDS: Final = 1.2
 """How long to wait for the original processes to exit. Only those that have exited by then count as restarted."""
 _POLL_INTERVAL_SECONDS: Final = 0.05
-
-log = logging.getLogger(__name__)
+_SIGNAL_EXIT_CODE_BASE: Final = 128
+"""As in a shell, a command that a signal has ended has this exit code plus the signal's number."""
 
 
 @dataclass(slots=True)
@@ -251,24 +251,29 @@ class ProcessRestart(CatalogFault[ProcessRestartParameters]):
         if restart is None or restart.command is None:
             return {"affected": 0}
         await self._wait_until(restart, lambda _: restart.has_exited_fully())
-        count = restart.count_exited()
-        return {"restarted": count, "affected": count}
+        return _effect_of(restart)
 
     async def effects(self, key: str, target: str) -> dict[str, int]:
         """Return how many of the original processes have exited so far."""
         restart = self._restarts.get((key, target))
-        count = 0 if restart is None else restart.count_exited()
-        return {"restarted": count, "affected": count}
+        return {"restarted": 0, "affected": 0} if restart is None else _effect_of(restart)
 
     async def forget(self, key: str, target: str) -> None:
         """Discard the state of an injection. A running command continues until it finishes or times out."""
         restart = self._restarts.pop((key, target), None)
         if isinstance(restart, _DependencyRestart):
             restart.watch.close()
-            if restart.command is not None and (exit_code := restart.command.poll()):
-                log.warning("the command that restarts %s ended with exit code %d", target, exit_code)
         if restart is not None and restart.command is not None and restart.command.poll() is None:
             _reap_on_exit(restart.command)
+
+
+def _effect_of(restart: _Restart | _DependencyRestart) -> dict[str, int]:
+    """Return how many processes have exited, and how a command that was to restart a dependency has failed."""
+    count = restart.count_exited()
+    effect = {"restarted": count, "affected": count}
+    if isinstance(restart, _DependencyRestart) and restart.command is not None and (status := restart.command.poll()):
+        effect[EXIT_CODE_COUNTER] = status if status > 0 else _SIGNAL_EXIT_CODE_BASE - status
+    return effect
 
 
 def _dependency_key(parameters: ProcessRestartParameters) -> str:

@@ -20,7 +20,13 @@ from enum import StrEnum
 from typing import Final, Self
 
 from raftchaos.common.records.record import Integer, Record
-from raftchaos.proxy.results.effects import AFFECTED_COUNTER, RESTARTS_COUNTER, ROOM_LEFT_COUNTER, STILL_DOWN_COUNTER
+from raftchaos.proxy.results.effects import (
+    AFFECTED_COUNTER,
+    EXIT_CODE_COUNTER,
+    RESTARTS_COUNTER,
+    ROOM_LEFT_COUNTER,
+    STILL_DOWN_COUNTER,
+)
 
 
 class MissCause(StrEnum):
@@ -115,7 +121,7 @@ _CONNECTION_MEASUREMENTS: Final = frozenset(
 )
 _PACKET_MEASUREMENTS: Final = frozenset({"dropped", "delayed_packets", "packets_in", "packets_out"})
 _PROCESS_MEASUREMENTS: Final = frozenset(
-    {"requested", "limited", "processes", "reached", "restarted", "signalled", STILL_DOWN_COUNTER}
+    {"requested", "limited", "processes", "reached", "restarted", "signalled", EXIT_CODE_COUNTER, STILL_DOWN_COUNTER}
 )
 _KUBERNETES_MEASUREMENTS: Final = frozenset({"changed", "deleted", "evicted", RESTARTS_COUNTER})
 _MEASUREMENTS: Final = (

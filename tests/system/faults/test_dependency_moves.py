@@ -245,7 +245,7 @@ def test_a_restart_lasts_until_the_dependency_is_back(a: Host, dependency: str, 
 
 
 @pytest.mark.usefixtures("cache")
-@pytest.mark.parametrize(("command", "reason"), [("stop", "cache was not back"), ("fail", "affected nothing")])
+@pytest.mark.parametrize(("command", "reason"), [("stop", "cache was not back"), ("fail", "ended with exit code 3")])
 def test_a_restart_that_fails_is_not_blamed_on_the_service(a: Host, command: str, reason: str) -> None:
     result = outcome(a, submit_restart(a, {"dependency": "cache", "command": [command]}, seconds=6))
     assert result["verdict"] == "inconclusive"

@@ -367,6 +367,10 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         "redis was not back when the step 'one' ended, so the service's recovery was not judged: check that it runs, "
         "and give the step more time if it starts slowly",
     ),
+    (
+        execution.RestartFailed("redis", "one", 3),
+        "the command that restarts redis in the step 'one' ended with exit code 3: try it by hand",
+    ),
     (execution.StepCutShort("one", "paused"), "the step 'one' was cut short: paused"),
     (
         execution.FaultFellShort("disk_fill", "one", "n1", execution.AmountNotReached("diskSpace", 0.004)),
