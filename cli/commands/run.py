@@ -192,17 +192,21 @@ def _run_and_show(
 
 
 def run_exit_code(tasks: Sequence[TaskView], cells: Sequence[MatrixCell]) -> int:
-    """Return the worst exit code. An accepted failure has 0, and a cell that did not run or could not tell has 4."""
+    """Return the worst exit code.
+
+    An accepted failure and an event that does not apply have 0. A cell that did not run or could not tell has 4.
+    """
     from raftchaos.cli.views.task import task_exit_code
     from raftchaos.common.verdict import EXIT_CODES, Verdict
 
-    accepted_tasks = {cell.task for cell in cells if cell.is_accepted_failure}
+    excused_codes = {cell.task: EXIT_CODES[Verdict.FAILED] for cell in cells if cell.is_accepted_failure}
+    excused_codes |= {cell.task: EXIT_CODES[Verdict.INCONCLUSIVE] for cell in cells if not cell.is_applicable}
     codes = [EXIT_CODES[Verdict.PASSED]]
     for task in tasks:
         code = task_exit_code(task)
-        if not (task.id in accepted_tasks and code == EXIT_CODES[Verdict.FAILED]):
+        if code != excused_codes.get(task.id):
             codes.append(code)
-    if any(cell.verdict in (None, Verdict.INCONCLUSIVE) for cell in cells):
+    if any(cell.is_applicable and cell.verdict in (None, Verdict.INCONCLUSIVE) for cell in cells):
         codes.append(EXIT_CODES[Verdict.INCONCLUSIVE])
     return max(codes, key=EXIT_CODES_BY_SEVERITY.index)
 

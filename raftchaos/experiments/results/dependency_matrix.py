@@ -178,6 +178,11 @@ class MatrixCell(ApiObject, frozen=True, kw_only=True):
         return self.position.service if self.is_service_broken else None
 
     @property
+    def is_applicable(self) -> bool:
+        """Whether the event can happen to the service, as far as is known. If not, the cell needs no verdict."""
+        return self.outcome is not CellOutcome.NOT_APPLICABLE
+
+    @property
     def is_conclusive(self) -> bool:
         """Whether the experiment has shown that the cell passes, or that it fails."""
         return self.verdict in (Verdict.PASSED, Verdict.FAILED) and self.finding not in _FINDINGS_WITHOUT_RESULT

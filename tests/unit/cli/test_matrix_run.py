@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from typing import Any
 
 import pytest
@@ -12,7 +13,7 @@ from raftchaos.cli.commands.run import run_exit_code
 from raftchaos.cli.matrix_run import MatrixRun
 from raftchaos.common.errors import InvalidDocument
 from raftchaos.common.verdict import Verdict
-from raftchaos.experiments.reasons.execution import DependencyStayedDown
+from raftchaos.experiments.reasons.execution import DependencyStayedDown, NoOpenConnection
 from raftchaos.experiments.report.junit import MissingReport
 from raftchaos.experiments.report.matrix import formats, text
 from raftchaos.experiments.results.dependency_matrix import CellOutcome, CellPosition, FaultKind, PastResult
@@ -105,6 +106,23 @@ def test_an_acceptance_covers_neither_a_failed_revert_nor_what_did_not_run() -> 
     assert run_exit_code([report.task], cells) == 4
     report = replace(report, task=replace(report.task, status=TaskStatus.REVERT_FAILED))
     assert run_exit_code([report.task], matrix_run(accepted).cells([report])) != 0
+
+
+@pytest.mark.parametrize(("status", "exit_code"), [(TaskStatus.COMPLETED, 0), (TaskStatus.CANCELLED, 4)])
+def test_an_event_that_does_not_apply_neither_passes_nor_fails_the_run(status: TaskStatus, exit_code: int) -> None:
+    report = broken_report("api-db-failover")
+    reasons = (reason_view(NoOpenConnection("dead_connections", "silent")),)
+    report = replace(report, task=replace(report.task, status=status, verdict=Verdict.INCONCLUSIVE, reasons=reasons))
+    cells = matrix_run(experiment("api-db-failover")).cells([report])
+    assert run_exit_code([report.task], cells) == exit_code
+    assert ("Experiments: 1 did not apply." in text.matrix_table(cells).notes[0]) == (exit_code == 0)
+    assert bool(re.search("<failure|<error", formats.render(cells, [report], "junit"))) == (exit_code != 0)
+
+
+@pytest.mark.parametrize(("other", "has_gaps"), [("api-cache-down", False), ("api-cache-slow", True)])
+def test_an_event_without_an_experiment_is_said_to_be_untested(other: str, has_gaps: bool) -> None:
+    cells = matrix_run(experiment("api-db-down"), experiment(other)).cells([])
+    assert ("has no experiment" in " ".join(text.matrix_table(cells).notes)) == has_gaps
 
 
 def test_a_change_is_marked_and_an_untested_failure_is_recalled() -> None:

@@ -160,7 +160,8 @@ def _why_unknown(report: TaskReport) -> CellFinding:
     observed = _observed(report)
     if observed and (observed.cause in _SIGNS_OF_STOPPED_WORK or observed.result is ServiceResult.NOT_RECOVERED):
         return CellFinding.MAY_HAVE_STOPPED
-    if any(reason.original_code == _NO_OPEN_CONNECTION_CODE for reason in report.task.reasons):
+    has_ended_cleanly = report.task.status is TaskStatus.COMPLETED
+    if has_ended_cleanly and any(reason.original_code == _NO_OPEN_CONNECTION_CODE for reason in report.task.reasons):
         return CellFinding.NO_OPEN_CONNECTION
     return CellFinding.INCONCLUSIVE
 

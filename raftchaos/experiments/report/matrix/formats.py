@@ -41,10 +41,10 @@ def _document(cells: Sequence[MatrixCell], reports: Sequence[TaskReport]) -> Doc
 
 
 def _suite_of(report: TaskReport | MissingReport, cells: Sequence[MatrixCell]) -> Suite:
-    """Return the suite of an experiment. Accepted failures count as skipped, so that they do not fail a build."""
+    """Return the suite of an experiment. What does not decide the exit code is skipped, so as not to fail a build."""
     suite = experiment_suite(report)
     if isinstance(report, MissingReport) or not any(
-        cell.task == report.task.id and cell.is_accepted_failure for cell in cells
+        cell.task == report.task.id and (cell.is_accepted_failure or not cell.is_applicable) for cell in cells
     ):
         return suite
     cases = [
@@ -63,7 +63,7 @@ def _matrix_suite(cells: Sequence[MatrixCell]) -> Suite:
         subject = text.cell_subject(cell.position)
         remark = text.remark_on(cell)
         message = text.describe_outcome(cell) if remark is None else f"{remark.text} {remark.advice}"
-        status = Status.SKIPPED if cell.verdict is None else STATUS_BY_VERDICT[cell.verdict]
+        status = Status.SKIPPED if cell.verdict is None or not cell.is_applicable else STATUS_BY_VERDICT[cell.verdict]
         if cell.is_accepted_failure:
             status = Status.SKIPPED
             message = f"accepted ({cell.acceptance}): {message}"

@@ -38,7 +38,7 @@ EVENT_LABELS: Final = {
     FaultKind.NEW_ADDRESS: "new address",
 }
 NO_EXPERIMENT: Final = "-"
-"""The label of an event that does not apply to a dependency, or that the user has left out."""
+"""The label of an event that `init` or the user has left out."""
 _INSTANCE_LABEL: Final = "one instance"
 _FAILOVER_ADVICE: Final = (
     "Give the load balancer a short timeout for connecting, and let it try another instance. In nginx, these are "
@@ -115,12 +115,18 @@ def _list_cells(cells: Sequence[MatrixCell]) -> str:
 
 
 def _notes(cells: Sequence[MatrixCell]) -> list[str]:
-    verdicts = [cell.verdict for cell in cells]
+    verdicts = [cell.verdict for cell in cells if cell.is_applicable]
     counts = [
         f"{verdicts.count(verdict)} {verdict or 'not run'}" for verdict in (*Verdict, None) if verdict in verdicts
     ]
+    if len(verdicts) < len(cells):
+        counts.append(f"{len(cells) - len(verdicts)} did not apply")
     notes = [f"Experiments: {', '.join(counts)}. Only the requests and the work that occurred meanwhile were judged."]
     notes += history_notes(cells, OUTCOME_LABELS)
+    if _has_gaps(cells):
+        notes.append(
+            f"A {NO_EXPERIMENT} was not tested, because it has no experiment. `init` says why it leaves one out."
+        )
     if workers := sorted({cell.position.service for cell in cells if cell.has_unchecked_work}):
         notes.append(
             f"Not checked: whether {format_names(workers)} lost jobs. Traffic shows only that the work went on. "
@@ -134,6 +140,13 @@ def _notes(cells: Sequence[MatrixCell]) -> list[str]:
             f"{_list_cells(redirected)}."
         )
     return notes
+
+
+def _has_gaps(cells: Sequence[MatrixCell]) -> bool:
+    """Return whether a dependency lacks an event that another one has."""
+    positions = {cell.position for cell in cells if cell.position.dependency is not None}
+    links = {(position.service, position.dependency) for position in positions}
+    return len(positions) < len(links) * len({cell.position.fault for cell in cells})
 
 
 def remarks(cells: Sequence[MatrixCell]) -> list[Remark]:

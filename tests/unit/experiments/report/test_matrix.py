@@ -23,7 +23,7 @@ from raftchaos.experiments.results.dependency_matrix import CellFinding, CellOut
 from raftchaos.experiments.results.report import ProbeState, TaskReport
 from raftchaos.experiments.results.tasks import AssertionOutcome, ObservedService
 from raftchaos.experiments.state.resolved import AssertionKind
-from raftchaos.experiments.state.statuses import ReasonCategory
+from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus
 from raftchaos.peer.api.task_views import _observed_service, reason_view
 from raftchaos.probes.results.probe_failures import ProbeFailure, ResponseTimeout, SlowResponse, UnexpectedStatus
 from raftchaos.probes.spec.resolved import SourcePolicy
@@ -108,7 +108,9 @@ def test_a_slow_baseline_is_not_a_broken_service(failure: ProbeFailure, finding:
 
 def test_a_failover_without_an_open_connection_is_neither_survived_nor_failed() -> None:
     report = recovered(Verdict.INCONCLUSIVE, None)
-    task = replace(report.task, reasons=(reason_view(NoOpenConnection("dead_connections", "silent")),))
+    task = replace(
+        report.task, status=TaskStatus.COMPLETED, reasons=(reason_view(NoOpenConnection("dead_connections", "silent")),)
+    )
     cell = judge_cell(CellPosition("shop", "db", FaultKind.FAILOVER), replace(report, task=task))
     assert (cell.outcome, cell.is_service_broken) == (CellOutcome.NOT_APPLICABLE, False)
     assert text.remark_on(cell) is not None

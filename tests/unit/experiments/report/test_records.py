@@ -13,8 +13,10 @@ from raftchaos.cluster.task_records.task_history import (
     build_record,
     merge_traffic,
 )
+from raftchaos.experiments.evaluation.samples import ProbeSample, ProbeSource, TaskSample
 from raftchaos.experiments.results.report import ProbeState, ReportedTraffic
 from raftchaos.probes.results.probe_failures import UnexpectedStatus
+from raftchaos.probes.results.service_activity import ServiceActivity
 from raftchaos.probes.spec.load_parameters import LoadParameters
 from raftchaos.probes.spec.resolved import ResolvedLoad, ResolvedProbe
 from raftchaos.probes.traffic.traffic_bucket import REQUEST, PendingRequests, TrafficBucket
@@ -58,6 +60,16 @@ def test_a_probe_is_bad_unknown_or_as_expected() -> None:
         ("node-3", UnexpectedStatus(502, ("200",))),
         ("node-3", RESOLVER_DOWN),
     ]
+
+
+def test_only_an_unobserved_second_of_a_service_is_a_check_that_could_not_run() -> None:
+    task = experiment_reports.task("observed", (ResolvedProbe("shop", "service", {"service": "shop"}, {}),))
+    samples = [
+        TaskSample(task.id, ProbeSource(0), ProbeSample(START_MS + 1000 * second, ((0, 0),), service_activity=activity))
+        for second, activity in enumerate((ServiceActivity(), None, ServiceActivity()))
+    ]
+    (probe,) = build_record("n", "1", TaskWithRuns(task, ()), START_MS + 3000, samples, {}).probes
+    assert [span.unknown for span in probe.spans] == [0, 1, 0]
 
 
 def test_the_time_to_detect_begins_with_the_fault() -> None:
