@@ -26,7 +26,7 @@ from raftchaos.cli.onboarding.service_experiments import PlannedExperiment, can_
 from raftchaos.cli.onboarding.service_plan import ServicePlan
 from raftchaos.cli.onboarding.system_programs import is_raftchaos, is_system_program
 from raftchaos.cli.views.output import escape, print_note, show, table
-from raftchaos.common.errors import NotFound, Refused
+from raftchaos.common.errors import NodeTooSlow, NotFound, Refused
 from raftchaos.faults.results.service_map import MappedService, ServiceMap
 from raftchaos.peer.config import sanitize_name
 
@@ -59,6 +59,7 @@ def init_all(folder: Path, options: ServiceOptions, *, peers: str, output: str, 
 
     Raises:
         NotFound: No service has anything to test.
+        NodeTooSlow: A dry run had no result. Repeating the command keeps the services that were written until then.
         Conflict: A file that `init` has not written for its service would be replaced without `force`.
     """
     print_note(f"Watching the connections of all nodes for {options.watch_seconds} s.")
@@ -121,6 +122,8 @@ def _try_experiments(plan: ServicePlan, peers: str) -> list[PlannedExperiment]:
     """Return the experiments that the cluster would accept. If there are none, say why."""
     try:
         return call_peer(peers, partial(accepted_experiments, plan=plan, draft=None))
+    except NodeTooSlow:
+        raise
     except (Refused, NotFound) as error:
         print_notes([f"{plan.service.name}: {error.message}; {error.hint}"])
         return []

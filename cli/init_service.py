@@ -45,9 +45,10 @@ from raftchaos.cli.onboarding.service_experiments import (
     plan_experiments,
 )
 from raftchaos.cli.onboarding.service_plan import READ_ONLY_FAULTS, Dependency, ServicePlan
+from raftchaos.cli.slow_nodes import repeat_while_too_slow
 from raftchaos.cli.views.output import as_yaml, escape, print_note, show, table
 from raftchaos.cluster.client import Client
-from raftchaos.common.errors import NotFound, Refused, UsageError
+from raftchaos.common.errors import NodeTooSlow, NotFound, Refused, UsageError
 from raftchaos.common.schema.errors import spelling_hint
 from raftchaos.common.schema.names import COMMAND_RULE, is_command
 from raftchaos.common.text import format_names
@@ -109,7 +110,7 @@ def init_service(
         UsageError: The options do not fit together, or name an unknown dependency.
         NotFound: No node has the service, or there is nothing to test.
         Conflict: Files would be replaced without `force`, or the application belongs to another service.
-        Refused: The service is not healthy, or the cluster would refuse all experiments.
+        Refused: The service is not healthy, a node is too slow, or the cluster would refuse all experiments.
     """
     if not application.urls and any([*application, *criteria]):
         raise UsageError(
@@ -308,7 +309,12 @@ def ask_for_consents(dependencies: Sequence[Dependency]) -> frozenset[Consent]:
 async def accepted_experiments(
     client: Client, plan: ServicePlan, draft: ApplicationDraft | None
 ) -> list[PlannedExperiment]:
-    """Return the experiments that pass a dry run, and say why the others do not. Raises `Refused` if none does."""
+    """Return the experiments that pass a dry run, and say why the others do not.
+
+    Raises:
+        NodeTooSlow: A dry run had no result. Without its experiment, the table would look complete, but not be.
+        Refused: No experiment passes.
+    """
     if plan.objectives:
         preview = await _preview(client, next(plan_experiments(plan)), draft)
         plan = plan._replace(step_seconds=max(plan.step_seconds, _seconds_for_metrics(preview)))
@@ -343,9 +349,15 @@ async def _preview(client: Client, experiment: PlannedExperiment, draft: Applica
     documents = load_files(
         [(experiment.file_name, json.dumps(experiment.document))], application_files=application_files
     )
-    preview = await client.preview(documents[0].source_data)
-    # A busy node that answers too late causes a refusal too.
-    return preview if preview.accepted else await client.preview(documents[0].source_data)
+
+    async def dry_run() -> PreviewResponse:
+        preview = await client.preview(documents[0].source_data)
+        for refusal in preview.refusals:
+            if refusal.code == NodeTooSlow.spec.code:
+                raise NodeTooSlow(f"could not check {preview.name}: {refusal.error}", hint=refusal.hint)
+        return preview
+
+    return await repeat_while_too_slow(dry_run)
 
 
 def _seconds_for_metrics(preview: PreviewResponse) -> int:

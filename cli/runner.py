@@ -13,11 +13,13 @@ import asyncio
 import contextlib
 import sys
 from collections.abc import AsyncIterator, Awaitable, Coroutine, Iterable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 from raftchaos.cli.files import check_report, scenarios_of, write_run_report
 from raftchaos.cli.signals import CLEANUP_GRACE_SECONDS
+from raftchaos.cli.slow_nodes import repeat_while_too_slow
 from raftchaos.cli.views.output import colorize, escape, format_local, print_note, quoted_command, table
 from raftchaos.common.errors import (
     ErrorSpec,
@@ -359,8 +361,11 @@ async def _run_in_turn(
         if experiment.name in resumed_names or matrix.is_blocked(experiment.name):
             continue
         await _wait_for_overlapping_tasks(client, [experiment.name], options)
+        run_experiment = partial(
+            _run_group, client, [matrix.stamped(experiment)], documents, options, finished, reports
+        )
         try:
-            await _run_group(client, [matrix.stamped(experiment)], documents, options, finished, reports)
+            await (repeat_while_too_slow(run_experiment) if matrix.has_table else run_experiment())
         except (Refused, NotFound) as error:
             # A service that no longer exists must not keep all others from being tested.
             if isinstance(error, Halted) or not matrix.has_table or experiment.name not in matrix.positions:

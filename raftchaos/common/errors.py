@@ -119,6 +119,12 @@ class Refused(RaftchaosError):
     )
 
 
+class NodeTooSlow(Refused):
+    """A node did not say in time whether it can run an experiment. The same request may be accepted a moment later."""
+
+    spec = ErrorSpec("node-too-slow", 409, 5, True, "check the load on that node, and repeat the command")
+
+
 class Unauthenticated(RaftchaosError):
     """The credentials are missing, unknown, expired or revoked."""
 

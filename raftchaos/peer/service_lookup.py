@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from raftchaos.cluster.planning.admission import check_environment
-from raftchaos.common.errors import NotFound, Refused
+from raftchaos.common.errors import NodeTooSlow, NotFound, Refused
 from raftchaos.common.hints import InspectWith
 from raftchaos.common.records.record import PeerMessage
 from raftchaos.common.text import join_names
@@ -59,7 +59,8 @@ def with_service_nodes(
         inventories: The inventories of those `live_nodes` that have answered.
 
     Raises:
-        NotFound: A name is unknown, or a node that may be a target has not listed the services of that name.
+        NotFound: A name is unknown, or a node that may be a target has omitted the services of that name.
+        NodeTooSlow: A node that may be a target has not answered, or is degraded.
         Refused: A name is ambiguous, or none of the experiment's nodes runs all services and it may not be skipped.
     """
     _check_environment(orchestration, nodes)
@@ -84,17 +85,30 @@ def with_service_nodes(
     if workloads:
         return target_workloads(orchestration, workloads)
     if not candidates and orchestration.on_no_targets is not OnNoTargets.SKIP:
+        if degraded := [node for node in eligible if _is_degraded_host(nodes[node], inventories, orchestration)]:
+            raise NodeTooSlow(f"no target node is available, because the heartbeats of {join_names(degraded)} are late")
         raise _no_target(orchestration, nodes, inventories)
     return replace(orchestration, service_nodes=tuple(sorted(candidates)))
 
 
+def _is_degraded_host(
+    node: Node, inventories: Mapping[str, NodeInventory], orchestration: ResolvedOrchestration
+) -> bool:
+    """Return whether a node is degraded, and runs all services of the experiment as far as is known."""
+    if node.status is not NodeStatus.DEGRADED:
+        return False
+    inventory = inventories.get(node.name)
+    return inventory is None or all(find_instances(name, [inventory]) for name in orchestration.services)
+
+
 def with_probe_nodes(
-    orchestration: ResolvedOrchestration, inventories: Mapping[str, NodeInventory]
+    orchestration: ResolvedOrchestration, inventories: Mapping[str, NodeInventory], asked_nodes: Sequence[str]
 ) -> ResolvedOrchestration:
     """Return the experiment with the nodes among which each `service` probe with `from: one` can find its service.
 
     Raises:
-        Refused: No node that has answered runs the service.
+        NodeTooSlow: Only a node that was asked, but has not answered, may run the service.
+        Refused: No node runs the service.
     """
     probes = list(orchestration.steady_state)
     for index, probe in enumerate(probes):
@@ -105,6 +119,8 @@ def with_probe_nodes(
                 for node, inventory in inventories.items()
                 if any(service.has_name(name) for service in inventory.services)
             ]
+            if not running and (silent := [node for node in asked_nodes if node not in inventories]):
+                raise NodeTooSlow(silence(silent).message)
             if not running:
                 raise Refused(
                     f"no node runs the service {name}, which the probe {probe.name!r} watches",
@@ -144,9 +160,11 @@ def _are_enough(candidates: Collection[str], orchestration: ResolvedOrchestratio
     return len(candidates) >= count
 
 
-def _unknown_services(nodes: Sequence[str], inventories: Mapping[str, NodeInventory], names: Sequence[str]) -> NotFound:
+def _unknown_services(
+    nodes: Sequence[str], inventories: Mapping[str, NodeInventory], names: Sequence[str]
+) -> NotFound | NodeTooSlow:
     if silent := [node for node in nodes if node not in inventories]:
-        return silence(silent)
+        return NodeTooSlow(silence(silent).message)
     inventory = inventories[nodes[0]]
     return omitted_name(next(filter(inventory.may_omit, names)), inventory)
 
@@ -223,7 +241,7 @@ class ServiceLookup:
         nodes = self._peer.state.nodes
         asked = live_nodes(nodes, orchestration.environment)
         if any(map(_watches_any_instance, orchestration.steady_state)):
-            orchestration = with_probe_nodes(orchestration, await self._collect(asked, awaited=asked))
+            orchestration = with_probe_nodes(orchestration, await self._collect(asked, awaited=asked), asked)
         if not orchestration.services or orchestration.targets_pods:
             return orchestration
         inventories = await self._collect(asked, awaited=_eligible_nodes(orchestration, nodes))

@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Final, NamedTuple, TypeVar
 
 from raftchaos.common import limits
-from raftchaos.common.errors import NotFound, Refused
+from raftchaos.common.errors import NodeTooSlow, NotFound, Refused
 from raftchaos.common.schema.fault_type import Parameters
 from raftchaos.faults.base import Fault, NodeContext
 from raftchaos.faults.proxy_adapter.managed import find_tls_passthrough_proxies
@@ -123,7 +123,7 @@ class TargetResolver:
             async with asyncio.timeout(TARGET_LOOKUP_TIMEOUT):
                 return await asyncio.get_running_loop().run_in_executor(self._threads, work)
         except TimeoutError:
-            raise Refused(
+            raise NodeTooSlow(
                 f"resolving the targets of the step {step.name!r} took longer than {TARGET_LOOKUP_TIMEOUT:g} s",
                 hint="check whether a file system or a container runtime on that node is hanging",
             ) from None

@@ -18,7 +18,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
 from raftchaos.common import limits
-from raftchaos.common.errors import RaftchaosError, Refused
+from raftchaos.common.errors import NodeTooSlow, RaftchaosError, Refused
 from raftchaos.common.records.record import PeerMessage, Text, pack, unpack
 from raftchaos.common.text import join_names, shorten_message
 from raftchaos.experiments.state.nodes import NodeStatus
@@ -52,6 +52,8 @@ class StepCapability(NamedTuple):
     """A description of what the node would do, beyond what the step's definition already says."""
     hint: Text | None = None
     """Advice on how to solve the problem."""
+    is_late: bool = False
+    """Whether the only known problem is that the dry run did not end in time."""
 
 
 class CapabilityRequest(PeerMessage, frozen=True):
@@ -91,11 +93,14 @@ def _step_refusal(
     else:
         subject = "not every target can" if needs_every_target else "no target can"
         problems = join_names([f"{node}: {refusal.problem}" for node, refusal in refusals.items()])
+    message = f"{subject} run the step {step.name!r}: {problems}"
     hints = (refusal.hint for refusal in refusals.values() if refusal.hint)
+    if all(refusal.is_late for refusal in refusals.values()):
+        return NodeTooSlow(message, hint=next(hints, None))
     hint = next(hints, "choose other targets, or add what is missing on those nodes")
     if capable_nodes and not step.pods:
         hint = f"select the nodes that can, as in `targetNodes: {{names: [{capable_nodes[0]}]}}`; otherwise, {hint}"
-    return Refused(f"{subject} run the step {step.name!r}: {problems}", hint=hint)
+    return Refused(message, hint=hint)
 
 
 class CapabilityChecker:
@@ -178,7 +183,7 @@ class CapabilityChecker:
                 capabilities[node] = response.result()
             elif self._is_expected_to_respond(node):
                 timeout_result = StepCapability(
-                    f"the node is listed as active, but did not respond within {CAPABILITY_TIMEOUT:g} s"
+                    f"the node is listed as active, but did not respond within {CAPABILITY_TIMEOUT:g} s", is_late=True
                 )
                 capabilities[node] = (timeout_result,) * len(steps)
         return capabilities
@@ -219,6 +224,7 @@ class CapabilityChecker:
                 hint=shorten_message(str(error.hint), limits.MAX_RESULT_TEXT_LENGTH)
                 if error.has_specific_hint
                 else None,
+                is_late=isinstance(error, NodeTooSlow),
             )
         return StepCapability(actions=shorten_message("; ".join(actions), limits.MAX_RESULT_TEXT_LENGTH))
 

@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.common.errors import InvalidDocument, NotFound, Refused
+from raftchaos.common.errors import InvalidDocument, NodeTooSlow, NotFound, Refused
 from raftchaos.common.network.address import parse_address
 from raftchaos.common.network.tcp_address import TcpAddress
-from raftchaos.experiments.state.nodes import Node
+from raftchaos.experiments.state.nodes import Node, NodeStatus
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.experiments.state.targeting import select_nodes
 from raftchaos.experiments.validation.loader import parse_submission
@@ -281,6 +281,15 @@ def test_a_node_without_the_service_is_refused() -> None:
         with_service_nodes(written, NODES, INVENTORIES)
 
 
+@pytest.mark.parametrize(("target", "error"), [("a", Refused), ("b", NodeTooSlow)])
+def test_a_degraded_node_with_the_service_is_worth_another_attempt(target: str, error: type[Refused]) -> None:
+    written = experiment("partition", {"service": "shop"}, targetNodes={"names": [target]})
+    nodes = {**NODES, target: replace(NODES[target], status=NodeStatus.DEGRADED)}
+    with pytest.raises(Refused) as raised:
+        with_service_nodes(written, nodes, INVENTORIES)
+    assert raised.type is error
+
+
 def in_environments(**environments: str) -> dict[str, Node]:
     return {name: replace(node, environment=environments.get(name, "")) for name, node in NODES.items()}
 
@@ -331,7 +340,7 @@ def test_a_node_without_a_list_of_its_services_blocks_only_tasks_that_may_need_i
 ) -> None:
     written = experiment("partition", {"service": "shop"}, targetNodes=targets)
     inventories = {"a": INVENTORIES["a"], "b": INVENTORIES["b"], **from_c}
-    with pytest.raises(NotFound, match=problem) if is_blocked else contextlib.nullcontext():
+    with pytest.raises(NotFound if from_c else NodeTooSlow, match=problem) if is_blocked else contextlib.nullcontext():
         assert with_service_nodes(written, NODES, inventories).service_nodes == ("b",)
     if "names" not in targets:
         assert with_service_nodes(written, in_environments(c="test"), inventories).service_nodes == ("b",)
@@ -339,7 +348,7 @@ def test_a_node_without_a_list_of_its_services_blocks_only_tasks_that_may_need_i
 
 def test_an_alias_is_not_resolved_while_a_possible_target_is_silent() -> None:
     written = experiment("partition", {"service": "cart"}, targetNodes={"count": 1})
-    with pytest.raises(NotFound, match="the services of c"):
+    with pytest.raises(NodeTooSlow, match="the services of c"):
         with_service_nodes(written, NODES, {"a": inventory(1), "b": inventory(2, service("a/cart", aliases=("cart",)))})
 
 

@@ -13,7 +13,7 @@ from raftchaos.cluster.client.transport import ATTEMPT_TIMEOUT_SECONDS
 from raftchaos.cluster.log_clock import LogClock
 from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.common import limits
-from raftchaos.common.errors import NotFound, Refused
+from raftchaos.common.errors import NodeTooSlow, NotFound, Refused
 from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.experiments.state.nodes import Node, NodeStatus
@@ -135,7 +135,7 @@ async def test_one_capable_target_is_enough_if_the_cluster_chooses_the_node() ->
 async def test_an_active_target_that_does_not_respond_refuses_the_whole_task(at: str) -> None:
     async with Peers({"a": {}, "b": {}, "c": {}}) as peers:
         peers.network.partition(["a", "c"], ["b"])
-        with pytest.raises(Refused, match="'s': b: the node is listed as active, but did not respond within"):
+        with pytest.raises(NodeTooSlow, match="'s': b: the node is listed as active, but did not respond within"):
             await peers.check(document(), at)
         await peers.check(document(CoordinationMode.PEER_TO_PEER), at)
 
