@@ -10,6 +10,7 @@ one step's faults were active. A *one-shot* fault, such as killing a process, is
 
 from __future__ import annotations
 
+from collections.abc import Container, Mapping
 from typing import Final, NamedTuple
 
 from msgspec.structs import astuple
@@ -35,6 +36,7 @@ from raftchaos.experiments.reasons.execution import (
     AmountNotReached,
     ContinuedWithoutNodes,
     DependencyStayedDown,
+    ErrorsDoNotApply,
     FaultAffectedNothing,
     FaultFellShort,
     FaultNotReverted,
@@ -63,7 +65,7 @@ from raftchaos.experiments.state.tasks import Task
 from raftchaos.faults.spec.redirect_steps import selection_of
 from raftchaos.faults.spec.resolved import ResolvedStep
 from raftchaos.probes.spec.resolved import ProbePhase
-from raftchaos.proxy.results.coverage import CAUSES_WITH_SOURCES
+from raftchaos.proxy.results.coverage import CAUSES_WITH_SOURCES, Coverage, MissCause
 from raftchaos.proxy.results.effects import AFFECTED_COUNTER, EXIT_CODE_COUNTER, STILL_DOWN_COUNTER
 
 _SUCCESS_STATUSES: Final = (RunStatus.SUCCEEDED, RunStatus.DONE)
@@ -257,7 +259,8 @@ def _verdict(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Expla
     if any(bracket.weakest_breaking == 0 for _, bracket in bisection_results):
         return Verdict.FAILED, Explanation.of(None, *breaking_points, evaluation.fault_summary)
 
-    if evidence_gap := missing_evidence(progress):
+    inapplicable = inapplicable_steps(progress, evaluation.service_finding)
+    if evidence_gap := missing_evidence(progress, inapplicable) or _inapplicable_event(progress, inapplicable):
         return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.NO_EVIDENCE, evidence_gap)
     if evaluation.inconclusive_reason:
         return Verdict.INCONCLUSIVE, Explanation.of(
@@ -273,7 +276,7 @@ def _verdict(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Expla
     else:
         summary = evaluation.fault_summary or _write_audit_result(progress, evaluation)
         explanation = Explanation.of(None, summary, errors_outside_faults(evaluation.probes))
-    return _pass_if_reached(evaluation, explanation.extended(_tolerated_losses(progress)))
+    return _pass_if_reached(evaluation, explanation.extended(_tolerated_losses(progress), *inapplicable.values()))
 
 
 def _pass_if_reached(evaluation: Evaluation, explanation: Explanation) -> tuple[Verdict, Explanation]:
@@ -346,11 +349,39 @@ def effect_count(runs: list[Run], fault_index: int) -> int:
     return sum(run.effects[fault_index].get(AFFECTED_COUNTER, 0) for run in runs if fault_index < len(run.effects))
 
 
-def missing_evidence(progress: Progress) -> MissingEvidence | TargetLost | None:
+def inapplicable_steps(progress: Progress, finding: ServiceFinding | None) -> dict[int, ErrorsDoNotApply]:
+    """Return by index the steps whose errors cannot reach an observed service. A lack of traffic is no such case."""
+    if finding is None:
+        return {}
+    inapplicable = {}
+    for index, step in enumerate(progress.task.orchestration.steps):
+        fault, *other_faults = step.faults
+        effects = [run.effects[0] for run in progress.counted_runs if run.id.step == index and run.effects]
+        coverages = [Coverage.from_effect(effect) for effect in effects]
+        if other_faults or not (fault.is_redirected and coverages):
+            continue
+        if any(coverage.affected or coverage.not_matched for coverage in coverages):
+            continue
+        causes = {miss.cause for coverage in coverages for miss in coverage.could_not_be_affected}
+        if causes == {MissCause.TLS} or (finding.only_listens and not causes):
+            inapplicable[index] = ErrorsDoNotApply(fault.type, step.name, is_encrypted=bool(causes))
+    return inapplicable
+
+
+def _inapplicable_event(progress: Progress, inapplicable: Mapping[int, ErrorsDoNotApply]) -> ErrorsDoNotApply | None:
+    """Return the first of these steps that the task cannot do without. A failover can lack its read-only step."""
+    for index, reason in inapplicable.items():
+        (fault,) = progress.task.orchestration.steps[index].faults
+        if index == 0 or not fault.parameters.get("onlyOpenConnections"):
+            return reason
+    return None
+
+
+def missing_evidence(progress: Progress, inapplicable: Container[int] = ()) -> MissingEvidence | TargetLost | None:
     """Return the first reason why the faults did not really test the service, or None if they did.
 
     A task cannot pass if a step did not take place on some node, or if a fault had no effect, was too weak, missed a
-    part of its target, or ended early with its target.
+    part of its target, or ended early with its target. The steps with the indexes in `inapplicable` need no effect.
     """
     steps = progress.task.orchestration.steps
     if progress.runs and all(run.reason == run_reasons.CONDITION_FALSE for run in progress.runs):
@@ -373,7 +404,7 @@ def missing_evidence(progress: Progress) -> MissingEvidence | TargetLost | None:
             cut_reason := next((run.reason for run in runs if run.reason in _CUT_SHORT_REASONS), "")
         ):
             return StepCutShort(step_name, cut_reason)
-        if weak_fault := _first_weak_fault(progress.task, steps[index], runs):
+        if index not in inapplicable and (weak_fault := _first_weak_fault(progress.task, steps[index], runs)):
             return weak_fault
     return None
 

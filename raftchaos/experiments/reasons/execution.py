@@ -158,6 +158,15 @@ class NoOpenConnection(BaseReason, frozen=True):
     step: str
 
 
+class ErrorsDoNotApply(BaseReason, frozen=True):
+    """An observed service makes no call that a fault could answer with an error, however often the step is repeated."""
+
+    fault: str
+    step: str
+    is_encrypted: bool
+    """True if all of its connections use TLS, and False if it only listens to the dependency."""
+
+
 class DependencyNotUsed(BaseReason, frozen=True):
     """None of the requests by which the service is judged calls the dependency that got a fault."""
 
@@ -199,6 +208,7 @@ MissingEvidence = (
     | FaultFellShort
     | FaultAffectedNothing
     | NoOpenConnection
+    | ErrorsDoNotApply
     | RequestsNotReached
 )
 """Any reason why an experiment did not test what it was meant to test."""

@@ -105,3 +105,5 @@ class ServiceFinding(BaseReason, frozen=True):
     """How often a process of the service exited and was replaced. It is counted whatever the cause is."""
     has_unchecked_work: bool = False
     """Whether the service also uses the dependency outside of requests. Jobs may have been lost there unseen."""
+    only_listens: bool = False
+    """Whether the service only received from the dependency before the faults, as a subscriber does."""

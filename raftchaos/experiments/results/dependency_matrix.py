@@ -150,6 +150,8 @@ class MatrixCell(ApiObject, frozen=True, kw_only=True):
     """How often a process of the service exited and was replaced."""
     has_unchecked_work: bool = False
     """Whether the service uses the dependency outside of requests, and no audit has looked for lost jobs."""
+    inapplicable_step: str | None = None
+    """Why a step does not apply to the service, as a clause. The outcome rests on the other steps, if there are any."""
     outage_seconds: float | None = None
     """For a long outage, the time for which the dependency was to refuse connections."""
     ended_ms: int | None = None

@@ -398,6 +398,10 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         execution.NoOpenConnection("dead_connections", "one"),
         "dead_connections of the step 'one' does not apply, because no connection was open at its start",
     ),
+    (
+        execution.ErrorsDoNotApply("redis_error", "one", is_encrypted=True),
+        "redis_error of the step 'one' does not apply, because the service encrypts its calls",
+    ),
     (execution.FaultAffectedNothing("latency", "one", "idle"), "latency of the step 'one' affected nothing: idle"),
     (
         execution.DependencyNotUsed("latency", "one", DB, NameSample(("GET /",), 1)),

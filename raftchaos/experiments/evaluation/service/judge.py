@@ -19,6 +19,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple
 
+from msgspec import structs
+
 from raftchaos.common.records.record import MAX_INT64
 from raftchaos.common.text import clip
 from raftchaos.experiments.evaluation.service import answers, processes, work
@@ -39,7 +41,7 @@ from raftchaos.probes.results.service_activity import LinkRole
 MAX_BASELINE_SECONDS: Final = 50
 _MIN_BASELINE_SECONDS: Final = 8
 _BRIEF_FAULT_BASELINE_SECONDS: Final = 25
-"""With this baseline, a fault of up to 4 s is short enough for a silent subscriber to be blamed."""
+"""With this baseline, a fault of up to 4 s is short enough for a connected but silent consumer to be blamed."""
 _SMALL_MESSAGES_BASELINE_SECONDS: Final = 30
 """The time in which rare jobs may show up among steady messages that could be heartbeats."""
 _UNHEALTHY_BASELINE_SECONDS: Final = 20
@@ -113,7 +115,7 @@ def judge_service(seconds: Sequence[Second], faults: Sequence[FaultPeriod], expe
             Evidence(ServiceCause.NOT_OBSERVED if faults else ServiceCause.STILL_OBSERVING), expectations
         )
         return Judgment(finding, finding)
-    baseline = _learn(baseline_seconds, expectations)
+    baseline = _learn(baseline_seconds, first_fault_ms, expectations)
     if not faults:
         reason_to_wait = _object_to_baseline(baseline, expectations)
         finding = _finding(reason_to_wait or Evidence(ServiceCause.STILL_OBSERVING), expectations)
@@ -126,7 +128,12 @@ def judge_service(seconds: Sequence[Second], faults: Sequence[FaultPeriod], expe
     )
 
     def to_finding(evidence: Evidence, step: str | None, *, is_failure: bool = False) -> ServiceFinding:
-        return _finding(evidence, expectations, step, is_failure, restarts, has_unchecked_work)
+        return structs.replace(
+            _finding(evidence, expectations, step, is_failure),
+            restarts=restarts,
+            has_unchecked_work=has_unchecked_work,
+            only_listens=baseline.work.only_listens,
+        )
 
     latest = max(faults, key=lambda fault: fault.end_ms)
     recovery = _judge_recovery(seconds, baseline, latest, expectations)
@@ -153,12 +160,7 @@ def judge_service(seconds: Sequence[Second], faults: Sequence[FaultPeriod], expe
 
 
 def _finding(
-    evidence: Evidence,
-    expectations: Expectations,
-    step: str | None = None,
-    is_failure: bool = False,
-    restarts: int = 0,
-    has_unchecked_work: bool = False,
+    evidence: Evidence, expectations: Expectations, step: str | None = None, is_failure: bool = False
 ) -> ServiceFinding:
     result = _RESULTS.get(evidence.cause, ServiceResult.UNKNOWN)
     return ServiceFinding(
@@ -173,8 +175,6 @@ def _finding(
         duration_ms=evidence.duration_ms,
         exit_status=evidence.exit_status,
         dependency=_clipped(expectations.dependency),
-        restarts=restarts,
-        has_unchecked_work=has_unchecked_work,
     )
 
 
@@ -185,14 +185,14 @@ def _clipped(name: str | None) -> str | None:
 # ---- The baseline
 
 
-def _learn(seconds: Sequence[Second], expectations: Expectations) -> _Baseline:
+def _learn(seconds: Sequence[Second], first_fault_ms: int, expectations: Expectations) -> _Baseline:
     calling_routes = answers.find_calling_routes(seconds)
     return _Baseline(
         seconds=seconds,
         routes=answers.learn_routes(seconds),
         calling_routes=calling_routes,
         processes=processes.learn_processes(seconds),
-        work=work.learn_work(seconds, expectations, serves_requests=bool(calling_routes)),
+        work=work.learn_work(seconds, first_fault_ms, expectations, serves_requests=bool(calling_routes)),
     )
 
 
@@ -206,7 +206,9 @@ def _object_to_baseline(baseline: _Baseline, expectations: Expectations) -> Evid
         return problem
 
     calling_requests = sum(baseline.routes[route].with_calls for route in baseline.calling_routes)
-    if calling_requests >= _BASELINE_REQUESTS or baseline.work.has_steady_work:
+    if expectations.has_brief_fault and baseline.work.only_listens:
+        needed_seconds = MAX_BASELINE_SECONDS  # Its time to subscribe again adds to that of the fault.
+    elif calling_requests >= _BASELINE_REQUESTS or baseline.work.has_steady_work:
         needed_seconds = _BRIEF_FAULT_BASELINE_SECONDS if expectations.has_brief_fault else _MIN_BASELINE_SECONDS
     elif any(kind.is_steady for kind in baseline.work.faulted_kinds):
         needed_seconds = _SMALL_MESSAGES_BASELINE_SECONDS

@@ -49,7 +49,9 @@ _MAX_BACKOFF_MS: Final = 70_000
 """A client that has not tried to connect for this long has given up. Backoffs commonly end at a minute."""
 _MAX_REPLIES_PER_REQUEST: Final = 1.2
 _MAX_FAULT_SHARE: Final = 0.15
-"""A pause of a producer begins at a random time, so this bounds the chance that it begins during the fault."""
+"""A pause of a producer begins at a random time, so this bounds the chance that it begins during the faults."""
+_RESUBSCRIPTION_MS: Final = 3000
+"""The time after a fault in which a subscriber would miss the last messages before a pause, as it is reconnecting."""
 _UNACKNOWLEDGED_MS: Final = 1000
 """A connection whose data has not been acknowledged for this long is dead."""
 
@@ -109,6 +111,7 @@ class WorkBaseline(NamedTuple):
     """The traffic of a service before the first fault."""
 
     start_ms: int
+    first_fault_ms: int
     kinds: tuple[Kind, ...]
     """The steady kinds, and the irregular ones where they are all the work that the dependency's link shows."""
     faulted_kinds: tuple[Kind, ...]
@@ -127,6 +130,13 @@ class WorkBaseline(NamedTuple):
     def has_work(self) -> bool:
         """Whether a link that gets the faults has any messages that need not be heartbeats."""
         return any(kind.typical_class > _PING_CLASS for kind in self.faulted_kinds)
+
+    @property
+    def only_listens(self) -> bool:
+        """Whether the service keeps a connection on which the dependency sends data unasked, and never calls it."""
+        streams = {kind.stream for kind in self.kinds if kind.stream.link == _DEPENDENCY}
+        is_unasked = _DEPENDENCY not in self.polled_links
+        return self.connections > 0 and is_unasked and streams == {Stream(_DEPENDENCY, is_sent=False)}
 
 
 def _traffic(seconds: Sequence[Second]) -> _Traffic:
@@ -155,7 +165,9 @@ def _count(messages: Iterable[_Messages]) -> int:
 # ---- Before the faults
 
 
-def learn_work(baseline: Sequence[Second], expectations: Expectations, *, serves_requests: bool) -> WorkBaseline:
+def learn_work(
+    baseline: Sequence[Second], first_fault_ms: int, expectations: Expectations, *, serves_requests: bool
+) -> WorkBaseline:
     """Return the kinds of message in these seconds. `serves_requests` says that requests call the dependency."""
     start_ms = baseline[0].end_ms - SECOND_MS
     traffic = _traffic(baseline)
@@ -178,7 +190,7 @@ def learn_work(baseline: Sequence[Second], expectations: Expectations, *, serves
         and _count(traffic.get(Stream(stream.link, is_sent=False), ())) <= _MAX_REPLIES_PER_REQUEST * _count(sent) + 1
     )
     connections = min(second.link().open_connections for second in baseline[-3:])
-    return WorkBaseline(start_ms, tuple(kinds), tuple(faulted_kinds), polled_links, connections)
+    return WorkBaseline(start_ms, first_fault_ms, tuple(kinds), tuple(faulted_kinds), polled_links, connections)
 
 
 def _learn_kinds(
@@ -330,10 +342,8 @@ class _AfterFault(NamedTuple):
 
     def has_stopped_listening(self, silent: Collection[Kind]) -> bool:
         """Return whether data used to arrive unasked and now cannot, which is a failure however rare that data is."""
-        streams = {kind.stream for kind in self.kinds if kind.stream.link == _DEPENDENCY}
-        only_listened = self.usual.connections > 0 and streams == {Stream(_DEPENDENCY, is_sent=False)}
-        is_silent = any(kind.stream in streams for kind in silent)
-        return only_listened and is_silent and not self._connections(_DEPENDENCY) and not self._tries_to_connect()
+        is_silent = self.usual.only_listens and any(kind.stream.link == _DEPENDENCY for kind in silent)
+        return is_silent and not self._connections(_DEPENDENCY) and not self._tries_to_connect()
 
     def may_have_no_work(self) -> bool:
         """Return whether the service's clients have left, its polls find nothing, or its messages have new sizes."""
@@ -354,7 +364,7 @@ class _AfterFault(NamedTuple):
         return len(kind._replace(size_classes=new_classes).busy_slots(recent)) >= _REPLACEMENT_SLOTS
 
     def may_wait_for_producer(self) -> bool:
-        """Return whether a producer that paused would look the same, and had much time to do so during the fault."""
+        """Return whether a producer that paused would look the same, and had much time to do so during the faults."""
         # A consumer that acknowledges its messages, or that blocks in a read, falls silent in both directions.
         has_all_connections = 0 < self.usual.connections <= self._connections(_DEPENDENCY)
         is_subscribed = any(self._connections(link) for link in self._links_without_input())
@@ -366,7 +376,10 @@ class _AfterFault(NamedTuple):
             under_fault = between(self.seconds, self.since_ms)
             old_times_ms = (second.end_ms for second in under_fault if holds_old_connections(second, self.fault))
             end_ms = max(old_times_ms, default=end_ms)
-        return end_ms - self.fault.start_ms >= _MAX_FAULT_SHARE * (end_ms - self.usual.start_ms)
+        if self.usual.only_listens:
+            end_ms += _RESUBSCRIPTION_MS
+        # Each fault follows its predecessor at once, so a pause that begins anywhere among them would get the blame.
+        return end_ms - self.usual.first_fault_ms >= _MAX_FAULT_SHARE * (end_ms - self.usual.start_ms)
 
     def failure_cause(self) -> ServiceCause:
         """Return why the work has stopped, as far as the connections to the dependency show it."""

@@ -38,6 +38,7 @@ _RECOVERED_LATE_CODE: Final = "recoveredLate"
 _SURVIVED_CODE: Final = "faultsSurvived"
 _NO_OPEN_CONNECTION_CODE: Final = "noOpenConnection"
 _STAYED_DOWN_CODE: Final = "dependencyStayedDown"
+_INAPPLICABLE_CODE: Final = "errorsDoNotApply"
 _RecoveryDiagnosis = ProcessExited | NoReconnect | NoRecoveryUnderFault | SlowRecovery
 _OUTCOMES: Final = {
     ServiceResult.SURVIVED: CellOutcome.SURVIVED,
@@ -79,6 +80,9 @@ def judge_cell(position: CellPosition, report: TaskReport) -> MatrixCell:
     else:
         finding = _why_unknown(report)
         outcome = CellOutcome.NOT_APPLICABLE if finding is CellFinding.NO_OPEN_CONNECTION else CellOutcome.UNKNOWN
+        if finding is CellFinding.INCONCLUSIVE and task.reasons and task.reasons[0].code == _INAPPLICABLE_CODE:
+            outcome = CellOutcome.NOT_APPLICABLE
+            finding = None
     # Beside a failure, the count of another probe's good checks would only confuse.
     main_reasons = (*task.reasons[:1], *(reason for reason in task.reasons[1:] if reason.code != _SURVIVED_CODE))
     return MatrixCell(
@@ -94,6 +98,7 @@ def judge_cell(position: CellPosition, report: TaskReport) -> MatrixCell:
         advice=_advice(report, outcome),
         restarts=observed.restarts if observed else 0,
         has_unchecked_work=_has_unchecked_work(report, outcome),
+        inapplicable_step=next((reason.text for reason in task.reasons if reason.code == _INAPPLICABLE_CODE), None),
         outage_seconds=_outage_seconds(position, report),
     )
 

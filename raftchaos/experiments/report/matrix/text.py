@@ -132,6 +132,9 @@ def _notes(cells: Sequence[MatrixCell]) -> list[str]:
             f"Not checked: whether {format_names(workers)} lost jobs. Traffic shows only that the work went on. "
             f"To check it, repeat init with --force {fixes.AUDIT_EXAMPLE}."
         )
+    for cell in cells:
+        if cell.inapplicable_step is not None:
+            notes.append(f"Not checked at {cell_subject(cell.position)}: {cell.inapplicable_step}.")
     if hidden := [cell for cell in cells if cell.finding is CellFinding.ONLY_INSTANCE_DEGRADED]:
         notes.append(f"The instance with the fault degraded, but the service's pages did not: {_list_cells(hidden)}.")
     if redirected := [cell for cell in cells if cell.has_redirect_errors]:

@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 
 from raftchaos.common.runs import RunId, RunStatus
-from raftchaos.experiments.evaluation.verdict import missing_evidence
+from raftchaos.experiments.evaluation.verdict import inapplicable_steps, missing_evidence
 from raftchaos.experiments.reasons.execution import FaultAffectedNothing, NoOpenConnection
+from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, ServiceResult
 from raftchaos.experiments.state.progress import Progress
 from raftchaos.experiments.state.runs import Run
 from raftchaos.experiments.state.tasks import Task
@@ -58,3 +59,23 @@ def test_a_failover_without_an_open_connection_does_not_apply() -> None:
     failover = ResolvedFault("dead_connections", {"dependency": "db"})
     assert evidence_gap(failover, NO_TRAFFIC, ONE_CONNECTION) == NoOpenConnection("dead_connections", "gone")
     assert evidence_gap(failover, ONE_CONNECTION, ONE_CONNECTION) is None
+
+
+@pytest.mark.parametrize(
+    ("effect", "only_listens", "applies"),
+    [
+        pytest.param({"affected": 0, "unreadable_tls": 2}, False, False, id="all calls are encrypted"),
+        pytest.param(NO_TRAFFIC, True, False, id="a subscriber makes no calls"),
+        pytest.param(NO_TRAFFIC, False, True, id="the calls are rare"),
+        pytest.param({"affected": 0, "unmatched": 1}, True, True, id="a call was left alone"),
+        pytest.param({"affected": 1, "unreadable_tls": 2}, False, True, id="some calls are encrypted"),
+        pytest.param({"affected": 0, "bypassed": 1}, True, True, id="calls have escaped"),
+    ],
+)
+def test_errors_apply_unless_no_call_can_get_them(effect: dict[str, int], only_listens: bool, applies: bool) -> None:
+    errors = ResolvedFault("redis_error", {"dependency": "db"}, is_redirected=True)
+    task = Task("t", orchestration("parallel", step("errors", faults=(errors,))), ("a",), 1, 1, 1)
+    progress = Progress(task, [Run(RunId("t", 1, 0, "a", 1), RunStatus.SUCCEEDED, "a", effects=(effect,))])
+    finding = ServiceFinding("shop", ServiceResult.RESUMED, ServiceCause.WORK_RESUMED, only_listens=only_listens)
+    assert list(inapplicable_steps(progress, finding)) == ([] if applies else [0])
+    assert not inapplicable_steps(progress, None)

@@ -46,6 +46,7 @@ class Sample(NamedTuple):
     kind: PeriodKind = PeriodKind.TEMPORARY
     expectations: dict[str, Any] = {}  # noqa: RUF012 - it is never changed
     after_seconds: int = 100
+    before_seconds: int = BASELINE_SECONDS
 
 
 def records(*phases: tuple[Phase, int]) -> list[Second]:
@@ -55,9 +56,12 @@ def records(*phases: tuple[Phase, int]) -> list[Second]:
 
 def judge(sample: Sample) -> Judgment:
     seconds = records(
-        (sample.before, BASELINE_SECONDS), (sample.during, sample.fault_seconds), (sample.after, sample.after_seconds)
+        (sample.before, sample.before_seconds),
+        (sample.during, sample.fault_seconds),
+        (sample.after, sample.after_seconds),
     )
-    fault = FaultPeriod("down", 1000 * BASELINE_SECONDS, 1000 * (BASELINE_SECONDS + sample.fault_seconds), sample.kind)
+    start_ms = 1000 * sample.before_seconds
+    fault = FaultPeriod("down", start_ms, start_ms + 1000 * sample.fault_seconds, sample.kind)
     return judge_service(seconds, [fault], Expectations("shop", "redis", **sample.expectations))
 
 
@@ -137,7 +141,7 @@ FAILURES = {
     "a thread dies beside the heartbeats": (Sample(TWO_THREADS, RECONNECTING, HEARTBEATS, 65), Cause.WORK_STOPPED),
     "only heartbeats replace the jobs": (Sample(WORKER, RECONNECTING, HEARTBEATS), Cause.WORK_STOPPED),
     "it gives up": (Sample(WORKER, RECONNECTING, activity(), 65), Cause.NOT_RECONNECTED),
-    "a subscription is lost": (Sample(SUBSCRIBER, RECONNECTING, CONNECTED), Cause.WORK_STOPPED),
+    "a subscription is lost": (Sample(SUBSCRIBER, RECONNECTING, CONNECTED, before_seconds=50), Cause.WORK_STOPPED),
     "it only shakes hands": (
         Sample(WORKER, RECONNECTING, activity(link((30,), (200,), in_handshake=True, open_connections=0, attempts=1))),
         Cause.WORK_STOPPED,
@@ -244,6 +248,10 @@ SOUND = {
         Cause.WORK_NOT_SEEN,
     ),
     "a producer pauses": (Sample(SUBSCRIBER, RECONNECTING, CONNECTED, 65), Cause.PRODUCER_MAY_HAVE_PAUSED),
+    "a producer that was hardly observed pauses": (
+        Sample(SUBSCRIBER, RECONNECTING, CONNECTED),
+        Cause.PRODUCER_MAY_HAVE_PAUSED,
+    ),
     "there is nothing to acknowledge": (Sample(WORKER, RECONNECTING, CONNECTED, 65), Cause.PRODUCER_MAY_HAVE_PAUSED),
     "an unrelated batch ends": (
         Sample(activity(CALLS, link((500,), (9,), **STORE)), RECONNECTING, activity(CALLS), 65),
@@ -281,6 +289,12 @@ def test_a_restart_is_counted_whatever_the_cause_is() -> None:
     assert judge(SOUND["it always restarts"][0]).finding.restarts == 1
 
 
+def test_a_pause_that_begins_among_repeated_faults_is_no_lost_subscription() -> None:
+    seconds = records((SUBSCRIBER, 50), (RECONNECTING, 3), (SUBSCRIBER, 7), (RECONNECTING, 3), (CONNECTED, 100))
+    faults = [FaultPeriod("outage 1", 50_000, 53_000), FaultPeriod("outage 2", 60_000, 63_000)]
+    assert judge_service(seconds, faults, Expectations("shop", "redis")).finding.cause is Cause.PRODUCER_MAY_HAVE_PAUSED
+
+
 def test_an_idle_pool_has_not_recovered_from_a_failover_that_it_has_not_met() -> None:
     seconds = records((CONNECTED, BASELINE_SECONDS + 20))
     fault = FaultPeriod("failover", 1000 * BASELINE_SECONDS, MAX_INT64, FAILOVER)
@@ -301,6 +315,8 @@ def test_a_gap_in_the_records_rules_out_a_survival() -> None:
         (LATE, False, 8),
         (WORKER, False, 8),
         (WORKER, True, 25),
+        (SUBSCRIBER, False, 8),
+        (SUBSCRIBER, True, 50),
         (HEARTBEATS, False, 30),
         (CONNECTED, False, 50),
     ],

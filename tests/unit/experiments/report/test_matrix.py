@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from raftchaos.common.errors import UsageError
 from raftchaos.common.verdict import Verdict
-from raftchaos.experiments.reasons.execution import NoOpenConnection
+from raftchaos.experiments.reasons.execution import ErrorsDoNotApply, NoOpenConnection
 from raftchaos.experiments.reasons.explanation import AnyReason
 from raftchaos.experiments.reasons.observations import FailedChecks, OutageTooLong
 from raftchaos.experiments.reasons.redirect import NotRecoveredFromRedirect, RedirectErrorsIgnored
@@ -114,6 +114,17 @@ def test_a_failover_without_an_open_connection_is_neither_survived_nor_failed() 
     cell = judge_cell(CellPosition("shop", "db", FaultKind.FAILOVER), replace(report, task=task))
     assert (cell.outcome, cell.is_service_broken) == (CellOutcome.NOT_APPLICABLE, False)
     assert text.remark_on(cell) is not None
+
+
+@pytest.mark.parametrize(
+    ("verdict", "outcome"), [(Verdict.INCONCLUSIVE, CellOutcome.NOT_APPLICABLE), (Verdict.PASSED, CellOutcome.RESUMED)]
+)
+def test_errors_that_do_not_apply_are_named_as_unchecked(verdict: Verdict, outcome: CellOutcome) -> None:
+    report = recovered(verdict, None, RESUMED)
+    task = replace(report.task, reasons=(reason_view(ErrorsDoNotApply("redis_error", "errors", is_encrypted=True)),))
+    cell = judge_cell(DOWN, replace(report, task=task))
+    assert (cell.outcome, text.remark_on(cell)) == (outcome, None)
+    assert any("encrypts its calls" in note for note in text.matrix_table([cell]).notes)
 
 
 def test_neither_survival_nor_recovery_is_claimed_without_evidence() -> None:
