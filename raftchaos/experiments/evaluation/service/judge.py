@@ -44,6 +44,8 @@ _BRIEF_FAULT_BASELINE_SECONDS: Final = 25
 """With this baseline, a fault of up to 4 s is short enough for a connected but silent consumer to be blamed."""
 _SMALL_MESSAGES_BASELINE_SECONDS: Final = 30
 """The time in which rare jobs may show up among steady messages that could be heartbeats."""
+_SILENT_BASELINE_SECONDS: Final = 90
+"""How long to wait for the first messages of a service that is connected, since its producer may be pausing."""
 _UNHEALTHY_BASELINE_SECONDS: Final = 20
 """The time that a service which does not work gets before the task gives up. It may just be starting."""
 _BASELINE_REQUESTS: Final = 8
@@ -117,7 +119,7 @@ def judge_service(seconds: Sequence[Second], faults: Sequence[FaultPeriod], expe
         return Judgment(finding, finding)
     baseline = _learn(baseline_seconds, first_fault_ms, expectations)
     if not faults:
-        reason_to_wait = _object_to_baseline(baseline, expectations)
+        reason_to_wait = _object_to_baseline(baseline, len(seconds) - 1, expectations)
         finding = _finding(reason_to_wait or Evidence(ServiceCause.STILL_OBSERVING), expectations)
         return Judgment(finding, finding if reason_to_wait else None)
 
@@ -196,7 +198,7 @@ def _learn(seconds: Sequence[Second], first_fault_ms: int, expectations: Expecta
     )
 
 
-def _object_to_baseline(baseline: _Baseline, expectations: Expectations) -> Evidence | None:
+def _object_to_baseline(baseline: _Baseline, observed_seconds: int, expectations: Expectations) -> Evidence | None:
     """Return why the first fault must wait, or None as soon as there is enough to compare the service with."""
     latest_seconds = baseline.seconds[-_MIN_BASELINE_SECONDS:]
     problem = answers.find_failing_baseline(latest_seconds)
@@ -212,9 +214,11 @@ def _object_to_baseline(baseline: _Baseline, expectations: Expectations) -> Evid
         needed_seconds = _BRIEF_FAULT_BASELINE_SECONDS if expectations.has_brief_fault else _MIN_BASELINE_SECONDS
     elif any(kind.is_steady for kind in baseline.work.faulted_kinds):
         needed_seconds = _SMALL_MESSAGES_BASELINE_SECONDS
+    elif baseline.work.connections and not (baseline.work.faulted_kinds or baseline.routes):
+        needed_seconds = _SILENT_BASELINE_SECONDS
     else:
         needed_seconds = MAX_BASELINE_SECONDS
-    return Evidence(ServiceCause.STILL_OBSERVING) if problem or len(baseline.seconds) < needed_seconds else None
+    return Evidence(ServiceCause.STILL_OBSERVING) if problem or observed_seconds < needed_seconds else None
 
 
 # ---- The recovery

@@ -318,12 +318,12 @@ def test_a_gap_in_the_records_rules_out_a_survival() -> None:
         (SUBSCRIBER, False, 8),
         (SUBSCRIBER, True, 50),
         (HEARTBEATS, False, 30),
-        (CONNECTED, False, 50),
+        (CACHED, False, 50),
+        (CONNECTED, False, 90),
+        (switch(CONNECTED, 60, SUBSCRIBER), False, 64),
     ],
 )
-def test_the_baseline_ends_when_its_evidence_is_in(
-    service: ServiceActivity, has_brief_fault: bool, needed_seconds: int
-) -> None:
+def test_the_baseline_ends_when_its_evidence_is_in(service: Phase, has_brief_fault: bool, needed_seconds: int) -> None:
     expectations = Expectations("shop", "redis", has_brief_fault=has_brief_fault)
     assert judge_service(records((service, needed_seconds)), [], expectations).objection is not None
     assert judge_service(records((service, needed_seconds + 1)), [], expectations).objection is None
