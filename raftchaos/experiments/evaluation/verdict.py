@@ -10,7 +10,7 @@ one step's faults were active. A *one-shot* fault, such as killing a process, is
 
 from __future__ import annotations
 
-from collections.abc import Container, Mapping
+from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from msgspec.structs import astuple
@@ -78,6 +78,8 @@ _CUT_SHORT_REASONS: Final = (run_reasons.PAUSED, run_reasons.NODE_DRAINED)
 """The reasons for which a run of a one-shot fault ends without waiting until its target is serving again."""
 _EARLY_END_REASONS: Final = (*_CUT_SHORT_REASONS, run_reasons.STAGE_BROKE_SERVICE, run_reasons.STEP_JUDGED)
 """The reasons with which the cluster ends a run early but successfully. They replace the node's own description."""
+_RESTART_MS: Final = 3000
+"""The longest absence of a service that its faults outlast. Only at the end of a step is a shorter one a loss."""
 _NODE_LOST_REASONS: Final = (run_reasons.NODE_FAILED, run_reasons.NODE_REMOVED, run_reasons.NOT_REQUESTED)
 """The reasons that a run records if its node was lost or never started the run."""
 
@@ -259,8 +261,7 @@ def _verdict(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Expla
     if any(bracket.weakest_breaking == 0 for _, bracket in bisection_results):
         return Verdict.FAILED, Explanation.of(None, *breaking_points, evaluation.fault_summary)
 
-    inapplicable = inapplicable_steps(progress, evaluation.service_finding)
-    if evidence_gap := missing_evidence(progress, inapplicable) or _inapplicable_event(progress, inapplicable):
+    if evidence_gap := missing_evidence(progress, evaluation.service_finding):
         return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.NO_EVIDENCE, evidence_gap)
     if evaluation.inconclusive_reason:
         return Verdict.INCONCLUSIVE, Explanation.of(
@@ -276,7 +277,8 @@ def _verdict(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Expla
     else:
         summary = evaluation.fault_summary or _write_audit_result(progress, evaluation)
         explanation = Explanation.of(None, summary, errors_outside_faults(evaluation.probes))
-    return _pass_if_reached(evaluation, explanation.extended(_tolerated_losses(progress), *inapplicable.values()))
+    left_out = inapplicable_steps(progress, evaluation.service_finding).values()
+    return _pass_if_reached(evaluation, explanation.extended(_tolerated_losses(progress), *left_out))
 
 
 def _pass_if_reached(evaluation: Evaluation, explanation: Explanation) -> tuple[Verdict, Explanation]:
@@ -377,12 +379,13 @@ def _inapplicable_event(progress: Progress, inapplicable: Mapping[int, ErrorsDoN
     return None
 
 
-def missing_evidence(progress: Progress, inapplicable: Container[int] = ()) -> MissingEvidence | TargetLost | None:
+def missing_evidence(progress: Progress, finding: ServiceFinding | None = None) -> MissingEvidence | TargetLost | None:
     """Return the first reason why the faults did not really test the service, or None if they did.
 
     A task cannot pass if a step did not take place on some node, or if a fault had no effect, was too weak, missed a
-    part of its target, or ended early with its target. The steps with the indexes in `inapplicable` need no effect.
+    part of its target, or ended early with its target. `finding` is that of the task's `service` probes.
     """
+    inapplicable = inapplicable_steps(progress, finding)
     steps = progress.task.orchestration.steps
     if progress.runs and all(run.reason == run_reasons.CONDITION_FALSE for run in progress.runs):
         return NoConditionHeld()
@@ -398,7 +401,8 @@ def missing_evidence(progress: Progress, inapplicable: Container[int] = ()) -> M
                 return StepIncomplete(step_name, last_run.node, state is SlotState.FAILED, last_run.reason)
         # A service that broke in a stage of a bisection needed no more time to show it.
         unbroken_runs = [run for run in runs if run.reason != run_reasons.STAGE_BROKE_SERVICE]
-        if lost_target := first_unreplaced_target(progress.task, unbroken_runs):
+        lost_target = first_unreplaced_target(progress.task, unbroken_runs)
+        if lost_target and not _was_restarting(lost_target, finding):
             return lost_target
         if not steps[index].runs_full_duration and (
             cut_reason := next((run.reason for run in runs if run.reason in _CUT_SHORT_REASONS), "")
@@ -406,7 +410,13 @@ def missing_evidence(progress: Progress, inapplicable: Container[int] = ()) -> M
             return StepCutShort(step_name, cut_reason)
         if index not in inapplicable and (weak_fault := _first_weak_fault(progress.task, steps[index], runs)):
             return weak_fault
-    return None
+    return _inapplicable_event(progress, inapplicable)
+
+
+def _was_restarting(loss: TargetLost, finding: ServiceFinding | None) -> bool:
+    """Return whether a step has merely ended between the exit of an observed service and its restart."""
+    has_restarted = finding is not None and finding.restarts > 0 and finding.result is ServiceResult.DEGRADED
+    return has_restarted and loss.planned_ms - loss.after_ms <= _RESTART_MS
 
 
 def _first_weak_fault(

@@ -11,6 +11,7 @@ from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, 
 from raftchaos.experiments.state.progress import Progress
 from raftchaos.experiments.state.runs import Run
 from raftchaos.experiments.state.tasks import Task
+from raftchaos.faults.results.target_loss import TargetLoss
 from raftchaos.faults.spec.resolved import ResolvedFault
 from tests.support.core.state_machine_driver import orchestration, step
 
@@ -79,3 +80,18 @@ def test_errors_apply_unless_no_call_can_get_them(effect: dict[str, int], only_l
     finding = ServiceFinding("shop", ServiceResult.RESUMED, ServiceCause.WORK_RESUMED, only_listens=only_listens)
     assert list(inapplicable_steps(progress, finding)) == ([] if applies else [0])
     assert not inapplicable_steps(progress, None)
+
+
+@pytest.mark.parametrize(("lost_ms", "restarts", "is_gap"), [(14_000, 1, False), (14_000, 0, True), (5000, 1, True)])
+def test_a_step_may_end_while_an_observed_service_restarts(lost_ms: int, restarts: int, is_gap: bool) -> None:
+    task = Task("t", orchestration("parallel", step("down", 15, faults=(REFUSAL,))), ("a",), 1, 1, 1)
+    run = Run(
+        RunId("t", 1, 0, "a", 1),
+        RunStatus.SUCCEEDED,
+        "a",
+        duration_seconds=15,
+        effects=(ONE_CONNECTION,),
+        target_loss=TargetLoss("the service shop has stopped", lost_ms),
+    )
+    finding = ServiceFinding("shop", ServiceResult.DEGRADED, ServiceCause.RESTARTED, restarts=restarts)
+    assert (missing_evidence(Progress(task, [run]), finding) is not None) == is_gap
