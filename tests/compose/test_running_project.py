@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 from collections.abc import Iterator
 
 import pytest
@@ -72,6 +73,24 @@ def test_the_three_commands_give_the_table(project: ComposeProject, cart: Runnin
     assert cart.links(f"{project.folder.name}/") == {("cart", "cache"), ("report", "cache"), ("report", "cart")}
     cart.check_written_experiments(f"http://{CART_ADDRESSES[0]}/")
     assert "a proxy name is invalid" not in project.compose(PEER_FILE, "logs")
+
+
+def test_docker_restarts_the_dependency_and_nothing_else(project: ComposeProject, cart: RunningCart) -> None:
+    def cache_state() -> list[str]:
+        state = "--format={{.State.Status}} {{.State.StartedAt}}"
+        return project.run("docker", "inspect", state, f"{project.folder.name}-cache-1").split()
+
+    instances = cart.wait_for(Answer.is_healthy)
+    _, started_at = cache_state()
+    print(cart.shell("raftchaos init --service cart --allow restartDependency"))
+    files = " ".join(f"chaos/experiments/*-{event}.yaml" for event in ("short-outage", "restart", "failover"))
+    print(cart.shell(f"raftchaos run {files} --report report.json"))
+    cells = json.loads(cart.shell("cat report.json"))["matrix"]
+    assert [(cell["verdict"], cell["outcome"]) for cell in cells] == [("passed", "degradedAndRecovered")] * 3
+    status, restarted_at = cache_state()
+    assert status == "running"
+    assert restarted_at != started_at
+    assert cart.wait_for(Answer.is_healthy) == instances
 
 
 @pytest.mark.parametrize("fault", [DELAY, ERRORS], ids=["packets", "protocol"])
