@@ -15,6 +15,7 @@ from ipaddress import IPv4Address
 from typing import Final
 
 from raftchaos.common.errors import InjectionFailed, NotFound, Refused
+from raftchaos.common.network.moved_addresses import Address, moved_address
 from raftchaos.common.system.threads import run_blocking
 from raftchaos.common.text import join_names
 from raftchaos.faults.base import Host, NodeContext
@@ -30,7 +31,6 @@ from raftchaos.faults.process import pods
 from raftchaos.faults.process.procfs import oldest_pid
 from raftchaos.faults.runtime.target_cache import TargetCache
 from raftchaos.faults.selection.model import Selection, Traffic
-from raftchaos.faults.spec.moved_addresses import Address, moved_address
 
 _MAX_ADDRESSES: Final = 8
 """Each address takes about two hundred rules."""

@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Final
 
+from raftchaos.common.network.moved_addresses import MOVED_NETWORKS, Address
 from raftchaos.faults.network import dns_messages
 from raftchaos.faults.network.dns_messages import DNS_PORT
 from raftchaos.faults.network.rule_names import KEYWORD_BY_IP_VERSION, NftScriptBuilder, base_chain_spec
 from raftchaos.faults.network.ruleset import EARLY_PRIORITY, INCOMING, LATE_PRIORITY
 from raftchaos.faults.selection import rules as selection_rules
 from raftchaos.faults.selection.model import SocketOwner
-from raftchaos.faults.spec.moved_addresses import MOVED_NETWORKS, Address
 
 Moves = Mapping[Address, Address]
 """The new address for each old one."""

@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
+from ipaddress import ip_address
 from typing import Annotated, Final
 
 from msgspec import Meta
 
+from raftchaos.common.network.moved_addresses import MOVED_NETWORKS
 from raftchaos.common.records.record import Count, Record
 from raftchaos.probes.results.service_activity import MAX_ROUTES, LinkActivity, RouteActivity
 
 MAX_DATAGRAM_BYTES: Final = 128 * 1024
 MAX_COUNTED_LINKS: Final = 64
 """The most links that the process tells apart. The peer chooses among them, since it also knows the idle ones."""
-_MOVED_PREFIXES: Final = (bytes([198, 18]), bytes([198, 19]), bytes.fromhex("200100020000"))
-"""The networks 198.18.0.0/15 and 2001:2::/48, from which the fault `address_change` takes its addresses."""
 
 
 class ReportRequest(Record, frozen=True):
@@ -27,7 +27,10 @@ class ReportRequest(Record, frozen=True):
         """Return whether an endpoint is the dependency's, or the new address that a fault has given it."""
         if (address, port) in self.dependency:
             return True
-        return address.startswith(_MOVED_PREFIXES) and any(port == known_port for _, known_port in self.dependency)
+        if all(port != known_port for _, known_port in self.dependency):
+            return False
+        parsed_address = ip_address(address)
+        return parsed_address in MOVED_NETWORKS[parsed_address.version]
 
 
 class TrafficReport(Record, frozen=True):

@@ -7,11 +7,11 @@ from ipaddress import ip_address
 import pytest
 
 from raftchaos.common.errors import NotFound, Refused
+from raftchaos.common.network.moved_addresses import MOVED_NETWORKS, moved_address
 from raftchaos.faults.catalog.address_change import AddressChangeParameters
 from raftchaos.faults.network.address_change import plan_moves
 from raftchaos.faults.network.dns_messages import AddressRecord, decode_response, encode_query
 from raftchaos.faults.network.service_dns import Answer, ResolverSettings, parse_resolver_settings
-from raftchaos.faults.spec.moved_addresses import MOVED_NETWORKS, moved_address
 from tests.support.host.name_server import respond
 
 PARAMETERS = AddressChangeParameters(service="shop", dependency="db", name="db.test")

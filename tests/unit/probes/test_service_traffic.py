@@ -8,8 +8,8 @@ from ipaddress import ip_address
 import pytest
 from hypothesis import given, strategies
 
+from raftchaos.common.network.moved_addresses import MOVED_NETWORKS
 from raftchaos.common.network.netlink_codec import encode_attribute, encode_message
-from raftchaos.faults.spec.moved_addresses import MOVED_NETWORKS
 from raftchaos.probes.results.service_activity import (
     MAX_ROUTES,
     OTHER_ROUTES,

@@ -93,6 +93,7 @@ def test_the_stored_reasons_of_runs_keep_their_spelling() -> None:
         "the step's condition does not hold",
         "the target is serving again",
         "the task no longer needs the redirect",
+        "the wait for the service to recover was over",
     }
 
 
