@@ -97,7 +97,7 @@ def judge_cell(position: CellPosition, report: TaskReport) -> MatrixCell:
         has_redirect_errors=_has_switch_errors(report),
         advice=_advice(report, outcome),
         restarts=observed.restarts if observed else 0,
-        has_unchecked_work=_has_unchecked_work(report, outcome),
+        has_unchecked_work=_has_unchecked_work(position, report, outcome),
         inapplicable_step=next((reason.text for reason in task.reasons if reason.code == _INAPPLICABLE_CODE), None),
         outage_seconds=_outage_seconds(position, report),
     )
@@ -135,11 +135,13 @@ def _advice(report: TaskReport, outcome: CellOutcome) -> str | None:
     return observed.advice if observed.result is ServiceResult.UNKNOWN and (is_main_reason or was_idle) else None
 
 
-def _has_unchecked_work(report: TaskReport, outcome: CellOutcome) -> bool:
+def _has_unchecked_work(position: CellPosition, report: TaskReport, outcome: CellOutcome) -> bool:
     observed = _observed(report)
     claims_no_work = outcome in (CellOutcome.NOT_RECOVERED, CellOutcome.UNKNOWN, CellOutcome.NOT_APPLICABLE)
     if observed is None or claims_no_work or _audit_results(report):
         return False
+    if position.dependency is None:  # Without a watched dependency, the calls of requests look like those of jobs.
+        return outcome is CellOutcome.RESUMED
     return observed.has_unchecked_work or observed.result is ServiceResult.RESUMED
 
 

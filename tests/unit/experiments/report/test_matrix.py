@@ -127,6 +127,12 @@ def test_errors_that_do_not_apply_are_named_as_unchecked(verdict: Verdict, outco
     assert any("encrypts its calls" in note for note in text.matrix_table([cell]).notes)
 
 
+def test_an_instance_whose_pages_decide_its_cell_is_not_said_to_have_jobs() -> None:
+    assert judge_cell(CUT_OFF, recovered(Verdict.PASSED, None, RESUMED)).has_unchecked_work
+    assert not judge_cell(CUT_OFF, recovered(Verdict.PASSED, UNAVAILABLE, RESUMED)).has_unchecked_work
+    assert judge_cell(DOWN, recovered(Verdict.PASSED, UNAVAILABLE, RESUMED)).has_unchecked_work
+
+
 def test_neither_survival_nor_recovery_is_claimed_without_evidence() -> None:
     unobserved = judge_cell(DOWN, recovered(Verdict.PASSED, None, observed=None))
     assert (unobserved.outcome, unobserved.verdict) == (CellOutcome.UNKNOWN, Verdict.INCONCLUSIVE)
