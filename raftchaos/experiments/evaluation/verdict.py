@@ -360,12 +360,11 @@ def inapplicable_steps(progress: Progress, finding: ServiceFinding | None) -> di
         fault, *other_faults = step.faults
         effects = [run.effects[0] for run in progress.counted_runs if run.id.step == index and run.effects]
         coverages = [Coverage.from_effect(effect) for effect in effects]
-        if other_faults or not (fault.is_redirected and coverages):
-            continue
-        if any(coverage.affected or coverage.not_matched for coverage in coverages):
+        if other_faults or not (fault.is_redirected and coverages) or any(each.affected for each in coverages):
             continue
         causes = {miss.cause for coverage in coverages for miss in coverage.could_not_be_affected}
-        if causes == {MissCause.TLS} or (finding.only_listens and not causes):
+        has_no_calls = finding.only_listens and not causes and not any(each.not_matched for each in coverages)
+        if causes == {MissCause.TLS} or has_no_calls:
             inapplicable[index] = ErrorsDoNotApply(fault.type, step.name, is_encrypted=bool(causes))
     return inapplicable
 

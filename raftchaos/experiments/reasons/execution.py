@@ -164,7 +164,7 @@ class ErrorsDoNotApply(BaseReason, frozen=True):
     fault: str
     step: str
     is_encrypted: bool
-    """True if all of its connections use TLS, and False if it only listens to the dependency."""
+    """True if the connections that the fault selects use TLS, and False if it only listens to the dependency."""
 
 
 class DependencyNotUsed(BaseReason, frozen=True):

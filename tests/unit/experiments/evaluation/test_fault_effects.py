@@ -66,6 +66,7 @@ def test_a_failover_without_an_open_connection_does_not_apply() -> None:
     ("effect", "only_listens", "applies"),
     [
         pytest.param({"affected": 0, "unreadable_tls": 2}, False, False, id="all calls are encrypted"),
+        pytest.param({"affected": 0, "unreadable_tls": 2, "unmatched": 1}, False, False, id="a new one was spared"),
         pytest.param(NO_TRAFFIC, True, False, id="a subscriber makes no calls"),
         pytest.param(NO_TRAFFIC, False, True, id="the calls are rare"),
         pytest.param({"affected": 0, "unmatched": 1}, True, True, id="a call was left alone"),
