@@ -414,8 +414,9 @@ def missing_evidence(progress: Progress, finding: ServiceFinding | None = None) 
 
 def _was_restarting(loss: TargetLost, finding: ServiceFinding | None) -> bool:
     """Return whether a step has merely ended between the exit of an observed service and its restart."""
-    has_restarted = finding is not None and finding.restarts > 0 and finding.result is ServiceResult.DEGRADED
-    return has_restarted and loss.planned_ms - loss.after_ms <= _RESTART_MS
+    if finding is None or finding.result in (ServiceResult.NOT_RECOVERED, ServiceResult.UNKNOWN):
+        return False
+    return finding.restarts > 0 and loss.planned_ms - loss.after_ms <= _RESTART_MS
 
 
 def _first_weak_fault(

@@ -94,5 +94,5 @@ def test_a_step_may_end_while_an_observed_service_restarts(lost_ms: int, restart
         effects=(ONE_CONNECTION,),
         target_loss=TargetLoss("the service shop has stopped", lost_ms),
     )
-    finding = ServiceFinding("shop", ServiceResult.DEGRADED, ServiceCause.RESTARTED, restarts=restarts)
+    finding = ServiceFinding("shop", ServiceResult.RESUMED, ServiceCause.WORK_RESUMED, restarts=restarts)
     assert (missing_evidence(Progress(task, [run]), finding) is not None) == is_gap
