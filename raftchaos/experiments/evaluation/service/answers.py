@@ -198,12 +198,18 @@ def find_calling_routes(seconds: Sequence[Second]) -> set[str]:
 
 
 def find_bad_answers(seconds: Sequence[Second], baselines: Baselines) -> Evidence | None:
-    """Return the route with the most bad requests among those that were worse than before, or None."""
+    """Return the route with the most bad requests among those that were worse than before, or None.
+
+    A route's usual errors may explain some failed requests, but no late one.
+    """
     candidates = []
     for name, tallies in _tally_routes(seconds, baselines).items():
         evidence = _summarize(name, tallies)
         usual_share = baselines.get(name, _NEW_ROUTE).failed_share
-        if evidence and binomial_tail_bound(usual_share, evidence.total, evidence.count) < _DEGRADED_P_VALUE:
+        if evidence is None:
+            continue
+        was_late = any(tally.late or tally.overdue_ms for tally in tallies)
+        if was_late or binomial_tail_bound(usual_share, evidence.total, evidence.count) < _DEGRADED_P_VALUE:
             candidates.append(evidence)
     return max(candidates, key=lambda evidence: evidence.count, default=None)
 
