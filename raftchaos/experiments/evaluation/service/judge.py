@@ -218,7 +218,11 @@ def _object_to_baseline(baseline: _Baseline, observed_seconds: int, expectations
         needed_seconds = _SILENT_BASELINE_SECONDS
     else:
         needed_seconds = MAX_BASELINE_SECONDS
-    return Evidence(ServiceCause.STILL_OBSERVING) if problem or observed_seconds < needed_seconds else None
+    # Work that has just paused would not be expected after the fault. If the pause lasts, the work becomes irregular.
+    running_kinds = work.running_kinds(baseline.seconds, baseline.work, baseline.seconds[-1].end_ms)
+    has_paused = bool(baseline.work.faulted_kinds) and set(baseline.work.faulted_kinds).isdisjoint(running_kinds)
+    must_wait = problem or has_paused or observed_seconds < needed_seconds
+    return Evidence(ServiceCause.STILL_OBSERVING) if must_wait else None
 
 
 # ---- The recovery

@@ -317,6 +317,7 @@ def test_a_gap_in_the_records_rules_out_a_survival() -> None:
         (WORKER, True, 25),
         (SUBSCRIBER, False, 8),
         (SUBSCRIBER, True, 50),
+        (switch(SUBSCRIBER, 43, CONNECTED), True, 57),
         (HEARTBEATS, False, 30),
         (CACHED, False, 50),
         (CONNECTED, False, 90),
