@@ -43,7 +43,7 @@ _MIN_BASELINE_SECONDS: Final = 8
 _BRIEF_FAULT_BASELINE_SECONDS: Final = 25
 """With this baseline, a fault of up to 4 s is short enough for a connected but silent consumer to be blamed."""
 _SMALL_MESSAGES_BASELINE_SECONDS: Final = 30
-"""The time in which rare jobs may show up among steady messages that could be heartbeats."""
+"""The time in which rare jobs may show up among steady messages that could be heartbeats. It is longer if none do."""
 _SILENT_BASELINE_SECONDS: Final = 90
 """How long to wait for the first messages of a service that is connected, since its producer may be pausing."""
 _UNHEALTHY_BASELINE_SECONDS: Final = 20
@@ -212,7 +212,7 @@ def _object_to_baseline(baseline: _Baseline, observed_seconds: int, expectations
         needed_seconds = MAX_BASELINE_SECONDS  # Its time to subscribe again adds to that of the fault.
     elif calling_requests >= _BASELINE_REQUESTS or baseline.work.has_steady_work:
         needed_seconds = _BRIEF_FAULT_BASELINE_SECONDS if expectations.has_brief_fault else _MIN_BASELINE_SECONDS
-    elif any(kind.is_steady for kind in baseline.work.faulted_kinds):
+    elif baseline.work.has_work and any(kind.is_steady for kind in baseline.work.faulted_kinds):
         needed_seconds = _SMALL_MESSAGES_BASELINE_SECONDS
     elif baseline.work.connections and not (baseline.work.faulted_kinds or baseline.routes):
         needed_seconds = _SILENT_BASELINE_SECONDS
