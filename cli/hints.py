@@ -101,7 +101,13 @@ async def _corrections(client: Client, view: TaskView, initial_errors: Awaitable
             if any(fault.common.service or fault.common.dependency for step in view.steps for fault in step.faults):
                 return ["check with `raftchaos discover` that the service and its dependency are running"]
             return ["a fault ends with its target: set `retarget: replacements` to move it to a new process or pod"]
-        plain_causes = ("noOpenConnection", "errorsDoNotApply", "dependencyStayedDown", "restartFailed")
+        plain_causes = (
+            "noOpenConnection",
+            "errorsDoNotApply",
+            "dependencyStayedDown",
+            "restartFailed",
+            "serviceFinding",
+        )
         if any(reason.code in plain_causes for reason in view.reasons):
             return []  # The verdict names the cause, which has nothing to do with proxies.
         if any(reason.code == "faultFellShort" for reason in view.reasons[:1]):
