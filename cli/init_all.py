@@ -32,7 +32,7 @@ from raftchaos.peer.config import sanitize_name
 
 
 class Omission(StrEnum):
-    """Why a service gets no new experiments."""
+    """The reason why a service gets no new experiments."""
 
     OWN = "raftchaos"
     SYSTEM_PROGRAM = "systemProgram"

@@ -43,7 +43,7 @@ class _CellIdentity(NamedTuple):
 
 
 class _PlannedCell(NamedTuple):
-    """What the file of an experiment says about its cell."""
+    """The description of a cell in the file of its experiment."""
 
     identity: _CellIdentity
     acceptance: str | None

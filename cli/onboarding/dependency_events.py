@@ -30,7 +30,7 @@ _SHORT_OUTAGE_SECONDS: Final = 3
 _SHORT_OUTAGE_COUNT: Final = 3
 """Some defects show only if a connection is lost at a certain moment, or for the second time."""
 _FAILOVER_SECONDS: Final = 240
-"""The upper limit of a step that ends once the service has recovered. It leaves room for a slow TCP keep-alive."""
+"""The upper limit of a step that ends once the service has recovered. It allows for a slow TCP keep-alive."""
 _RESTART_SECONDS: Final = 180
 """The longest wait for a restarted dependency: twice the time after which systemd kills one that does not stop."""
 

@@ -1,4 +1,4 @@
-"""What `raftchaos init --service` knows about a running service and its dependencies, from discovery and the user."""
+"""The facts about a running service and its dependencies that `init --service` has from discovery and the user."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Decide which of the discovered services belong to the platform, so that `raftchaos init --all` leaves them out.
 
-Faults in them would test nobody's own code, and could cut off the people and tools that watch the experiments. They are
+Their faults would test no user's code, and could cut off the people and tools that watch the experiments. They are
 known only by their names, so `init` lists what it leaves out, and `init --service` accepts any of them.
 """
 

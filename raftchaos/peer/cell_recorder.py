@@ -1,4 +1,4 @@
-"""Adds the result of each finished task to its cell of the dependency matrix, whoever has started the task.
+"""Adds the result of each finished task to its cell of the dependency matrix, however the task was started.
 
 The result is judged from the task's report, as `raftchaos run` does for its table, so that both say the same. The
 replicated state shows which cells await a result, so a new leader completes what the old one has left.

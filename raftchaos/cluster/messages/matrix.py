@@ -7,7 +7,7 @@ from raftchaos.experiments.results.dependency_matrix import CellPosition, PastRe
 
 
 class CellView(ApiObject, frozen=True, kw_only=True):
-    """What the cluster remembers about a cell. A result is *conclusive* if it shows that the cell passes or fails."""
+    """The stored results of a cell. A result is *conclusive* if it shows that the cell passes or fails."""
 
     position: CellPosition
     experiment: str

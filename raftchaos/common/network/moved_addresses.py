@@ -1,6 +1,6 @@
 """The addresses to which the fault `address_change` moves a name.
 
-They are reserved for benchmarks (RFC 2544, RFC 5180), so a client that keeps one after the fault reaches no stranger.
+They are reserved for benchmarks (RFC 2544, RFC 5180), so a client that keeps one after the fault reaches no other host.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What a `service` probe found: what happened to the observed service, and why.
+"""The findings of a `service` probe: what happened to the observed service, and why.
 
 `raftchaos.experiments.evaluation.service.judge` derives the finding, and `service_sentences` words it.
 """
@@ -15,7 +15,7 @@ MAX_NAME_BYTES: Final = 64
 
 
 class ServiceResult(StrEnum):
-    """What happened to a service under the faults of a task. Whether that fails the task is a separate matter."""
+    """The outcome for a service under the faults of a task. Whether that fails the task is a separate matter."""
 
     SURVIVED = "survived"
     """Requests met the faults, and all answers were as good as before."""

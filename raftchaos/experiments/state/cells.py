@@ -1,4 +1,4 @@
-"""What the cluster remembers about each cell of the dependency matrix (see `experiments.results.dependency_matrix`).
+"""The stored results of each cell of the dependency matrix (see `experiments.results.dependency_matrix`).
 
 Kinds of faults and outcomes are stored as text. The state machine never interprets them, and a release can add further
 ones without changing the stored format.
@@ -25,7 +25,7 @@ _TaskId = Annotated[str, Meta(max_length=limits.MAX_TASK_ID_LENGTH)]
 
 
 class CellDefinition(Record, frozen=True, array_like=True):
-    """What an experiment's annotations say about its cell."""
+    """The description of a cell in its experiment's annotations."""
 
     service: _Text
     dependency: _Text | None

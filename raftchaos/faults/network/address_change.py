@@ -200,9 +200,9 @@ def plan_moves(parameters: AddressChangeParameters, answers: Sequence[Answer], s
                 )
             moves[old] = new
     if not moves:
-        found = sorted({str(record.address) for answer in answers for record in answer.records})
+        addresses = sorted({str(record.address) for answer in answers for record in answer.records})
         raise NotFound(
-            f"the name servers of {parameters.service} give {join_names(found, 3) or 'no address'} for {name}, "
+            f"the name servers of {parameters.service} give {join_names(addresses, 3) or 'no address'} for {name}, "
             f"expected an address of {parameters.dependency}",
             hint="give the name that is in the service's configuration",
         )

@@ -39,7 +39,7 @@ class DeadConnectionsFault(NftFault[DeadConnectionsParameters]):
     ) -> None:
         """Install rules for the connections that are open now, and reset them at their servers."""
         find_selected = partial(open_connections.find_selected, rule_spec.packet_match)
-        connections = tuple(found.ends for found in await self.call_in_namespace(injection, find_selected))
+        connections = tuple(connection.ends for connection in await self.call_in_namespace(injection, find_selected))
         rule_spec = replace(rule_spec, packet_match=PacketMatch(connections=connections))
         await super().install(injection, parameters, rule_spec, lease_end)
         if connections:

@@ -32,7 +32,7 @@ _RESOLVED_SOCKET: Final = "/run/systemd/resolve/io.systemd.Resolve"
 
 
 class ResolverSettings(NamedTuple):
-    """What /etc/resolv.conf says."""
+    """The settings in /etc/resolv.conf."""
 
     servers: tuple[IPv4Address | IPv6Address, ...]
     search_domains: tuple[str, ...]

@@ -43,7 +43,7 @@ class _Connection:
 
 
 class KnownPorts(NamedTuple):
-    """What decides to which link a connection belongs."""
+    """The facts that decide to which link a connection belongs."""
 
     listeners: frozenset[Endpoint]
     settings: ReportRequest

@@ -37,7 +37,7 @@ _PAUSE_PROGRAM: Final = "pause"
 
 @dataclass(frozen=True, slots=True)
 class Observation:
-    """What a `service` probe asks a node to watch."""
+    """The service that a `service` probe asks a node to watch."""
 
     selection: Selection
     step: ResolvedStep
@@ -132,10 +132,12 @@ class InstanceFinder:
             if instance.namespace is None or observation.selection.called is None:
                 continue
             try:
-                found = self._services.find_destinations(observation.selection, instance.namespace, instance.dependency)
-                if not found.endpoints:
-                    raise found.absence or NotFound(f"{observation.selection.called} has no address")
-                instances[label] = replace(instance, dependency=found.endpoints)
+                destinations = self._services.find_destinations(
+                    observation.selection, instance.namespace, instance.dependency
+                )
+                if not destinations.endpoints:
+                    raise destinations.absence or NotFound(f"{observation.selection.called} has no address")
+                instances[label] = replace(instance, dependency=destinations.endpoints)
             except RaftchaosError:
                 if not instance.dependency:
                     raise
@@ -184,12 +186,12 @@ class InstanceFinder:
         if previous is not None:
             listeners |= _unused(previous.sockets.listeners, service.namespace, inventory)
         # Another instance's addresses are the best guess until they have been looked up for this one.
-        known = [previous] if previous else self._instances.values()
+        earlier_instances = [previous] if previous else self._instances.values()
         return Instance(
             namespace=previous.namespace if previous else client.namespace,
             sockets=WatchedSockets(client.owner, listeners),
             pids=client.pids or frozenset(),
-            dependency=frozenset().union(*(instance.dependency for instance in known)),
+            dependency=frozenset().union(*(instance.dependency for instance in earlier_instances)),
             is_pod=service.kind is ServiceKind.WORKLOAD,
         )
 

@@ -1,4 +1,4 @@
-"""What one instance of a service did in one second, as the `service` probe sees it from outside.
+"""The activity of one instance of a service in one second, as the `service` probe sees it from outside.
 
 The records hold counts, sizes and times, but no payload. They state facts and judge nothing:
 `raftchaos.experiments.evaluation.service` judges a sequence of them.
@@ -77,7 +77,7 @@ class RouteActivity(Record, frozen=True, array_like=True, gc=False):
 
 
 class LinkRole(StrEnum):
-    """Who is at the other end of a link."""
+    """The role of the other end of a link."""
 
     DEPENDENCY = "dependency"
     """The dependency that the probe names, at all of its addresses, including a new one."""
@@ -137,7 +137,7 @@ class ProcessEvent(Record, frozen=True, array_like=True, gc=False):
 
 
 class ServiceActivity(Record, frozen=True, array_like=True, gc=False):
-    """One second of one instance. The sample that carries the record has the time at which the second ended.
+    """The activity of an instance in one second. The sample that carries it has the time of that second's end.
 
     There is a record for every second, even if nothing happened or the instance has no process. Only a pod that was
     deleted has none, because its replacement may run on another node.

@@ -90,7 +90,7 @@ class _Route:
 
 @dataclass(slots=True)
 class _Stream:
-    """One direction of a connection."""
+    """The sending or the receiving direction of a connection."""
 
     next_sequence: int | None = None
     """The sequence number after the latest data, or None if nothing was seen yet."""
@@ -241,7 +241,7 @@ class TrafficCounter:
         return connection
 
     def _forget_older_connections(self) -> None:
-        """Make room. Most of these have ended unseen, and the others are picked up again with their next message."""
+        """Free entries. Most have ended unseen, and the others are picked up again with their next message."""
         for key in list(islice(self._connections, _MAX_CONNECTIONS // 2)):
             del self._connections[key]
             if self._pending.pop(key, None) is not None:
@@ -324,17 +324,17 @@ class TrafficCounter:
 
     def _take_links(self) -> tuple[LinkActivity, ...]:
         activities = []
-        room = _MAX_MESSAGE_KINDS
+        free_slots = _MAX_MESSAGE_KINDS
         for link in self._links.values():
             if not (link.messages or link.attempts or link.refused or link.is_http):
                 continue
             messages = []
             for (is_sent, class_number, in_handshake), (first_half, second_half) in sorted(link.messages.items()):
                 messages.append(MessageCount(is_sent, class_number, first_half, second_half, in_handshake))
-            if len(messages) > room:
-                del messages[room:]
+            if len(messages) > free_slots:
+                del messages[free_slots:]
                 self._is_incomplete = True
-            room -= len(messages)
+            free_slots -= len(messages)
             activities.append(
                 LinkActivity(
                     role=link.role,

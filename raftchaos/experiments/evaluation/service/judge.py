@@ -256,7 +256,8 @@ def _judge_recovery(
             return Recovery(Evidence(ServiceCause.NO_TRAFFIC))
         return Recovery(well_since_ms=max(part.well_since_ms for part in parts))
     # A step with `until` may end at its limit, so its last record comes before that.
-    if now_ms - since_ms < limit_ms + (-SECOND_MS - GRACE_MS if is_under_fault else GRACE_MS - SECOND_MS):
+    deadline_ms = limit_ms - GRACE_MS if is_under_fault else limit_ms + GRACE_MS
+    if now_ms - since_ms < deadline_ms - SECOND_MS:
         return Recovery(Evidence(ServiceCause.STILL_OBSERVING))
 
     proofs = [evidence for evidence in objections if evidence.cause in _PROOFS_OF_NO_RECOVERY]
@@ -378,9 +379,9 @@ def _describe_exposure(
         work.running_kinds(seconds, baseline.work, steps[-1].start_ms)
     )
     is_worker = has_worked and not baseline.calling_routes
-    if (is_worker and not (must_keep_answering and (requests or has_clients))) or (
-        requests and expectations.dependency is None
-    ):
+    is_judged_by_answers = must_keep_answering and bool(requests or has_clients)
+    has_answered_without_dependency = bool(requests) and expectations.dependency is None
+    if (is_worker and not is_judged_by_answers) or has_answered_without_dependency:
         return Evidence(ServiceCause.WORK_RESUMED)
     if requests:
         route, _ = requests.most_common(1)[0]

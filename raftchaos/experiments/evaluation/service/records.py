@@ -62,7 +62,7 @@ class FaultPeriod(NamedTuple):
 
 
 class Expectations(NamedTuple):
-    """What the experiment asks of the service."""
+    """The requirements that an experiment sets for the service."""
 
     probe: str
     dependency: str | None
@@ -94,7 +94,7 @@ class Evidence:
 
 
 class Recovery(NamedTuple):
-    """What one kind of evidence says about a recovery."""
+    """The assessment of a recovery by one kind of evidence."""
 
     objection: Evidence | None = None
     """Why the service is not known to be well, or None if it is. It proves a failure only after the time limit."""

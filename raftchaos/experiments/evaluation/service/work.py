@@ -67,7 +67,7 @@ _DEPENDENCY: Final = Link(LinkRole.DEPENDENCY, 0)
 
 
 class Stream(NamedTuple):
-    """One direction of a link."""
+    """The sending or the receiving direction of a link."""
 
     link: Link
     is_sent: bool
