@@ -219,11 +219,11 @@ VOTER_COUNTS: Final = (3, 5, 7)
 MIN_REMOVE_AFTER: Final = 1.0
 MAX_REMOVE_AFTER: Final = 10 * 366 * 24 * 3600.0
 """The range of the time after which the autopilot removes a failed observer."""
-MAX_VOTERS: Final = 7
+MAX_VOTERS: Final = max(VOTER_COUNTS) + 1
 """The maximum number of peers that vote in Raft elections.
 
-Seven voters tolerate the loss of three, and more would only slow down every write. Further peers become observers,
-which only receive the log.
+Seven voters tolerate the loss of three, and more would only slow down every write. The eighth is the successor of a
+voter that is about to stop, since it is promoted first. Further peers are observers, which only receive the log.
 """
 LOG_BYTES_BEFORE_SNAPSHOT: Final = 16 * 1024 * 1024
 

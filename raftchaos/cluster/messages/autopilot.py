@@ -43,7 +43,9 @@ class AutopilotBody(ApiRequestBody, frozen=True):
     """A request to change the autopilot's settings. An omitted field keeps its value."""
 
     enabled: Annotated[bool | None, Meta(description="true or false")] = None
-    voters: Annotated[Annotated[int, Meta(ge=1, le=limits.MAX_VOTERS)] | None, Meta(description="3, 5 or 7")] = None
+    voters: Annotated[Annotated[int, Meta(ge=1, le=max(limits.VOTER_COUNTS))] | None, Meta(description="3, 5 or 7")] = (
+        None
+    )
     remove_after_seconds: Annotated[
         Annotated[float, Meta(ge=limits.MIN_REMOVE_AFTER, le=limits.MAX_REMOVE_AFTER)] | None,
         Meta(description=f"a number of seconds, from {limits.MIN_REMOVE_AFTER:g} to ten years"),

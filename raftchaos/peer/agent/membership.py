@@ -514,7 +514,13 @@ def _members(status: ReplicaStatus) -> tuple[str, ...]:
 
 
 def _check_voter_is_wanted(name: str, state: ClusterState, quorum: Quorum) -> None:
-    """Raise `Refused` if the autopilot would answer a promotion by demoting a voter that has not failed."""
+    """Raise `Refused` if no cluster wants another voter, or if the autopilot would then demote a working one."""
+    most_voters = max(limits.VOTER_COUNTS)
+    if len(quorum.voters) >= most_voters:
+        raise Refused(
+            f"{name} cannot vote: there are {len(quorum.voters)} voters, and at most {most_voters} are allowed",
+            hint=RunCommand("keep it as an observer, or remove a voter first", "raftchaos node remove NAME"),
+        )
     settings = state.autopilot.settings
     failed_nodes = {node.name for node in state.nodes.values() if node.status is NodeStatus.FAILED}
     working_voters = set(quorum.voters) - failed_nodes

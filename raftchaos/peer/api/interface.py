@@ -616,7 +616,7 @@ class PeerServices(Protocol):
 
         Raises:
             NotFound: If there is no such node.
-            Refused: If there would be more voters than the autopilot wants, or than `limits.MAX_VOTERS`.
+            Refused: If there would be more voters than the autopilot wants, or than any cluster can want.
         """
         ...
 

@@ -14,6 +14,7 @@ from raftchaos.cluster.autopilot.voters import failure_tolerance, next_voter_cha
 from raftchaos.cluster.messages.quorum import Quorum
 from raftchaos.cluster.replicated_log import ReplicaStatus
 from raftchaos.cluster.state_machine.autopilot import ChangeAction, ChangeReason
+from raftchaos.common import limits
 from raftchaos.experiments.state.nodes import Node, NodeStatus
 
 FAILED: dict[str, Any] = {"is_healthy": False, "has_ca_key": False, "status": NodeStatus.FAILED}
@@ -68,6 +69,12 @@ def test_a_failed_voter_is_demoted_before_its_successor_is_promoted() -> None:
 def test_a_stopping_voter_is_demoted_after_its_successor_is_promoted() -> None:
     assert steps(voter("a"), voter("b", departure=Departure.STOP), voter("c"), observer("d")) == ["abcd", "acd"]
     assert steps(voter("a", departure=Departure.STOP), observer("b")) == ["ab", "b"]
+
+
+def test_the_largest_cluster_has_room_for_the_successor_of_a_stopping_voter() -> None:
+    members = [*map(voter, "abcdef"), voter("g", departure=Departure.STOP), observer("h")]
+    assert steps(*members, wanted=7) == ["abcdefgh", "abcdefh"]
+    assert len(members) <= limits.MAX_VOTERS
 
 
 def test_a_voter_that_has_stopped_is_replaced_before_it_is_declared_failed() -> None:
@@ -170,4 +177,4 @@ def test_no_change_lowers_the_tolerance_unless_it_exceeds_that_of_the_wanted_vot
         assert abs(len(after) - len(before)) == 1
         assert failure_tolerance(before) >= 0
         assert failure_tolerance(after) >= min(failure_tolerance(before), wanted // 2)
-        assert len(after) <= 7
+        assert len(after) <= limits.MAX_VOTERS, "Raft would refuse this promotion"

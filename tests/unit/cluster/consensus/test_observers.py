@@ -92,13 +92,13 @@ async def test_an_observer_is_removed(either: Cluster) -> None:
         await leader.membership_changes.remove_member("d", timeout=5)
 
 
-async def test_no_eighth_voter(either: Cluster) -> None:
-    await either.grow(*"abcdefg")
-    await add_observer(either, "h")
+async def test_seven_voters_have_room_for_one_successor_and_no_more(either: Cluster) -> None:
+    await either.grow(*"abcdefgh")
+    await add_observer(either, "i")
     leader = await either.leader()
-    with pytest.raises(Refused, match="7 voters, and at most 7"):
-        await leader.membership_changes.add_voter("h", either.address("h"), timeout=5)
-    assert leader.status().observers == ("h",)
+    with pytest.raises(Refused, match="8 voters, and at most 8"):
+        await leader.membership_changes.add_voter("i", either.address("i"), timeout=5)
+    assert leader.status().observers == ("i",)
 
 
 async def test_observers_follow_the_next_leader_at_once(cluster: RealCluster) -> None:
