@@ -63,6 +63,11 @@ class Objective(Record, frozen=True, kw_only=True, omit_defaults=True):
     """The value above which each series should stay."""
     alert_on_anomalies: bool = False
     """Whether anomalies raise an alert. A limit always does."""
+    is_countdown: bool = False
+    """Whether each series is the number of days until a date, such as the expiry of a certificate.
+
+    Such a series falls by one each day, so it needs neither a history nor a forecast. Its only limit is `above`.
+    """
 
     @property
     def limits(self) -> dict[str, float]:

@@ -41,6 +41,9 @@ class ObjectiveEntry(SpecModel):
     below: Annotated[QueryValue | None, "Each series should stay below this number."] = None
     above: Annotated[QueryValue | None, "Each series should stay above this number."] = None
     alert_on_anomalies: Annotated[bool, "Whether anomalies raise an alert; default false. A limit always does."] = False
+    countdown: Annotated[
+        bool, "Whether the query returns the days until a date, which needs no forecast; default false."
+    ] = False
     headers: Annotated[
         ProbeHeaders | None, "Request headers, by name. Each value is `{valueFrom: NAME}`, a secret of the peer."
     ] = None
@@ -56,6 +59,8 @@ class ObjectiveEntry(SpecModel):
             )
         if "@" in self.prometheus or any(sign in (self.proxy_url or "") for sign in "@?#"):
             return InvalidValue(f"an address without credentials; use a header such as {_SECRET_EXAMPLE}")
+        if self.countdown and (self.above is None or self.below is not None):
+            return InvalidValue("`above` as the only limit of a countdown, such as `above: 7` for a week")
         if self.above is not None and (violation := PrometheusExpected(above=self.above, below=self.below).validate()):
             return violation
         parameters = PrometheusParameters(
@@ -89,6 +94,7 @@ class ObjectiveEntry(SpecModel):
             below=self.below,
             above=self.above,
             alert_on_anomalies=self.alert_on_anomalies,
+            is_countdown=self.countdown,
         )
 
 
@@ -144,4 +150,5 @@ def _to_entry(objective: Objective) -> dict[str, Any]:
         )
     parameters = objective.source.probe_parameters()
     url = parameters.pop("url")
-    return {"name": objective.name, "kind": objective.kind.value, "prometheus": url, **parameters, **objective.limits}
+    entry = {"name": objective.name, "kind": objective.kind.value, "countdown": objective.is_countdown}
+    return {**entry, "prometheus": url, **parameters, **objective.limits}
