@@ -66,6 +66,8 @@ _FIRST_ANALYSIS_SECONDS = 130.0
 _NO_INSIGHT_EXPLANATIONS = {
     NoInsightReason.TOO_FEW_READINGS: "the first one needs about six minutes of readings without faults",
     NoInsightReason.NO_RECENT_READINGS: "nothing without faults was recorded in the last ten minutes",
+    NoInsightReason.READINGS_DELAYED: "no new readings have reached the analyst",
+    NoInsightReason.HISTORY_CUT: "no crossing is in sight, but a long gap has left too little history to rely on that",
     NoInsightReason.FAULT_ACTIVE: "injected faults may have affected all recent readings",
     NoInsightReason.UNKNOWN_ENDPOINT: "no request to this endpoint was recorded, so check its name in the objective",
     NoInsightReason.UNKNOWN_FILE_SYSTEM: "an objective names it, but it is not among the recorded mount points",

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 
 from raftchaos.analytics.results.recorded_metrics import format_quantity
-from raftchaos.analytics.results.views import NoInsightReason, ObjectiveSummary
+from raftchaos.analytics.results.views import LeftOutSeries, NoInsightReason, ObjectiveSummary
 from raftchaos.cli.views.output import escape, format_duration, table
 from raftchaos.cli.views.warnings import insight_line
 from raftchaos.common.text import format_names
@@ -21,6 +21,11 @@ _DAY: Final = 86_400
 _MAX_LISTED: Final = 10  # Of the objectives without a warning, and of the distinct problems.
 _REASONS: Final = {
     NoInsightReason.NO_RECENT_READINGS: "Prometheus has no current value",
+    NoInsightReason.READINGS_DELAYED: (
+        "no new readings have reached the analyst; unless `raftchaos objective list` shows a problem, "
+        "its host is overloaded"
+    ),
+    NoInsightReason.HISTORY_CUT: "a changed label or a long gap has cut the history short",
     NoInsightReason.TOO_FEW_READINGS: "the history is too short for a forecast",
     NoInsightReason.FAULT_ACTIVE: "injected faults may have affected the readings",
     NoInsightReason.MODEL_PENDING: "the first forecast is being computed",
@@ -59,12 +64,21 @@ def unknown_lines(summaries: Sequence[ObjectiveSummary]) -> Iterator[str]:
         yield f'[red]The last warning before the readings stopped[/]: "{escape(warning)}"'
 
 
+def left_out_line(left_out: LeftOutSeries) -> str:
+    """Return the markup that names the infinite series of an objective."""
+    names = ", ".join(left_out.names)
+    if other_count := left_out.count - len(left_out.names):
+        names += f" and {other_count:,} more"
+    return f"Left out for being infinite, as when a resource has no limit: {escape(names)}."
+
+
 def overview_lines(summaries: Sequence[ObjectiveSummary], now: float) -> Iterator[str]:
     """Yield what the warnings do not say: the totals, what is unknown, and the worst series of the other objectives."""
     if not summaries:
         return
     yield f"Objectives: {objectives_text(summaries)}."
     yield from unknown_lines(summaries)
+    yield from [left_out_line(summary.left_out) for summary in summaries if summary.left_out][:_MAX_LISTED]
     others = [summary for summary in summaries if not (summary.warning_count or summary.problem)]
     for summary in others[:_MAX_LISTED]:
         if (worst := summary.worst) is not None and summary.node is not None:
@@ -87,6 +101,8 @@ def analysis_parts(response: ObjectiveAnalysisResponse) -> list[RenderableType]:
     for series in response.analysis.series:
         rows.add_row(*_series_row(series, now))
     parts: list[RenderableType] = [rows, *unknown_lines([summary])]
+    if summary.left_out is not None:
+        parts.append(left_out_line(summary.left_out))
     if (worst := summary.worst) is not None:
         parts.append(insight_line(response.node, max(0.0, now - worst.made_at), worst.status, worst.summary))
         parts.append(f"  {escape(worst.recommendation)}")

@@ -10,7 +10,14 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from raftchaos.analytics.results.analyst_report import LatestComponents
-from raftchaos.analytics.results.views import AnalyticsResponse, Anomaly, Insight, NoInsightReason, ObjectiveSummary
+from raftchaos.analytics.results.views import (
+    AnalyticsResponse,
+    Anomaly,
+    Insight,
+    LeftOutSeries,
+    NoInsightReason,
+    ObjectiveSummary,
+)
 from raftchaos.analytics.spec.objective import ObjectiveKind
 from raftchaos.common.errors import NotFound, UsageError
 from raftchaos.common.schema.api_body import ApiObject
@@ -18,6 +25,7 @@ from raftchaos.common.schema.api_body import ApiObject
 OUTLOOK_SECONDS: Final = (3600, 86_400, 7 * 86_400)
 """The distances into the future for which each series reports its forecast."""
 _MAX_LABEL_BYTES: Final = 300  # A name is part of URLs, sentences and exported labels.
+_MAX_LEFT_OUT_NAMES: Final = 3
 _UNUSUAL_CHARACTER: Final = re.compile(r"[^\w./-]")
 _LABEL: Final = re.compile(r'([\w./-]+) *= *"((?:[^"\\]|\\.)*)"')
 _SELECTOR: Final = re.compile(rf"[\w-]+(\{{ *({_LABEL.pattern}[ ,]*)*\}})?")
@@ -72,6 +80,7 @@ class ObjectiveAnalysis(ApiObject, frozen=True, kw_only=True):
     """The series with a warning, most urgent first, then those whose state is unknown, and then the others."""
     anomalies: tuple[Anomaly, ...] = ()
     """The open anomalies."""
+    left_out: LeftOutSeries | None = None
 
     @property
     def insights(self) -> list[Insight]:
@@ -93,6 +102,7 @@ class ObjectiveAnalysis(ApiObject, frozen=True, kw_only=True):
             unknown_counts=dict(Counter(series.missing for series in self.series if series.missing is not None)),
             worst=insights[0] if insights else None,
             last_warning=next((series.last_warning for series in self.series if series.last_warning), None),
+            left_out=self.left_out,
         )
 
 
@@ -118,6 +128,14 @@ def series_name(objective: str, labels: Mapping[str, str]) -> str:
     if omitted:
         kept.append(f'other_labels="{zlib.crc32(",".join(omitted).encode()):08x}"')
     return f"{objective}{{{','.join(kept)}}}" if kept else objective
+
+
+def left_out_series(objective: str, label_sets: Sequence[Mapping[str, str]]) -> LeftOutSeries | None:
+    """Return the number and some names of an objective's series with these labels, or None if there are none."""
+    if not label_sets:
+        return None
+    names = sorted(series_name(objective, labels) for labels in label_sets)
+    return LeftOutSeries(count=len(names), names=tuple(names[:_MAX_LEFT_OUT_NAMES]))
 
 
 def select_series(selector: str, names: Sequence[str]) -> list[str]:

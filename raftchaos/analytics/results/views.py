@@ -315,6 +315,10 @@ class NoInsightReason(StrEnum):
     TOO_FEW_READINGS = "tooFewReadings"
     NO_RECENT_READINGS = "noRecentReadings"
     """The traffic has stopped, a fault has been active for a long time, or an objective's series is stale."""
+    READINGS_DELAYED = "readingsDelayed"
+    """No new results of an objective's query have reached the analyst, as on an overloaded host."""
+    HISTORY_CUT = "historyCut"
+    """No crossing is in sight, but a changed label or a long gap has left too little of the history to rely on that."""
     FAULT_ACTIVE = "faultActive"
     """An objective's series is within its limit, but injected faults may have affected all of its recent readings."""
     UNKNOWN_ENDPOINT = "unknownEndpoint"
@@ -502,6 +506,14 @@ class InsightWarning(ApiObject, frozen=True):
         return replace(self, age_seconds=round(self.age_seconds + seconds), seconds_to_limit=seconds_to_limit)
 
 
+class LeftOutSeries(ApiObject, frozen=True):
+    """The series of a query that are not analyzed because they are infinite, as a share of no limit is."""
+
+    count: int
+    names: tuple[str, ...]
+    """The names of the first few."""
+
+
 class ObjectiveSummary(ApiObject, frozen=True, kw_only=True):
     """The state of an objective, in a size that does not depend on the number of its series."""
 
@@ -519,11 +531,12 @@ class ObjectiveSummary(ApiObject, frozen=True, kw_only=True):
     """Why the state of the whole objective is unknown, in plain words, or null if its readings are being analyzed."""
     last_warning: str | None = None
     """The summary of a warning that a series had when its state became unknown."""
+    left_out: LeftOutSeries | None = None
 
     @property
     def is_unchecked(self) -> bool:
         """Whether a breach could go unnoticed. A series that only waits for a forecast is still checked."""
-        reasons = (NoInsightReason.NO_RECENT_READINGS, NoInsightReason.MODEL_FAILED)
+        reasons = (NoInsightReason.NO_RECENT_READINGS, NoInsightReason.READINGS_DELAYED, NoInsightReason.MODEL_FAILED)
         return self.problem is not None or any(reason in self.unknown_counts for reason in reasons)
 
     @property

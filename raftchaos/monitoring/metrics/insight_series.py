@@ -21,7 +21,9 @@ from raftchaos.monitoring.metrics.families import Family, Sample, by_label, fami
 _STATUS_BY_REASON: Final = {
     NoInsightReason.NO_RECENT_READINGS: CollectionStatus.STALE,
     NoInsightReason.MODEL_FAILED: NoInsightReason.MODEL_FAILED,
+    NoInsightReason.READINGS_DELAYED: CollectionStatus.LOADING,
     NoInsightReason.TOO_FEW_READINGS: NoInsightReason.TOO_FEW_READINGS,
+    NoInsightReason.HISTORY_CUT: NoInsightReason.TOO_FEW_READINGS,
     NoInsightReason.MODEL_PENDING: CollectionStatus.LOADING,
     NoInsightReason.FAULT_ACTIVE: NoInsightReason.FAULT_ACTIVE,
 }
