@@ -404,10 +404,14 @@ class ChaosAnalytics:
     def traffic_sources(self) -> Sequence[str | None]:
         """Return the parts of the traffic that are judged separately, as arguments for `with_proxy`.
 
-        They are the `proxies`. Traffic that was recorded without the names of proxies is one part, which is None.
+        They are the `proxies`. Requests that were recorded without the names of proxies are one part, which is None.
+        A recording without requests has no parts.
         """
         proxies = self.proxies()
-        return proxies if proxies or len(self._proxies) > 1 else [None]
+        if proxies or len(self._proxies) > 1:
+            return proxies
+        has_requests = self._columns.dimensions["type"].names.find("request") is not None
+        return [None] if has_requests else []
 
     def proxy_of(self, endpoint: str) -> str | None:
         """Return the proxy under which an endpoint's traffic was last recorded, or None if that is unknown."""

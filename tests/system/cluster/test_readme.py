@@ -26,7 +26,7 @@ __all__ = ["terminal"]  # a fixture
 
 
 @pytest.mark.timeout(200)
-def test_the_readme_s_cluster_forms_and_can_be_scraped(terminal: UserTerminal) -> None:
+def test_the_readme_s_cluster_forms_and_each_peer_can_be_scraped(terminal: UserTerminal) -> None:
     outputs = []
     for line in shell_commands(
         page_section((REPOSITORY_ROOT / "README.md").read_text(encoding="utf-8"), "Watch a system")
@@ -37,7 +37,11 @@ def test_the_readme_s_cluster_forms_and_can_be_scraped(terminal: UserTerminal) -
             outputs.append(terminal.type(line))
     status, _, metrics = outputs
     assert "node-3" in status
-    assert re.search(r"^raftchaos_raft_voters\S* 3(\.0)?$", metrics, re.MULTILINE), metrics
+    # A peer that has just joined may not have applied its own promotion yet.
+    voter_counts = re.findall(r"^raftchaos_raft_voters\S* (\d)(?:\.0)?$", metrics, re.MULTILINE)
+    assert len(voter_counts) == 3, metrics
+    assert voter_counts[0] == "3"
+    assert "request rate" not in terminal.type("raftchaos analytics insights"), "these peers have no proxies"
 
 
 def test_the_readme_s_three_commands_are_those_of_the_tested_guide() -> None:
