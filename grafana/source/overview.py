@@ -20,7 +20,7 @@ from grafana.source.panels import (
 )
 from grafana.source.queries import Query, cluster, cluster_increase, growth, increase, per_node, rate, selector
 from grafana.source.words import NODE, RESULTS, STATUSES, YES_IS_BAD, YES_IS_GOOD, node_states
-from raftchaos.analytics.health import MIN_HEALTHY_SCORE
+from raftchaos.analytics.health import COMPONENT_SCALES, MIN_HEALTHY_SCORE, SATURATED_SHARE
 from raftchaos.monitoring.metrics.catalog.analytics import WarningLevel
 
 UNFINISHED: Final = "~awaitingApproval|pending|running|paused|reverting|recovering"
@@ -34,6 +34,12 @@ _SERVICE_HEALTH: Final = (
     f" and ignoring (component) {selector('raftchaos_health_score', component='availability')} >= 0"
 )
 """The health of the nodes with traffic. The score of a host alone says nothing about the service."""
+_SATURATED_WITHOUT_FORECAST: Final = (
+    f"{selector('raftchaos_health_score', component='saturation')}"
+    f" <= {COMPONENT_SCALES['saturation'].points(SATURATED_SHARE):.2f}"
+    f" unless on (job, instance) {selector('raftchaos_limit_warning', metric='cpu_percent')}"
+)
+"""The hosts that have almost used up a resource before their first insights."""
 _UNKNOWN_OBJECTIVES: Final = (
     f"{cluster('raftchaos_objective_series')} unless on (job, objective) "
     f"{selector('raftchaos_objective_status', status='~ok|faultActive|tooFewReadings')}"
@@ -60,6 +66,7 @@ _SAFE: Final = " * ".join(
         _never(f"{selector('raftchaos_limit_warning')} == {WarningLevel.IMMINENT}"),
         _never(f"{selector('raftchaos_analyst_stuck')} == 1"),
         _never(f"{selector('raftchaos_raft_state_differs')} == 1"),
+        _never(_SATURATED_WITHOUT_FORECAST),
         _never(_UNKNOWN_OBJECTIVES),
     )
 )
@@ -71,8 +78,8 @@ ROWS: Final = (
             number(
                 "Safe to start",
                 "Is there one leader, a quorum, no halt, missing voter, active fault, unconfirmed revert, stuck "
-                "analyst, differing state, unknown objective or warning about the next hour, and no node with traffic "
-                f"and a health below {MIN_HEALTHY_SCORE}?",
+                "analyst, differing state, unknown objective, saturated host without a forecast or warning about the "
+                f"next hour, and no node with traffic and a health below {MIN_HEALTHY_SCORE}?",
                 Query(f"min({_SAFE})"),
                 thresholds=GOOD_IF_ONE,
                 texts=YES_IS_GOOD,

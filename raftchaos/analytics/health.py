@@ -56,6 +56,8 @@ MAX_HEALTH_SAMPLES: Final = 12
 """The maximum number of health samples that a node keeps. Together, they cover one minute."""
 MIN_HEALTHY_SCORE: Final = 60
 """No experiment should start while a health score is below this value."""
+SATURATED_SHARE: Final = 0.95
+"""A resource of which this share is used is beyond each default limit, which takes no forecast to tell."""
 MAX_SCORE_HUNDREDTHS: Final = 100 * 100
 """The maximum score, in hundredths of a point."""
 

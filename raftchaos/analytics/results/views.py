@@ -565,6 +565,14 @@ class UncheckedNode(ApiObject, frozen=True):
     """The error of the request, if the node was asked."""
 
 
+class SaturatedResource(ApiObject, frozen=True):
+    """A resource of a host that is almost used up, but has no insight that could warn of it."""
+
+    metric: str
+    percent: float
+    """The mean usage in the last minute."""
+
+
 class NodeWarnings(AnalyticsResponse, frozen=True, kw_only=True):
     """The warnings and the health of one node, from which the status of the cluster is built."""
 
@@ -581,6 +589,8 @@ class NodeWarnings(AnalyticsResponse, frozen=True, kw_only=True):
     """Whether `healthScore` covers requests through the node's proxies."""
     has_forecasts: bool = True
     """Whether the node has any insight. A new peer needs five minutes of readings."""
+    saturated_resource: SaturatedResource | None = None
+    """The most used resource of the host, if it is almost used up and has no insight yet."""
     next_crossing: InsightWarning | None = None
     """Among the insights that are no warnings, the one whose limit is expected to be crossed first."""
     collection: dict[str, CollectionState] = field(default_factory=dict)

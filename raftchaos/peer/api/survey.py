@@ -12,13 +12,17 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from raftchaos.analytics.health import SATURATED_SHARE
 from raftchaos.analytics.results.collection import CollectionState, CollectionStatus
+from raftchaos.analytics.results.recorded_metrics import FULL_PERCENT, base_name
 from raftchaos.analytics.results.views import (
+    HealthScore,
     Insight,
     InsightStatus,
     InsightWarning,
     NodeWarnings,
     ObjectiveSummary,
+    SaturatedResource,
     UncheckedCause,
     UncheckedNode,
 )
@@ -130,12 +134,22 @@ def own_warnings(services: PeerServices, now_ms: int, insights: Iterable[Insight
         objectives=tuple(analysis.summary(services.name) for analysis in analyses),
         collection=services.collector.states(),
         has_forecasts=bool(current),
+        saturated_resource=None if health is None else _saturated_resource(health, current),
         has_traffic=health is not None and health.covers_service,
         is_analyst_down=insights is None and services.analyst.is_down,
         health_score=None if health is None else health.score,
         fault_free_health_score=None if fault_free_health is None else fault_free_health.score,
         fault_free_health_proxy=None if fault_free_health is None else fault_free_health.proxy,
     )
+
+
+def _saturated_resource(health: HealthScore, insights: Iterable[Insight]) -> SaturatedResource | None:
+    """Return the host's most used resource if it is saturated, and no insight judges resources of its kind."""
+    metric = health.most_used_resource
+    if metric is None or any(base_name(insight.metric) == base_name(metric) for insight in insights):
+        return None
+    share = next((factor.value for factor in health.factors if factor.component == "saturation"), 0.0)
+    return SaturatedResource(metric, FULL_PERCENT * share) if share >= SATURATED_SHARE else None
 
 
 async def survey_nodes(services: PeerServices, own: NodeWarnings, *, with_others: bool = True) -> Survey:

@@ -10,7 +10,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import TypedDict
 
 from raftchaos._version import VERSION
-from raftchaos.analytics.health import MIN_HEALTHY_SCORE
+from raftchaos.analytics.health import MIN_HEALTHY_SCORE, SATURATED_SHARE
+from raftchaos.analytics.results.recorded_metrics import metric_label
 from raftchaos.analytics.results.views import UncheckedCause
 from raftchaos.cluster.messages.autopilot import AutopilotView, MemberChangeView
 from raftchaos.cluster.messages.cluster import ClusterStatus, HaltView, NodeCounts, NodeView, NotificationCounts
@@ -140,6 +141,7 @@ def _unsafe_reasons(
     if nodes := node_names(left_behind(faults)):
         yield f"a revert is not confirmed at {format_names(nodes)}"
     yield from _service_problems(survey)
+    yield from _saturated_hosts(survey)
     if has_quorum:  # Otherwise, the first reason already says that nodes are missing.
         yield from _unknown_conditions(survey)
 
@@ -164,6 +166,18 @@ def _service_problems(survey: Survey) -> Iterator[str]:
         yield f"the health of {name} is {lowest:.0f} of 100" + (f" at proxy {proxy}" if proxy else "")
     elif low_scores:
         yield f"the health of {format_names(sorted(low_scores))} is below {MIN_HEALTHY_SCORE:g} of 100"
+
+
+def _saturated_hosts(survey: Survey) -> Iterator[str]:
+    """Yield a description of the hosts that have almost used up a resource before they could forecast it."""
+    saturated = {answer.node: answer.saturated_resource for answer in survey.answers if answer.saturated_resource}
+    if len(saturated) == 1:
+        ((name, resource),) = saturated.items()
+        yield f"the {metric_label(resource.metric)} at {name} is {resource.percent:.0f} %, and has no forecast yet"
+    elif saturated:
+        labels = format_names(sorted({metric_label(resource.metric) for resource in saturated.values()}))
+        nodes = format_names(sorted(saturated))
+        yield f"the {labels} at {nodes} is at least {100 * SATURATED_SHARE:.0f} %, and has no forecast yet"
 
 
 def _unknown_conditions(survey: Survey) -> Iterator[str]:

@@ -115,6 +115,9 @@ class NodeHealth:
         now = self._clock.boot()
         self._retried_reverts |= set(self._reverting()) & self._active_runs
         if now < self._span_ends_at:
+            # A saturated host must not pass for a healthy one until its first span ends.
+            if not self._recent_utilizations:
+                self._recent_utilizations.append(self._read_utilization())
             return
         self._span_ends_at = now + limits.HEALTH_SAMPLE_SECONDS
         utilization = self._read_utilization()

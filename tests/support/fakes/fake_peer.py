@@ -267,7 +267,8 @@ class FakePeer:
         )
 
     def health_score(self, *, exclude_faults: bool = False) -> HealthScore | None:
-        return compute_health(self.name, self.measured)
+        health = compute_health(self.name, self.measured)
+        return replace(health, most_used_resource="cpu_percent") if health and "saturation" in self.measured else health
 
     def health(self) -> PeerHealth:
         return PeerHealth(self.live, self.quorum, () if self.quorum else ("it knows no leader",))

@@ -230,7 +230,8 @@ def test_a_peer_without_traffic_analyzes_its_host(cluster: Cluster) -> None:
     assert 0 <= metric_value(peer, 'raftchaos_health_score{component="total"}') <= 100
     status = peer.cli("status").stdout
     assert re.search(r"^ *node-1 +active .* 0 +\d+ *$", status, re.M), status
-    assert re.search("safe to start +yes", status)
+    # Other tests may saturate this machine.
+    assert re.search("safe to start +(yes|no: the CPU usage at node-1 is)", status)
     wait_until(
         lambda: any(name.startswith("disk_percent{") for name in get_analytics(peer, "metrics")["metrics"]),
         60,

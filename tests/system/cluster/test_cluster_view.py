@@ -21,6 +21,11 @@ def unchecked_causes(peer: PeerProcess) -> dict[str, str]:
     return {node["node"]: node["cause"] for node in peer.get("/api/v1/status").get("uncheckedNodes", ())}
 
 
+def is_safe_apart_from_the_cpu(peer: PeerProcess) -> bool:
+    """Return whether the only reason not to start, if any, is that other tests saturate this machine."""
+    return all(reason.startswith("the CPU usage") for reason in peer.get("/api/v1/status")["unsafeReasons"])
+
+
 def firing_of_schedule(peer: PeerProcess, name: str, target: str, **schedule: Any) -> dict[str, Any]:
     """Save a schedule that is due once, in a few seconds, and return its firing."""
     at = datetime.fromtimestamp(time.time() + 5, UTC).isoformat()
@@ -71,7 +76,7 @@ def test_a_frozen_or_killed_node_is_never_shown_as_active(cluster: Cluster) -> N
     victim = cluster.leader()
     witness = next(peer for peer in cluster.running() if peer is not victim)
     for stop_signal in (signal.SIGSTOP, signal.SIGKILL):
-        wait_until(lambda: not witness.get("/api/v1/status")["unsafeReasons"], 60, "it is safe to start")
+        wait_until(lambda: is_safe_apart_from_the_cpu(witness), 60, "it is safe to start")
         victim.signal(stop_signal)
         try:
             status = witness.cli("status").stdout
@@ -79,7 +84,7 @@ def test_a_frozen_or_killed_node_is_never_shown_as_active(cluster: Cluster) -> N
             victim.signal(signal.SIGCONT)
         assert re.search(rf"^ *{victim.name} +(unreachable|failed)", status, re.M), status
         assert f"The warnings of {victim.name} are unknown" in status
-        assert re.search("safe to start +no", status)
+        assert re.search("safe to start +no: (?!the CPU usage)", status)
     assert f"the node {victim.name} does not answer" in witness.cli("analytics", "health", "--node", victim.name).stderr
 
 

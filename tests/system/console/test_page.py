@@ -396,7 +396,8 @@ async def test_the_page_claims_no_more_than_is_known(
     first, second = cluster.start(2).running()
     address = link(cluster)
     await browser.open(address)
-    await browser.sees("It is safe to start")
+    # Other tests may saturate this machine.
+    await browser.until("/^(It is safe to start|The CPU usage at)/.test(document.querySelector('h1')?.innerText)")
     second.kill()
     await browser.sees("There is no quorum")
     await browser.sees("cannot reach a majority; what you see is from ")

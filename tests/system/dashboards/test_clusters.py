@@ -105,6 +105,14 @@ def test_it_is_not_safe_to_start_while_a_service_is_unhealthy(check_panels: Call
     check_panels(peers | {availability: "_x60 NaN"}, {("overview", "Safe to start"): {"{}": 1}})
 
 
+def test_it_is_not_safe_to_start_on_a_saturated_host_without_a_forecast(check_panels: Callable[..., None]) -> None:
+    peers = peer_series("j", 3, **HEALTHY)
+    peers['raftchaos_health_score{job="j", instance="j-0", component="saturation"}'] = "0x60"
+    check_panels(peers, {("overview", "Safe to start"): {"{}": 0}})
+    peers['raftchaos_limit_warning{job="j", instance="j-0", metric="cpu_percent"}'] = "0x60"
+    check_panels(peers, {("overview", "Safe to start"): {"{}": 1}})
+
+
 def test_it_is_not_safe_to_start_while_an_analyst_is_stuck(check_panels: Callable[..., None]) -> None:
     check_panels(peer_series("j", 3, analyst_stuck=1, **HEALTHY), {("overview", "Safe to start"): {"{}": 0}})
 

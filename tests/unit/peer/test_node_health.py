@@ -112,3 +112,13 @@ async def test_the_score_names_the_most_used_resource(
     shown = health.score()
     assert shown is not None
     assert shown.most_used_resource == expected
+
+
+async def test_the_host_has_a_score_before_the_first_span_ends(tmp_path: Path) -> None:
+    clock = FakeClock()
+    health = NodeHealth("n", tmp_path, clock=clock, analyst=AnalystProcess(tmp_path, "n", clock), reverting=list)
+    health.tick()
+    shown = health.score()
+    assert shown is not None
+    assert shown.most_used_resource is not None
+    assert health.sample.number == 0

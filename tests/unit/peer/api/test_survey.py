@@ -37,6 +37,21 @@ async def test_the_low_health_of_another_node_makes_starting_unsafe(served: Serv
     assert (status.health_scores, status.unsafe_reasons) == ({"node-2": 0}, ("the health of node-2 is 0 of 100",))
 
 
+async def test_a_saturated_host_is_unsafe_until_it_has_a_forecast(served: ServedPeers) -> None:
+    served.peers[0].measured = {"saturation": 0.9}
+    served.peers[1].measured = {"saturation": 1.0}
+    assert (await served.client.status()).unsafe_reasons == (
+        "the CPU usage at node-2 is 100 %, and has no forecast yet",
+    )
+    served.peers[2].measured = {"saturation": 0.96}
+    assert (await served.client.status()).unsafe_reasons == (
+        "the CPU usage at node-2, node-3 is at least 95 %, and has no forecast yet",
+    )
+    for peer in served.peers[1:]:
+        ReportingAnalyst(served, peer, replace(WARNING, metric="cpu_percent", status=InsightStatus.OK, crossing=None))
+    assert (await served.client.status()).unsafe_reasons == ()
+
+
 async def test_a_node_whose_warnings_are_unknown_does_not_count_as_fine(served: ServedPeers) -> None:
     served.peers[1].frozen = True
     ReportingAnalyst(served, served.peers[2]).is_down = True
