@@ -97,7 +97,7 @@ def trend_parts(estimate: Trend, unit: str) -> list[RenderableType]:
     rows = table(
         "direction", "confidence", "per hour", "95 % CI", "p", "readings", "independent", right=("confidence",)
     )
-    interval = f"{estimate.rate_low:.4g} to {estimate.rate_high:.4g}"
+    interval = "unknown" if estimate.rate_low is None else f"{estimate.rate_low:.4g} to {estimate.rate_high:.4g}"
     rows.add_row(
         estimate.direction,
         f"{100 * estimate.confidence:.1f} %",

@@ -62,7 +62,7 @@ def decompose_metric(
     Raises:
         UsageError: See `decompose`.
     """
-    result = to_decomposition(metric.name, decompose(series, requested_periods(series, periods)))
+    result = to_decomposition(metric.name, decompose(series, requested_periods(series, periods)), metric.bounds)
     observed = raw.between(result.start, result.start + len(result.trend) * series.step)
     remainder = observed.values - result.trend
     for season in result.seasons:

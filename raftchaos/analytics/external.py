@@ -83,6 +83,11 @@ class ExternalSeries:
     def _periods(self) -> list[int] | None:
         return requested_periods(self._series, self._period_seconds)
 
+    @property
+    def _bounds(self) -> tuple[float, float]:
+        """The values that the series can have. Without negative readings, it gets no negative estimates."""
+        return UNBOUNDED if (self._series.readings < 0).any() else (0.0, math.inf)
+
     def has_ended(self, present: float) -> bool:
         """Return whether several readings are overdue at the time `present`."""
         return present - self.last_reading_at > max(_ENDED_AFTER_STEPS * self._series.step, _ENDED_AFTER_SECONDS)
@@ -104,7 +109,7 @@ class ExternalSeries:
 
     def decompose(self) -> Decomposition:
         """Split the series into trend, seasons and remainder."""
-        result = to_decomposition(self.name, decompose(self._series, self._periods))
+        result = to_decomposition(self.name, decompose(self._series, self._periods), self._bounds)
         if not self._is_monthly:
             return result
         times = tuple(map(self._calendar_time, result.step_times()))
@@ -124,7 +129,7 @@ class ExternalSeries:
         return replace(trend, since=since, change_points=changes)
 
     def forecast(self, seconds: float | None) -> Forecast:
-        """Forecast the `seconds` after the last reading. A series without negative readings gets no negative values."""
+        """Forecast the `seconds` after the last reading."""
         series = self._series if seconds is None else self._series_for_horizon(seconds)
         if seconds is None:
             horizon = min(MAX_HORIZON, max(1, round(_DEFAULT_HORIZON_SHARE * len(self._series))))
@@ -137,8 +142,7 @@ class ExternalSeries:
                     hint="give --horizon with a unit, such as 24h, 30d or 12mo",
                 )
         model = fit_model(series, horizon, requested_periods(series, self._period_seconds))
-        bounds = (0.0, math.inf) if self._series.readings.min() >= 0 else UNBOUNDED
-        forecast = to_forecast(self.name, model, model.predict(horizon), bounds)
+        forecast = to_forecast(self.name, model, model.predict(horizon), self._bounds)
         if forecast.points[-1].at > _LAST_FORECAST_TIME:
             raise UsageError("the forecast would end after the year 9000", hint="use a shorter --horizon")
         points = tuple(replace(point, at=self._calendar_time(point.at)) for point in forecast.points)

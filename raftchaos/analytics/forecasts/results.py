@@ -70,10 +70,16 @@ def to_forecast(
     )
 
 
-def to_decomposition(metric: str, decomposed: DecomposedSeries) -> Decomposition:
-    """Return a decomposition in which the observed value and the remainder are None wherever the series had a gap."""
+def to_decomposition(
+    metric: str, decomposed: DecomposedSeries, bounds: tuple[float, float] = UNBOUNDED
+) -> Decomposition:
+    """Return a decomposition in which the observed value and the remainder are None wherever the series had a gap.
+
+    A smooth trend overshoots where a rise ends at one of the metric's `bounds`. That part goes into the remainder.
+    """
     series = decomposed.prepared.series
     components = decomposed.components
+    trend = np.clip(components.trend, *bounds)
 
     def with_gaps(values: Floats) -> tuple[float | None, ...]:
         return tuple(None if math.isnan(value) else value for value in values.tolist())
@@ -92,9 +98,9 @@ def to_decomposition(metric: str, decomposed: DecomposedSeries) -> Decomposition
         start=float(series.times[0]),
         step_seconds=series.step,
         observed=with_gaps(series.values),
-        trend=tuple(components.trend.tolist()),
+        trend=tuple(trend.tolist()),
         seasons=seasons,
-        remainder=with_gaps(components.remainder),
+        remainder=with_gaps(components.remainder + (components.trend - trend)),
         notes=notes,
     )
 

@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from raftchaos.analytics.impact.samples import RequestSample, error_ratio_change, quantile_change
+from raftchaos.analytics.results.recorded_metrics import base_name
 from raftchaos.analytics.results.views import Estimate, Impact
 from raftchaos.analytics.series import Floats, Series
 from raftchaos.common.errors import UsageError
@@ -69,7 +70,7 @@ def impact_by_time(metric: str, unit: str, series: Series, start: float, end: fl
     has_reading = ~np.isnan(series.values)
     times = series.times[has_reading]
     values = series.values[has_reading]
-    if metric == "error_ratio":  # Use percentage points, as `impact_by_control` does.
+    if base_name(metric) == "error_ratio":  # Use percentage points, as `impact_by_control` does.
         unit = "%"
         values = 100 * values
     is_before = times < start
@@ -89,6 +90,9 @@ def impact_by_time(metric: str, unit: str, series: Series, start: float, end: fl
         fit = _fit_interrupted_series(times, values, is_during, is_after, series.step)
         effect = fit.during
         lasting_effect = fit.after
+        if unit == "%":
+            effect = _as_possible_change_of_share(effect)
+            lasting_effect = lasting_effect and _as_possible_change_of_share(lasting_effect)
     return Impact(
         metric=metric,
         unit=unit,
@@ -157,6 +161,12 @@ def _fit_interrupted_series(
 def _prais_winsten(rows: np.ndarray, rho: float) -> np.ndarray:
     """Subtract ρ times the previous row from each row, which makes AR(1) errors independent (Prais & Winsten 1954)."""
     return np.vstack([rows[:1] * math.sqrt(1 - rho * rho), rows[1:] - rho * rows[:-1]])
+
+
+def _as_possible_change_of_share(estimate: Estimate) -> Estimate:
+    """Limit an estimate from the regression, and its interval, to the 100 points by which a share can change."""
+    value, low, high = np.clip(np.array([estimate.value, estimate.low, estimate.high], float), -100, 100).tolist()
+    return Estimate(value=value, low=low, high=high)
 
 
 def _scale_estimate(estimate: Estimate, factor: float) -> Estimate:

@@ -141,10 +141,10 @@ class Trend(ApiObject, frozen=True):
     """The probability that the direction is correct, or 0 if the direction is unknown."""
     rate_per_hour: float
     """The present slope. Without change points, it is the median of the slopes between all pairs (Theil–Sen)."""
-    rate_low: float
-    """The lower bound of the rate's 95% confidence interval."""
-    rate_high: float
-    """The upper bound of the rate's 95% confidence interval."""
+    rate_low: float | None
+    """The lower bound of the rate's 95% confidence interval, or null if too few readings are independent."""
+    rate_high: float | None
+    """The upper bound of that interval, or null."""
     p_value: float
     """The two-sided p-value of `test` for the null hypothesis that there is no trend."""
     test: Literal["generalizedLeastSquares", "mannKendall", "none"]

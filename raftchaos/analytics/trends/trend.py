@@ -38,6 +38,8 @@ MIN_EFFECTIVE_SIZE = 8.0
 """The minimum effective sample size. Below it, the tests exceed their nominal false positive rate."""
 _MIN_REGIME_EFFECTIVE_SIZE = 12.0
 """The minimum for a slope after a change point, which has three parameters instead of two."""
+_MIN_INTERVAL_DEGREES_OF_FREEDOM = 1.0
+"""With fewer, a rate has no interval. Its half-width is 13 standard errors at 1, and 10²⁴ of them at 0.05."""
 SIGNIFICANCE_LEVEL = 0.05
 """The two-sided significance level of the trend tests."""
 _REGIME_SIGNIFICANCE_LEVEL = 0.005
@@ -194,14 +196,15 @@ def _regime_trend(metric: str, readings: _Readings, regime: Regime) -> Trend:
     level = float(np.median(np.abs(values)))
     steps_per_hour = _HOUR / readings.step
     direction, confidence = _classify(fit, level, float(np.ptp(positions)), steps_per_hour)
+    has_interval = fit.rate.autocorrelation.degrees_of_freedom >= _MIN_INTERVAL_DEGREES_OF_FREEDOM
     return Trend(
         metric=metric,
         direction=direction,
         since=float(readings.times[regime.start]),
         confidence=confidence,
         rate_per_hour=fit.rate.slope * steps_per_hour,
-        rate_low=fit.rate.low * steps_per_hour,
-        rate_high=fit.rate.high * steps_per_hour,
+        rate_low=fit.rate.low * steps_per_hour if has_interval else None,
+        rate_high=fit.rate.high * steps_per_hour if has_interval else None,
         p_value=min(1.0, fit.decisive.p_value),
         test=fit.name,
         relative_deviation=float(np.std(fit.decisive.residuals)) / level if level > 0 else 0.0,
@@ -250,7 +253,7 @@ def _change_point(readings: _Readings, begin: int, point: int, end: int) -> Chan
     """Compare the readings from the index `begin` to `point` with those from there to `end`.
 
     The adjusted levels may differ from any value that users have seen. To make them recognizable, the same seasonal
-    offset is added to both: the median seasonal component of the shorter segment.
+    offset is added to both: the median seasonal component of the shorter segment. Neither leaves the observed range.
     """
     shorter_segment = slice(begin, point) if point - begin < end - point else slice(point, end)
     seasonal_offset = float(np.median(readings.seasonal[shorter_segment]))
@@ -258,7 +261,8 @@ def _change_point(readings: _Readings, begin: int, point: int, end: int) -> Chan
     levels = [float(np.median(segment)) for segment in segments]
     if levels[0] == levels[1]:  # The medians can be equal: most error counts may be 0 on both sides.
         levels = [float(np.mean(segment)) for segment in segments]
-    before, after = (level + seasonal_offset for level in levels)
+    observed = readings.values + readings.seasonal
+    before, after = np.clip(np.add(levels, seasonal_offset), observed.min(), observed.max()).tolist()
     return ChangePoint(at=float(readings.times[point]), before=before, after=after)
 
 

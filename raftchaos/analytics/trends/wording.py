@@ -103,7 +103,7 @@ def _direction(subject: str, trend: Trend, context: Context) -> str:
         unit, hours = next(
             (unit, hours) for min_hours, unit, hours in _RATE_UNITS if context.seconds >= min_hours * _HOUR
         )
-        change = _quantity(trend.metric, abs(trend.rate_per_hour) * hours, digits=3)
+        change = _difference(trend.metric, abs(trend.rate_per_hour) * hours)
         return f"{subject} is {trend.direction} by {change} {unit} ({confidence})"
     if context.is_mostly_zero:
         return f"{subject} is {trend.direction}: no trend, and most of its readings are 0"
@@ -137,6 +137,14 @@ def _outlier_note(trend: Trend, context: Context) -> str:
 
 def _from_to(metric: str, before: float, after: float) -> str:
     return f"from {_quantity(metric, before)} to {_quantity(metric, after)}"
+
+
+def _difference(metric: str, value: float) -> str:
+    """Format a change of a metric. That of a share is in percentage points, of which there may be over 100 an hour."""
+    points_per_unit = {"%": 1, "ratio": 100}.get(unit_of(metric))
+    if points_per_unit is None:
+        return _quantity(metric, value, digits=3)
+    return f"{format_number(points_per_unit * value)} percentage points"
 
 
 def _quantity(metric: str, value: float, digits: int = 4) -> str:

@@ -50,7 +50,8 @@ def test_the_unit_of_a_rate_fits_the_time_span(step: float, phrase: str) -> None
 def test_a_recorded_metric_is_described_with_its_name_and_unit() -> None:
     errors = minutes(0.002 + 0.0026 * np.maximum(np.arange(60) - 39, 0))
     assert find_trend(errors, "error_ratio").summary == (
-        "error rate is increasing by 0.26 % a minute (99.99 % sure); it has gone from 0.2 % to 5.4 % in the last 21 min"
+        "error rate is increasing by 0.26 percentage points a minute (99.99 % sure); "
+        "it has gone from 0.2 % to 5.4 % in the last 21 min"
     )
 
 
