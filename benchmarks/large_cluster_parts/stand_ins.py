@@ -26,7 +26,7 @@ import uvloop
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 from benchmarks.rest_parts.stand_ins import add_observer
-from raftchaos.analytics.results.views import InsightStatus, InsightWarning
+from raftchaos.analytics.insights.wording import with_wording
 from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.faults.base import CatalogFault, EndedInjections, Host, NodeContext, TargetGone
 from raftchaos.faults.catalog.packet_reject import FAULT, PacketRejectParameters
@@ -45,20 +45,12 @@ from raftchaos.peer.agent.lease_renewer import LeaseRenewer
 from raftchaos.peer.dependency_lookup import DependencyLookup
 from raftchaos.peer.service_catalog import InventoryPublisher
 from raftchaos.peer.service_lookup import ServiceLookup
+from tests.support.analytics.insights import filling_disk
 
 SERVERS_PER_HOST = 10
 OTHER_UNITS_PER_HOST = 20
 HOSTS_PER_WARNING = 10
-WARNING = InsightWarning(
-    node="",
-    metric="disk_percent",
-    status=InsightStatus.APPROACHING,
-    age_seconds=0,
-    summary="Plan: the disk usage of /srv is 73.8 %, and will probably exceed the limit of 95 % in 2 to 3 days.",
-    recommendation="Find out what is growing, and delete it or enlarge the disk. " * 3,
-    seconds_to_limit=200_000,
-    is_imminent=False,
-)
+WARNING = with_wording(filling_disk("/srv", time.time(), seconds_left=200_000))
 TARGET = "network:stand-in"
 
 

@@ -20,7 +20,7 @@ from typing import Any
 import uvloop
 
 from raftchaos._version import VERSION
-from raftchaos.analytics.results.views import InsightWarning, NodeWarnings
+from raftchaos.analytics.results.views import Insight, NodeWarnings
 from raftchaos.cluster.log_clock import LogClock
 from raftchaos.cluster.state_machine.commands import RegisterNode
 from raftchaos.cluster.state_machine.machine import ReplicatedState
@@ -43,7 +43,7 @@ async def add_observer(
     seed: str,
     token_file: Path,
     folder: Path,
-    warnings: tuple[InsightWarning, ...] = (),
+    warnings: tuple[Insight, ...] = (),
     add_components: Callable[[PeerContext, LeaseRenewer, Path], Sequence[str]] = lambda *_: (),
 ) -> None:
     """Start an observer at a loopback address of its own, and return once it has registered.

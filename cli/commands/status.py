@@ -21,7 +21,7 @@ from raftchaos.cli.views.nodes import nodes_summary
 from raftchaos.cli.views.objective_insights import objectives_text, unknown_lines
 from raftchaos.cli.views.output import escape, show, table, to_builtins
 from raftchaos.cli.views.reverts import unconfirmed_parts
-from raftchaos.cli.views.warnings import group_warnings, next_limit_text, report_ages_text, unchecked_lines
+from raftchaos.cli.views.warnings import group_warnings, next_limit_lines, report_ages_text, unchecked_lines
 from raftchaos.common.errors import Unreachable
 from raftchaos.common.text import format_names
 
@@ -39,7 +39,7 @@ _POLL_INTERVAL_SECONDS: Final = 0.2
 @click.option("--node", metavar="NAME", shell_complete=complete_node, help="List only this node and its warnings.")
 @client_options
 def command(strong: bool, wait: bool, node: str | None, peers: str, output: str) -> None:
-    """Show the leader, the quorum, halts, the health and warnings of all nodes, and what will cross a limit next.
+    """Show the leader, the quorum, halts, the health and warnings of all nodes, and what will run out next.
 
     \b
     Examples:
@@ -88,7 +88,7 @@ def _with_warnings_of(node: str, status: ClusterStatus) -> ClusterStatus:
         unchecked_nodes=tuple(unchecked for unchecked in status.unchecked_nodes if unchecked.node == node),
         report_ages={name: age for name, age in status.report_ages.items() if name == node},
         objectives=tuple(summary for summary in status.objectives if summary.node == node),
-        next_crossings=tuple(crossing for crossing in status.next_crossings if crossing.node == node),
+        next_limits=tuple(next_limit for next_limit in status.next_limits if next_limit.node == node),
         nodes_without_traffic=tuple(name for name in status.nodes_without_traffic if name == node),
         nodes_without_forecasts=tuple(name for name in status.nodes_without_forecasts if name == node),
     )
@@ -130,7 +130,8 @@ def status_parts(status: ClusterStatus) -> list[Any]:
     rows.add_row("index", f"{status.index}{_staleness_suffix(status)}")
     start_blockers = "; ".join(status.unsafe_reasons)
     rows.add_row("safe to start", f"[red]no[/]: {escape(start_blockers)}" if status.unsafe_reasons else "[green]yes[/]")
-    rows.add_row("next limit", next_limit_text(status))
+    for position, line in enumerate(next_limit_lines(status)):
+        rows.add_row("" if position else "next to run out", line)
     if status.report_ages:
         rows.add_row("reports", report_ages_text(status.report_ages))
     if status.objectives:

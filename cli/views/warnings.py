@@ -6,7 +6,13 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from raftchaos.analytics.results.recorded_metrics import base_name
-from raftchaos.analytics.results.views import InsightStatus, InsightWarning, UncheckedCause, UncheckedNode
+from raftchaos.analytics.results.views import (
+    LISTED_NEXT_LIMITS,
+    InsightStatus,
+    InsightWarning,
+    UncheckedCause,
+    UncheckedNode,
+)
 from raftchaos.cli.views.output import escape, format_duration
 from raftchaos.common.text import format_names
 
@@ -50,28 +56,37 @@ def group_warnings(warnings: Sequence[InsightWarning]) -> list[WarningGroup]:
 
 def insight_line(node: str, age_seconds: float, status: InsightStatus, summary: str) -> str:
     """Return the markup of an insight's summary, after its node and age."""
-    text = f"[{_STYLES[status]}]{escape(summary)}[/]" if status in _STYLES else escape(summary)
-    return f"[bold]{escape(node)}[/] ({format_duration(age_seconds)} ago) {text}"
+    return f"[bold]{escape(node)}[/] ({format_duration(age_seconds)} ago) {_styled(summary, status)}"
 
 
-def next_limit_text(status: ClusterStatus) -> str:
-    """Return the markup that says which metric is expected to cross a limit next, and where that is unknown."""
-    upcoming = [
-        crossing
-        for crossing in (*status.warnings, *status.next_crossings)
-        if crossing.status is not InsightStatus.BREACHED
-    ]
+def _styled(text: str, status: InsightStatus) -> str:
+    return f"[{_STYLES[status]}]{escape(text)}[/]" if status in _STYLES else escape(text)
+
+
+def next_limit_lines(status: ClusterStatus) -> list[str]:
+    """Return the markup of a line for each resource that will run out next, and of one for those that are left out."""
+    next_limits = status.next_limits[:LISTED_NEXT_LIMITS]
+    lines = []
+    for next_limit in next_limits:
+        insight = next_limit.insight
+        text = insight.outlook if insight.objective else f"{next_limit.node}: {insight.outlook}"
+        lines.append(_styled(text, insight.status))
     parts = []
-    if first := min(upcoming, key=lambda crossing: crossing.seconds_to_limit or 0.0, default=None):
-        outlook = first.outlook or first.summary
-        parts.append(outlook if first.objective else f"{first.node}: {outlook}")
+    listed = {(next_limit.node, next_limit.insight.metric) for next_limit in next_limits}
+    breaches = {
+        (warning.node, warning.metric) for warning in status.warnings if warning.status is InsightStatus.BREACHED
+    }
+    if breaches - listed:
+        parts.append("the warnings below say what is beyond its limit already")
     if status.nodes_without_forecasts:
         parts.append(f"no forecast yet at {format_names(status.nodes_without_forecasts)}")
     if status.unchecked_nodes:
         parts.append(f"unknown at {format_names([unchecked.node for unchecked in status.unchecked_nodes])}")
     if unknown := [summary.name for summary in status.objectives if summary.is_unknown]:
         parts.append(f"unknown for {format_names(unknown)}")
-    return escape("; ".join(parts)) or "no new crossing is forecast"
+    if parts:
+        lines.append(escape("; ".join(parts)))
+    return lines or ["no resource is expected to run out"]
 
 
 def report_ages_text(ages: Mapping[str, float]) -> str:

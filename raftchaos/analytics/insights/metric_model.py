@@ -97,7 +97,7 @@ def _fit(subject: Subject) -> MetricModel:
         descriptor=subject.descriptor,
         forecast=predict_metric(subject.descriptor, fit.model, series, subject.now, forecast_seconds),
         long_range=fit.forecast,
-        trend=float(fit.decomposed.components.trend[-1]),
+        trend=float(np.clip(fit.decomposed.components.trend[-1], *subject.descriptor.bounds)),
         latest=Series(series.times[-_LATEST_STEPS:].copy(), series.values[-_LATEST_STEPS:].copy(), series.step),
         earlier_range=(lowest, highest),
         history_seconds=len(series) * series.step,

@@ -5,11 +5,11 @@ A *step* is one interval of a time series, and a *season* is a pattern that repe
 
 from __future__ import annotations
 
+import math
 from enum import StrEnum
 from typing import Final, Literal
 
 from msgspec import field
-from msgspec.structs import replace
 
 from raftchaos.analytics.results.collection import CollectionState
 from raftchaos.analytics.results.metric_descriptor import Resource
@@ -22,6 +22,8 @@ HORIZON_SECONDS: Final = 1800
 """The short forecast of an insight looks this far ahead, but no further than its history reaches back."""
 IMMINENT_SECONDS: Final = 3600
 """Only a warning about this much of the future is a reason not to start an experiment."""
+LISTED_NEXT_LIMITS: Final = 5
+"""Users see this many of the resources that will run out next. Each node reports as many, since all may be its own."""
 
 
 class AnalyticsResponse(ApiResponse, frozen=True, kw_only=True):
@@ -31,6 +33,11 @@ class AnalyticsResponse(ApiResponse, frozen=True, kw_only=True):
     """The name of the responding peer."""
     now_ms: int
     """The wall-clock time of that peer, in milliseconds since the epoch."""
+
+    @property
+    def now(self) -> float:
+        """The same time in seconds."""
+        return self.now_ms / 1000
 
 
 # ---- anomalies
@@ -466,7 +473,7 @@ class Insight(ApiObject, frozen=True):
 
 
 class InsightWarning(ApiObject, frozen=True):
-    """An insight that reports a breach or expects one, as the other nodes learn of it."""
+    """An insight that reports a breach or expects one. The times in its sentences count from the response."""
 
     node: str
     metric: str
@@ -475,8 +482,6 @@ class InsightWarning(ApiObject, frozen=True):
     """The time since the insight was made, by the clock of its node."""
     summary: str
     recommendation: str
-    outlook: str = ""
-    """The summary as a clause, without its urgency."""
     seconds_to_limit: float | None = None
     """The expected time until the limit is crossed: 0 during a breach, and null if it is unknown."""
     is_imminent: bool = True
@@ -495,15 +500,25 @@ class InsightWarning(ApiObject, frozen=True):
             age_seconds=round(max(0.0, now - insight.made_at)),
             summary=insight.summary,
             recommendation=insight.recommendation,
-            outlook=insight.outlook,
             seconds_to_limit=insight.seconds_to_limit(now),
             is_imminent=insight.is_imminent,
         )
 
-    def after(self, seconds: float) -> InsightWarning:
-        """Return the warning as it stands this many seconds later."""
-        seconds_to_limit = None if self.seconds_to_limit is None else max(0.0, self.seconds_to_limit - seconds)
-        return replace(self, age_seconds=round(self.age_seconds + seconds), seconds_to_limit=seconds_to_limit)
+
+class NextLimit(ApiObject, frozen=True):
+    """A resource that is expected to run out, or to cross its limit."""
+
+    node: str
+    """The node whose host has the resource, or that analyzes its objective."""
+    now: float
+    """The present by the clock of that node. The times in the insight's sentences count from it."""
+    insight: Insight
+
+    @property
+    def seconds_left(self) -> float:
+        """The time until the expected crossing, which is negative once that has passed."""
+        crossing = self.insight.crossing
+        return math.inf if crossing is None or crossing.expected is None else crossing.expected - self.now
 
 
 class LeftOutSeries(ApiObject, frozen=True):
@@ -576,7 +591,8 @@ class SaturatedResource(ApiObject, frozen=True):
 class NodeWarnings(AnalyticsResponse, frozen=True, kw_only=True):
     """The warnings and the health of one node, from which the status of the cluster is built."""
 
-    warnings: tuple[InsightWarning, ...]
+    warnings: tuple[Insight, ...]
+    """The insights on which someone should act, most urgent first. An objective has only the worst of each status."""
     is_analyst_down: bool
     """Whether the process that computes the warnings is stuck or being restarted, so that they are unknown."""
     health_score: float | None
@@ -591,8 +607,8 @@ class NodeWarnings(AnalyticsResponse, frozen=True, kw_only=True):
     """Whether the node has any insight. A new peer needs five minutes of readings."""
     saturated_resource: SaturatedResource | None = None
     """The most used resource of the host, if it is almost used up and has no insight yet."""
-    next_crossing: InsightWarning | None = None
-    """Among the insights that are no warnings, the one whose limit is expected to be crossed first."""
+    next_limits: tuple[Insight, ...] = ()
+    """The insights of the few resources that are expected to run out first, whether or not they are warnings."""
     collection: dict[str, CollectionState] = field(default_factory=dict)
     """Whether the readings arrive, for each objective of the node and each one that no node collects."""
     objectives: tuple[ObjectiveSummary, ...] = ()

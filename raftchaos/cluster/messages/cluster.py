@@ -11,7 +11,7 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import Meta, field
 
-from raftchaos.analytics.results.views import InsightWarning, ObjectiveSummary, UncheckedCause, UncheckedNode
+from raftchaos.analytics.results.views import InsightWarning, NextLimit, ObjectiveSummary, UncheckedCause, UncheckedNode
 from raftchaos.cluster.messages.autopilot import AutopilotView, DirectoryId
 from raftchaos.cluster.messages.faults import ActiveFault
 from raftchaos.cluster.messages.quorum import Quorum
@@ -135,8 +135,8 @@ class ClusterStatus(ApiResponse, frozen=True):
     """The nodes whose health score covers no requests through proxies, and so does not show that a service works."""
     nodes_without_forecasts: tuple[str, ...] = ()
     """The nodes that have too few readings for a forecast, as in their first five minutes."""
-    next_crossings: tuple[InsightWarning, ...] = ()
-    """The next crossing of a limit that each node expects, apart from its warnings. The earliest comes first."""
+    next_limits: tuple[NextLimit, ...] = ()
+    """The five resources of hosts and objectives that will run out first, and then the first of each other node."""
     unconfirmed_faults: tuple[UnconfirmedFault, ...] = ()
     """The faults that may be active on any node, including removed ones. The field is omitted if there are none."""
     incompatible_voters: tuple[str, ...] = ()

@@ -1,6 +1,7 @@
 """Collects the warnings and health scores of all nodes, each of which computes its own analytics.
 
 The other nodes are not asked: the survey consists of what they have reported (`raftchaos.peer.health.reports`).
+An insight may be minutes old, so its sentences are made again, with times that count from the present.
 """
 
 from __future__ import annotations
@@ -13,19 +14,23 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftchaos.analytics.health import SATURATED_SHARE
+from raftchaos.analytics.insights.wording import with_wording
 from raftchaos.analytics.results.collection import CollectionState, CollectionStatus
 from raftchaos.analytics.results.recorded_metrics import FULL_PERCENT, base_name
 from raftchaos.analytics.results.views import (
+    LISTED_NEXT_LIMITS,
     HealthScore,
     Insight,
     InsightStatus,
     InsightWarning,
+    NextLimit,
     NodeWarnings,
     ObjectiveSummary,
     SaturatedResource,
     UncheckedCause,
     UncheckedNode,
 )
+from raftchaos.analytics.spec.objective import ObjectiveKind
 from raftchaos.cluster.state_machine.objectives import StoredObjective
 from raftchaos.experiments.state.nodes import NodeStatus
 from raftchaos.peer.api.interface import PeerServices, ReportedWarnings
@@ -49,17 +54,30 @@ class Survey:
     def warnings(self) -> tuple[InsightWarning, ...]:
         """The warnings of all nodes, most urgent first."""
         warnings = (
-            replace(warning, node=answer.node)  # A peer speaks only for its own node.
+            InsightWarning.of(worded_for(insight, answer.now), answer.node, answer.now)
             for answer in self.answers
-            for warning in answer.warnings[:_MAX_WARNINGS_PER_NODE]
+            for insight in answer.warnings[:_MAX_WARNINGS_PER_NODE]
         )
-        return tuple(sorted(warnings, key=lambda warning: (_urgency(warning), warning.node)))
+        return tuple(
+            sorted(warnings, key=lambda warning: (_urgency(warning.status, warning.seconds_to_limit), warning.node))
+        )
 
     @property
-    def next_crossings(self) -> tuple[InsightWarning, ...]:
-        """The next crossing that each node expects apart from its warnings, earliest first."""
-        crossings = (replace(answer.next_crossing, node=answer.node) for answer in self.answers if answer.next_crossing)
-        return tuple(sorted(crossings, key=lambda crossing: (_urgency(crossing), crossing.node)))
+    def next_limits(self) -> tuple[NextLimit, ...]:
+        """The few resources in the cluster that will run out first, and the first of each other node, in that order."""
+        candidates = [
+            NextLimit(answer.node, answer.now, insight)
+            for answer in self.answers
+            for insight in answer.next_limits[:LISTED_NEXT_LIMITS]
+        ]
+        candidates.sort(key=lambda candidate: (candidate.seconds_left, candidate.node))
+        next_limits: list[NextLimit] = []
+        listed_nodes = set()
+        for candidate in candidates:
+            if len(next_limits) < LISTED_NEXT_LIMITS or candidate.node not in listed_nodes:
+                next_limits.append(replace(candidate, insight=worded_for(candidate.insight, candidate.now)))
+                listed_nodes.add(candidate.node)
+        return tuple(next_limits)
 
     @property
     def unchecked_nodes(self) -> tuple[UncheckedNode, ...]:
@@ -81,7 +99,11 @@ class Survey:
 
     def objectives(self, objectives: Iterable[StoredObjective]) -> tuple[ObjectiveSummary, ...]:
         """Return the state of each objective: first those with a warning, and then those that are partly unknown."""
-        reported = {(answer.node, summary.name): summary for answer in self.answers for summary in answer.objectives}
+        reported = {
+            (answer.node, summary.name): replace(summary, worst=summary.worst and worded_for(summary.worst, answer.now))
+            for answer in self.answers
+            for summary in answer.objectives
+        }
         summaries = []
         for stored in objectives:
             summary = ObjectiveSummary(name=stored.name, node=stored.node)
@@ -99,8 +121,15 @@ def _objective_urgency(summary: ObjectiveSummary) -> tuple[bool, bool, float, st
     return not summary.warning_count, not summary.is_unknown, math.inf if seconds is None else seconds, summary.name
 
 
-def _urgency(warning: InsightWarning) -> tuple[int, float]:
-    return list(InsightStatus).index(warning.status), warning.seconds_to_limit or 0.0
+def _urgency(status: InsightStatus, seconds_to_limit: float | None) -> tuple[int, float]:
+    return list(InsightStatus).index(status), seconds_to_limit or 0.0
+
+
+def worded_for(insight: Insight, now: float) -> Insight:
+    """Return an insight whose sentences count the time to its crossing from `now`, by the clock of its node."""
+    if insight.crossing is None:
+        return insight
+    return replace(with_wording(replace(insight, made_at=now)), made_at=insight.made_at)
 
 
 def own_warnings(services: PeerServices, now_ms: int, insights: Iterable[Insight] | None = None) -> NodeWarnings:
@@ -119,18 +148,14 @@ def own_warnings(services: PeerServices, now_ms: int, insights: Iterable[Insight
     own_names = {name for name, stored in services.state.objectives.items() if stored.node == services.name}
     analyses = [analysis for analysis in services.analyst.objectives.values() if analysis.name in own_names]
     representatives = [insight for analysis in analyses for insight in analysis.representative_insights()]
-    notable = [
-        InsightWarning.of(insight, services.name, now)
-        for insight in (*current, *representatives)
-        if insight.is_alerting or insight.seconds_to_limit(now) is not None
-    ]
-    warnings = sorted((warning for warning in notable if warning.status.is_warning), key=_urgency)
-    crossings = [crossing for crossing in notable if not crossing.status.is_warning]
+    warnings = [insight for insight in (*current, *representatives) if insight.is_alerting]
+    warnings.sort(key=lambda insight: _urgency(insight.status, insight.seconds_to_limit(now)))
+    series_insights = [insight for analysis in analyses for insight in analysis.insights]
     return NodeWarnings(
         node=services.name,
         now_ms=now_ms,
         warnings=tuple(warnings[:_MAX_WARNINGS_PER_NODE]),
-        next_crossing=min(crossings, key=_urgency, default=None),
+        next_limits=_first_to_run_out([*current, *series_insights]),
         objectives=tuple(analysis.summary(services.name) for analysis in analyses),
         collection=services.collector.states(),
         has_forecasts=bool(current),
@@ -141,6 +166,20 @@ def own_warnings(services: PeerServices, now_ms: int, insights: Iterable[Insight
         fault_free_health_score=None if fault_free_health is None else fault_free_health.score,
         fault_free_health_proxy=None if fault_free_health is None else fault_free_health.proxy,
     )
+
+
+def _first_to_run_out(insights: Iterable[Insight]) -> tuple[Insight, ...]:
+    """Return the insights of the few resources with the earliest expected crossings. A CPU does not run out."""
+    expected = [
+        (insight.crossing.expected, insight)
+        for insight in insights
+        if insight.kind is ObjectiveKind.SATURATION
+        and insight.resource != "cpu"
+        and insight.crossing is not None
+        and insight.crossing.expected is not None
+    ]
+    expected.sort(key=lambda pair: pair[0])
+    return tuple(insight for _, insight in expected[:LISTED_NEXT_LIMITS])
 
 
 def _saturated_resource(health: HealthScore, insights: Iterable[Insight]) -> SaturatedResource | None:
@@ -185,10 +224,6 @@ async def survey_nodes(services: PeerServices, own: NodeWarnings, *, with_others
 
 
 def _as_of_now(report: ReportedWarnings) -> NodeWarnings:
-    """Return the warnings of a report with their present ages and times to the limit."""
+    """Return a report with the time that the clock of its node shows now, which may differ from that of this one."""
     reported, age_seconds = report
-    return replace(
-        reported,
-        warnings=tuple(warning.after(age_seconds) for warning in reported.warnings),
-        next_crossing=reported.next_crossing and reported.next_crossing.after(age_seconds),
-    )
+    return replace(reported, now_ms=reported.now_ms + round(1000 * age_seconds))

@@ -103,7 +103,7 @@ def status_view(services: PeerServices, survey: Survey, envelope_fields: Envelop
         objectives=survey.objectives(state.objectives.values()),
         unchecked_nodes=survey.unchecked_nodes,
         report_ages=survey.report_ages,
-        next_crossings=survey.next_crossings,
+        next_limits=survey.next_limits,
         nodes_without_traffic=tuple(sorted(answer.node for answer in survey.answers if not answer.has_traffic)),
         nodes_without_forecasts=tuple(
             sorted(answer.node for answer in survey.answers if not (answer.has_forecasts or answer.is_analyst_down))

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Final, NamedTuple
 
 from raftchaos.analytics.health import MIN_HEALTHY_SCORE
-from raftchaos.analytics.results.views import InsightWarning, NodeWarnings, ObjectiveSummary
+from raftchaos.analytics.results.views import Insight, NodeWarnings, ObjectiveSummary
 from raftchaos.common import limits
 from raftchaos.common.records.record import PeerMessage, pack, unpack
 from raftchaos.peer.agent.context import PeerContext
@@ -33,7 +33,7 @@ _TAKEOVER_SECONDS: Final = 0.3
 _MATERIAL_SCORE_CHANGE: Final = 5.0
 """A health score moves by a few points with the load of its host."""
 _MAX_RESPONSE_BYTES: Final = 2 * 1024 * 1024
-"""The size of all reports in one message, which shares a connection with Raft. It allows some 4,000 warnings."""
+"""The size of all reports in one message, which shares a connection with Raft. It allows some 2,000 warnings."""
 
 log = logging.getLogger(__name__)
 
@@ -214,13 +214,13 @@ def _conditions(report: NodeWarnings) -> tuple[object, ...]:
         report.has_forecasts,
         report.saturated_resource and report.saturated_resource.metric,
         _warning_conditions(report.warnings),
-        report.next_crossing and report.next_crossing.metric,
+        {insight.metric for insight in report.next_limits},
         report.collection,
         [_objective_condition(summary) for summary in report.objectives],
     )
 
 
-def _warning_conditions(warnings: Iterable[InsightWarning]) -> set[tuple[object, ...]]:
+def _warning_conditions(warnings: Iterable[Insight]) -> set[tuple[object, ...]]:
     return {(warning.metric, warning.status, warning.is_imminent) for warning in warnings}
 
 

@@ -1,5 +1,8 @@
-"""An example of an insight, for tests of the code that displays or exports one."""
+"""Examples of insights, for tests of the code that displays or exports one."""
 
+from msgspec.structs import replace
+
+from raftchaos.analytics.results.recorded_metrics import with_mountpoint
 from raftchaos.analytics.results.views import Crossing, Insight, InsightStatus, Limit
 from raftchaos.analytics.spec.objective import ObjectiveKind
 
@@ -25,3 +28,26 @@ WARNING = Insight(
     summary="Act soon: the error rate is 3 %, and will probably exceed its objective of 5 % in 5 to 16 min.",
     recommendation="Read the upstream's log.",
 )
+
+
+def filling_disk(mountpoint: str, made_at: float, seconds_left: float) -> Insight:
+    """Return the warning of a host's disk that will be full in `seconds_left`, give or take a third."""
+    return replace(
+        WARNING,
+        metric=with_mountpoint(mountpoint),
+        label=f"disk usage of {mountpoint}",
+        kind=ObjectiveKind.SATURATION,
+        resource="disk",
+        unit="%",
+        endpoints=(),
+        made_at=made_at,
+        due_at=made_at + WARNING.due_at,
+        current=80.0,
+        limit=Limit(95.0, "upper", "default"),
+        crossing=Crossing(
+            earliest=made_at + seconds_left * 2 / 3,
+            expected=made_at + seconds_left,
+            latest=made_at + seconds_left * 4 / 3,
+            is_exhaustion=True,
+        ),
+    )

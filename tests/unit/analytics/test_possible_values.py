@@ -42,7 +42,7 @@ def test_all_estimates_of_a_usage_lie_between_0_and_100_percent(usage: Floats) -
     ]
     assert 0 <= min(estimates) <= max(estimates) <= 100
     components = [decomposition.trend, decomposition.remainder, *(season.values for season in decomposition.seasons)]
-    assert np.sum(np.array(components, float), axis=0) == pytest.approx(usage)
+    assert np.sum(np.array(components, float), axis=0) == pytest.approx(decomposition.observed)
 
 
 def test_a_rate_from_too_few_independent_readings_has_no_interval(capsys: pytest.CaptureFixture[str]) -> None:

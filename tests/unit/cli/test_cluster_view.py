@@ -9,12 +9,14 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from raftchaos.analytics.results.views import Crossing, InsightStatus
+from raftchaos.analytics.results.views import InsightStatus
 from raftchaos.cluster.state_machine.commands import RegisterNode
-from tests.support.analytics.insights import WARNING
+from tests.support.analytics import insights
 from tests.support.cli import LATENCY_EXPERIMENT, AsyncCliRunner
 from tests.support.fakes.fake_peer import DIRECTORY, FAULTS, FakePeer, ReportingAnalyst, ServedPeers
 
+WARNING = replace(insights.WARNING, crossing=None)
+"""A warning without a time, whose sentences are therefore shown as they are."""
 BUSY_CPU = replace(
     WARNING, metric="cpu_percent", status=InsightStatus.BREACHED, summary="Act now: the CPU usage is 99 %."
 )
@@ -85,13 +87,40 @@ async def test_selecting_a_node_does_not_make_starting_safe(served: ServedPeers,
 async def test_the_next_limit_is_shown_but_only_a_warning_about_the_next_hour_makes_starting_unsafe(
     served: ServedPeers, ask: AsyncCliRunner, status: InsightStatus, seconds_ahead: int, is_safe: str
 ) -> None:
-    (insight,) = ReportingAnalyst(served, served.peers[1], WARNING).report.insights
-    for peer, path, seconds in ((served.peers[2], "/later", 90_000), (served.peers[1], "/var", seconds_ahead)):
-        crossing = Crossing(earliest=insight.made_at, expected=insight.made_at + seconds, latest=None)
-        ReportingAnalyst(served, peer, replace(insight, status=status, crossing=crossing, outlook=f"{path} fills"))
+    made_at = served.log.now_ms / 1000 - 120
+    disk = insights.filling_disk("/var", made_at, seconds_ahead)
+    ReportingAnalyst(served, served.peers[1], replace(disk, status=status))
+    ReportingAnalyst(served, served.peers[2], insights.filling_disk("/later", made_at, 90_000))
     text = (await ask("status")).out
     assert re.search(f"safe to start +{is_safe}", text)
-    assert re.search("next limit +node-2: /var fills; no forecast yet at node-1", text)
+    assert re.search(
+        r"next to run out +node-2: /var will be full in .*\n +node-3: /later will .*\n +no forecast yet at node-1", text
+    )
+
+
+@pytest.mark.parametrize(("seconds_later", "time"), [(0, "in 10 min"), (300, "in 5 min")])
+async def test_all_times_count_down_from_an_earlier_assessment(
+    served: ServedPeers, ask: AsyncCliRunner, seconds_later: int, time: str
+) -> None:
+    ReportingAnalyst(served, served.peers[0])
+    ReportingAnalyst(served, served.peers[1], insights.filling_disk("/var", served.log.now_ms / 1000 - 120, 720))
+    served.peers[1].report_age_seconds = seconds_later
+    assert (await ask("status")).out.count(f"full {time}") == 2, "in the list, and in the warning"
+    assert f"full {time}" in (await ask("analytics", "insights")).out
+
+
+async def test_five_resources_are_listed_and_a_selected_node_has_its_own(
+    served: ServedPeers, ask: AsyncCliRunner
+) -> None:
+    now = served.log.now_ms / 1000
+    disks = [insights.filling_disk(f"/{days}", now, days * 86_400) for days in range(20, 10, -1)]
+    latest, *earlier = [replace(disk, status=InsightStatus.UNCERTAIN) for disk in disks]
+    ReportingAnalyst(served, served.peers[1], *earlier, BUSY_CPU)
+    ReportingAnalyst(served, served.peers[2], latest)
+    text = (await ask("status")).out
+    assert re.findall(r"/(\d+) will be full", text) == ["11", "12", "13", "14", "15"]
+    assert "the warnings below say what is beyond its limit already" in text
+    assert re.findall(r"/(\d+) will be full", (await ask("status", "--node", "node-3")).out) == ["20"]
 
 
 async def test_the_status_says_how_old_the_reports_are(served: ServedPeers, ask: AsyncCliRunner) -> None:

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from raftchaos.analytics.health import MIN_HEALTHY_SCORE
 from raftchaos.analytics.results.collection import CollectionState, CollectionStatus
-from raftchaos.analytics.results.views import InsightStatus, InsightWarning, NodeWarnings, ObjectiveSummary
+from raftchaos.analytics.results.views import InsightStatus, NodeWarnings, ObjectiveSummary
 from raftchaos.common import limits
 from raftchaos.common.records.record import pack
 from raftchaos.peer.health.reports import (
@@ -23,10 +23,11 @@ from raftchaos.peer.health.reports import (
     differs_materially,
 )
 from tests.support.agent.messaging_peers import MessagingPeers
+from tests.support.analytics.insights import filling_disk
 
 pytestmark = pytest.mark.usefixtures("virtual_clock")
 
-WARNING = InsightWarning("d", "disk_percent", InsightStatus.APPROACHING, 0, "it is 80 %", "", is_imminent=False)
+WARNING = filling_disk("/", 0, seconds_left=90_000)
 CALM = NodeWarnings(node="d", now_ms=0, warnings=(), is_analyst_down=False, health_score=90, fault_free_health_score=90)
 MOMENT_SECONDS = 0.01
 
@@ -126,9 +127,10 @@ async def test_a_bad_report_makes_only_its_sender_unknown(peers: ReportingPeers,
     ("changes", "is_material"),
     [
         ({"now_ms": 5000, "health_score": 87}, False),
-        ({"warnings": (replace(WARNING, age_seconds=9, summary="it is 81 %"),)}, False),
+        ({"warnings": (replace(WARNING, made_at=9, summary="it is 81 %"),)}, False),
         ({"warnings": ()}, True),
-        ({"warnings": (replace(WARNING, is_imminent=True),)}, True),
+        ({"warnings": (filling_disk("/", 0, seconds_left=600),)}, True),
+        ({"next_limits": (WARNING,)}, True),
         ({"warnings": (replace(WARNING, status=InsightStatus.BREACHED),)}, True),
         ({"health_score": 84}, True),
         ({"health_score": None}, True),

@@ -20,7 +20,7 @@ from raftchaos.peer.api.context import Context, compute_view, json_response, rea
 from raftchaos.peer.api.fault_periods import fault_period, other_fault_periods
 from raftchaos.peer.api.objective_anomalies import with_objective_anomalies
 from raftchaos.peer.api.requests import int_parameter
-from raftchaos.peer.api.survey import Survey, own_warnings, survey_nodes
+from raftchaos.peer.api.survey import Survey, own_warnings, survey_nodes, worded_for
 from raftchaos.peer.api.task_views import find_task
 
 MAX_SEASONS: Final = 4
@@ -113,7 +113,11 @@ async def insights(context: Context, request: web.Request) -> web.StreamResponse
     )
     return json_response(
         msgspec.structs.replace(
-            response, warnings=survey.warnings, unchecked_nodes=survey.unchecked_nodes, objectives=objectives
+            response,
+            insights=tuple(worded_for(insight, own.now) for insight in response.insights),
+            warnings=survey.warnings,
+            unchecked_nodes=survey.unchecked_nodes,
+            objectives=objectives,
         )
     )
 

@@ -81,6 +81,18 @@ export function Chart({
   return <div class="chart" ref={containerRef} role="img" aria-label={label} />;
 }
 
+/** The legend of a chart. Its `entries` are `[label, kind, value]`. */
+export const Legend = ({ entries, hasFaults }) => (
+  <div class="legend">
+    {entries.map(([label, kind, value]) => (
+      <span key={label} class={`key ${kind}`}>
+        {label} <b>{value}</b>
+      </span>
+    ))}
+    {hasFaults && <span class="key shade">Fault and recovery</span>}
+  </div>
+);
+
 /** Return whether a time is so close to an edge of the plot that its label would be cut off. */
 const isNearEdge = (plot, time, margin) =>
   Math.min(plot.valToPos(time, "x"), plot.width - VALUE_AXIS_PX - plot.valToPos(time, "x")) < margin;

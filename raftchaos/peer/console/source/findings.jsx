@@ -34,17 +34,16 @@ export const InsightBadge = ({ insight: { status, limit } }) =>
 export const formatLimit = ({ limit, unit }) =>
   limit ? `${limit.side === "upper" ? "≤" : "≥"} ${formatQuantity(limit.value, unit)}` : "–";
 
-/** Say when an insight expects its limit to be crossed, or else how far it has looked ahead. */
-export function formatTimeToLimit({ status, limit, crossing, cleanupLevel, madeAt, lookaheadSeconds, horizonSeconds }) {
-  const after = (seconds) => formatRelativeTime(Math.max(0, seconds) * 1000, 0);
+/** Say how long after `nowMs` an insight expects its crossing, or how far it has looked ahead. */
+export function formatTimeToLimit({ status, limit, crossing, lookaheadSeconds, horizonSeconds }, nowMs) {
   if (!limit) return "–";
   if (status === "breached") return "crossed";
-  if (!crossing) return `not expected ${after(lookaheadSeconds || horizonSeconds)}`;
+  if (!crossing) return `not expected ${formatRelativeTime(1000 * (lookaheadSeconds || horizonSeconds), 0)}`;
+  const ms = 1000 * (crossing.expected ?? crossing.earliest);
   const words = [
     !crossing.expected && "possibly",
     crossing.isExhaustion && "full",
-    after((crossing.expected ?? crossing.earliest) - madeAt),
-    cleanupLevel != null && "unless cleaned",
+    ms - nowMs < 60_000 ? "at any moment" : formatRelativeTime(ms, nowMs),
   ];
   return words.filter(Boolean).join(" ");
 }
@@ -63,10 +62,10 @@ function AnalyticsCard({ name, node, children }) {
   );
 }
 
-const insightColumns = (labels) => [
+const insightColumns = (labels, nowMs) => [
   ["Metric", ({ metric }) => formatMetric(metric, labels)],
   ["Status", (insight) => <InsightBadge insight={insight} />],
-  ["Time to the limit", formatTimeToLimit],
+  ["Time to the limit", (insight) => formatTimeToLimit(insight, nowMs)],
   ["Observed", ({ current, unit }) => formatQuantity(current, unit)],
   ["Forecast", ({ predicted, unit }) => formatQuantity(predicted, unit)],
   ["95 % interval", ({ low, high, unit }) => `${formatQuantity(low, unit)} to ${formatQuantity(high, unit)}`],
@@ -85,7 +84,7 @@ export const Insights = ({ node, labels }) => (
           ))}
         <Table
           label="Insights"
-          columns={insightColumns(labels)}
+          columns={insightColumns(labels, nowMs)}
           rows={insights}
           rowKey={({ metric }) => metric}
           emptyMessage="No insights yet."

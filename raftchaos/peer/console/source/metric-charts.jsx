@@ -1,10 +1,11 @@
 // The trend, decomposition and forecast of one metric, which is a recorded one or a series of an objective.
 import { useMemo, useState } from "preact/hooks";
 import { encodePath } from "./api.js";
-import { Chart } from "./chart.jsx";
+import { Chart, Legend } from "./chart.jsx";
 import { ApiMessage, Card, Loading, ProblemAlert } from "./components.jsx";
 import { formatDate, formatDuration, formatQuantity } from "./format.js";
 import { useQuery } from "./live.js";
+import { ProjectionChart, isRunningOut } from "./next-limits.jsx";
 
 // Each refresh makes the peer fit models.
 export const EVERY_MINUTE = { seconds: 60, events: false };
@@ -21,18 +22,24 @@ export function MetricCharts({ node, metric, insight, children }) {
     <>
       <div class="inline choices">
         {children}
-        <Dropdown
-          label="Horizon"
-          value={horizonMinutes}
-          options={HORIZONS_MINUTES}
-          formatOption={(minutes) => formatDuration(minutes * 60)}
-          onChange={(minutes) => setHorizon(Number(minutes))}
-        />
+        {!isRunningOut(insight) && (
+          <Dropdown
+            label="Horizon"
+            value={horizonMinutes}
+            options={HORIZONS_MINUTES}
+            formatOption={(minutes) => formatDuration(minutes * 60)}
+            onChange={(minutes) => setHorizon(Number(minutes))}
+          />
+        )}
       </div>
       {/* The first insight shows that there are readings now, so the cards ask again. */}
       <div class="columns halves" key={`${node} ${metric} ${Boolean(insight)}`}>
         <Decomposition node={node} metric={metric} />
-        <Forecast node={node} metric={metric} insight={insight} horizonMinutes={horizonMinutes} />
+        {isRunningOut(insight) ? (
+          <TimeToLimit node={node} insight={insight} />
+        ) : (
+          <Forecast node={node} metric={metric} insight={insight} horizonMinutes={horizonMinutes} />
+        )}
       </div>
     </>
   );
@@ -140,6 +147,24 @@ function decompositionCharts({ observed, trend, seasons, remainder }) {
   ];
 }
 
+const Outlook = ({ insight }) => (
+  <p class="outlook">
+    {insight.summary} <ApiMessage text={insight.recommendation ?? ""} />
+  </p>
+);
+
+/** The forecast of a resource that will run out. Another model's chart could contradict the time beside it. */
+const TimeToLimit = ({ node, insight }) => (
+  <Card title="Forecast" class="forecast">
+    <Outlook insight={insight} />
+    <ProjectionChart node={node} insight={insight} height={280} />
+    <p class="soft hint">
+      The dashed line marks the expected time. The band reaches the limit in the range of times that holds in about 80 %
+      of cases.
+    </p>
+  </Card>
+);
+
 function Forecast({ node, metric, insight, horizonMinutes }) {
   const forecastPath = encodePath`/analytics/forecasts/${metric}?node=${node}&horizon=${horizonMinutes}`;
   const { data, problem } = useQuery(forecastPath, EVERY_MINUTE);
@@ -158,11 +183,8 @@ function Forecast({ node, metric, insight, horizonMinutes }) {
   return (
     <Card title="Forecast" class="forecast" aside={<span class="soft">{formatDate(times[index] * 1000)}</span>}>
       <ProblemAlert problem={problem} variant="notice" />
-      {insight && (
-        <p class="outlook">
-          {insight.summary} <ApiMessage text={insight.recommendation ?? ""} />
-        </p>
-      )}
+      {/* The insight of a resource does not rest on this model. */}
+      {insight && !insight.projection && <Outlook insight={insight} />}
       <div class="plot">
         <Legend
           entries={[
@@ -221,17 +243,6 @@ function forecastChart(expected, history, limit) {
     ],
   };
 }
-
-const Legend = ({ entries, hasFaults }) => (
-  <div class="legend">
-    {entries.map(([label, kind, value]) => (
-      <span key={label} class={`key ${kind}`}>
-        {label} <b>{value}</b>
-      </span>
-    ))}
-    {hasFaults && <span class="key shade">Fault and recovery</span>}
-  </div>
-);
 
 /**
  * A card in place of a chart. The status 400 is not shown as an error: it usually means that too little has been

@@ -56,7 +56,7 @@ const objectiveLink = (name) => <a href={encodePath`#/objectives/${name}`}>{name
 const objectiveColumns = (definitions) => [
   ["Objective", ({ name }) => objectiveLink(name)],
   ["Status", (summary) => <ObjectiveStatus summary={summary} />],
-  ["Time to the limit", ({ worst }) => (worst ? formatTimeToLimit(worst) : "–")],
+  ["Time to the limit", ({ worst }) => (worst ? formatTimeToLimit(worst, Date.now()) : "–")],
   ["Kind", ({ name }) => definitions.get(name)?.kind ?? "–"],
   ["Series", ({ seriesCount }) => seriesCount || "–"],
   ["Warnings", ({ warningCount }) => warningCount || "–"],
@@ -87,7 +87,7 @@ const SERIES_COLUMNS = [
     ({ insight, missing }) =>
       insight ? <InsightBadge insight={insight} /> : <Unknown reason={UNKNOWN_REASONS[missing]} />,
   ],
-  ["Time to the limit", ({ insight }) => (insight ? formatTimeToLimit(insight) : "–")],
+  ["Time to the limit", ({ insight }) => (insight ? formatTimeToLimit(insight, Date.now()) : "–")],
   ["Observed", ({ current }) => formatQuantity(current)],
   ["Limit", ({ insight }) => (insight ? formatLimit(insight) : "–")],
   ["Trend per hour", ({ trendPerHour }) => formatQuantity(trendPerHour)],

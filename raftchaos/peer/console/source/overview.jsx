@@ -1,9 +1,10 @@
-// The overview page: whether it is safe to start an experiment, followed by the warnings, the nodes, and running,
-// scheduled and recent experiments.
+// The overview page: whether it is safe to start an experiment, followed by the warnings, what will run out next,
+// the nodes, and running, scheduled and recent experiments.
 import { useContext } from "preact/hooks";
 import { encodePath } from "./api.js";
 import { Connectivity, useQuery } from "./live.js";
 import { Card, Loading, OutcomeBadge, RelativeTime } from "./components.jsx";
+import { NextLimits } from "./next-limits.jsx";
 import { TaskTable } from "./tasks.jsx";
 import { nodeState, useClusterStatus } from "./peers.js";
 import { useHasRole } from "./session.js";
@@ -30,6 +31,7 @@ export function Overview({ status, connectionProblem }) {
       {running.map((task) => (
         <RunningTask key={task.id} task={task} />
       ))}
+      {clusterStatus && !isUnknown && <NextLimits status={clusterStatus} />}
       <div class="columns even">
         <Card title="Nodes" aside={<a href="#/nodes">All nodes</a>}>
           {cluster ? <Zones nodes={cluster.nodes} status={clusterStatus} /> : <Loading problem={nodesProblem} />}

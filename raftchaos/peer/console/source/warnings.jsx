@@ -31,14 +31,9 @@ export const describeUnknown = ({ problem, unknownCounts = {} }) =>
 /** Return the name of a metric without its labels, which for a series of an objective is that objective's name. */
 export const objectiveOf = (metric) => metric.split("{")[0];
 
-function ChartsLink({ warning: { node, metric }, objectives }) {
-  const isObjective = objectives.some(({ name }) => name === objectiveOf(metric));
-  return (
-    <a href={isObjective ? encodePath`#/objectives/${metric}` : encodePath`#/analytics/${node}/${metric}`}>
-      Show the charts
-    </a>
-  );
-}
+/** Return the address of the page with the charts of a warning or an insight. */
+export const chartsAddress = (node, { metric, objective }) =>
+  objective ? encodePath`#/objectives/${metric}` : encodePath`#/analytics/${node}/${metric}`;
 
 /** The summary of an insight with its age, which opens to show the recommendation and then `children`. */
 export const InsightLine = ({ insight: { status, summary, recommendation }, node, ageSeconds, note, children }) => (
@@ -62,9 +57,9 @@ function groupWarnings(warnings) {
 
 const nodeNames = (items) => formatNames([...new Set(items.map(({ node }) => node))].sort(compareNames));
 
-/** The warnings of a status, the next crossing besides them, and what is unknown. It is left out if it is empty. */
-export function Warnings({ status: { warnings = [], nextCrossings = [], uncheckedNodes = [], objectives = [] } }) {
-  const groups = [...groupWarnings(warnings), ...groupWarnings(nextCrossings.slice(0, 1))];
+/** The warnings of a status, and what is unknown. It is left out if it is empty. */
+export function Warnings({ status: { warnings = [], uncheckedNodes = [], objectives = [] } }) {
+  const groups = groupWarnings(warnings);
   const unknownObjectives = objectives.filter(describeUnknown);
   if (!groups.length && !uncheckedNodes.length && !unknownObjectives.length) return null;
   return (
@@ -77,7 +72,7 @@ export function Warnings({ status: { warnings = [], nextCrossings = [], unchecke
           ageSeconds={warning.ageSeconds}
           note={others.length > 0 && `${others.length} more of this kind, at ${nodeNames(others)}`}
         >
-          <ChartsLink warning={warning} objectives={objectives} />
+          <a href={chartsAddress(warning.node, warning)}>Show the charts</a>
         </InsightLine>
       ))}
       {[...Map.groupBy(uncheckedNodes, ({ cause }) => cause)].map(([cause, nodes]) => (

@@ -7,10 +7,11 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.analytics.results.views import Crossing, InsightStatus, UncheckedCause
+from raftchaos.analytics.results.views import Crossing, InsightStatus, NodeWarnings, UncheckedCause
 from raftchaos.cli.mcp.server import Tools
 from raftchaos.cluster.state_machine.commands import NodeFailed
-from tests.support.analytics.insights import WARNING
+from raftchaos.peer.api.survey import Survey
+from tests.support.analytics.insights import WARNING, filling_disk
 from tests.support.fakes.fake_peer import TERM, ReportingAnalyst, ServedPeers
 
 
@@ -70,6 +71,22 @@ async def test_a_warning_ages_with_its_report(served: ServedPeers) -> None:
     status = await served.client.status()
     assert status.report_ages == {"node-2": 20, "node-3": 0}
     assert [(warning.age_seconds, warning.seconds_to_limit) for warning in status.warnings] == [(140, 460)]
+
+
+def test_the_next_limits_are_ordered_by_the_clocks_of_their_nodes() -> None:
+    def report(node: str, now: int, seconds_left: int) -> NodeWarnings:
+        return NodeWarnings(
+            node=node,
+            now_ms=1000 * now,
+            warnings=(),
+            next_limits=(filling_disk("/", now, seconds_left),),
+            is_analyst_down=False,
+            health_score=None,
+            fault_free_health_score=None,
+        )
+
+    survey = Survey([report("behind", 1000, 900), report("ahead", 9000, 600)])
+    assert [(limit.node, limit.seconds_left) for limit in survey.next_limits] == [("ahead", 600), ("behind", 900)]
 
 
 async def test_the_status_of_one_peer_asks_no_other(served: ServedPeers) -> None:
