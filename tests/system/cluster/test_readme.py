@@ -38,7 +38,7 @@ def test_the_readme_s_cluster_forms_and_each_peer_can_be_scraped(terminal: UserT
     status, _, metrics = outputs
     assert "node-3" in status
     # A peer that has just joined may not have applied its own promotion yet.
-    voter_counts = re.findall(r"^raftchaos_raft_voters\S* (\d)(?:\.0)?$", metrics, re.MULTILINE)
+    voter_counts = re.findall(r"^raftchaos_raft_voters (\d)(?:\.0)?$", metrics, re.MULTILINE)
     assert len(voter_counts) == 3, metrics
     assert voter_counts[0] == "3"
     assert "request rate" not in terminal.type("raftchaos analytics insights"), "these peers have no proxies"
