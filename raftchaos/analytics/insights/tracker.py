@@ -70,7 +70,7 @@ class InsightTracker:
         """
         self._objectives = {objective.name: objective.below for objective in objectives}
         # The metrics that always have an insight or a reason for its absence. They change with proxies and mounts.
-        self._metrics = list(dict.fromkeys([*FORECAST_METRICS, *self._objectives]))
+        self._metrics = list(EXHAUSTIBLE_RESOURCES)
         self._pending: deque[Insight] = deque(maxlen=_MAX_STORED_INSIGHTS)
         self._models: dict[str, MetricModel] = {}
         self._restored: dict[str, Insight] = {}
