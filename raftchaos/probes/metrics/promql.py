@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections import deque
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 MIN_CHANGES_PER_RESET: Final = 10
@@ -130,6 +130,22 @@ def find_selectors(query: str) -> list[Selector]:
     return list(dict.fromkeys(_SelectorFinder(query).run()))
 
 
+def add_matchers(query: str, matchers: Sequence[str]) -> str:
+    """Return a query in which each selector also has these label matchers. Raises like `find_selectors`."""
+    if not matchers:
+        return query
+    finder = _SelectorFinder(query)
+    finder.run()
+    for token in reversed(finder.last_tokens):
+        end = token.position + len(token.text)
+        if token.kind == "matchers":
+            separator = "," if token.text[1:-1].strip() else ""
+            query = f"{query[: token.position]}{{{','.join(matchers)}{separator}{token.text[1:]}{query[end:]}"
+        else:
+            query = f"{query[:end]}{{{','.join(matchers)}}}{query[end:]}"
+    return query
+
+
 def find_raw_selectors(query: str) -> list[Selector]:
     """Return the selectors of a query that only combines their present values, and none for any other query.
 
@@ -164,6 +180,8 @@ class _SelectorFinder:
     """
 
     def __init__(self, query: str) -> None:
+        self.last_tokens: list[Token] = []
+        """The last token of each selector: its matchers, or else its name."""
         self._tokens = deque(tokenize(query))
         self._selectors: list[Selector] = []
         self._operand_start = 0
@@ -176,9 +194,9 @@ class _SelectorFinder:
         while self._tokens:
             token = self._take()
             if token.kind == "name":
-                self._on_name(token.text)
+                self._on_name(token)
             elif token.kind == "matchers":
-                self._add_selector("", token.text)
+                self._add_selector("", token)
             elif token.kind == "range":
                 self._on_range(token.text[1:-1])
             elif token.text == "@":
@@ -203,8 +221,8 @@ class _SelectorFinder:
             while self._take().text not in (")", END.text):
                 pass
 
-    def _on_name(self, name: str) -> None:
-        keyword = name.lower()
+    def _on_name(self, name: Token) -> None:
+        keyword = name.text.lower()
         following = self._peek()
         if keyword in _KEYWORDS_WITH_LABELS:
             self._skip_parentheses()
@@ -215,9 +233,11 @@ class _SelectorFinder:
         elif following.text.lower() in ("(", "by", "without"):
             self._function = keyword
         else:
-            self._add_selector(name, self._take().text if following.kind == "matchers" else "")
+            self._add_selector(name.text, self._take() if following.kind == "matchers" else name)
 
-    def _add_selector(self, name: str, matchers: str) -> None:
+    def _add_selector(self, name: str, last_token: Token) -> None:
+        self.last_tokens.append(last_token)
+        matchers = last_token.text if last_token.kind == "matchers" else ""
         text = name + matchers
         for matcher in _MATCHER.finditer(matchers):
             if (matcher["label"], matcher["operator"]) == ("__name__", "="):
