@@ -1,4 +1,4 @@
-"""Reads the series of a PromQL range query from a Prometheus server.
+"""Reads the series of a PromQL query from a Prometheus server.
 
 At a step below the scrape interval, Prometheus repeats each sample, so that noise looks like a sequence of jumps. A
 coarse query therefore first finds out when there is data, and the interval is measured there.
@@ -18,6 +18,7 @@ from urllib.parse import unquote, urlencode, urlsplit
 
 import msgspec
 
+from raftchaos.analytics.results.resources import SeriesValue
 from raftchaos.common.errors import UsageError
 from raftchaos.common.network.blocking_http import HttpEndpoint, ResponseTooLargeError, fetch
 from raftchaos.probes.metrics.promql import MIN_CHANGES_PER_RESET, PromQlError, find_raw_selectors, find_selectors
@@ -44,9 +45,14 @@ Readings = list[tuple[float, float]]
 """Pairs of a time, in seconds since the epoch, and a value."""
 
 
+_Sample = tuple[float, Annotated[str, msgspec.Meta(pattern=_NUMBER_PATTERN)]]
+
+
 class _RangeVector(msgspec.Struct):
     metric: dict[str, str]
-    values: list[tuple[float, Annotated[str, msgspec.Meta(pattern=_NUMBER_PATTERN)]]] = []
+    values: list[_Sample] = []
+    value: _Sample | None = None
+    """The only sample, in the result of an instant query."""
 
 
 class _Data(msgspec.Struct):
@@ -82,6 +88,19 @@ def query_range(url: str, query: str, start: float, end: float, step: int | None
         readings_by_name[name] = [(time, float(value)) for time, value in vector.values]
         _refuse_counter(query, readings_by_name[name])
     return step, readings_by_name
+
+
+def query_now(url: str, query: str) -> list[SeriesValue]:
+    """Return the present, finite values of a query. Raises UsageError if the server is unreachable or refuses it."""
+    vectors = _result_of(_request(url, {"query": query}, endpoint="query"))
+    values = [SeriesValue(vector.metric, float(vector.value[1])) for vector in vectors if vector.value is not None]
+    return [value for value in values if math.isfinite(value.value)]
+
+
+def _result_of(response: _Response) -> list[_RangeVector]:
+    if response.status != "success" or response.data is None:
+        raise UsageError(f"Prometheus refused the query: {response.error!r:.300}", hint="correct the query")
+    return response.data.result
 
 
 def _series_name(query: str, labels: dict[str, str]) -> str:
@@ -141,9 +160,7 @@ def _query(url: str, query: str, start: float, end: float, step: int) -> list[_R
         )
     first_time = int(end) - int(end - start) // step * step
     response = _request(url, {"query": query, "start": first_time, "end": int(end), "step": step})
-    if response.status != "success" or response.data is None:
-        raise UsageError(f"Prometheus refused the query: {response.error!r:.300}", hint="correct the query")
-    vectors = [vector for vector in response.data.result if vector.values]
+    vectors = [vector for vector in _result_of(response) if vector.values]
     if len(vectors) > _MAX_SERIES:
         raise UsageError(
             f"the query returned {len(vectors):,} series, expected at most {_MAX_SERIES}", hint=_FEWER_SERIES_HINT
@@ -169,7 +186,7 @@ def _refuse_counter(query: str, readings: Readings) -> None:
         )
 
 
-def _request(url: str, parameters: dict[str, object]) -> _Response:
+def _request(url: str, parameters: dict[str, object], endpoint: str = "query_range") -> _Response:
     # No message quotes the URL, since it may contain a password.
     hint = f"give the server's address, such as http://localhost:9090; {TOKEN_VARIABLE} may hold a bearer token"
     try:
@@ -180,7 +197,7 @@ def _request(url: str, parameters: dict[str, object]) -> _Response:
         status, body = fetch(
             HttpEndpoint(address, ssl.create_default_context() if parts.scheme == "https" else None),
             "GET",
-            f"{parts.path.rstrip('/')}/api/v1/query_range?{urlencode(parameters)}",
+            f"{parts.path.rstrip('/')}/api/v1/{endpoint}?{urlencode(parameters)}",
             timeout=_TIMEOUT_SECONDS,
             max_bytes=_MAX_RESPONSE_BYTES,
             headers=_authorization(credentials),

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import click
 
@@ -11,23 +11,116 @@ from raftchaos.analytics.spec.objective import Objective, ObjectiveKind, Prometh
 from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import CommandGroup, client_options
 from raftchaos.cli.views.output import escape, show, table
-from raftchaos.common.errors import InvalidDocument, UsageError
+from raftchaos.common.errors import InvalidDocument, Unreachable, UsageError
 
 if TYPE_CHECKING:
+    from raftchaos.analytics.resources.catalog import Catalog
+    from raftchaos.analytics.results.resources import Discovery, SeriesValue
     from raftchaos.cluster.messages.objectives import SavedObjectives
+
+_DEFAULT_GROUP: Final = "discovered"
+
+_prometheus_option = click.option(
+    "--prometheus", "url", required=True, metavar="URL", help="Address at which peers reach Prometheus."
+)
+_secret_header_option = click.option(
+    "--secret-header",
+    "secret_headers",
+    multiple=True,
+    metavar="HEADER=SECRET",
+    help="Send a header whose value is the peer's secret of this name, such as Authorization=token; repeatable.",
+)
+_ca_file_option = click.option(
+    "--ca-file", metavar="PATH", help="PEM file on the peers, with the CA certificates of Prometheus."
+)
 
 
 @click.group("objective", cls=CommandGroup)
 def command() -> None:
-    """Add, list, remove and apply objectives: queries in PromQL that the peers forecast.
+    """Discover, add, list, remove and apply objectives: queries in PromQL that the peers forecast.
 
     `raftchaos peer --objective METRIC=LIMIT` sets an objective for a metric that the peer records itself.
     """
 
 
+@command.command("discover")
+@_prometheus_option
+@click.option("--apply", "saves", is_flag=True, help="Save the resources as objectives, or bring those up to date.")
+@click.option(
+    "--limit",
+    "limits",
+    multiple=True,
+    metavar="NAME=LIMIT",
+    help="Set the limit of a resource, such as disks=80% or, in days, certificates=14; repeatable. Later runs keep it.",
+)
+@click.option(
+    "--skip", multiple=True, metavar="NAME", help="Leave out a resource, and remove its objective; repeatable."
+)
+@click.option(
+    "--catalog",
+    "catalog_file",
+    type=click.Path(path_type=Path),
+    metavar="FILE",
+    help="A file with `resources` of your own, `limits`, and names to `skip`.",
+)
+@click.option(
+    "--group",
+    default=_DEFAULT_GROUP,
+    metavar="NAME",
+    help="Use a separate group, as for a second Prometheus. The names of its objectives begin with NAME.",
+)
+@_secret_header_option
+@_ca_file_option
+@client_options
+def discover(
+    url: str,
+    saves: bool,
+    limits: tuple[str, ...],
+    skip: tuple[str, ...],
+    catalog_file: Path | None,
+    group: str,
+    secret_headers: tuple[str, ...],
+    ca_file: str | None,
+    peers: str,
+    output: str,
+) -> None:
+    """List what can run out according to Prometheus, such as disks, connections and certificates, with today's usage.
+
+    A peer runs the queries. If none responds, this machine does, which is enough for the list.
+
+    \b
+    Example:
+      raftchaos objective discover --prometheus http://prometheus:9090 --apply
+    """
+    from raftchaos.cli.views.resources import describe_discovery
+
+    server = PrometheusSource(url, "up", dict(map(_parse_secret_header, secret_headers)), ca_file)
+    _validate_options(Objective(name=_DEFAULT_GROUP, kind=ObjectiveKind.SATURATION, source=server))
+    catalog = _read_catalog(catalog_file, limits, skip)
+    name_prefix = "" if group == _DEFAULT_GROUP else f"{group}-"
+    try:
+        discovery = call_peer(peers, lambda client: client.discover_resources(server, catalog, group, name_prefix))
+    except Unreachable:
+        if saves or secret_headers or ca_file:
+            raise
+        discovery = _discover_without_peer(server, catalog, name_prefix)
+    if saves:
+        # Forgetting `--catalog` must not end the warnings about its resources.
+        objectives = [*discovery.objectives(), *discovery.without_entry]
+        saved = call_peer(peers, lambda client: client.save_objectives(objectives, group=group))
+        show(
+            output, {"discovery": discovery, "saved": saved}, *describe_discovery(discovery), *_describe_changes(saved)
+        )
+    else:
+        next_step = (
+            ["Nothing was saved. Add --apply to have the peers forecast these."] if discovery.objectives() else []
+        )
+        show(output, {"discovery": discovery}, *describe_discovery(discovery), *next_step)
+
+
 @command.command("add")
 @click.argument("name")
-@click.option("--prometheus", "url", required=True, metavar="URL", help="Address at which peers reach Prometheus.")
+@_prometheus_option
 @click.option("--query", required=True, metavar="PROMQL", help="An instant query, which may return many series.")
 @click.option(
     "--kind",
@@ -42,14 +135,8 @@ def command() -> None:
     "--above", type=float, metavar="LIMIT", help="Each series should stay above this number; reaching it is a breach."
 )
 @click.option("--alert-on-anomalies", is_flag=True, help="Raise an alert for anomalies too, not only for the limit.")
-@click.option(
-    "--secret-header",
-    "secret_headers",
-    multiple=True,
-    metavar="HEADER=SECRET",
-    help="Send a header whose value is the peer's secret of this name, such as Authorization=token; repeatable.",
-)
-@click.option("--ca-file", metavar="PATH", help="PEM file on the peers, with the CA certificates of Prometheus.")
+@_secret_header_option
+@_ca_file_option
 @client_options
 def add(
     name: str,
@@ -147,6 +234,38 @@ def remove(name: str, peers: str, output: str) -> None:
     """
     call_peer(peers, lambda client: client.remove_objective(name))
     show(output, {"removed": name}, f"removed {escape(name)}")
+
+
+def _read_catalog(file: Path | None, limits: tuple[str, ...], skip: tuple[str, ...]) -> Catalog:
+    """Return the user's catalog, to which the options add."""
+    from msgspec.structs import replace
+
+    from raftchaos.analytics.resources.catalog import Catalog
+    from raftchaos.analytics.spec.objective_file import read_model
+    from raftchaos.common.system.files import read_text
+
+    catalog = Catalog() if file is None else read_model(Catalog, read_text(file), str(file))
+    return replace(catalog, limits=catalog.limits | dict(map(_parse_limit, limits)), skip=[*catalog.skip, *skip])
+
+
+def _parse_limit(text: str) -> tuple[str, float]:
+    name, _, limit = text.partition("=")
+    try:
+        return name, float(limit[:-1]) / 100 if limit.endswith("%") else float(limit)
+    except ValueError:
+        raise UsageError(f"found --limit {text!r:.100}, expected NAME=LIMIT, such as disks=80%") from None
+
+
+def _discover_without_peer(server: PrometheusSource, catalog: Catalog, name_prefix: str) -> Discovery:
+    import asyncio
+
+    from raftchaos.analytics.resources import discovery
+    from raftchaos.cli.prometheus_query import query_now
+
+    async def run_query(source: PrometheusSource) -> list[SeriesValue]:
+        return await asyncio.to_thread(query_now, source.url, source.query)
+
+    return asyncio.run(discovery.discover(server, catalog, discovery.Group(name_prefix=name_prefix), run_query))
 
 
 def _validate_options(objective: Objective) -> None:

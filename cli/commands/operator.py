@@ -67,6 +67,13 @@ def crds_command() -> None:
     help="Keep the objectives in this file applied, and remove those that leave it. A missing file has none.",
 )
 @click.option(
+    "--discover",
+    "discovery",
+    type=click.Path(path_type=Path, dir_okay=False),
+    metavar="FILE",
+    help="Keep objectives for the resources in the Prometheus that this file names. A missing file removes them.",
+)
+@click.option(
     "--kubernetes", "url", default="", metavar="URL", help="Kubernetes API server; default: the in-cluster address."
 )
 @click.option(
@@ -86,6 +93,7 @@ def run_command(
     max_nodes: int | None,
     max_pods: int | None,
     objectives: Path | None,
+    discovery: Path | None,
     url: str,
     account: Path | None,
     log_format: str,
@@ -123,6 +131,7 @@ def run_command(
         certificate=certificate,
         policy=policy,
         objectives=objectives,
+        discovery=discovery,
     )
     peer_addresses, credentials = credentials_for(peers)
 

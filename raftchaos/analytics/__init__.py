@@ -14,6 +14,7 @@ time, with NaN for gaps. Each value is called a *reading*.
 - `external` analyzes readings from a file or from Prometheus.
 - `insights` compares forecasts with limits, and recommends what to do.
 - `objectives` does the same for the series of the PromQL queries that are assigned to a peer.
+- `resources` finds the exhaustible resources in a Prometheus, and turns them into objectives.
 - `impact` estimates the impact of an experiment, with confidence intervals.
 - `moved` finds the series of a Prometheus that moved during an experiment.
 - `engine` is the facade that offers all of these analyses for one recording.

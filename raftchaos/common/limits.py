@@ -76,6 +76,8 @@ MAX_CLUSTER_OBJECTIVES: Final = 200
 """The maximum number of objectives in PromQL. Each may have many series."""
 MAX_OBJECTIVE_SERIES: Final = 500
 """The maximum number of series that one objective's query may return. A single node analyzes all of them."""
+MAX_DISCOVERED_SERIES: Final = 10_000
+"""The maximum number of series that a discovery reads for one kind of resource."""
 MAX_READING_MAGNITUDE: Final = 1e100
 """A reading whose absolute value reaches this counts as infinite."""
 MAX_PEER_SERIES: Final = 2_000

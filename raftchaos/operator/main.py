@@ -22,7 +22,7 @@ from raftchaos.operator.informer import ExperimentInformer
 from raftchaos.operator.leader_election import LeaderElection
 from raftchaos.operator.log_dedup import DeduplicatingErrorLog
 from raftchaos.operator.metrics import OperatorMetrics
-from raftchaos.operator.objectives import ObjectiveReconciler
+from raftchaos.operator.objectives import DiscoveryReconciler, ObjectiveReconciler, keep_reconciled
 from raftchaos.operator.policy import OperatorPolicy
 from raftchaos.operator.server import serve_https
 from raftchaos.operator.validation import check_policy
@@ -58,6 +58,8 @@ class OperatorSettings:
     policy: OperatorPolicy = field(default_factory=OperatorPolicy)
     objectives: Path | None = None
     """The file of objectives to keep applied, if any."""
+    discovery: Path | None = None
+    """The file that names a Prometheus whose exhaustible resources are kept as objectives, if any."""
 
 
 async def run_operator(settings: OperatorSettings, client: Client) -> None:
@@ -110,7 +112,9 @@ async def _run_components(
     )
     coroutines.append(controller.run())
     if settings.objectives is not None:
-        coroutines.append(ObjectiveReconciler(settings.objectives, client).run(is_leader))
+        coroutines.append(keep_reconciled(ObjectiveReconciler(settings.objectives, client), is_leader))
+    if settings.discovery is not None:
+        coroutines.append(keep_reconciled(DiscoveryReconciler(settings.discovery, client, clock), is_leader))
     async with asyncio.TaskGroup() as group:
         for coroutine in coroutines:
             group.create_task(coroutine)

@@ -11,13 +11,19 @@ operators: 2
 # A privileged peer on every node, which injects faults into pods.
 nodes: true
 
+# Find what can run out in this Prometheus, and forecast it; see docs/guides/resources.md.
+# discover:
+#   prometheus: http://prometheus.monitoring:9090
+#   catalog:
+#     limits: {volumes: 0.8, certificates: 14}
+
 # Queries in PromQL that the peers forecast; see docs/guides/forecasts.md.
 objectives: []
-#  - name: volumes
-#    kind: saturation
+#  - name: checkout-errors
+#    kind: errors
 #    prometheus: http://prometheus.monitoring:9090
-#    query: kubelet_volume_stats_used_bytes / kubelet_volume_stats_capacity_bytes
-#    below: 0.9
+#    query: sum(rate(checkout_errors_total[1m])) / sum(rate(checkout_requests_total[1m]))
+#    below: 0.01
 
 # For each host, a Secret in the namespace raftchaos. The voters may send its keys to that host, as {valueFrom: KEY}.
 secrets: {}

@@ -29,7 +29,7 @@ spec:
       containers:
         - name: operator
           image: raftchaos:0.4.0
-          command: [raftchaos, operator, run, --listen, "0.0.0.0:9443", --objectives, /etc/raftchaos/objectives.yaml]
+          command: [raftchaos, operator, run, --listen, "0.0.0.0:9443", --objectives, /etc/raftchaos/objectives.yaml, --discover, /etc/raftchaos/discover.yaml]
           env:
             - name: RAFTCHAOS_PEER
               value: raftchaos-0.raftchaos.raftchaos.svc:7480,raftchaos-1.raftchaos.raftchaos.svc:7480,raftchaos-2.raftchaos.raftchaos.svc:7480

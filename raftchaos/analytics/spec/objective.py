@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from enum import StrEnum
-from typing import Any
+from typing import Any, Final
 
 from msgspec import field
 
 from raftchaos.common.records.record import Finite, Record
+
+DAY_SECONDS: Final = 86_400
+"""The unit of a countdown."""
 
 
 class ObjectiveKind(StrEnum):

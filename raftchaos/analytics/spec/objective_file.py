@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 from functools import partial
-from typing import Annotated, Any, Final, Literal
+from typing import Annotated, Any, Final, Literal, TypeVar
 
 from msgspec import Meta
 
@@ -22,28 +22,18 @@ from raftchaos.common.schema.yaml_loader import read_yaml
 from raftchaos.probes.catalog.base import FilePath, ProbeHeaders, SecretReference, Text, Url
 from raftchaos.probes.catalog.prometheus import PrometheusExpected, PrometheusParameters, QueryValue
 
+ModelT = TypeVar("ModelT", bound=SpecModel)
+
 _NOT_RECORDED: Final = Constraint(
     lambda name: not is_recorded(name), "another name, since each peer records a metric of this one"
 )
 _SECRET_EXAMPLE: Final = "`Authorization: {valueFrom: NAME}`"
 
 
-class ObjectiveEntry(SpecModel):
-    """A query in PromQL whose series the peers forecast, and optionally the limits within which they should stay."""
+class PrometheusAccess(SpecModel):
+    """The address of a Prometheus, and what the peers need to query it."""
 
-    name: Annotated[Name, _NOT_RECORDED, "Name of the objective, unique within the cluster."]
-    kind: Annotated[
-        Literal["traffic", "errors", "latency", "saturation"],
-        "What the query measures: traffic, errors, latency or saturation.",
-    ]
     prometheus: Annotated[Url, "Address of Prometheus, such as http://prometheus:9090."]
-    query: Annotated[Text, "An instant query in PromQL, which may return many series."]
-    below: Annotated[QueryValue | None, "Each series should stay below this number."] = None
-    above: Annotated[QueryValue | None, "Each series should stay above this number."] = None
-    alert_on_anomalies: Annotated[bool, "Whether anomalies raise an alert; default false. A limit always does."] = False
-    countdown: Annotated[
-        bool, "Whether the query returns the days until a date, which needs no forecast; default false."
-    ] = False
     headers: Annotated[
         ProbeHeaders | None, "Request headers, by name. Each value is `{valueFrom: NAME}`, a secret of the peer."
     ] = None
@@ -51,7 +41,8 @@ class ObjectiveEntry(SpecModel):
     verify: Annotated[bool, "Whether the server's certificate is verified; default true."] = True
     proxy_url: Annotated[Url | None, "HTTP proxy through which to reach the server."] = None
 
-    def validate(self) -> Violation | None:
+    def validate_with(self, query: str) -> Violation | None:
+        """Return what is wrong with sending a query in this way, or None if nothing is."""
         # Credentials are refused here, because an error about a single field would quote its value.
         if any(isinstance(value, str) for value in (self.headers or {}).values()):
             return InvalidValue(
@@ -59,13 +50,9 @@ class ObjectiveEntry(SpecModel):
             )
         if "@" in self.prometheus or any(sign in (self.proxy_url or "") for sign in "@?#"):
             return InvalidValue(f"an address without credentials; use a header such as {_SECRET_EXAMPLE}")
-        if self.countdown and (self.above is None or self.below is not None):
-            return InvalidValue("`above` as the only limit of a countdown, such as `above: 7` for a week")
-        if self.above is not None and (violation := PrometheusExpected(above=self.above, below=self.below).validate()):
-            return violation
         parameters = PrometheusParameters(
             url=self.prometheus,
-            query=self.query,
+            query=query,
             headers=self.headers,
             ca_file=self.ca_file,
             verify=self.verify,
@@ -73,24 +60,52 @@ class ObjectiveEntry(SpecModel):
         )
         return parameters.validate()
 
-    def resolve(self) -> Objective:
-        """Return the objective in the form that the cluster stores."""
+    def source(self, query: str) -> PrometheusSource:
+        """Return a query to this server, in the form that the cluster stores."""
         secret_headers = {
             header: value.value_from
             for header, value in (self.headers or {}).items()
             if isinstance(value, SecretReference)
         }
+        return PrometheusSource(
+            url=self.prometheus,
+            query=query,
+            secret_headers=secret_headers,
+            ca_file=self.ca_file,
+            verify=self.verify,
+            proxy_url=self.proxy_url,
+        )
+
+
+class ObjectiveEntry(PrometheusAccess):
+    """A query in PromQL whose series the peers forecast, and optionally the limits within which they should stay."""
+
+    name: Annotated[Name, _NOT_RECORDED, "Name of the objective, unique within the cluster."]
+    kind: Annotated[
+        Literal["traffic", "errors", "latency", "saturation"],
+        "What the query measures: traffic, errors, latency or saturation.",
+    ]
+    query: Annotated[Text, "An instant query in PromQL, which may return many series."]
+    below: Annotated[QueryValue | None, "Each series should stay below this number."] = None
+    above: Annotated[QueryValue | None, "Each series should stay above this number."] = None
+    alert_on_anomalies: Annotated[bool, "Whether anomalies raise an alert; default false. A limit always does."] = False
+    countdown: Annotated[
+        bool, "Whether the query returns the days until a date, which needs no forecast; default false."
+    ] = False
+
+    def validate(self) -> Violation | None:
+        if violation := self.validate_with(self.query):
+            return violation
+        if self.countdown and (self.above is None or self.below is not None):
+            return InvalidValue("`above` as the only limit of a countdown, such as `above: 7` for a week")
+        return None if self.above is None else PrometheusExpected(above=self.above, below=self.below).validate()
+
+    def resolve(self) -> Objective:
+        """Return the objective in the form that the cluster stores."""
         return Objective(
             name=self.name,
             kind=ObjectiveKind(self.kind),
-            source=PrometheusSource(
-                url=self.prometheus,
-                query=self.query,
-                secret_headers=secret_headers,
-                ca_file=self.ca_file,
-                verify=self.verify,
-                proxy_url=self.proxy_url,
-            ),
+            source=self.source(self.query),
             below=self.below,
             above=self.above,
             alert_on_anomalies=self.alert_on_anomalies,
@@ -116,12 +131,17 @@ def read_objectives(text: str, file: str) -> list[Objective]:
     Raises:
         InvalidDocument: The text is invalid. The error lists all problems with their lines.
     """
+    return [entry.resolve() for entry in read_model(ObjectiveFile, text, file).objectives]
+
+
+def read_model(model: type[ModelT], text: str, file: str) -> ModelT:
+    """Return the only document in YAML text as an instance of `model`. Raises like `read_objectives`."""
     problems = Problems()
     documents = read_yaml(text, file, problems)
     if len(documents) != 1 and not problems.recorded:
-        problems.add(Origin(file), (), f"{len(documents)} documents", InvalidValue("one, with the list `objectives`"))
+        problems.add(Origin(file), (), f"{len(documents)} documents", InvalidValue("one"))
     problems.raise_if_any()
-    return _parse(documents[0].data, documents[0].origin)
+    return _parse(model, documents[0].data, documents[0].origin)
 
 
 def validate_objectives(objectives: Sequence[Objective], source: str) -> None:
@@ -131,15 +151,15 @@ def validate_objectives(objectives: Sequence[Objective], source: str) -> None:
         InvalidDocument: An objective is invalid.
         UsageError: An objective has no query.
     """
-    _parse({"objectives": [_to_entry(objective) for objective in objectives]}, Origin(source))
+    _parse(ObjectiveFile, {"objectives": [_to_entry(objective) for objective in objectives]}, Origin(source))
 
 
-def _parse(data: object, origin: Origin) -> list[Objective]:
+def _parse(model: type[ModelT], data: object, origin: Origin) -> ModelT:
     problems = Problems()
-    model = parse_model(ObjectiveFile, data, partial(problems.add, origin))
+    instance = parse_model(model, data, partial(problems.add, origin))
     problems.raise_if_any()
-    assert model is not None, "data without problems yields a model"
-    return [entry.resolve() for entry in model.objectives]
+    assert instance is not None, "data without problems yields a model"
+    return instance
 
 
 def _to_entry(objective: Objective) -> dict[str, Any]:

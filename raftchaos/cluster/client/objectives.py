@@ -10,7 +10,9 @@ from raftchaos.cluster.messages.cluster import RemovalResponse
 
 # The methods import these when they are called, because `status` and `halt` need none of them and must start quickly.
 if TYPE_CHECKING:
-    from raftchaos.analytics.spec.objective import Objective
+    from raftchaos.analytics.resources.catalog import Catalog
+    from raftchaos.analytics.results.resources import Discovery, SeriesValue
+    from raftchaos.analytics.spec.objective import Objective, PrometheusSource
     from raftchaos.cluster.messages.objectives import ObjectiveView, SavedObjectives
 
 _CHECK_TIMEOUT_SECONDS: Final = 90.0
@@ -50,3 +52,27 @@ class ObjectiveCalls(ClientBase):
     async def remove_objective(self, name: str) -> None:
         """Remove an objective. Raises NotFound if there is none of this name."""
         await self._delete(f"/objectives/{path_segment(name)}", RemovalResponse)
+
+    async def discover_resources(
+        self, server: PrometheusSource, catalog: Catalog, group: str, name_prefix: str = ""
+    ) -> Discovery:
+        """Let a peer look for exhaustible resources, and return them with the objectives that a group should have.
+
+        Nothing is saved. The query of `server` is not used.
+        """
+        from raftchaos.analytics.resources.discovery import Group, discover
+
+        views = await self.objectives()
+        present_group = Group(
+            members=[view.objective for view in views if view.group == group],
+            other_names={view.objective.name for view in views if view.group != group},
+            name_prefix=name_prefix,
+        )
+        return await discover(server, catalog, present_group, self._query_values)
+
+    async def _query_values(self, source: PrometheusSource) -> Sequence[SeriesValue]:
+        from raftchaos.cluster.messages.objectives import QueryBody, QueryValues
+
+        body = QueryBody(source)
+        response = await self._post("/objectives/query", QueryValues, body, attempt_timeout=_CHECK_TIMEOUT_SECONDS)
+        return response.series

@@ -7,7 +7,8 @@ from typing import Annotated
 from msgspec import Meta
 
 from raftchaos.analytics.results.collection import CollectionState
-from raftchaos.analytics.spec.objective import Objective
+from raftchaos.analytics.results.resources import SeriesValue
+from raftchaos.analytics.spec.objective import Objective, PrometheusSource
 from raftchaos.common import limits
 from raftchaos.common.schema.api_body import ApiObject, ApiRequestBody, ApiResponse, Flag, Name
 
@@ -62,3 +63,15 @@ class Objectives(ApiResponse, frozen=True, kw_only=True):
     """All objectives, sorted by name."""
 
     objectives: tuple[ObjectiveView, ...]
+
+
+class QueryBody(ApiRequestBody, frozen=True):
+    """A request for the present values of a query."""
+
+    source: PrometheusSource
+
+
+class QueryValues(ApiResponse, frozen=True, kw_only=True):
+    """The series of a query whose present value is finite."""
+
+    series: tuple[SeriesValue, ...]

@@ -19,8 +19,9 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple, Protocol
 
 from raftchaos.analytics.results.analyst_report import AnalystReport
-from raftchaos.analytics.results.collection import CollectionState, QueryCheck
+from raftchaos.analytics.results.collection import CollectionState, QueryCheck, QueryProblem
 from raftchaos.analytics.results.objectives import ObjectiveAnalysis
+from raftchaos.analytics.results.resources import SeriesValue
 from raftchaos.analytics.results.views import HealthScore, NodeWarnings
 from raftchaos.analytics.spec.objective import PrometheusSource
 from raftchaos.cluster.messages.access import AuditLine, IssuedToken
@@ -278,6 +279,10 @@ class CollectorServices(Protocol):
 
     async def check(self, source: PrometheusSource, objective_limits: Mapping[str, float]) -> QueryCheck:
         """Try a query on a node that has access to its server, within `limits.QUERY_CHECK_TIMEOUT` seconds."""
+        ...
+
+    async def read_values(self, source: PrometheusSource) -> tuple[SeriesValue, ...] | QueryProblem:
+        """Run a query on this peer, and return its present, finite values."""
         ...
 
     def states(self) -> dict[str, CollectionState]:

@@ -209,6 +209,14 @@ ROUTES: Final[tuple[Route, ...]] = (
         objective_types.SavedObjectives,
         body=objective_types.ObjectivesBody,
     ),
+    _api(
+        "POST",
+        "/objectives/query",
+        Role.OPERATOR,
+        objectives.query_values,
+        objective_types.QueryValues,
+        body=objective_types.QueryBody,
+    ),
     _api("DELETE", "/objectives/{name}", Role.OPERATOR, objectives.remove_objective, cluster.RemovalResponse),
     # Discovery makes every node work, and shows programs that no experiment has named, so viewers may not start it.
     _api("GET", "/discovery", Role.OPERATOR, discovery.service_map, ServiceMap, query=_DISCOVERY_QUERY),

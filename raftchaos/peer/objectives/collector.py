@@ -11,6 +11,7 @@ from weakref import WeakValueDictionary
 
 from raftchaos.analytics.analyst.supervisor import AnalystProcess
 from raftchaos.analytics.results.collection import CollectionState, CollectionStatus, QueryCheck, QueryProblem
+from raftchaos.analytics.results.resources import SeriesValue
 from raftchaos.analytics.spec.objective import PrometheusSource
 from raftchaos.cluster.state_machine.objectives import StoredObjective
 from raftchaos.cluster.state_machine.state import ClusterState
@@ -22,7 +23,7 @@ from raftchaos.peer.agent.wakeups import wait_for_state, watch_state
 from raftchaos.peer.objectives.access import AccessReporter, active_objectives
 from raftchaos.peer.objectives.analyst_input import AnalystInput
 from raftchaos.peer.objectives.cluster_check import ClusterQueryChecker
-from raftchaos.peer.objectives.query_check import query_parameters
+from raftchaos.peer.objectives.query_check import query_parameters, read_values
 from raftchaos.peer.objectives.reader import ObjectiveReader
 from raftchaos.probes.runtime.query_process import MAX_OPEN_QUERIES_PER_SERVER, MAX_QUERIES_PER_SECOND, QueryProcess
 
@@ -75,6 +76,10 @@ class Collector:
     async def check(self, source: PrometheusSource, objective_limits: Mapping[str, float]) -> QueryCheck:
         """Try a query on a node that has access to its server, within `limits.QUERY_CHECK_TIMEOUT` seconds."""
         return await self._checker.check(source, objective_limits)
+
+    async def read_values(self, source: PrometheusSource) -> tuple[SeriesValue, ...] | QueryProblem:
+        """Run a query on this peer, and return its present, finite values."""
+        return await read_values(self._queries, source)
 
     def states(self) -> dict[str, CollectionState]:
         """Return the states of this peer's objectives, and of those that no peer collects, by name."""

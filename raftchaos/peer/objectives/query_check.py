@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 from typing import Final
 
@@ -9,6 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from raftchaos.analytics.results.collection import QueryProblem
+from raftchaos.analytics.results.resources import SeriesValue
 from raftchaos.analytics.spec.objective import PrometheusSource
 from raftchaos.common import limits
 from raftchaos.common.schema.error_text import format_expectation
@@ -55,6 +57,18 @@ async def read_present(queries: QueryProcess, parameters: PrometheusParameters) 
     if not isinstance(result, RangeResult):
         return await diagnose(queries, parameters, result)
     return result if result.series else problems.NO_SERIES
+
+
+async def read_values(queries: QueryProcess, source: PrometheusSource) -> tuple[SeriesValue, ...] | QueryProblem:
+    """Return the present, finite values of a query, which may be none, or more than an objective can have."""
+    parameters = query_parameters(source)
+    if isinstance(parameters, QueryProblem):
+        return parameters
+    result = await queries.query_now(parameters, max_series=limits.MAX_DISCOVERED_SERIES)
+    if not isinstance(result, RangeResult):
+        return await diagnose(queries, parameters, result)
+    values = (SeriesValue(dict(series.labels), series.readings()[0]) for series in result.series)
+    return tuple(value for value in values if math.isfinite(value.value))
 
 
 async def check_counters(queries: QueryProcess, parameters: PrometheusParameters) -> QueryProblem | None:

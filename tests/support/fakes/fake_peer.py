@@ -15,6 +15,7 @@ from raftchaos.analytics.health import compute_health
 from raftchaos.analytics.results.analyst_report import AnalystReport
 from raftchaos.analytics.results.collection import CollectionState, QueryCheck
 from raftchaos.analytics.results.objectives import ObjectiveAnalysis
+from raftchaos.analytics.results.resources import SeriesValue
 from raftchaos.analytics.results.views import HealthScore, Insight, Insights
 from raftchaos.analytics.spec.objective import PrometheusSource
 from raftchaos.cluster.autopilot.failed_nodes import judge_rejoin
@@ -140,6 +141,9 @@ class FakeCollector:
 
     async def check(self, source: PrometheusSource, objective_limits: Mapping[str, float]) -> QueryCheck:
         return QueryCheck(self._node, series_count=1)
+
+    async def read_values(self, source: PrometheusSource) -> tuple[SeriesValue, ...]:
+        return (SeriesValue({}, 1.0),)
 
     def states(self) -> dict[str, CollectionState]:
         return self.own_states | uncollected_states(self._machine.state, self._log.now_ms)

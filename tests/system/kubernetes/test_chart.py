@@ -9,8 +9,9 @@ from typing import Any
 import pytest
 import yaml
 
+from raftchaos.analytics.resources.catalog import DiscoveryFile
 from raftchaos.analytics.spec.objective import PrometheusSource
-from raftchaos.analytics.spec.objective_file import read_objectives
+from raftchaos.analytics.spec.objective_file import read_model, read_objectives
 from tests.support.real_kubernetes.api_server import DEPLOY, render_manifests
 from tests.support.real_kubernetes.control_plane import missing_program_requirement, program
 from tests.support.requirements import require
@@ -88,3 +89,13 @@ def test_helm_refuses_a_malformed_objective_and_credentials(fields: dict[str, An
     result = helm("template", "--set-json", f"objectives={json.dumps([{**OBJECTIVE, **fields}])}")
     assert result.returncode != 0
     assert next(iter(fields)) in result.stderr
+
+
+def test_the_operator_reads_the_discovery_as_it_is_in_the_values() -> None:
+    entry = {"name": "queue", "labels": [], "used": "waiting", "capacity": 5_000_000}
+    values = {"prometheus": "http://prometheus", "catalog": {"resources": [entry], "limits": {"volumes": 0.8}}}
+    resources = objects(helm("template", "--set-json", f"discover={json.dumps(values)}").stdout)
+    text = resources["ConfigMap", "raftchaos-objectives"]["data"]["discover.yaml"]
+    catalog = read_model(DiscoveryFile, text, "values").catalog
+    assert (catalog.limits, float(catalog.resources[0].capacity or 0)) == ({"volumes": 0.8}, 5_000_000)
+    assert "prometheus" in helm("template", "--set", "discover.prometheus=https://a:b@c").stderr

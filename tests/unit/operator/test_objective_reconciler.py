@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.operator.objectives import ObjectiveReconciler
+from raftchaos.operator.objectives import DISCOVERY_INTERVAL_SECONDS, DiscoveryReconciler, ObjectiveReconciler
 from tests.support.api_servers import served
+from tests.support.fakes.fake_clock import FakeClock
 from tests.support.fakes.fake_peer import ServedPeers
 from tests.support.sample_objectives import objective
 
@@ -34,3 +35,33 @@ async def test_the_cluster_follows_a_valid_file_and_keeps_other_objectives(
     assert "cannot be applied" in caplog.text
     file.unlink()
     assert await reconcile() == ["manual"]
+
+
+async def test_a_discovery_is_repeated_and_keeps_a_changed_limit(
+    served: ServedPeers, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    file = tmp_path / "discover.yaml"
+    clock = FakeClock()
+    reconciler = DiscoveryReconciler(file, served.client, clock)
+
+    async def reconcile() -> dict[str, float | None]:
+        await reconciler.reconcile()
+        return {name: stored.objective.below for name, stored in served.peers[0].state.objectives.items()}
+
+    await served.client.save_objectives([objective("inodes", below=5)], check=False)
+    file.write_text("{prometheus: 'http://127.0.0.1:1', catalog: {limits: {volumes: 0.8}}}")
+    first = await reconcile()
+    assert (first["disks"], first["volumes"], first["inodes"]) == (0.9, 0.8, 5)
+    assert "cert-manager is untested" in caplog.text
+
+    await served.client.save_objectives([objective("disks", below=0.5)], check=False)
+    await served.client.remove_objective("volumes")
+    assert "volumes" not in await reconcile()
+    clock.now += DISCOVERY_INTERVAL_SECONDS
+    assert await reconcile() == {**first, "disks": 0.5}
+
+    file.write_text("{prometheus: 'http://127.0.0.1:1', catalog: {limits: {volumes: 80}}}")
+    assert await reconcile() == {**first, "disks": 0.5}
+    assert "cannot be discovered" in caplog.text
+    file.unlink()
+    assert await reconcile() == {"inodes": 5}

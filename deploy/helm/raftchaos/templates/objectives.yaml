@@ -1,9 +1,15 @@
 {{- /* The operator applies these to the cluster of peers. */}}
-{{- if .Values.objectives }}
+{{- if or .Values.objectives .Values.discover }}
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: raftchaos-objectives, namespace: raftchaos}
 data:
+  {{- with .Values.objectives }}
   objectives.yaml: |
-    {{- dict "objectives" .Values.objectives | toYaml | nindent 4 }}
+    {{- dict "objectives" . | toYaml | nindent 4 }}
+  {{- end }}
+  {{- with .Values.discover }}
+  discover.yaml: |
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
 {{- end }}

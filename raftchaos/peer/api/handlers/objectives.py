@@ -9,11 +9,18 @@ from typing import Final
 from aiohttp import web
 from msgspec.structs import replace
 
-from raftchaos.analytics.results.collection import QueryCheck
+from raftchaos.analytics.results.collection import QueryCheck, QueryProblem, QueryProblemKind
 from raftchaos.analytics.spec.objective import PrometheusSource
 from raftchaos.analytics.spec.objective_file import validate_objectives
 from raftchaos.cluster.messages.cluster import RemovalResponse
-from raftchaos.cluster.messages.objectives import Objectives, ObjectivesBody, ObjectiveView, SavedObjectives
+from raftchaos.cluster.messages.objectives import (
+    Objectives,
+    ObjectivesBody,
+    ObjectiveView,
+    QueryBody,
+    QueryValues,
+    SavedObjectives,
+)
 from raftchaos.cluster.state_machine.commands import DropObjective, SaveObjectives
 from raftchaos.cluster.state_machine.objectives import StoredObjective
 from raftchaos.common.errors import Refused, UsageError
@@ -68,6 +75,17 @@ async def remove_objective(context: Context, request: web.Request) -> web.Stream
     name = request.match_info["name"]
     await await_write(context, context.services.execute(DropObjective(name)))
     return json_response(RemovalResponse(name, **context.envelope_after_write))
+
+
+async def query_values(context: Context, request: web.Request) -> web.StreamResponse:
+    """Run a query on this peer as an objective would, and return its present values. Nothing is saved."""
+    body = await parse_body(request, QueryBody)
+    result = await context.services.collector.read_values(body.source)
+    if not isinstance(result, QueryProblem):
+        return json_response(QueryValues(series=result))
+    if result.kind is QueryProblemKind.NO_ACCESS:
+        raise Refused(f"{context.services.name} cannot query Prometheus: {result.message}", hint=result.hint)
+    raise UsageError(result.message, hint=result.hint)
 
 
 async def _check_new_queries(context: Context, body: ObjectivesBody) -> dict[str, int]:

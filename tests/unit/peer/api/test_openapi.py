@@ -82,6 +82,7 @@ def example_requests(document: dict[str, Any]) -> dict[tuple[str, str], tuple[st
         ("POST", "/objectives"): ("", {"objectives": [to_plain(objective("disks"))], "check": False}),
         ("GET", "/discovery"): ("?seconds=0", None),
         ("GET", "/discovery/node"): ("?seconds=0", None),
+        ("POST", "/objectives/query"): ("", {"source": to_plain(objective("disks").source)}),
         ("GET", "/objectives"): ("", None),
         ("GET", "/analytics/objectives/{metric}"): ("disks", None),
         ("DELETE", "/objectives/{name}"): ("disks", None),

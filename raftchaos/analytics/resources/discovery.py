@@ -1,0 +1,164 @@
+"""Looks for each entry of the catalog in a Prometheus, and decides what a group of objectives should become.
+
+Repeating a discovery must lose nothing that the user relies on. So an objective keeps its limits, and outlasts an
+outage of its exporter, which often comes exactly when the resource has run out.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Awaitable, Callable, Sequence, Set
+from dataclasses import dataclass
+from typing import Final
+
+from msgspec.structs import replace
+
+from raftchaos.analytics.resources.catalog import Catalog, ResourceEntry, select_entries
+from raftchaos.analytics.resources.queries import count_query, objective_query
+from raftchaos.analytics.resources.splitting import split
+from raftchaos.analytics.results.resources import DiscoveredResource, Discovery, ResourceOutcome, SeriesValue
+from raftchaos.analytics.spec.objective import Objective, ObjectiveKind, PrometheusSource
+from raftchaos.common import limits
+from raftchaos.common.errors import UsageError
+from raftchaos.probes.metrics.promql import PromQlError
+
+RunQuery = Callable[[PrometheusSource], Awaitable[Sequence[SeriesValue]]]
+"""Returns the present, finite values of a query. It raises UsageError if the query is at fault."""
+
+_MAX_PART_SERIES: Final = limits.MAX_OBJECTIVE_SERIES * 4 // 5
+"""The rest of an objective's room is for the series that appear until the next discovery."""
+_RECENT_RANGES: Final = ("[10m:10s]", "[1d:5m]")
+"""The subqueries in which a missing resource counts as recently seen. The first finds one that was there briefly."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Group:
+    """The objectives that a discovery maintains, as the cluster has them now."""
+
+    members: Sequence[Objective] = ()
+    other_names: Set[str] = frozenset()
+    """The names of the cluster's other objectives, which a discovery never touches."""
+    name_prefix: str = ""
+
+
+async def discover(server: PrometheusSource, catalog: Catalog, group: Group, run_query: RunQuery) -> Discovery:
+    """Return what a server knows of each entry, with the objectives for it. Nothing is saved.
+
+    Args:
+        server: The address and the credentials of Prometheus. Its query is not used.
+        catalog: What the user adds to the built-in entries.
+
+    Raises:
+        UsageError: The catalog is invalid, or Prometheus rejects a query. Other errors of `run_query` are passed on.
+    """
+    resources = []
+    known_names = set()
+    for name in catalog.skip:
+        known_names |= {member.name for member in _members_of(name, group)}
+    for entry in select_entries(catalog):
+        known_names |= {member.name for member in _members_of(entry.name, group)}
+        try:
+            resources.append(await _EntrySearch(server, entry, catalog.limits.get(entry.name), group, run_query).run())
+        except PromQlError as error:
+            raise UsageError(f"cannot read the entry {entry.name} at {str(error)!r:.100}") from None
+        except UsageError as error:
+            raise UsageError(f"cannot look for {entry.name}: {error.message}", hint=error.hint) from None
+    without_entry = tuple(member for member in group.members if member.name not in known_names)
+    return Discovery(resources=tuple(resources), without_entry=without_entry)
+
+
+def _members_of(entry_name: str, group: Group) -> list[Objective]:
+    """Return the saved objective of an entry, or those of its parts."""
+    pattern = re.compile(rf"{re.escape(group.name_prefix + entry_name)}(-part-\d+)?")
+    return [member for member in group.members if pattern.fullmatch(member.name)]
+
+
+class _EntrySearch:
+    """The discovery of one entry. `new_limit` is the limit that the user sets now, if any."""
+
+    def __init__(
+        self, server: PrometheusSource, entry: ResourceEntry, new_limit: float | None, group: Group, run_query: RunQuery
+    ) -> None:
+        self._server = server
+        self._entry = entry
+        self._group = group
+        self._run_query = run_query
+        self._name = group.name_prefix + entry.name
+        default = Objective(
+            name=self._name, kind=ObjectiveKind.SATURATION, source=server, is_countdown=entry.is_countdown
+        )
+        default = _with_limit(default, entry.default_limit)
+        self._saved = [member for member in _members_of(entry.name, group) if member.is_countdown == entry.is_countdown]
+        if new_limit is not None:
+            self._saved = [_with_limit(member, new_limit) for member in self._saved]
+        changed = [member for member in self._saved if member.limits != default.limits]
+        self._has_changed_limits = bool(changed)
+        self._template = next(iter(changed or self._saved), _with_limit(default, new_limit))
+        """The objective whose limits and settings a new one gets."""
+
+    async def run(self) -> DiscoveredResource:
+        counts = await self._query(count_query(self._entry))
+        count = int(counts[0].value) if counts else 0
+        if count > limits.MAX_DISCOVERED_SERIES:
+            return self._result(ResourceOutcome.TOO_MANY, self._saved, count)
+        series = await self._query(objective_query(self._entry)) if count else ()
+        if not series:
+            if self._saved and (self._has_changed_limits or await self._was_seen_recently()):
+                return self._result(ResourceOutcome.MISSING, self._saved, count)
+            return self._result(ResourceOutcome.NOT_FOUND, (), count)
+        objectives = self._objectives_for(series)
+        if objectives is None:
+            return self._result(ResourceOutcome.TOO_MANY, self._saved, count, series)
+        if not self._group.other_names.isdisjoint(objective.name for objective in objectives):
+            return self._result(ResourceOutcome.NAME_TAKEN, self._saved, count, series)
+        return self._result(ResourceOutcome.FOUND, objectives, count, series)
+
+    async def _query(self, query: str) -> Sequence[SeriesValue]:
+        return await self._run_query(replace(self._server, query=query))
+
+    async def _was_seen_recently(self) -> bool:
+        for subquery_range in _RECENT_RANGES:
+            if await self._query(f"max_over_time(count({objective_query(self._entry)}){subquery_range})"):
+                return True
+        return False
+
+    def _objectives_for(self, series: Sequence[SeriesValue]) -> list[Objective] | None:
+        """Return as many objectives as the series need, or None if their queries would be too long."""
+        parts = split([value.labels for value in series], _MAX_PART_SERIES)
+        if parts is None:
+            return None
+        saved_by_name = {member.name: member for member in self._saved}
+        objectives = []
+        for number, matchers in enumerate(parts, start=1):
+            name = self._name if len(parts) == 1 else f"{self._name}-part-{number}"
+            query = objective_query(self._entry, matchers)
+            if len(query) > limits.MAX_PROBE_TEXT_LENGTH:
+                return None
+            source = replace(self._server, query=query)
+            objectives.append(replace(saved_by_name.get(name, self._template), name=name, source=source))
+        return objectives
+
+    def _result(
+        self, outcome: ResourceOutcome, objectives: Sequence[Objective], count: int, series: Sequence[SeriesValue] = ()
+    ) -> DiscoveredResource:
+        entry = self._entry
+        has_read_series = bool(series) or outcome is not ResourceOutcome.TOO_MANY
+        return DiscoveredResource(
+            name=self._name,
+            description=entry.description,
+            outcome=outcome,
+            is_countdown=entry.is_countdown,
+            limit=self._template.above if entry.is_countdown else self._template.below,
+            series=tuple(sorted(series, key=lambda value: value.value, reverse=not entry.is_countdown)),
+            count=count,
+            count_without_limit=max(0, count - len(series)) if has_read_series else 0,
+            tested_with=entry.tested_with,
+            note=entry.note,
+            objectives=tuple(objectives),
+        )
+
+
+def _with_limit(objective: Objective, limit: float | None) -> Objective:
+    if limit is None:
+        return objective
+    return replace(objective, above=limit) if objective.is_countdown else replace(objective, below=limit)
