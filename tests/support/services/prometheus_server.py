@@ -37,6 +37,7 @@ class PrometheusServer:
         scrape_seconds: int = 1,
         counters: Sequence[str] = (),
         targets: Sequence[str] = (),
+        jobs: Sequence[Mapping[str, Any]] = (),
         rule_files: Sequence[Path] = (),
     ) -> None:
         """Write the configuration and the history into `folder`.
@@ -45,6 +46,7 @@ class PrometheusServer:
             series: The function of each series, by a name such as `disk_used{mount="/data"}`.
             counters: The names of the metrics that are declared as counters.
             targets: The addresses of peers, which are scraped as the job `raftchaos`.
+            jobs: Further entries of `scrape_configs`.
         """
         require_programs("prometheus", "promtool")
         self.series = dict(series)
@@ -64,10 +66,11 @@ class PrometheusServer:
             ]
             + [{"action": "labeldrop", "regex": "exported_(job|instance)"}],
         }
+        peer_job = {"job_name": "raftchaos", "static_configs": [{"targets": list(targets)}]}
         config = {
             "global": {"scrape_interval": f"{scrape_seconds}s", "evaluation_interval": f"{scrape_seconds}s"},
             "rule_files": [str(path) for path in rule_files],
-            "scrape_configs": [exporter_job, {"job_name": "raftchaos", "static_configs": [{"targets": list(targets)}]}],
+            "scrape_configs": [exporter_job, peer_job, *jobs],
         }
         (self._folder / "prometheus.yml").write_text(json.dumps(config))
         if history_seconds:

@@ -77,6 +77,7 @@ def postgres(
     programs: Path | None = None,
     primary: int = 0,
     addresses: str = "127.0.0.1",
+    settings: Sequence[str] = (),
 ) -> Iterator[int]:
     """Run a PostgreSQL server that trusts all local clients, and yield its port.
 
@@ -89,6 +90,7 @@ def postgres(
         programs: The folder of the server's programs. The default is Debian's.
         primary: The port of a server of which this one is a standby.
         addresses: The addresses to listen on.
+        settings: Further options of the server, such as `--max_connections=40`.
     """
     bin_directories = [programs] if programs else sorted(Path("/usr/lib/postgresql").glob("*/bin"))
     require(bool(bin_directories), "PostgreSQL: apt-get install postgresql")
@@ -113,6 +115,7 @@ def postgres(
             f"--listen_addresses={addresses}",
             f"--unix_socket_directories={folder}",
             "--fsync=off",
+            *settings,
         ]
         rules = folder / "data" / "pg_hba.conf"
         rules.write_text(f"{logins}\n{rules.read_text()}")
